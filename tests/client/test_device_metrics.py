@@ -49,7 +49,7 @@ def test_a_late_update_was_trained_in_an_earlier_round() -> None:
 
 
 def test_many_devices_are_asked_for_some_at_a_time() -> None:
-    """The embedded broker drops what is more."""
+    """Some brokers drop the retained messages beyond 100."""
     names = [f"p{number}" for number in range(120)]
     asked = []
 

@@ -230,7 +230,7 @@ def test_single_rounds_are_on_the_curve_of_their_model() -> None:
     assert model_curve(site, "nobody").rounds == ()
 
 
-def test_what_the_embedded_broker_dropped_is_asked_for() -> None:
+def test_states_missing_from_a_capped_wildcard_are_requested() -> None:
     """Devices known by their telemetry alone, and outcomes that an experiment counts."""
     site = ReadModel()
     site.apply(telemetry("p"), 1.0)

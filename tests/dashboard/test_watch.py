@@ -34,7 +34,7 @@ def test_what_was_deleted_while_it_was_away_goes(harness: DashboardHarness) -> N
 
 
 def test_what_a_broker_keeps_to_itself_is_asked_for(harness: DashboardHarness) -> None:
-    """The embedded one answers a wildcard with 100 messages, but each topic by its name."""
+    """Some brokers cap a wildcard at 100 messages, but deliver each topic by name."""
     hidden: list[ReceivedMessage] = [presence("p"), ended("e:0001"), ended("e:0002")]
     harness.session.stop()
     harness.tell(*hidden)

@@ -15,7 +15,7 @@ TESTS = Path(__file__).parents[1]
 #: `unit` runs in parallel and `properties` in one process; together they decide the coverage.
 CI_PARTS = ("unit", "properties", "integration", "system", "docs")
 
-#: Prefixes of the paths, below tests/, whose `thorough` tests have a part of their own.
+#: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
 _RELEASE_PATHS = {
     "failover": ("system/failover/", "system/test_standby_", "system/docs/test_cloud_vm_guide.py"),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),

@@ -31,7 +31,7 @@ def example(row: Topic) -> str:
     )
 
 
-#: One of each row, and many, which the embedded broker tells 100 at a time.
+#: One of each row, and many, because some brokers deliver only 100 at a time.
 EACH = [example(row) for row in RETAINED]
 OURS = [*EACH, *(f"tasks/many-{n}/state" for n in range(150))]
 THEIRS = [

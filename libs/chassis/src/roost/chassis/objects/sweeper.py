@@ -46,7 +46,7 @@ class Sweeper:
         ]
         try:
             listed += self._objects.unfinished_uploads(self._prefix)
-        except ObjectStoreRefusedError as error:  # This listing needs a permission of its own.
+        except ObjectStoreRefusedError as error:  # This listing needs a separate permission.
             get_logger().error("sweep.failed", why=str(error))
         in_use = self._keys_in_use()  # After the listing, so that it covers every listed upload.
         self._unused_since = {

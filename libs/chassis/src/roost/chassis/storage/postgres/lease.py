@@ -10,7 +10,7 @@ unchanged for the duration of the lease, and the leader gives up earlier. Each m
 its own monotonic clock, so the machines' clocks need not agree.
 
 A standby advertises its free disk space in its application name, so that a leader whose disk fails
-can tell whether yielding would help.
+can decide whether yielding would help.
 """
 
 import hashlib
