@@ -12,6 +12,7 @@ from typing import Final
 
 from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
+from roost.chassis.errors import BrokerRejectedError
 from roost.chassis.mqtt.session import Session
 from roost.chassis.ports import AckToken
 from roost.chassis.settings import BrokerSettings
@@ -228,6 +229,7 @@ def test_what_the_broker_refuses_is_named() -> None:
         peer.acknowledge(peer.read()[1], reason=bytes([_NOT_AUTHORIZED, 0]))
         problem = answers.get(timeout=_DEADLINE_S)
         assert problem == "not/mine: the broker refused it: Not authorized"
+        assert BrokerRejectedError(problem).is_denied
         session.subscribe(["mine", "nor/this"], lambda *_: None)
         asked = peer.read()[1]
         peer.send(_SUBACK, asked[:2] + bytes([0, 1, _NOT_AUTHORIZED]))

@@ -10,7 +10,12 @@ import pytest
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import OutputsDelayed, OutputsSent
 from roost.chassis.effects import Publish
-from roost.chassis.errors import BrokerRejectedError, FetchTimeoutError, PacketTooLargeError
+from roost.chassis.errors import (
+    BrokerRejectedError,
+    FetchTimeoutError,
+    PacketTooLargeError,
+    PublishDenial,
+)
 from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.proplet.adapters.data.mounts import Mounts
@@ -279,11 +284,8 @@ def test_a_silent_broker_delays(outputs: OutputPublisher, transport: MemoryTrans
     ("problem", "reason", "said"),
     [
         (PacketTooLargeError("to: 9 bytes, the broker allows 5"), "output_too_large", "allows 5"),
-        (
-            BrokerRejectedError("the broker refused it: Not authorized"),
-            "output_refused",
-            "under outputs/",
-        ),
+        (BrokerRejectedError("doors/Not authorized: Quota exceeded"), "internal", "Quota"),
+        (BrokerRejectedError(PublishDenial("in other words")), "output_refused", "under outputs/"),
     ],
 )
 def test_a_refusal_is_final(

@@ -9,7 +9,7 @@ import pytest
 from roost.agent.effects import SendOutputs
 from roost.agent.events import GuestStarted, OutputsSent
 from roost.agent.task import DataAccess
-from roost.chassis.errors import BrokerRejectedError, PacketTooLargeError
+from roost.chassis.errors import BrokerRejectedError, PacketTooLargeError, PublishDenial
 from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.proplet.adapters import run_outcome
@@ -327,7 +327,7 @@ def test_who_wrote_nothing_down_is_taken_at_their_word(
     "problem",
     [
         PacketTooLargeError("out/1/p1: 4711 bytes"),
-        BrokerRejectedError("4711: Not authorized"),
+        BrokerRejectedError(PublishDenial("4711: Not authorized")),
         BrokerRejectedError("4711: Quota exceeded"),
     ],
 )

@@ -9,6 +9,7 @@ from typing import Any
 from roost.agent.events import StartRequested
 from roost.agent.task import AgentIdentity, HeldTask, Phase
 from roost.chassis.effects import Effect, Note, Publish, note
+from roost.chassis.errors import BrokerRejectedError
 from roost.protocol.task import topics
 from roost.protocol.task.outcome import MAX_TEXT_CHARS, AttemptOutcome
 from roost.protocol.task.report import FailureReason, Report, ReportStatus
@@ -77,10 +78,9 @@ def _publish(held: HeldTask, me: AgentIdentity, message: Report) -> Publish:
     return Publish(topic, message.encode(), durable=False)
 
 
-def rejected_output_reason(error: Exception) -> FailureReason:
+def rejected_output_reason(error: BrokerRejectedError) -> FailureReason:
     """Return the failure reason for an output that the broker rejected.
 
-    "Not authorized" is MQTT's name for an ACL denial. Other rejections may pass on a retry.
+    An ACL denial is final. Other rejections may pass on a retry.
     """
-    is_denied = "Not authorized" in str(error)
-    return FailureReason.OUTPUT_REFUSED if is_denied else FailureReason.INTERNAL
+    return FailureReason.OUTPUT_REFUSED if error.is_denied else FailureReason.INTERNAL

@@ -5,8 +5,19 @@ class ChassisError(Exception):
     """The base class for external failures. The message states what failed and how to fix it."""
 
 
+class PublishDenial(str):
+    """The error message of a publish that got the MQTT reason code 135, Not authorized."""
+
+    __slots__ = ()
+
+
 class BrokerRejectedError(ChassisError):
     """The broker rejected the connection or a publish."""
+
+    @property
+    def is_denied(self) -> bool:
+        """Whether the broker's ACL denied a publish, so that a retry cannot succeed."""
+        return any(isinstance(message, PublishDenial) for message in self.args)
 
 
 class PacketTooLargeError(BrokerRejectedError):

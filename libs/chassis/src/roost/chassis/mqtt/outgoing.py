@@ -10,10 +10,13 @@ from paho.mqtt.enums import MQTTErrorCode
 from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.effects import Publish
+from roost.chassis.errors import PublishDenial
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.client import Client
 from roost.chassis.mqtt.packets import ExpiringProperties, check_packet_size, publish_properties
 from roost.chassis.ports import PublishCallback
+
+_NOT_AUTHORIZED = 135
 
 Prepared: TypeAlias = tuple[Publish, Properties | None]
 """A message and its MQTT properties, which track its remaining lifetime."""
@@ -97,7 +100,8 @@ class OutgoingMessages:
         reason: ReasonCode,
         _properties: Properties | None,
     ) -> None:
-        self._answered(mid, f"the broker refused it: {reason}" if reason.is_failure else None)
+        kind = PublishDenial if reason.value == _NOT_AUTHORIZED else str
+        self._answered(mid, kind(f"the broker refused it: {reason}") if reason.is_failure else None)
 
     def _on_expired(self, mid: int) -> None:
         self._log.info("publish.expired", why="the message expired before it could be sent")
@@ -185,7 +189,7 @@ def _with_topic_prefix(topic: str, done: PublishCallback | None) -> PublishCallb
     """Wrap a callback so that its error messages start with the topic."""
     if done is None:
         return None
-    return lambda problem: done(problem and f"{topic}: {problem}")
+    return lambda problem: done(problem and type(problem)(f"{topic}: {problem}"))
 
 
 def _ignore(_problem: str | None) -> None:
