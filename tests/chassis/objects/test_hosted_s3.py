@@ -89,7 +89,9 @@ def test_an_upload_is_aborted_if_a_part_keeps_failing(server):
     assert server.accepted[-1] == "DELETE /roost/a?uploadId=u"
 
 
-@pytest.mark.parametrize("error", [(403, "AccessDenied"), (405, "MethodNotAllowed")])
+@pytest.mark.parametrize(
+    "error", [(403, "AccessDenied"), (405, "MethodNotAllowed"), (501, "NotImplemented")]
+)
 def test_unused_objects_are_deleted_although_uploads_cannot_be_listed(
     server, error, monkeypatch, tmp_path
 ):

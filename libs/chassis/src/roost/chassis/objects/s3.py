@@ -230,6 +230,7 @@ class S3Store:
         if code in ("NoSuchKey", "NoSuchUpload"):
             return ObjectMissingError(f"{self.location}/{key} does not exist")
         is_refusal = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.INTERNAL_SERVER_ERROR
+        is_refusal |= status == HTTPStatus.NOT_IMPLEMENTED
         is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
         if not is_refusal or is_busy or code in _TEMPORARY_CODES:
             return _BusyError(str(self._unavailable(code)))
