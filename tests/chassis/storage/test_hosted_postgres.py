@@ -103,20 +103,21 @@ def test_a_site_uses_a_schema_that_an_administrator_created(postgresql):
 
 
 @pytest.mark.parametrize(
-    ("place", "silent_s", "listed"),
+    ("role", "place", "silent_s", "listed"),
     [
-        ("host:/state", 60, {"new"}),
-        ("host:/state", 0, {"old", "new"}),
-        ("b:/s", 60, {"old", "new"}),
+        ("server", "host:/state", 60, {"new"}),
+        ("server", "host:/state", 0, {"old", "new"}),
+        ("server", "b:/s", 60, {"old", "new"}),
+        ("broker", "host:/state", 60, {"old", "new"}),
     ],
 )
-def test_a_machine_supersedes_a_silent_one_only_in_its_own_place(
-    postgresql, place, silent_s, listed
+def test_only_a_server_replaces_a_silent_one_with_the_same_host_and_folder(
+    postgresql, role, place, silent_s, listed
 ):
     url = postgresql.new_database()
     with (
-        closing(site(url, machine_id="old", place=place)) as old,
-        closing(site(url, machine_id="new")) as new,
+        closing(site(url, machine_id="old", role=role, place=place)) as old,
+        closing(site(url, machine_id="new", role=role)) as new,
     ):
         old.create()
         old.heartbeat(0)

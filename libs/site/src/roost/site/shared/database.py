@@ -194,7 +194,10 @@ class SiteDatabase:
         self._run("SELECT set_config('application_name', :name, false)", name=name)
 
     def machines(self) -> list[Machine]:
-        """Return the site's machines, servers first, except those that were replaced."""
+        """Return the site's machines, servers first, except servers that were replaced.
+
+        A silent broker stays listed, because it may still admit users who were revoked.
+        """
         rows = self._run(
             "SELECT m.id, role, place, m.version = site.version, "
             "extract(epoch FROM now() - seen)::float8, NOT EXISTS (SELECT FROM pg_stat_activity "
@@ -202,7 +205,7 @@ class SiteDatabase:
             "FROM machines m, site ORDER BY 2 DESC, 3"
         )
         machines = [Machine(*row) for row in rows]
-        running = {(machine.role, machine.place) for machine in machines if machine.is_online}
+        running = {(m.role, m.place) for m in machines if m.is_online and m.role != BROKER}
         return [m for m in machines if m.is_online or (m.role, m.place) not in running]
 
     def leaders(self) -> dict[str, str]:
