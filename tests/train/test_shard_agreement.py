@@ -140,3 +140,23 @@ def test_a_test_set_without_one_class_has_the_training_proportions() -> None:
     labels, fl = np.repeat(np.arange(6), 200), Trainer({"ROOST_SHARD": "1/3"})
     train, test = (fl.shard(rows, labels=rows) for rows in (labels, labels[200:]))
     assert test.tolist() == train[train > 0].tolist()
+
+
+@pytest.mark.parametrize(
+    ("rows", "settings", "number", "is_reported"),
+    [(9, {}, 1, True), (8, {}, 1, False), (9, {"seed": 1}, 1, False), (9, {}, 2, False)],
+)
+def test_the_device_that_creates_the_model_is_compared_too(
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    rows: int,
+    settings: dict[str, int],
+    number: int,
+    is_reported: bool,
+) -> None:
+    """It shards before any round exists, and then trains the first one with that partition."""
+    first = ScriptTask(tmp_path / "1", env={"ROUND_ID": ""})
+    trainer_for(first, ROOST_SHARD="1/2").shard(np.arange(8))
+    second = ScriptTask(tmp_path / "2", {"w": np.ones(1)}, number, settings)
+    trainer_for(second, ROOST_SHARD="2/2").shard(np.arange(rows))
+    assert ("different data" in capsys.readouterr().out) == is_reported

@@ -1,5 +1,6 @@
 """Detection of simulated devices that pass different data to `fl.shard`."""
 
+import json
 import zlib
 from collections.abc import Iterable, Mapping, Sized
 from contextlib import suppress
@@ -18,16 +19,30 @@ _MESSAGE = (
 )
 
 
-def warn_if_devices_disagree(data: object, file: Path, round_id: str) -> None:
-    """Compare a checksum of the data with the one that the previous device left in a file."""
+def warn_if_devices_disagree(
+    data: object, file: Path, round_id: str, first_settings: Mapping[str, Any] | None
+) -> None:
+    """Compare a checksum of the data with the one that the previous device left in a file.
+
+    Args:
+        data: The argument of ``fl.shard``.
+        file: The record that the simulated devices share.
+        round_id: The round's id. It is empty on the device that creates version 0, which then
+            trains the first round without sharding again.
+        first_settings: The hyperparameters if the task creates or trains version 0; otherwise None.
+    """
     with suppress(Exception):  # the folder may be read-only, and a dataset may raise anything
-        record = f"{round_id} {_checksum(data):08x}\n"
+        settings = json.dumps(first_settings, sort_keys=True, default=dict)
+        creation, checksum = f"creation/{zlib.crc32(settings.encode())}", f"{_checksum(data):08x}"
         file.parent.mkdir(parents=True, exist_ok=True)
         previous = file.read_text(encoding="utf-8") if file.exists() else ""
-        if not previous.startswith(f"{round_id} "):
-            file.write_text(record, encoding="utf-8")
-        elif previous != record:
+        source, _, expected = previous.strip().partition(" ")
+        if not round_id or source not in (round_id, creation):
+            expected = checksum
+        if expected != checksum:
             warn(_MESSAGE)
+        if not round_id or source != round_id:
+            file.write_text(f"{round_id or creation} {expected}\n", encoding="utf-8")
 
 
 def _checksum(data: Any) -> int:

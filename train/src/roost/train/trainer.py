@@ -389,8 +389,9 @@ class Trainer:
         if device and self._task is None:  # later calls may differ between devices on purpose
             self._shard_calls += 1
             file = local_tensors_folder(self._environ) / f".shard-{self._shard_calls}"
-            if round_id := self._current_task().env.get("ROUND_ID"):
-                warn_if_devices_disagree(data, file, round_id)
+            task = self._current_task()
+            first_settings = None if task.version else task.settings
+            warn_if_devices_disagree(data, file, task.env.get("ROUND_ID", ""), first_settings)
         if people is not None:
             return person_partition(data, people, *partition, self._partition_of_person)
         if labels is None:
