@@ -1,9 +1,13 @@
-"""The embedded broker's timers, flow control and input checks, without sockets or real time."""
+"""The embedded broker's timers, flow control and input checks, without a network or real time."""
 
+import asyncio
+import itertools
 import random
+import socket
 
 import pytest
 from roost.cli.broker.embedded import session
+from roost.cli.broker.embedded.__main__ import _ClientProtocol
 from roost.cli.broker.embedded.connection import Connection
 from roost.cli.broker.embedded.packets import MAX_PACKET_BYTES, PacketSplitter, frame
 from roost.cli.broker.embedded.router import Router
@@ -269,3 +273,63 @@ def test_invalid_packet_closes_the_connection(router: Broker, sent: bytes, respo
     client = Client(router)
     client.connection.receive(sent)
     assert (client.unread, client.is_closed) == (response, True)
+
+
+def test_assigned_client_id_is_not_reused_after_a_broker_restart() -> None:
+    """`mosquitto_sub` reconnects with its assigned ID, and must not displace another client."""
+    before = Client(Broker())
+    before.send(0x10, b"\0\4MQTT\5\2\0\0\0\0\0")
+    assigned_id = before.unread[before.unread.index(b"auto-") :]
+    restarted = Broker()
+    newcomer = restarted.connect()
+    restarted.connect(assigned_id)
+    assert not newcomer.is_closed
+
+
+def test_message_with_an_expiry_of_zero_reaches_connected_subscribers(router: Broker) -> None:
+    """Some time passes between receiving a message and forwarding it."""
+    router.clock = itertools.count(step=0.001).__next__
+    reader = router.connect().subscribe()
+    router.connect().publish(b"a", properties=b"\2\0\0\0\0")
+    assert reader.payloads() == b"a"
+
+
+@pytest.mark.parametrize(
+    ("properties", "is_valid"),
+    [
+        pytest.param(b"\x26" + string(b"\xe9") + string(b"v"), False, id="latin-1-name"),
+        pytest.param(b"\x26" + string(b"n") + string(b"\xe9"), False, id="latin-1-value"),
+        pytest.param(b"\3" + string(b"text\0"), False, id="null-character"),
+        pytest.param((b"\3" + string(b"text")) * 2, False, id="two-content-types"),
+        pytest.param((b"\x26" + string("é".encode()) * 2) * 2, True, id="two-user-properties"),
+        pytest.param(b"\x09" + string(b"\xe9\0"), True, id="binary-correlation-data"),
+    ],
+)
+def test_only_valid_properties_are_forwarded(
+    router: Broker, properties: bytes, is_valid: bool
+) -> None:
+    """A subscriber's library would fail on an invalid one, again after each reconnect."""
+    reader, writer = router.connect().subscribe(), router.connect()
+    writer.publish(b"a", properties=properties)
+    assert (reader.payloads(), writer.is_closed) == ((b"a", False) if is_valid else (b"", True))
+
+
+def test_last_packets_of_a_client_are_handled_after_a_failed_write(router: Broker) -> None:
+    """Its message arrives, and its DISCONNECT discards the will."""
+    reader = router.connect().subscribe()
+
+    async def leave_while_receiving() -> None:
+        loop, (server, client) = asyncio.get_running_loop(), socket.socketpair()
+        protocol = _ClientProtocol(router, memoryview(bytearray(64)))
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, server)
+        with client:
+            client.settimeout(0)
+            client.sendall(frame(0x10, b"\0\4MQTT\4\6\0\0\0\0" + string(b"t") + string(b"w")))
+            assert await loop.sock_recv(client, 4) == ACCEPTED
+            client.sendall(frame(0x30, string(b"t") + b"a" * 100) + frame(0xE0, b""))
+        transport.write(frame(0x30, string(b"other")))
+        while server.fileno() != -1:  # noqa: ASYNC110 - a socket has no close event
+            await asyncio.sleep(0)
+
+    asyncio.run(leave_while_receiving())
+    assert reader.payloads() == b"a"

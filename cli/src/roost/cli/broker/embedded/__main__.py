@@ -5,6 +5,7 @@ import logging
 import socket
 import sys
 import tomllib
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, cast
 
@@ -24,6 +25,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._router, self._buffer = router, buffer
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = transport.get_extra_info("socket")
         self._connection = Connection(self._router, cast("asyncio.Transport", transport))
 
     def get_buffer(self, _size_hint: int) -> memoryview:
@@ -38,7 +40,12 @@ class _ClientProtocol(asyncio.BufferedProtocol):
     def eof_received(self) -> None:
         self.connection_lost(None)
 
-    def connection_lost(self, _error: Exception | None) -> None:
+    def connection_lost(self, error: Exception | None) -> None:
+        if isinstance(error, ConnectionError):
+            # asyncio stops reading when a write fails, but the client's last packets may be unread.
+            with suppress(OSError), self._socket.dup() as remainder:
+                while size := remainder.recv_into(self._buffer):
+                    self.buffer_updated(size)
         self._connection.close()
         self._router.flush()
 

@@ -1,6 +1,7 @@
 """The MQTT protocol on one client's connection."""
 
 import logging
+import uuid
 from asyncio import WriteTransport
 from typing import Final
 
@@ -91,7 +92,8 @@ class Connection:
             self.close()
             return
         if is_anonymous := not options.client_id:
-            options.client_id = self._router.unused_client_id()
+            # Clients reconnect with this ID, so it must be unique across broker restarts.
+            options.client_id = f"auto-{uuid.uuid4().hex}"
         self._session, existed = self._router.attach(self, options)
         self._replies.append(
             handshake.encode_connack(options, session_existed=existed, is_id_assigned=is_anonymous)

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from roost.wire.mqtt_properties import read_varint, varint
-from roost.wire.topic import find_filter_error, find_topic_error
+from roost.wire.topic import find_filter_error, find_mqtt_string_error, find_topic_error
 
 MAX_PACKET_BYTES: Final = 4 * 1024 * 1024
 # The first byte of each packet type, and its bit fields (section 2.1).
@@ -28,7 +28,8 @@ SESSION_EXPIRY: Final = 17
 TOPIC_ALIAS: Final = 35
 _USER_PROPERTY: Final = 38
 _INTEGER_BYTES: Final = {1: 1, 2: 4, 17: 4, 23: 1, 24: 4, 25: 1, 33: 2, 34: 2, 35: 2, 39: 4}
-_STRINGS: Final = frozenset({3, 8, 9, 21, 22, 28, 31})
+_TEXTS: Final = frozenset({3, 8, 21, 28, 31})
+_BINARY: Final = frozenset({9, 22})
 _MESSAGE_PROPERTIES: Final = frozenset({1, 3, 8, 9, _USER_PROPERTY})
 """The properties that reach subscribers unchanged (MQTT 5.0, section 3.3.2.3)."""
 
@@ -77,7 +78,7 @@ class Message(NamedTuple):
         forwarded, deadline = bytearray(), math.inf
         for identifier, value in properties:
             if identifier == MESSAGE_EXPIRY:
-                deadline = now + int.from_bytes(value)
+                deadline = now + (int.from_bytes(value) or 1)  # 0 would expire before delivery.
             elif identifier in _MESSAGE_PROPERTIES:
                 forwarded += identifier.to_bytes() + value
         return cls(*_decode_topic(topic), payload, flags, bytes(forwarded), deadline)
@@ -152,15 +153,20 @@ def read_string(body: bytes, start: int) -> tuple[bytes, int]:
 def read_properties(body: bytes, start: int, *, is_mqtt5: bool) -> tuple[PropertyList, int]:
     """Return the properties of a block and the offset after it. MQTT 3 has no such blocks."""
     length, offset = _read_integer(body, start) if is_mqtt5 else (0, start)
-    end, properties = offset + length, []
+    end, properties, seen = offset + length, [], set()
     while offset < end:
         identifier, start = body[offset], offset + 1
+        if identifier in seen and identifier != _USER_PROPERTY:
+            raise ValueError(f"property {identifier} is repeated")
+        seen.add(identifier)
         if identifier in _INTEGER_BYTES:
             offset = start + _INTEGER_BYTES[identifier]
-        elif identifier in _STRINGS:
+        elif identifier in _TEXTS:
+            offset = _skip_text(body, start)
+        elif identifier in _BINARY:
             offset = read_string(body, start)[1]
         elif identifier == _USER_PROPERTY:
-            offset = read_string(body, read_string(body, start)[1])[1]
+            offset = _skip_text(body, _skip_text(body, start))
         elif identifier == SUBSCRIPTION_ID:
             offset = _read_integer(body, start)[1]
         else:
@@ -169,6 +175,14 @@ def read_properties(body: bytes, start: int, *, is_mqtt5: bool) -> tuple[Propert
     if offset > min(end, len(body)):
         raise IndexError("a property is truncated")
     return properties, end
+
+
+def _skip_text(body: bytes, start: int) -> int:
+    """Validate a property's UTF-8 string, and return the offset after it."""
+    encoded, end = read_string(body, start)
+    if problem := find_mqtt_string_error(encoded.decode(errors="surrogateescape")):
+        raise ValueError(f"property text {encoded[:40]!r}: {problem}")
+    return end
 
 
 def _read_integer(body: bytes, start: int) -> tuple[int, int]:

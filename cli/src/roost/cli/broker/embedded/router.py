@@ -1,6 +1,5 @@
 """Routing of messages to subscriptions, and the lifetimes of sessions and wills."""
 
-import itertools
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
@@ -41,15 +40,9 @@ class Router:
         self.links: set[Link] = set()
         self.unflushed: dict[Link, None] = {}
         self._sessions: dict[str, Session] = {}
-        self._client_numbers = itertools.count(1)
         # By filter, then by the name of a shared subscription, which is empty for the others.
         self._groups: dict[str, dict[str, _Members]] = {}
         self._matcher: Any = MQTTMatcher()  # type: ignore[no-untyped-call]
-
-    def unused_client_id(self) -> str:
-        """Return an ID for a client that has none."""
-        names = (f"auto-{number}" for number in self._client_numbers)
-        return next(name for name in names if name not in self._sessions)
 
     def attach(self, link: Link, options: Handshake) -> tuple[Session, bool]:
         """Return a new connection's session, and whether it existed before.
