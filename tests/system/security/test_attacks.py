@@ -202,11 +202,13 @@ def test_shared_subscription_takes_nothing_away(
 def test_no_group_is_there_to_be_joined() -> None:
     """Half of what a group of ours is sent would be a thief's, so none of our programs joins one.
 
-    A person may name one for `roost kafka copy`, which two modules carry out. (BROKER-005)
+    A person may name one for `roost kafka copy`, which two modules carry out. The embedded broker
+    implements groups for its clients, but joins none. (BROKER-005)
     """
     sources = [*ROOT.glob("*/src"), *ROOT.glob("libs/*/src"), *ROOT.glob("web/*/src")]
     files = [file for each in sources for end in ("*.py", "*.js") for file in each.rglob(end)]
     assert len(files) > len(sources) > 10
+    files.remove(ROOT / "cli/src/roost/cli/broker/embedded/packets.py")
     named = {file.name for file in files if "$share" in file.read_text("utf-8")}
     assert named == {"mqtt_forwarder.py", "incoming.py"}
 

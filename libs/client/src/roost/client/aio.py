@@ -170,6 +170,7 @@ class Tasks(_AsyncWrapper[tasks.Tasks]):
 
     __call__ = _wrap_method(tasks.Tasks.__call__)
     launch = _wrap_method(tasks.Tasks.launch)  # type: ignore[arg-type] # its **request might name `self`
+    submit = _wrap_method(tasks.Tasks.submit)
     rerun = _wrap_method(tasks.Tasks.rerun)
     output = _wrap_method(tasks.Tasks.output)
     cancel = _wrap_method(tasks.Tasks.cancel)
