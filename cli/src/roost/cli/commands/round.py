@@ -48,6 +48,8 @@ from roost.protocol.round.topics import (
 )
 from roost.wire.ids import derive_id
 
+_DEFAULT_KEEP_ROUNDS = 200
+
 
 @click.group(name="round")
 def group() -> None:
@@ -117,6 +119,11 @@ def list_(call: CommandContext) -> None:
         empty="no rounds yet; start one with `roost round start`",
     )
     warn_if_truncated(call, rows)
+    if len(rows) >= _DEFAULT_KEEP_ROUNDS:
+        call.out.note(
+            "Older rounds may be missing: by default, the coordinator retains the last "
+            f"{_DEFAULT_KEEP_ROUNDS} finished rounds (ROOST_KEEP_ROUNDS)."
+        )
     if coordinator is not None and coordinator.last_refusal is not None:
         call.out.note(f"the last refusal: {coordinator.last_refusal}")
 
