@@ -137,15 +137,15 @@ def test_what_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
 @breaks("MOSQUITTO", "MOSQUITTO_PUB")
 def test_brokers_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is there, or is not."""
-    things = ("mosquitto", "mosquitto_pub")
+    tools = ("mosquitto", "mosquitto_pub")
     here = Path(sys.executable)
     monkeypatch.setattr(host_checks, "find_mosquitto", lambda: here)
     monkeypatch.setattr(host_checks, "mosquitto_version", lambda _program: "2.1")
     monkeypatch.setattr(host_checks.shutil, "which", lambda _name: str(here))
-    assert [level(host_checks.check_mqtt_tools(), each) for each in things] == ["ok"] * 2
+    assert [level(host_checks.check_mqtt_tools(), tool) for tool in tools] == ["ok"] * 2
     monkeypatch.setattr(host_checks, "find_mosquitto", lambda: None)
     monkeypatch.setattr(host_checks.shutil, "which", lambda _name: None)
-    assert [level(host_checks.check_mqtt_tools(), each) for each in things] == ["warning"] * 2
+    assert [level(host_checks.check_mqtt_tools(), tool) for tool in tools] == ["warning"] * 2
 
 
 @breaks("OPEN_FILES", "DISK", "MEMORY")
