@@ -11,8 +11,9 @@ from roost.chassis.effects import Publish
 from roost.chassis.log_level import LogLevelController, call_later
 from roost.chassis.logs import configure, get_logger, set_level
 from roost.chassis.metrics import Metrics
-from roost.chassis.testing import MemoryBroker
 from roost.wire.service_messages import LOG_LEVEL, LOG_LEVEL_NOW, Level, LogLevelNow, SetLogLevel
+
+from tests.support.memory_broker import MemoryBroker
 
 ORDER = LOG_LEVEL.format(service="attic")
 

@@ -5,7 +5,8 @@ import queue
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.service import PeriodicTask, publish_final_message
-from roost.chassis.testing import MemoryBroker
+
+from tests.support.memory_broker import MemoryBroker
 
 DEADLINE_S = 60.0
 

@@ -13,8 +13,9 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.runner import Performer, Runner
 from roost.chassis.runner.queue import EffectResult
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.wire.refusal import MALFORMED, RejectedError
+
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 DEADLINE_S = 60.0
 

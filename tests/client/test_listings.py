@@ -11,13 +11,13 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.ports import PublishCallback
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.fetcher import publish_all
 from roost.client.mqtt import retained_marker
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
 
 from tests.conftest import Mosquitto
 from tests.support import limited_brokers
+from tests.support.memory_broker import MemoryBroker
 
 MakeBroker = Callable[..., Mosquitto]
 FILTER = "tasks/+/state"

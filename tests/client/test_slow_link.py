@@ -9,10 +9,11 @@ from types import SimpleNamespace
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.testing import MemoryBroker
 from roost.client import NoBroker
 from roost.client.mqtt import connection
 from roost.client.mqtt.connection import BrokerConnection
+
+from tests.support.memory_broker import MemoryBroker
 
 EACH_S = 15.0
 

@@ -6,7 +6,6 @@ from typing import Any
 
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.server import BlobServer
@@ -15,6 +14,8 @@ from roost.coordinator.adapters.message_decoding import MessageDecoder
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
+
+from tests.support.memory_broker import MemoryBroker
 
 
 class AdapterHarness:

@@ -9,12 +9,13 @@ import httpx
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.adapters.app import create_app
 from roost.dashboard.adapters.credentials import AccessTokens
 from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.local_storage import LocalStorage
+
+from tests.support.memory_broker import MemoryBroker
 
 NAME = "127.0.0.1:8080"
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.errors import BrokerUnavailableError
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
@@ -20,6 +19,7 @@ from roost.manager.core.events import ImageNotOffered, ImageOffered, ImageResolv
 from roost.protocol.task.report import FailureReason
 from roost.wire.blob import Signatures
 
+from tests.support.memory_broker import MemoryBroker
 from tests.support.registry import FakeRegistry, digest
 
 WASM = b"\0asm\x01\0\0\0" + b"offered" * 100_000

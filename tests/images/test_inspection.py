@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.chassis.errors import BrokerUnavailableError
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.images.errors import ImageRejectedError
@@ -25,6 +24,7 @@ from wasmtime import Engine, wat2wasm
 from wasmtime.component import Component
 
 from tests.proplet import components, guests
+from tests.support.memory_broker import MemoryBroker
 from tests.support.registry import FakeRegistry
 
 IMAGES = pytest.mark.parametrize(

@@ -1,12 +1,12 @@
 """The manager's images after a takeover, when they are only in an object store."""
 
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
 from roost.manager.adapters import image_cache
 from roost.manager.core.effects import OfferImage, WithdrawImage
 
+from tests.support.memory_broker import MemoryBroker
 from tests.support.memory_objects import shared_bucket
 from tests.support.seaweedfs import s3_bucket
 

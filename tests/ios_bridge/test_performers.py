@@ -8,7 +8,6 @@ import pytest
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import OutputsDelayed, OutputsSent
 from roost.chassis.errors import BrokerRejectedError, FetchTimeoutError, PacketTooLargeError
-from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.blobs import file_sha256
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.images.registry import Registry
@@ -25,6 +24,7 @@ from roost.protocol.task.sums import PrivateSum
 from roost.sums import PROGRAM
 
 from tests.sums.devices import plan_for
+from tests.support.memory_broker import MemoryTransport
 from tests.support.registry import FakeRegistry
 
 WASM = b"\0asm\1\0\0\0"

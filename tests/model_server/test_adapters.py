@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.model_server.adapters import effect_handlers, model_files, submissions
@@ -59,6 +58,7 @@ from roost.protocol.round.tensorfile import UPDATE_DTYPES, read_layout, view
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import RejectedError
 
+from tests.support.memory_broker import MemoryBroker
 from tests.support.tensor_files import widen_to_f32
 
 from .world import CoreHarness

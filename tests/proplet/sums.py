@@ -2,11 +2,12 @@
 
 from pathlib import Path
 
-from roost.chassis.testing import MemoryTransport
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.adapters.secure_sum.masking import OutputMasker
 from roost.proplet.adapters.secure_sum.plans import VerifiedPlanCache
 from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
+
+from tests.support.memory_broker import MemoryTransport
 
 
 def private_sums(folder: Path, transport: MemoryTransport, name: str = "p1") -> OutputMasker:

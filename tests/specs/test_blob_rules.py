@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 from roost.chassis.ports import Handler
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import (
     blob_messages,
     build_manifest,
@@ -24,6 +23,8 @@ from roost.wire.blob import (
     MAX_BLOB_BYTES,
     Manifest,
 )
+
+from tests.support.memory_broker import MemoryBroker
 
 CHUNKS = 21
 

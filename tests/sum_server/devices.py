@@ -11,7 +11,6 @@ from unittest.mock import patch
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.proplet.adapters.secure_sum.committee import CommitteeMember
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.adapters.secure_sum.masking import OutputMasker
@@ -23,6 +22,7 @@ from roost.sums.masked_addition import Uint32File, add
 from roost.sums.masks import Mask
 
 from tests.proplet.sums import private_sums
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 
 class Killed(BaseException):

@@ -5,12 +5,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from roost.chassis.testing import MemoryTransport
 from roost.protocol.task.sum_thresholds import SumThresholds
 from roost.protocol.task.sums import SumStatus
 from roost.sum_server.core.effects import Add, SendTotal
 from roost.sum_server.core.events import TotalResendRequested
 from roost.sums.fixed_point import encode_text_numbers
+
+from tests.support.memory_broker import MemoryTransport
 
 from .core_harness import SUM, CoreHarness
 from .test_totals import adding

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 from roost.chassis.core import Started
 from roost.chassis.errors import BrokerUnavailableError
-from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.protocol.task.sums import SumStatus
 from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
@@ -19,6 +18,7 @@ from roost.sum_server.core.events import (
 )
 
 from tests.sums.devices import words
+from tests.support.memory_broker import MemoryTransport
 
 from .core_harness import SUM, CoreHarness
 

@@ -15,7 +15,6 @@ from typing import Any, Final
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.chassis.runner.states import EntityStates
-from roost.chassis.testing import MemoryTransport
 from roost.proplet.errors import PropletError
 from roost.protocol.task.sums import OrderSum, PrivateSum, SumAgreed, SumOpened, SumState, SumStatus
 from roost.protocol.task.topics import (
@@ -45,6 +44,7 @@ from roost.sums import masks
 from roost.wire.ids import DERIVED_SEPARATOR
 
 from tests.sums.devices import added, words
+from tests.support.memory_broker import MemoryTransport
 
 from .devices import Board, Killed, set_back
 from .observer import Observer

@@ -11,8 +11,8 @@ from roost.chassis.mqtt.session import Session
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.testing import MemoryBroker
 
+from tests.support.memory_broker import MemoryBroker
 from tests.system.simulation.broker import SimBroker
 from tests.system.simulation.scheduler import Hub
 from tests.system.simulation.session import SimSession

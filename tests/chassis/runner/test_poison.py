@@ -20,10 +20,10 @@ from roost.chassis.runner import Runner
 from roost.chassis.runner.poison_messages import CRASH_WATCH_S, MAX_CRASHES
 from roost.chassis.storage.port import PROCESS
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
 from structlog.testing import capture_logs
 
 from tests.support.hypothesis_settings import examples
+from tests.support.memory_broker import MemoryBroker
 
 HALF: Final = "half of a pair: \ud800"
 

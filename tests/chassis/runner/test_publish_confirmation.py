@@ -14,7 +14,8 @@ from roost.chassis.ports import PublishCallback
 from roost.chassis.runner import Runner
 from roost.chassis.runner.effect_execution import Publisher
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker, MemorySession
+
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 
 @dataclass(frozen=True)

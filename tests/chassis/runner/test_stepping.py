@@ -15,7 +15,8 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.runner import Runner
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
+
+from tests.support.memory_broker import MemoryBroker
 
 
 @dataclass(frozen=True)

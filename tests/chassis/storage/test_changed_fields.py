@@ -16,7 +16,8 @@ from roost.chassis.runner import Runner
 from roost.chassis.runner.queue import InternalEvent
 from roost.chassis.storage.serialization import CheckedState, Serializer
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
+
+from tests.support.memory_broker import MemoryBroker
 
 KEY = ("state", "a")
 

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.errors import FetchTimeoutError
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest, manifest_message
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, Manifest
+
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 SIZES = [1, CHUNK_BYTES, 2 * CHUNK_BYTES + 7]
 

@@ -9,10 +9,11 @@ import pytest
 from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.inbox import Inbox
+
+from tests.support.memory_broker import MemoryBroker
 
 NEVER_S = 3600
 

@@ -15,7 +15,6 @@ from roost.chassis.errors import (
     UnsupportedDigestError,
 )
 from roost.chassis.ports import PublishCallback
-from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.chassis.transfer import hashing
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
@@ -24,6 +23,8 @@ from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import MAX_IN_FLIGHT, MAX_QUEUED_PER_READER, BlobServer
 from roost.wire.blob import BLOB_REQUEST, MAX_RANGE_BYTES, BlobRequest, Manifest
 from roost.wire.refusal import RejectedError
+
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 WAIT_S = 20.0
 

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptBlobError, FetchTimeoutError
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer import fetcher as fetcher_module
 from roost.chassis.transfer import requester
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
@@ -28,6 +27,8 @@ from roost.wire.blob import (
     BlobRequest,
     Manifest,
 )
+
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 SIZE = 5 * CHUNK_BYTES + 7
 CONTENT = random.Random(1).randbytes(SIZE)

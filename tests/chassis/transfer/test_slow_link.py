@@ -13,7 +13,6 @@ from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import FALLBACK_S, RetainedFetcher
 from roost.chassis.transfer.inbox import Inbox
@@ -27,6 +26,8 @@ from roost.wire.blob import (
     PIECE_HEADER,
     BlobRequest,
 )
+
+from tests.support.memory_broker import MemoryBroker
 
 CONTENT = random.Random(1).randbytes(30 * CHUNK_BYTES + 7)
 TIMEOUT_S = 30.0

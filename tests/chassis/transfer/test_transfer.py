@@ -12,7 +12,6 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, CorruptBlobError, FetchTimeoutError
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import (
     BlobFolder,
     blob_messages,
@@ -24,6 +23,8 @@ from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.hashing import BlobHasher
 from roost.wire.blob import CHUNK_BYTES, MANIFEST_CONTENT_TYPE
 from roost.wire.refusal import RejectedError
+
+from tests.support.memory_broker import MemoryBroker
 
 DEADLINE_S = 60.0
 SIZES = [0, 1, CHUNK_BYTES, 20 * CHUNK_BYTES + 7]

@@ -12,13 +12,14 @@ from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.packets import packet_size
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.chassis.transfer.transport import RECONNECT_WINDOW_S, MqttTransport, Transport
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import TOO_LARGE, RejectedError
+
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 WAIT_S = 60.0
 SOON_S = 0.05

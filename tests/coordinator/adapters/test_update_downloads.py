@@ -7,7 +7,6 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 from roost.chassis import writeback
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.partial_files import PartialFiles
@@ -18,6 +17,7 @@ from roost.coordinator.core.effects import CancelFetches, FetchUpdate, FindLost
 from roost.coordinator.core.events import LostUpdatesFound, UpdateFetchFinished
 
 from tests.coordinator.system_harness import update
+from tests.support.memory_broker import MemoryBroker
 
 
 class Site:

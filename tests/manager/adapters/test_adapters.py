@@ -13,7 +13,6 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.manager import __main__ as process
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
@@ -34,6 +33,7 @@ from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
 
 from tests.manager.world import EACH_BINDING
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 AT = 5.0
 

@@ -14,7 +14,6 @@ from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.runner import Runner
 from roost.chassis.service import ServiceComponents
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.manager.adapters.wiring import build
 from roost.manager.bindings import load
 from roost.manager.core import handle as core_module
@@ -23,6 +22,7 @@ from roost.manager.core.handlers.requests import on_request
 from roost.manager.settings import ManagerSettings
 
 from tests.manager.world import EACH_BINDING, EPOCH
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 WAIT_S = 60.0
 JOB = b'{"id": "j1", "image": "oci://r/i:1", "devices": ["p1"], "options": 1}'

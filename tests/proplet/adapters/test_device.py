@@ -9,7 +9,6 @@ from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import ResendRequested, StartRequested, StopRequested
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.proplet.__main__ import build_presence
 from roost.proplet.adapters.data.mounts import Mounts, find_mounts
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
@@ -27,6 +26,7 @@ from roost.wire.refusal import RejectedError
 from roost.wire.topic import matches
 
 from tests.proplet import programs
+from tests.support.memory_broker import MemoryBroker
 
 SPEC = TaskSpec(image="blob:a/" + "0" * 64)
 

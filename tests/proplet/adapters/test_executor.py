@@ -15,7 +15,6 @@ import pytest
 from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted
 from roost.chassis.effects import Publish
 from roost.chassis.errors import SyncFailedError
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
 from roost.proplet.adapters import run_outcome
@@ -42,6 +41,7 @@ from roost.protocol.task.request import TaskSpec
 from roost.protocol.task.topics import FOLLOW, PRINTED
 
 from tests.proplet import guests, programs
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 NOW = 1000.0
 

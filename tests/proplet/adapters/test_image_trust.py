@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from roost.chassis.testing import MemoryTransport
 from roost.images.manifest import MAX_MANIFEST_BYTES
 from roost.images.reference import parse
 from roost.images.registry import Registry
@@ -39,6 +38,7 @@ from roost.proplet.adapters.images.store import ImageStore, SigningKeysError, cr
 from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
 from roost.proplet.settings import PropletSettings
 
+from tests.support.memory_broker import MemoryTransport
 from tests.support.registry import FakeRegistry, digest
 
 WASM = b"\0asm\x01\0\0\0" + b"one" * 100

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.chassis.testing import MemoryTransport
 from roost.images.cancellation import CancelToken
 from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
 from roost.proplet.adapters.images.store import ImageStore
 from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
 
+from tests.support.memory_broker import MemoryTransport
 from tests.support.registry import FakeRegistry, digest
 
 WASM = b"\0asm\x01\0\0\0" + b"one" * 100

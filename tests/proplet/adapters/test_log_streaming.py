@@ -4,10 +4,11 @@ import queue
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.chassis.testing import MemoryBroker
 from roost.proplet.adapters.logs import log_streaming
 from roost.proplet.adapters.logs.log_streaming import LogStreamer
 from roost.protocol.task.topics import FOLLOW, PRINTED
+
+from tests.support.memory_broker import MemoryBroker
 
 
 class Room:

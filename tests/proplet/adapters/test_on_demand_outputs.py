@@ -9,7 +9,6 @@ import pytest
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import ResendRequested
 from roost.agent.task import DataAccess
-from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer import file_publisher
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.file_publisher import FilePublisher
@@ -27,6 +26,7 @@ from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
 from tests.proplet.sums import private_sums
+from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 from .test_private_data import allow
 

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.chassis.testing import MemoryBroker
 from roost.proplet.adapters.logs import output_log
 from roost.proplet.adapters.logs.log_requests import LogRequestHandler, read_page
 from roost.proplet.adapters.logs.output_log import MAX_BYTES_PER_MINUTE, OutputLog
 from roost.protocol.task.logs import LogPage, ReadLog
 from roost.protocol.task.topics import LOG, LOGGED
+
+from tests.support.memory_broker import MemoryBroker
 
 MB = 1024 * 1024
 

@@ -16,7 +16,6 @@ from roost.chassis.errors import (
     PacketTooLargeError,
     PublishDenial,
 )
-from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.proplet.adapters.data.mounts import Mounts
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
@@ -28,6 +27,7 @@ from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.proplet.sums import private_sums
+from tests.support.memory_broker import MemoryTransport
 
 NOW = 1000.0
 SPEC = TaskSpec(

@@ -10,7 +10,6 @@ from roost.agent.effects import SendOutputs
 from roost.agent.events import GuestStarted, OutputsSent
 from roost.agent.task import DataAccess
 from roost.chassis.errors import BrokerRejectedError, PacketTooLargeError, PublishDenial
-from roost.chassis.testing import MemoryTransport
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.proplet.adapters import run_outcome
 from roost.proplet.adapters.data.mounts import Mounts
@@ -30,6 +29,7 @@ from roost.wire.blob import INLINE_LIMIT
 
 from tests.proplet import guests
 from tests.proplet.sums import private_sums
+from tests.support.memory_broker import MemoryTransport
 
 from .test_executor import NOW, Bench
 

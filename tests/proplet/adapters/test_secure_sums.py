@@ -5,7 +5,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.chassis.testing import MemoryTransport
 from roost.proplet.adapters.secure_sum.masking import OutputMasker
 from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
 from roost.proplet.errors import PropletError
@@ -14,6 +13,7 @@ from roost.protocol.task.sums import PartHead, PrivateSum, SummingDevice
 from roost.sums.plan import make_plan
 
 from tests.proplet.sums import private_sums
+from tests.support.memory_broker import MemoryTransport
 
 NAMES = ("p1", "p2", "p3")
 PLAN = "tasks/sums/s/plan"

@@ -15,7 +15,6 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.ports import PublishCallback
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.testing import MemoryBroker
 from roost.proplet.adapters.streams import stdio_lines, subscriptions
 from roost.proplet.adapters.streams.load_balancing import StreamLoadBalancer, assign_device
 from roost.proplet.adapters.streams.stdio_lines import LinePublisher, StreamStats, format_line
@@ -26,6 +25,7 @@ from roost.proplet.guest.output_capture import StdioPipes
 from roost.protocol.task.request import LineFormat, Readers, TaskStream
 
 from tests.proplet import guests, programs
+from tests.support.memory_broker import MemoryBroker
 
 DEADLINE_S = 60.0
 

@@ -15,7 +15,6 @@ from roost.chassis.effects import Publish
 from roost.chassis.metrics import Metrics
 from roost.chassis.runner import Runner
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
 from roost.proplet.adapters.message_decoding import decode, subscriptions
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import DataMountsReported
@@ -23,6 +22,8 @@ from roost.proplet.core.handle import PropletCore
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
 from roost.protocol.task.report import FailureReason, Usage
+
+from tests.support.memory_broker import MemoryBroker
 
 from .test_core import CARD, SPEC
 

@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from roost.chassis.testing import MemoryTransport
 from roost.images.signature import TrustedKey
 from roost.proplet.adapters.update_trial import PostUpdateHealthCheck, run_test_task
 from roost.proplet.guest import GuestOutcome, ModuleCache, Stopper
@@ -31,6 +30,7 @@ from roost.updater.record import PendingReleaseSwitch, UpdateFailure, UpdateReco
 from roost.updater.release_store import INSTALLED, ReleaseStore
 
 from tests.proplet.programs import order
+from tests.support.memory_broker import MemoryTransport
 
 KIND = "python-3.11 x86_64"
 WITHIN_S = 30.0

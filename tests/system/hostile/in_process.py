@@ -20,7 +20,6 @@ from roost.chassis.runner import Runner
 from roost.chassis.runner.effect_execution import Job
 from roost.chassis.service import ServiceComponents, ServiceContext
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.coordinator import __main__ as coordinator
 from roost.coordinator.settings import CoordinatorSettings
@@ -34,6 +33,8 @@ from roost.proplet.core.effects import Execute
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.report import FailureReason
+
+from tests.support.memory_broker import MemoryBroker
 
 WORKLOADS: Final = Path(__file__).parents[3] / "workloads"
 PROPLET: Final = "p9"

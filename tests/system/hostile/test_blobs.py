@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptBlobError, FetchTimeoutError
-from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.chassis.transfer import fetcher
 from roost.chassis.transfer.blobs import blob_messages, build_manifest, manifest_message
 from roost.chassis.transfer.fetcher import MAX_CHUNKS_AHEAD, RetainedFetcher, publish_all
@@ -23,6 +22,8 @@ from roost.proplet.adapters.images.store import ImageStore
 from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, CHUNK_BYTES, Manifest
 from roost.wire.refusal import RejectedError
+
+from tests.support.memory_broker import MemoryBroker, MemorySession
 
 SHA = hashlib.sha256(b"what was asked for").hexdigest()
 

@@ -28,10 +28,11 @@ from roost.chassis.storage.disk_faults import (
     is_storage_error,
 )
 from roost.chassis.storage.store import Store
-from roost.chassis.testing import MemoryBroker
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.wire.service_messages import TROUBLE, ServiceTrouble
+
+from tests.support.memory_broker import MemoryBroker
 
 from .shapes import BASE
 

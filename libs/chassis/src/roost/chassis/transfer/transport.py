@@ -1,6 +1,6 @@
 """The interface through which a task agent's adapters transfer files via the broker.
 
-``MqttTransport`` is the real implementation. The fake ``testing.MemoryTransport`` is held to the
+``MqttTransport`` is the real implementation. The tests' ``MemoryTransport`` is held to the
 same contract.
 """
 
