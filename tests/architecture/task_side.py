@@ -24,6 +24,7 @@ LEARNING_PACKAGES: Final = frozenset(
         "lightgbm", "transformers", "polars", "pyarrow",
         "roost-round-protocol", "roost-coordinator", "roost-model-server", "roost-client-wasm",
         "roost-train", "roost-client", "roost-site", "roost-dashboard", "roost-cli",
+        "roost-data", "roost-stats",
     }
 )  # fmt: skip
 

@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
         ("client-wasm/guest", '"training diverged', "the coordinator, to detect divergence"),
         ("client-wasm/guest", '"cannot open %s', "roost doctor, to detect a missing mount"),
         ("client-wasm/guest", "%s has no column %s", "roost doctor, to detect a renamed column"),
-        ("libs/client/src/roost/tables", 'f"has no column {', "the client, to suggest --leave-out"),
+        ("libs/data/src/roost/tables", 'f"has no column {', "the client, to suggest --leave-out"),
         ("proplet/src", "it ended with exit code {", "roost doctor, and the upgrade's trial"),
         ("proplet/src", '{message} ({hint})"', "the coordinator, to shorten a task's error"),
         ("coordinator/src", '"it is offline, "', "the dashboard, to explain a slow round"),

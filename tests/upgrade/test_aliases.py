@@ -78,3 +78,14 @@ def test_the_training_library_has_the_same_import_hook():
         for module in (import_aliases, _alias_hook)
     )
     assert copy == original
+
+
+@pytest.mark.parametrize("first", ["roost.stats.errors", "roost.client.stats.errors"])
+def test_module_moved_to_another_package_is_one_object_under_both_names(first):
+    code = (
+        f"import {first}, roost.client.deployment\n"
+        "assert roost.client.stats.errors is roost.stats.errors\n"
+        "from roost.client.stats.api import Stats\n"
+        "assert Stats is roost.stats.api.Stats\n"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -14,8 +14,8 @@ from roost.datasets import DatasetError, ModelInput, import_series
 from roost.protocol.round.model import encode_model
 from roost.tables import import_table, merge_schemas
 
-from tests.client.stats.fleet import DATA, LocalFleet, write_csv
 from tests.datasets.graphs import linear
+from tests.stats.fleet import DATA, LocalFleet, write_csv
 
 FOLDER = Path(__file__).parent / "units"
 recordings = pytest.mark.parametrize("folder", sorted(FOLDER.glob("*")), ids=lambda path: path.name)

@@ -12,7 +12,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.site.state_dir import StateDir
 
-from tests.client.stats.fleet import clinics, pool, write_csv
+from tests.stats.fleet import clinics, pool, write_csv
 from tests.support.cli import RunningRoost, up
 from tests.support.ports import free_port
 

@@ -20,10 +20,10 @@ import pytest
 import statsmodels.formula.api as smf
 from lifelines import KaplanMeierFitter
 from roost.client import RoostError, aio, connect
-from roost.client.stats.errors import AnalysisRefusedError, CohortChangedError
 from roost.client_wasm.reference import held_out
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import lock_holder_pid
+from roost.stats.errors import AnalysisRefusedError, CohortChangedError
 from roost.sums.fixed_point import encode_text_numbers
 from roost.tables import import_table
 
@@ -249,7 +249,7 @@ def test_roc_uses_the_held_out_rows_of_enrolled_devices(study):
 
 def test_a_device_that_vanishes_during_a_fit_fails_it_by_name(study, monkeypatch):
     """STAT-060. This test comes last, because the device does not return."""
-    monkeypatch.setattr("roost.client.stats.transport._RECONNECT_S", 0.2)
+    monkeypatch.setattr("roost.stats.transport._RECONNECT_S", 0.2)
 
     def kill_before_a_step(step):
         if step == "secure sum 4: glm":

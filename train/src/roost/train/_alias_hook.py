@@ -19,7 +19,7 @@ class Aliases:
     Args:
         package: The package's full name.
         modules: The current name of each renamed module, by its old name. Both are relative to
-            the package.
+            the package, except for a current name that starts with `roost.`.
         names: For each current module, the current name of each renamed definition, by its old
             name. A method's key is `Class.old_name`, with the class's current name.
     """
@@ -28,15 +28,21 @@ class Aliases:
         self, package: str, modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]
     ) -> None:
         self._package = package
-        self._modules = {f"{package}.{old}": f"{package}.{new}" for old, new in modules.items()}
+        self._modules = {
+            f"{package}.{old}": new if new.startswith("roost.") else f"{package}.{new}"
+            for old, new in modules.items()
+        }
         self._names = {f"{package}.{name}".rstrip("."): table for name, table in names.items()}
 
     def install(self) -> None:
         """Add the aliases to the modules imported so far, and to the others as they load."""
         sys.meta_path.insert(0, self)
         for name, module in list(sys.modules.items()):
-            if f"{name}.".startswith(f"{self._package}."):
+            if self._covers(name):
                 self.add_to(module)
+
+    def _covers(self, name: str) -> bool:
+        return f"{name}.".startswith(f"{self._package}.") or name in self._modules.values()
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -44,7 +50,7 @@ class Aliases:
         """Find a module of the package by its old or current name."""
         if fullname in self._modules:
             return ModuleSpec(fullname, _RedirectingLoader(self._modules[fullname]))
-        if not fullname.startswith(f"{self._package}."):
+        if not self._covers(fullname):
             return None
         # Ask the remaining finders, so that other import hooks still see the package.
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:

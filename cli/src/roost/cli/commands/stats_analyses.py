@@ -13,8 +13,8 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_broker_options
 
 if TYPE_CHECKING:
-    from roost.client.stats.api import Stats
-    from roost.client.stats.results import Result
+    from roost.stats.api import Stats
+    from roost.stats.results import Result
 
 ANALYSES: Final[list[click.Command]] = []
 """The commands, in the order in which they are defined."""
@@ -103,8 +103,8 @@ def _analysis(run: Callable[..., Result]) -> Callable[..., Result]:
 
     @functools.wraps(run)
     def command(call: CommandContext, *, plot: Path | None, **options: Any) -> None:
-        from roost.client.stats.api import Stats  # noqa: PLC0415 - imports NumPy
-        from roost.client.stats.plots import check_plot_file  # noqa: PLC0415 - as above
+        from roost.stats.api import Stats  # noqa: PLC0415 - imports NumPy
+        from roost.stats.plots import check_plot_file  # noqa: PLC0415 - as above
 
         if plot is not None:
             check_plot_file(plot)

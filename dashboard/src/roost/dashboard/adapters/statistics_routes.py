@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from fastapi import APIRouter
 from pydantic import BaseModel, ConfigDict, Field
-from roost.client.stats.errors import AnalysisRefusedError
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
 from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
 from roost.dashboard.adapters.problem_details import HttpProblemError, Refusal
+from roost.stats.errors import AnalysisRefusedError
 from roost.wire.ids import Id
 
 if TYPE_CHECKING:
-    from roost.client.stats.api import Stats
-    from roost.client.stats.options import OptionArguments
+    from roost.stats.api import Stats
+    from roost.stats.options import OptionArguments
 
 _ANALYSIS_SLOTS: Final = threading.BoundedSemaphore(4)
 """Analyses can take minutes, so they do not share the slots of other requests."""

@@ -7,6 +7,12 @@ from typing import Final
 
 from roost.chassis.import_aliases import Aliases
 
+_STATS_MODULES: Final = (
+    "api", "bins", "classification", "columns", "correlation", "cox", "description", "design",
+    "errors", "filters", "fitting", "formulas", "frequencies", "grids", "inference", "moments",
+    "newton", "noise", "options", "plots", "policies", "regression", "results", "study", "survival",
+    "text", "totals", "transport",
+)  # fmt: skip
 _MODULES: Final = {
     "answering": "streaming_inference",
     "architectures": "modeling.architectures",
@@ -50,6 +56,8 @@ _MODULES: Final = {
     "rule": "requests.readiness_rule",
     "sharing": "shared_connection",
     "site": "deployment",
+    "stats": "roost.stats",
+    **{f"stats.{name}": f"roost.stats.{name}" for name in _STATS_MODULES},
     "sums": "requests.secure_aggregation",
     "table": "formatting.text_table",
     "table_models": "tabular.model_builder",

@@ -31,8 +31,8 @@ from roost.client.errors import NoBroker, NotFound, RoostError, UsageError, Wait
 from roost.client.mqtt.asyncio_session import AsyncioSession
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.stats import api as stats_api
 from roost.protocol.round.messages import ExperimentState
+from roost.stats import api as stats_api
 
 __all__ = ["NoBroker", "NotFound", "RoostError", "UsageError", "WaitTimeoutError", "connect"]
 

@@ -11,8 +11,8 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.rounds import ConnectionFactory, Rounds
 from roost.client.state import queries
 from roost.client.state.entities import Proplet
-from roost.client.stats.api import Stats
 from roost.client.tasks import Tasks
+from roost.stats.api import Stats
 
 _COLUMNS: Mapping[str, Callable[[Proplet], object]] = {
     "name": lambda proplet: proplet.name,

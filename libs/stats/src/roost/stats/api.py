@@ -1,0 +1,233 @@
+"""The statistics API: each analysis is a method that returns a `Result`."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Unpack
+
+from roost.client.errors import UsageError
+from roost.client.model_download import fetch_header
+from roost.client.models import find_version
+from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
+from roost.stats import classification, correlation, description, frequencies, regression
+from roost.stats.classification import Classifier
+from roost.stats.cox import cox
+from roost.stats.errors import require_packages
+from roost.stats.options import OptionArguments, Options, check_range
+from roost.stats.results import Result
+from roost.stats.study import Study
+from roost.stats.survival import km
+from roost.stats.transport import open_study
+from roost.tables import schema_from_json
+
+
+class Stats:
+    """The statistics API: analyses of the devices' tables, of which the server sees only totals.
+
+    Every method takes the mount as `data`, and the keyword arguments that
+    `roost.stats.options.Options` describes, such as `where`, `by` and `min_count`. All but
+    `describe`, `histogram` and `roc` need the extra `stats`.
+
+    Every method can raise these errors, from `roost.stats.errors`:
+
+    * `AnalysisRefusedError`: a device owner's policy forbids the analysis.
+    * `CohortChangedError`: a device went offline, or its table was imported again.
+    * `FitError`: separation, collinearity or non-convergence (`glm` and `cox`).
+    """
+
+    def __init__(self, connect: ConnectionFactory) -> None:
+        self._connect = connect
+
+    def describe(
+        self,
+        data: str,
+        columns: Sequence[str] = (),
+        *,
+        quantiles: Sequence[float] = description.QUARTILES,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Summarize columns, by default all. The tables are `numeric` and `categories`."""
+        with self._study("describe", " ".join(_as_list(columns)), data, options) as study:
+            return description.describe(study, _as_list(columns), quantiles)
+
+    def histogram(
+        self,
+        data: str,
+        column: str,
+        *,
+        bins: int | Sequence[float] | None = None,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Count the rows in each bin or category of a column. The table is `bins`.
+
+        Args:
+            data: The mount.
+            column: The column.
+            bins: The edges, or the number of bins. Without `bounds` for the column, that number is
+                approximate, so that the edges are round. None means 20.
+            options: The shared options.
+        """
+        with self._study("histogram", column, data, options) as study:
+            return frequencies.histogram(study, column, bins)
+
+    def crosstab(
+        self, data: str, rows: str, columns: str, **options: Unpack[OptionArguments]
+    ) -> Result:
+        """Cross-tabulate two columns, with a chi-square test. The tables are `cells`, `tests`."""
+        require_packages("crosstab", "scipy")
+        with self._study("crosstab", f"{rows} {columns}", data, options) as study:
+            return frequencies.crosstab(study, rows, columns)
+
+    def corr(
+        self,
+        data: str,
+        columns: Sequence[str] = (),
+        *,
+        confidence: float = 0.95,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Compute Pearson correlations, by default of all numeric columns. The table is `pairs`."""
+        _check_inference("corr", confidence)
+        with self._study("corr", " ".join(_as_list(columns)), data, options) as study:
+            return correlation.corr(study, _as_list(columns), confidence)
+
+    def glm(
+        self,
+        data: str,
+        formula: str,
+        *,
+        family: str = "gaussian",
+        confidence: float = 0.95,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Fit a generalized linear model. The tables are `coefficients` and `fit`.
+
+        Args:
+            data: The mount.
+            formula: The model, such as `died ~ age + smoker`.
+            family: `gaussian`, `binomial` or `poisson`, each with its canonical link.
+            confidence: The confidence level of the intervals.
+            options: The shared options.
+        """
+        _check_inference("glm", confidence, "formulaic")
+        with self._study("glm", f"{formula!r} --family {family}", data, options) as study:
+            return regression.glm(study, formula, family, confidence)
+
+    def km(
+        self,
+        data: str,
+        *,
+        time: str,
+        event: str,
+        step: float | None = None,
+        until: float | None = None,
+        confidence: float = 0.95,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Estimate Kaplan-Meier curves. The tables are `curve`, `summary` and `tests`.
+
+        Args:
+            data: The mount.
+            time: The column of durations.
+            event: A column that is 1 for an event and 0 if censored, or a condition such as
+                `status == dead`.
+            step: The length of the intervals to which times are rounded up; None chooses one.
+            until: The time at which all rows are censored; None is four standard deviations
+                after the mean time.
+            confidence: The confidence level of the bands.
+            options: The shared options. With `by`, a log-rank test compares the groups.
+        """
+        _check_inference("km", confidence)
+        with self._study("km", f"--time {time} --event {event!r}", data, options) as study:
+            return km(study, time, event, step, until, confidence)
+
+    def cox(
+        self,
+        data: str,
+        formula: str,
+        *,
+        time: str,
+        event: str,
+        step: float | None = None,
+        confidence: float = 0.95,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Fit a Cox model, stratified by device. The tables are `coefficients` and `fit`.
+
+        Args:
+            data: The mount.
+            formula: The covariates, such as `age + smoker`.
+            time: See `km`.
+            event: See `km`.
+            step: Round times up to its multiples; None uses exact times.
+            confidence: The confidence level of the intervals.
+            options: The shared options.
+        """
+        _check_inference("cox", confidence, "formulaic")
+        subject = f"{formula!r} --time {time} --event {event!r}"
+        with self._study("cox", subject, data, options) as study:
+            return cox(study, formula, time, event, step, confidence)
+
+    def roc(
+        self,
+        data: str,
+        model: str | None = None,
+        *,
+        version: str | int = "latest",
+        positive: str | None = None,
+        threshold: float = 0.5,
+        bins: int = 1000,
+        all_rows: bool = False,
+        holdout: float | None = None,
+        **options: Unpack[OptionArguments],
+    ) -> Result:
+        """Evaluate a classifier. The tables are `summary`, `confusion`, `calibration` and `curve`.
+
+        Args:
+            data: The mount.
+            model: The name of a model for tables; None means the mount's name.
+            version: `latest`, `best` or a version number.
+            positive: The class whose probability is the score; None means the model's last.
+            threshold: The score from which the confusion matrix counts a row as positive.
+            bins: The number of bins into which scores are rounded.
+            all_rows: Whether to use all labeled rows, rather than those that training holds out.
+            holdout: The training's hyperparameter `holdout`, if it was set.
+            options: The shared options.
+        """
+        classifier = self._classifier(model or data, str(version))
+        with self._study("roc", classifier.topic, data, options) as study:
+            return classification.roc(
+                study,
+                classifier,
+                positive=positive,
+                threshold=threshold,
+                bins=bins,
+                all_rows=all_rows,
+                holdout=holdout,
+            )
+
+    @contextmanager
+    def _study(
+        self, analysis: str, subject: str, data: str, arguments: OptionArguments
+    ) -> Iterator[Study]:
+        options = Options.build(data, **arguments)
+        with self._connect() as wire:
+            yield open_study(wire, analysis, subject, options)
+
+    def _classifier(self, name: str, which: str) -> Classifier:
+        with self._connect() as wire:
+            version = find_version(wire, name, which)
+            schema = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata.get("schema")
+        if schema is None:
+            raise UsageError(f"{name} is not a model for tables (`roost model init --data`)")
+        return Classifier(
+            version.topic, schema_from_json(schema), is_private=version.privacy is not None
+        )
+
+
+def _as_list(columns: Sequence[str]) -> list[str]:
+    return [columns] if isinstance(columns, str) else list(columns)
+
+
+def _check_inference(analysis: str, confidence: float, *packages: str) -> None:
+    require_packages(analysis, "scipy", *packages)
+    check_range("confidence", confidence, 0.5, 0.999999)

@@ -1,0 +1,123 @@
+"""Bins with round edges, and quantiles with error bounds from binned counts."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Final, NamedTuple, Self
+
+from roost.stats.moments import Moments
+from roost.stats.totals import Cell
+
+_MIN_RELATIVE_STEP: Final = 1e-6
+"""Narrower bins would coincide in a column that is stored as float32."""
+_MIN_RELATIVE_STEP_DOUBLE: Final = 1e-13
+_FLOAT32_SPREADS: Final = 16
+"""A column whose mean is more standard deviations from 0 than this is stored as float64."""
+
+
+@dataclass(frozen=True)
+class Bins:
+    """Consecutive intervals. The guest adds a cell below the first and one above the last."""
+
+    edges: tuple[float, ...]
+
+    @classmethod
+    def evenly(cls, low: float, high: float, count: int) -> Self:
+        """Divide a range into bins of equal width, as NumPy does."""
+        step = (high - low) / count
+        return cls((*(low + index * step for index in range(count)), high))
+
+    @classmethod
+    def of_width(cls, low: float, high: float, step: float, *, centred: bool = False) -> Self:
+        """Cover a range with bins whose edges, or else whose centres, are multiples of `step`."""
+        exact, shift = Decimal(repr(step)), Decimal("0.5") if centred else Decimal()
+        first = math.floor(Decimal(repr(low)) / exact + shift)
+        last = max(math.ceil(Decimal(repr(high)) / exact + shift), first + 1)
+        return cls(tuple(float((index - shift) * exact) for index in range(first, last + 1)))
+
+    @property
+    def cells(self) -> int:
+        """The number of the guest's cells: the bins, and the two cells outside them."""
+        return len(self.edges) + 1
+
+    def axis(self, column: str) -> dict[str, Any]:
+        """Return the guest's binned axis for a column (STAT-011)."""
+        return {"column": column, "edges": list(self.edges)}
+
+    def interval(self, cell: Cell) -> tuple[float, float]:
+        """Return the ends of a cell or a run of cells, which are infinite outside the bins."""
+        low = self.edges[cell.first - 1] if cell.first else -math.inf
+        return low, self.edges[cell.last] if cell.last < len(self.edges) else math.inf
+
+
+def round_step(width: float) -> float:
+    """Return the smallest number of the form 1, 2 or 5 times a power of ten that is >= `width`."""
+    exponent = math.floor(math.log10(width))
+    steps = (float(f"{digit}e{exponent}") for digit in (1, 2, 5, 10))
+    return next(step for step in steps if step >= width * (1 - 1e-12))
+
+
+def choose_step(low: float, high: float, count: int, moments: Moments) -> float:
+    """Return a round width that divides a range into at most about `count` distinguishable bins."""
+    is_double = abs(moments.mean) > 2 * _FLOAT32_SPREADS * moments.spread > 0
+    relative = _MIN_RELATIVE_STEP_DOUBLE if is_double else _MIN_RELATIVE_STEP
+    return round_step(max((high - low) / count, relative * max(abs(low), abs(high))) or 1.0)
+
+
+class Estimate(NamedTuple):
+    """An estimate, and the interval that is certain to contain the exact value."""
+
+    value: float
+    low: float
+    high: float
+
+    @property
+    def error(self) -> float:
+        """The largest possible distance from the exact value."""
+        return max(self.value - self.low, self.high - self.value)
+
+
+def quantile_range(moments: Moments, probability: float) -> tuple[float, float]:
+    """Return an interval that contains a quantile, whatever the distribution."""
+    position = (moments.rows - 1) * probability
+    return (
+        _rank_range(moments, math.floor(position))[0],
+        _rank_range(moments, math.ceil(position))[1],
+    )
+
+
+def estimate_quantile(
+    bins: Bins, cells: Sequence[Cell], moments: Moments, probability: float
+) -> Estimate:
+    """Estimate a quantile as pandas defines it, interpolating between the two nearest values."""
+    position = (moments.rows - 1) * probability
+    lower, upper = (
+        _estimate_rank(bins, cells, moments, rank)
+        for rank in (math.floor(position), math.ceil(position))
+    )
+    return Estimate(*(a + (b - a) * (position % 1) for a, b in zip(lower, upper, strict=True)))
+
+
+def _rank_range(moments: Moments, rank: int) -> tuple[float, float]:
+    """Bound the value with a zero-based rank by Cantelli's inequality."""
+    above = moments.rows - 1 - rank
+    return (
+        moments.mean - moments.spread * math.sqrt(above / (rank + 1)),
+        moments.mean + moments.spread * math.sqrt(rank / (above + 1)),
+    )
+
+
+def _estimate_rank(bins: Bins, cells: Sequence[Cell], moments: Moments, rank: int) -> Estimate:
+    least, most = _rank_range(moments, rank)
+    before = 0
+    for cell in cells:
+        rows = cell.rows or 0
+        if before + rows > rank:
+            low, high = bins.interval(cell)
+            if not cell.is_merged and math.isfinite(high - low):
+                return Estimate(float((Decimal(repr(low)) + Decimal(repr(high))) / 2), low, high)
+            low, high = max(low, least), min(high, most)
+            return Estimate(low + (high - low) * (rank - before + 0.5) / rows, low, high)
+        before += rows
+    return Estimate((least + most) / 2, least, most)

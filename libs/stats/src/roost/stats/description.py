@@ -1,0 +1,228 @@
+"""The `describe` analysis: counts, means, standard deviations, quantiles and categories."""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from roost.client.errors import UsageError
+from roost.client_wasm.stats_vectors import MAX_NUMBERS
+from roost.stats.bins import Bins, Estimate, choose_step, estimate_quantile, quantile_range
+from roost.stats.columns import NUMBER, WORDS, Column
+from roost.stats.frequencies import category_rows, noisy_row_count
+from roost.stats.grids import Grid, count_rows, note_withheld
+from roost.stats.moments import MOMENTS_SECTION, Moments, block_moments, sum_moments
+from roost.stats.noise import Noise, calibrate, public_bounds
+from roost.stats.results import Result, Row
+from roost.stats.study import Block, Study
+from roost.stats.totals import Section
+
+QUARTILES: Final = (0.25, 0.5, 0.75)
+_MAX_QUANTILES: Final = 20
+_FINE_BINS: Final = 500
+_MAX_PASSES: Final = 3
+_MIN_ZOOM: Final = 25
+"""The ratio of the binned range to the quantiles' range above which they get another pass."""
+
+
+@dataclass
+class _Numeric:
+    """A numeric column's statistics in each group."""
+
+    column: Column
+    groups: list[tuple[Block, Moments | None]]
+    quantiles: dict[int, list[Estimate]] = field(default_factory=dict)
+
+    @property
+    def published(self) -> dict[int, Moments]:
+        """The moments of the groups that have enough values, by the group's index."""
+        return {block.index: moments for block, moments in self.groups if moments and moments.rows}
+
+
+def describe(study: Study, names: Sequence[str], quantiles: Sequence[float]) -> Result:
+    """Describe the named columns or, if there are none, all of them."""
+    if len(quantiles) > _MAX_QUANTILES or not all(0 < value < 1 for value in quantiles):
+        raise UsageError(
+            f"quantiles must be up to {_MAX_QUANTILES} numbers between 0 and 1, exclusive, got "
+            f"{list(quantiles)}"
+        )
+    study.open(names, everything=not names)
+    columns = _usable_columns(study, names)
+    categorical = [column for column in columns if column.is_categorical]
+    numeric = [column for column in columns if not column.is_categorical]
+    title = f"Description of {study.options.data}"
+    if study.is_noisy:
+        return _describe_with_noise(study, title, numeric, categorical)
+
+    optional = [column.name for column in columns if column.absent]
+    keys = {"optional": optional} if optional else {}
+    summaries = _summarize(study, numeric, keys)
+    for summary in summaries:
+        pooled = Moments.combine(list(summary.published.values()))
+        mean = pooled.mean if pooled.rows else 0
+        study.known_moments[summary.column.name] = (pooled.rows, mean, pooled.spread)
+    if summaries and quantiles and (refusing := study.policies.refusing_quantiles()):
+        study.note(
+            f"Quantiles are omitted: they need fine bins, which the policy of {refusing} does not "
+            "allow. An owner can add `quantiles` to the analyses of `roost stats allow`."
+        )
+        quantiles = ()
+    quantiles = sorted(set(quantiles))
+    if summaries and quantiles:
+        _estimate_quantiles(study, summaries, quantiles, keys)
+        study.note(
+            "Quantiles are estimated from binned counts; `error` bounds their distance from the "
+            "exact ones. Minima and maxima are not released, because each is one person's value."
+        )
+    if any(column.kind == "date" for column in numeric):
+        study.note("For dates, `std` and `error` are in days.")
+    counts = count_rows(study, [Grid.of_categories(column) for column in categorical], **keys)
+    tables = {
+        "numeric": [row for summary in summaries for row in _rows(study, summary, quantiles)],
+        "categories": [
+            row
+            for column, groups in zip(categorical, counts, strict=True)
+            for row in category_rows(study, column, groups)
+        ],
+    }
+    blocks = [b for b, _ in summaries[0].groups] if summaries else [c.block for c in counts[0]]
+    return study.result(title, tables, (block.rows for block in blocks))
+
+
+def _usable_columns(study: Study, names: Sequence[str]) -> list[Column]:
+    usable, options = [], study.options
+    available = [*options.bounds, *options.levels] if study.is_noisy else study.columns
+    for name in dict.fromkeys(names or (n for n in available if n != options.by)):
+        column = study.columns[name]
+        if column.conflict:
+            study.note(f"{name!r} is omitted: {column.conflict}.")
+        elif column.is_categorical and not column.levels and not names:
+            study.note(f"{name!r} is omitted: all its categories are too rare to name.")
+        else:
+            usable.append(column if name in options.bounds else _binary_as_categorical(column))
+            if column.absent:
+                devices = len(study.policies.devices)
+                study.note(
+                    f"{name!r} is absent on {column.absent} of {devices} devices, whose rows "
+                    f"count as missing{study.spelling_hint(name)}."
+                )
+    if not usable:
+        fix = "give --bounds, --levels or --sample" if study.is_noisy else " ".join(study.notes)
+        raise UsageError(f"there is no column to describe{': ' if fix else ''}{fix}")
+    return usable
+
+
+def _binary_as_categorical(column: Column) -> Column:
+    """Treat a column of 0 and 1 as categories, because its mean would reveal a small count."""
+    if column.kind == NUMBER and column.levels and {*column.levels} <= {"0", "1"}:
+        return replace(column, kind=WORDS, levels=("0", "1"))
+    return column
+
+
+def _summarize(study: Study, columns: Sequence[Column], keys: dict[str, Any]) -> list[_Numeric]:
+    summaries = []
+    for batch in study.batches((column, [MOMENTS_SECTION]) for column in columns):
+        blocks = sum_moments(study, [{"column": column.name} for column in batch], **keys).blocks
+        decoded = [(block, block_moments(block)) for block in blocks]
+        summaries += [
+            _Numeric(column, [(block, moments[index]) for block, moments in decoded])
+            for index, column in enumerate(batch)
+        ]
+    return summaries
+
+
+def _estimate_quantiles(
+    study: Study, summaries: Sequence[_Numeric], quantiles: Sequence[float], keys: dict[str, Any]
+) -> None:
+    """Fill in the quantiles, from bins over a range that is certain to contain them."""
+    count = max(1, min(_FINE_BINS, MAX_NUMBERS // (2 * study.block_count) - 12))
+    pending = []
+    for summary in summaries:
+        ranges = [quantile_range(m, q) for m in summary.published.values() for q in quantiles]
+        if ranges:
+            pending.append((summary, min(map(min, ranges)), max(map(max, ranges))))
+    for _ in range(_MAX_PASSES):
+        binned = [
+            (summary, _fine_bins(summary, low, high, count)) for summary, low, high in pending
+        ]
+        grids = [Grid.of_bins(summary.column.name, bins, fine=True) for summary, bins in binned]
+        pending = []
+        for (summary, bins), groups in zip(binned, count_rows(study, grids, **keys), strict=True):
+            cells = {counts.block.index: counts.cells for counts in groups}
+            for index, moments in summary.published.items():
+                summary.quantiles[index] = [
+                    estimate_quantile(bins, cells[index], moments, q)
+                    if moments.spread
+                    else Estimate(moments.mean, moments.mean, moments.mean)
+                    for q in quantiles
+                ]
+            estimates = [estimate for group in summary.quantiles.values() for estimate in group]
+            low, high = min(e.low for e in estimates), max(e.high for e in estimates)
+            is_coarse = 0 < (high - low) * _MIN_ZOOM < bins.edges[-1] - bins.edges[0]
+            if is_coarse and len(quantiles) > 1 and not summary.column.levels:
+                pending.append((summary, low, high))
+
+
+def _fine_bins(summary: _Numeric, low: float, high: float, count: int) -> Bins:
+    """Return bins centred on round numbers, so that integers are estimated exactly."""
+    step = choose_step(low, high, count, Moments.combine(list(summary.published.values())))
+    return Bins.of_width(low, high, step, centred=True)
+
+
+def _rows(study: Study, summary: _Numeric, quantiles: Sequence[float]) -> list[Row]:
+    rows, column = [], summary.column
+    for block, moments in summary.groups:
+        row: Row = {"column": column.name, **block.labels, "kind": column.kind, "unit": column.unit}
+        if moments is None:
+            note_withheld(study)
+            row |= dict.fromkeys(("count", "missing", "mean", "std"))
+        else:
+            row |= {"count": moments.rows, "missing": block.rows - moments.rows}
+            row |= {"mean": moments.mean, "std": moments.std}
+        estimates = summary.quantiles.get(block.index)
+        for index, probability in enumerate(quantiles):
+            row[f"{100 * probability:g}%"] = estimates[index].value if estimates else None
+        if quantiles:
+            row["error"] = max(estimate.error for estimate in estimates) if estimates else None
+        rows.append({**row, "withheld": moments is None})
+    return rows
+
+
+def _describe_with_noise(
+    study: Study, title: str, numeric: Sequence[Column], categorical: Sequence[Column]
+) -> Result:
+    bounds = {column.name: public_bounds(study, column.name) for column in numeric}
+    grids = [Grid.of_categories(column) for column in categorical] or [Grid.of_categories()]
+    noise = calibrate(study, 2 * len(numeric) + len(grids))
+    counts = count_rows(study, grids, privacy=noise.privacy)
+    means: list[Row] = []
+    for batch in study.batches((name, [Section(1, 2)]) for name in bounds):
+        terms = [{"column": n, "low": bounds[n][0], "high": bounds[n][1]} for n in batch]
+        query = {"op": "moments", "terms": terms, "privacy": noise.privacy}
+        blocks = study.sum(query, [Section(1, 2)] * len(batch)).blocks
+        for index, name in enumerate(batch):
+            for block in blocks:
+                count, total = block.sections[index][0].values or (0, 0)
+                mean = _noisy_mean(count, total, bounds[name], noise)
+                means.append({"column": name, **block.labels, "count": round(count), **mean})
+    if numeric:
+        study.note(
+            "Values are clipped to their bounds; `noise` is the approximate standard deviation of "
+            "a mean's noise. Standard deviations and quantiles are not available with noise."
+        )
+    categories = [
+        row
+        for column, groups in zip(categorical, counts, strict=False)
+        for row in category_rows(study, column, groups)
+    ]
+    tables = {"numeric": means, "categories": categories}
+    return study.result(title, tables, [], noisy_rows=noisy_row_count(counts[0]), **noise.details)
+
+
+def _noisy_mean(count: float, total: float, bounds: tuple[float, float], noise: Noise) -> Row:
+    """Estimate a mean from noisy sums (STAT-051); give none if the count may be pure noise."""
+    if count < 3 * noise.std:
+        return {"mean": None, "noise": None}
+    middle, half = (bounds[0] + bounds[1]) / 2, (bounds[1] - bounds[0]) / 2
+    ratio = min(1.0, max(-1.0, total / count))
+    return {"mean": middle + half * ratio, "noise": half * noise.std * math.hypot(1, ratio) / count}

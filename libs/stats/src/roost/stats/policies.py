@@ -1,0 +1,314 @@
+"""The devices of an analysis, and checks against the policies that their owners publish.
+
+Devices enforce their policies themselves. These checks only fail early, and explain the fix.
+"""
+
+import difflib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Self
+
+from roost.client.errors import NotFound, RoostError, UsageError
+from roost.protocol.task.accounting import Renyi
+from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.privacy_budgets import Budget, format_epsilon
+from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
+from roost.stats.columns import other_spellings
+from roost.stats.errors import AnalysisRefusedError
+from roost.stats.options import Options
+from roost.wire.name_lists import abbreviate_names
+
+NOISY_ANALYSES: Final = ("describe", "histogram", "crosstab")
+"""The analyses that support differential privacy."""
+_NAMES_SHOWN: Final = 8
+_CELL_FIXES: Final = {
+    "histogram": "use fewer --bins",
+    "km": "use a longer --step, or an earlier --until",
+    "glm": "remove rare categories and terms",
+    "cox": "remove rare categories and terms",
+}
+
+
+def list_devices(names: Iterable[str]) -> str:
+    """Join device names, abbreviating a long list."""
+    return abbreviate_names(list(names), _NAMES_SHOWN)
+
+
+def suggest_column(name: str, known: Iterable[str]) -> str:
+    """Return ` (did you mean 'x'?)` for the known column closest to a name; empty if none is."""
+    names = sorted(known)
+    close = other_spellings(name, names) or difflib.get_close_matches(name, names, n=1)
+    return f" (did you mean {close[0]!r}?)" if close else ""
+
+
+@dataclass(frozen=True)
+class Policies:
+    """The selected devices, with the policies for the statistics guest on one mount.
+
+    Attributes:
+        mount: The mount.
+        image: The reference of the statistics guest.
+        presences: The presence of each selected device, sorted by name.
+        offline: The devices that may have the mount, but were left out because they are offline.
+        outdated: The devices for whose sake `image` is the guest of an earlier release.
+    """
+
+    mount: str
+    image: str
+    presences: tuple[Presence, ...]
+    offline: tuple[str, ...] = ()
+    outdated: tuple[str, ...] = ()
+
+    @classmethod
+    def select(cls, presences: Iterable[Presence], options: Options, image: str) -> Self:
+        """Select the requested devices, or else all online devices that have the mount.
+
+        Raises:
+            RoostError: If a requested device cannot take part, or there are too few.
+        """
+        known = {p.proplet_id: p for p in sorted(presences, key=lambda p: p.proplet_id)}
+        mount, names = options.data, sorted(set(options.devices))
+        away = [name for name, p in known.items() if not _is_available(p)]
+        if names:
+            _check_requested(known, names, mount, away)
+            offline = []
+        else:
+            names = [name for name, p in known.items() if mount in p.mounts and name not in away]
+            # A last will lists the mounts of the moment when the device connected.
+            offline = [
+                name for name in away if mount in known[name].mounts or _is_lost(known[name])
+            ]
+        absent = f" (offline or draining: {list_devices(offline)})" if offline else ""
+        if not names:
+            mounts = sorted({name for presence in known.values() for name in presence.mounts})
+            raise NotFound(
+                f"no online device has the data {mount!r}{absent}; devices have "
+                f"{list_devices(mounts) or 'none'}. Owners add a table with `roost data import`"
+            )
+        if not MIN_SUM_DEVICES <= len(names) <= MAX_SUM_DEVICES:
+            raise RoostError(
+                f"a secure sum needs {MIN_SUM_DEVICES} to {MAX_SUM_DEVICES:,} devices, but "
+                f"{mount!r} is available on {len(names)}: {list_devices(names)}{absent}"
+            )
+        return cls(mount, image, tuple(known[name] for name in names), tuple(offline))
+
+    @property
+    def devices(self) -> tuple[str, ...]:
+        """The names of the selected devices."""
+        return tuple(presence.proplet_id for presence in self.presences)
+
+    def budgets(self) -> dict[str, Budget]:
+        """Return the mount's privacy budget on each device that has one."""
+        return {
+            p.proplet_id: p.budgets[self.mount] for p in self.presences if self.mount in p.budgets
+        }
+
+    def allowed_columns(self) -> set[str] | None:
+        """Return the columns that every owner allows; None if no owner restricts them."""
+        lists = [names for presence in self.presences for names in self._column_lists(presence)]
+        return set.intersection(*lists) if lists else None
+
+    def possible_typos(self, names: Iterable[str]) -> list[str]:
+        """Return the forbidden names that resemble an allowed one, if their absence can be checked.
+
+        That needs a device whose owner lets it name all its columns.
+        """
+        allowed = self.allowed_columns()
+        if allowed is None or all(map(self._column_lists, self.presences)):
+            return []
+        return [name for name in names if name not in allowed and suggest_column(name, allowed)]
+
+    def refusing_quantiles(self) -> str:
+        """Return the names of the devices whose policy forbids quantiles; empty if none does."""
+        return self.refusing(["quantiles"])
+
+    def refusing(self, analyses: Sequence[str]) -> str:
+        """Return the names of the devices that allow none of the analyses; empty if all do."""
+        return list_devices(
+            presence.proplet_id
+            for presence in self.presences
+            if not all(any(_allows(s, name) for name in analyses) for s in self._settings(presence))
+        )
+
+    def requiring(self, image: str) -> tuple[str, ...]:
+        """Return the devices whose consent or terms cover `image`, but not the selected guest."""
+        mount = self.mount
+        return tuple(
+            p.proplet_id
+            for p in self.presences
+            if (p.may_read(mount, image) and not p.may_read(mount, self.image))
+            or any(t not in p.policies_for(mount, self.image) for t in p.policies_for(mount, image))
+        )
+
+    def check(self, analysis: str, columns: Sequence[str], options: Options) -> None:
+        """Reject an analysis that a published policy forbids.
+
+        Raises:
+            UsageError: If `epsilon` is given for an analysis that does not support it.
+            AnalysisRefusedError: If a device would refuse it.
+        """
+        if options.epsilon is not None and analysis not in NOISY_ANALYSES:
+            raise UsageError(
+                f"{analysis} does not support --epsilon; only {', '.join(NOISY_ANALYSES)} do"
+            )
+        _refuse(
+            (presence.proplet_id, reason)
+            for presence in self.presences
+            for reason in self._objections(
+                presence,
+                analysis,
+                columns,
+                is_noisy=options.epsilon is not None,
+                per_device=options.per_device,
+            )
+        )
+
+    def check_budgets(self, cost: Renyi) -> None:
+        """Raise `AnalysisRefusedError` if a device's privacy budget cannot cover a cost."""
+        _refuse(
+            (
+                device,
+                budget.problem
+                or f"{budget.describe()}, and this analysis would make it "
+                f"{format_epsilon(budget.epsilon_after(cost))}; use a smaller --epsilon",
+            )
+            for device, budget in self.budgets().items()
+            if not budget.allows(cost)
+        )
+
+    def explain_refusal(
+        self, device: str, message: str | None, analysis: str, query: Mapping[str, Any]
+    ) -> str:
+        """Add the possible rules and their fixes to a device's refusal, which names neither."""
+        presence = self.presences[self.devices.index(device)]
+        objections = self._objections(
+            presence,
+            analysis,
+            query.get("columns", ()),
+            is_noisy="privacy" in query,
+            per_device="devices" in query,
+        )
+        if objection := next(objections, None):  # The policy changed after `check`.
+            return objection
+        settings = self._settings(presence)
+        cell, subset = (_largest(settings, key) for key in ("min_cell", "min_subset"))
+        rules = []
+        if cell and query["op"] not in ("discover", "products"):
+            fix = _CELL_FIXES.get(analysis, "leave out columns with rare categories")
+            rules.append(f"a cell has fewer than {cell} of its people (min_cell), so {fix}")
+        if (least := max(cell, subset)) and query["op"] == "discover":
+            rules.append(f"the table has fewer than {least} people (min_subset)")
+        elif least:
+            rules.append(
+                f"the table, the selection, the rows left out or a group has fewer than {least} of "
+                "its people (min_subset), so widen --where or drop --by"
+            )
+            if query["op"] in ("glm", "cox"):
+                rules.append("it has too few people for so many terms, so simplify the model")
+        reason = (message or "its owner's policy forbids it").rstrip(".")
+        if not rules:
+            return reason
+        rules.append("the owner changed the policy in the last few seconds, so try again")
+        return f"{reason}. Possible causes: {'; or '.join(rules)}"
+
+    def _column_lists(self, presence: Presence) -> list[set[str]]:
+        lists = (_names(settings, "columns") for settings in self._settings(presence))
+        return [set(names) for names in lists if names is not None]
+
+    def _settings(self, presence: Presence) -> list[Mapping[str, Any]]:
+        policies = presence.policies_for(self.mount, self.image)
+        return [policy.settings for policy in policies if policy.settings is not None]
+
+    def _objections(
+        self,
+        presence: Presence,
+        analysis: str,
+        columns: Sequence[str],
+        *,
+        is_noisy: bool,
+        per_device: bool,
+    ) -> Iterator[str]:
+        allow = f"`roost stats allow --data {self.mount}"
+        if not presence.supports_secure_sums:
+            yield "it does not support secure sums; upgrade it, or leave it out with --devices"
+        if presence.may_read(self.mount, self.image) is False:
+            yield f"this release's statistics guest is not allowed; the owner can run {allow}`"
+            return
+        if (least := presence.min_sum_size(self.mount, self.image)) > len(self.presences):
+            yield f"a sum must have {least} devices, but this one has {len(self.presences)}"
+        if self.mount in presence.budgets and not is_noisy:
+            yield (
+                "the data has a privacy budget, so results need noise; add --epsilon, which "
+                f"{', '.join(NOISY_ANALYSES)} support"
+            )
+        settings = self._settings(presence)
+        if not all(_allows(entry, analysis) for entry in settings):
+            yield f"{analysis} is not allowed; the owner can add it to {allow} --analyses`"
+        lists = self._column_lists(presence)
+        if forbidden := [name for name in columns if any(name not in names for names in lists)]:
+            hint = suggest_column(forbidden[0], set.intersection(*lists))
+            yield (
+                f"the column {', '.join(map(repr, forbidden))} is not allowed{hint}; leave it out, "
+                f"or the owner can add it to {allow} --columns`"
+            )
+        if per_device and not (settings and all(e.get("per_device") for e in settings)):
+            yield f"results per device are not allowed; the owner can run {allow} --per-device`"
+
+
+def _is_available(presence: Presence) -> bool:
+    return presence.status is PresenceStatus.ONLINE and not presence.draining
+
+
+def _is_lost(presence: Presence) -> bool:
+    is_capable = presence.supports_secure_sums
+    return presence.status is PresenceStatus.OFFLINE and not presence.stopped and is_capable
+
+
+def _check_requested(
+    known: Mapping[str, Presence], names: Sequence[str], mount: str, away: Sequence[str]
+) -> None:
+    if unknown := [name for name in names if name not in known]:
+        raise NotFound(f"unknown device {list_devices(unknown)}; run `roost proplet list`")
+    if offline := [name for name in names if name in away]:
+        raise RoostError(f"offline or draining: {list_devices(offline)}; wait, or change --devices")
+    if lacking := [name for name in names if mount not in known[name].mounts]:
+        raise NotFound(f"no data {mount!r} on {list_devices(lacking)}; change --devices")
+
+
+def _names(settings: Mapping[str, Any], key: str) -> list[str] | None:
+    value = settings.get(key)
+    return [str(name) for name in value] if isinstance(value, list | tuple) else None
+
+
+def _largest(settings: Iterable[Mapping[str, Any]], key: str) -> int:
+    return max((s[key] for s in settings if isinstance(s.get(key), int)), default=0)
+
+
+def _allows(settings: Mapping[str, Any], analysis: str) -> bool:
+    """Return whether an owner's settings allow an analysis (STAT-042, STAT-045)."""
+    listed = _names(settings, "analyses")
+    if listed is not None:
+        return analysis in listed
+    return analysis not in ("quantiles", "roc") or not _largest([settings], "min_cell")
+
+
+def refusal(reasons: Iterable[tuple[str, str]], verb: str) -> AnalysisRefusedError | None:
+    """Return the error for pairs of a device and its reason; None if there are none."""
+    by_reason: dict[str, list[str]] = defaultdict(list)
+    for device, reason in reasons:
+        by_reason[reason].append(device)
+    lines = [
+        f"{list_devices(names)} {verb} the analysis: {why}" for why, names in by_reason.items()
+    ]
+    devices = sorted({name for names in by_reason.values() for name in names})
+    return (
+        AnalysisRefusedError("\n".join(lines), devices=devices, reasons={**by_reason})
+        if lines
+        else None
+    )
+
+
+def _refuse(reasons: Iterable[tuple[str, str]]) -> None:
+    if (error := refusal(reasons, "would refuse")) is not None:
+        raise error

@@ -1,0 +1,214 @@
+"""The `glm` analysis: linear, logistic and Poisson regression."""
+
+import math
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import numpy as np
+from roost.client.errors import UsageError
+from roost.client_wasm.stats_vectors import REAL_DIGITS
+from roost.stats import fitting
+from roost.stats.design import INTERCEPT, Scaling, Term, binary_term, build_terms, numeric_term
+from roost.stats.errors import FitError
+from roost.stats.fitting import GroupFit
+from roost.stats.formulas import Formula, parse_formula, uses_all_columns
+from roost.stats.moments import Moments
+from roost.stats.newton import Evaluation, NewtonFit
+from roost.stats.results import Result, Row
+from roost.stats.study import Study
+from roost.stats.totals import decode_reals, single_cell
+
+GAUSSIAN, BINOMIAL, POISSON = FAMILIES = ("gaussian", "binomial", "poisson")
+_TITLES: Final = {GAUSSIAN: "Linear", BINOMIAL: "Logistic", POISSON: "Poisson"}
+_RATIOS: Final = {BINOMIAL: "odds_ratio", POISSON: "rate_ratio"}
+_DOMAINS: Final = {BINOMIAL: "0 or 1", POISSON: "0 or more"}
+_STATISTICS: Final = 3
+"""The deviance, Pearson's chi-square and the log-likelihood precede the score."""
+_EXACT_FIT: Final = 1e-18
+_OVERDISPERSED: Final = 1.5
+
+
+def open_formula(study: Study, text: str, *others: str) -> Formula:
+    """Parse a formula, and open the study for its columns and for `others`, which `.` excludes."""
+    formula = parse_formula(text)
+    if not uses_all_columns(text):
+        study.open([*formula.columns, *others])
+        return formula
+    study.open([*formula.columns, *others], everything=True)
+    excluded = {*others, study.options.by, formula.response and formula.response.column}
+    return parse_formula(text, [name for name in study.columns if name not in excluded])
+
+
+@dataclass(frozen=True)
+class _Model:
+    """A GLM on a standardized design. A Gaussian response is standardized too."""
+
+    family: str
+    scaling: Scaling
+    response: Term
+    offset: Term | None
+    center: float
+    scale: float
+
+    @property
+    def has_intercept(self) -> bool:
+        return not self.scaling.terms[0].factors
+
+    @property
+    def unit(self) -> float:
+        """The size of one unit of the guest's response, in the formula's units."""
+        return self.scale * self.response.multiplier
+
+    def to_query(self) -> dict[str, Any]:
+        scaling = {"center": self.center, "scale": self.scale} if self.family == GAUSSIAN else {}
+        query = {"op": "glm", "family": self.family, "terms": self.scaling.to_query()}
+        if self.offset is not None:
+            query["offset"] = self.offset.to_query(scale=self.unit / self.offset.multiplier)  # type: ignore[assignment]
+        return {**query, "response": self.response.to_query(**scaling)}
+
+
+def glm(study: Study, text: str, family: str, confidence: float) -> Result:
+    """Fit a generalized linear model with the canonical link."""
+    if family not in FAMILIES:
+        raise UsageError(f"family must be one of {', '.join(FAMILIES)}, got {family!r}")
+    if "~" not in text or text.lstrip().startswith("~"):
+        raise UsageError(f"the formula needs a response, as in 'died ~ age + sex', got {text!r}")
+    formula = open_formula(study, text)
+    assert formula.response is not None
+    response = (binary_term if family == BINOMIAL else numeric_term)(study, formula.response)
+    if family == POISSON and response.multiplier != 1:
+        raise UsageError(f"{response.name} must be a count, so it cannot be scaled")
+    offset = None if formula.offset is None else numeric_term(study, formula.offset)
+    terms = [Term(INTERCEPT)] if formula.has_intercept else []
+    terms += build_terms(study, formula, has_intercept=formula.has_intercept)
+    if not terms:
+        raise UsageError(f"the formula {text!r} has no terms")
+
+    size = len(terms)
+    groups = fitting.start_groups(study, [*terms, response, *filter(None, [offset])], size)
+    moments = fitting.pooled(groups)
+    scaling = Scaling.of(terms, moments[:size], centred=formula.has_intercept)
+    model = _Model(family, scaling, response, offset, 0.0, 1.0)
+    if family == GAUSSIAN:
+        own = Scaling.of([response], moments[size : size + 1], centred=formula.has_intercept)
+        model = replace(model, center=float(own.centers[0]), scale=float(own.scales[0]))
+    undefined = (
+        f"the {family} family needs a response that is {_DOMAINS.get(family, 'finite')}, but "
+        f"{response.name} has other values; use a condition such as I({response.name} > 0)"
+    )
+    for group in groups:
+        if group.error is None:
+            _start(model, group, undefined, study.options.min_count)
+    sections = [single_cell(2 + REAL_DIGITS * (_STATISTICS + size + size * (size + 1) // 2))]
+    fitted = fitting.iterate(
+        study, groups, model.to_query(), sections, lambda g: _evaluate(model, g), undefined
+    )
+    summaries = [_summarize(study, model, group, confidence) for group in fitted]
+    tables = {
+        "coefficients": [row for rows, _ in summaries for row in rows],
+        "fit": [row for _, row in summaries],
+    }
+    used = (group.rows for group in groups)
+    details: dict[str, Any] = {"formula": text, "family": family, "confidence": confidence}
+    return study.result(f"{_TITLES[family]} regression: {text}", tables, used, **details)
+
+
+def _start(model: _Model, group: GroupFit, undefined: str, min_count: int) -> None:
+    """Start a group's fit at the model with only an intercept, or record why it has none."""
+    terms = model.scaling.terms
+    response: Moments = group.moments[len(terms)]
+    mean, name = response.mean, model.response.name
+    if (model.family != GAUSSIAN and mean < 0) or (model.family == BINOMIAL and mean > 1):
+        raise UsageError(f"cannot fit the model: {undefined}")
+    if not response.spread and (model.family != POISSON or not mean):
+        problem = f"the response {name} is constant in the rows used"
+        group.error = FitError(problem, reason="separation", terms=[name])
+        return
+    if model.family == BINOMIAL and response.minority < min_count:
+        problem = f"an outcome of {name} has fewer than {min_count} rows; lower --min-count"
+        group.error = FitError(problem, reason="too_few_rows", terms=[name])
+        return
+    if model.family == BINOMIAL:
+        intercept, variance = math.log(mean / (1 - mean)), mean * (1 - mean)
+    elif model.family == POISSON:
+        intercept, variance = math.log(mean), mean
+    else:
+        intercept, variance = (mean - model.center) / model.scale, 1.0
+    if model.offset is not None:
+        intercept -= group.moments[-1].mean * model.offset.multiplier / model.unit
+    start = np.zeros(len(terms))
+    start[0] = intercept if model.has_intercept else 0.0
+    names = [term.name if term.factors else "" for term in terms]
+    weight = response.rows * (variance if model.has_intercept else min(variance, 1.0))
+    group.newton = NewtonFit(names, start, weight, is_linear=model.family == GAUSSIAN)
+
+
+def _evaluate(model: _Model, group: GroupFit) -> Evaluation:
+    values = group.block.sections[0][0].values or ()
+    deviance, _, _, *derivatives = decode_reals(values[2:])
+    if model.family == GAUSSIAN and deviance < _EXACT_FIT * values[1]:
+        names = [term.name for term in model.scaling.terms if term.factors]
+        raise FitError(
+            f"the response {model.response.name} is an exact linear function of "
+            f"{', '.join(names)}, so there are no standard errors",
+            reason="collinearity",
+            terms=names,
+        )
+    return Evaluation.unpack(-deviance / 2, derivatives, len(model.scaling.terms))
+
+
+def _null_deviance(model: _Model, start: Evaluation) -> float | None:
+    """Return the deviance with only the intercept and the offset; None if it needs another fit."""
+    if not model.has_intercept or (model.offset is not None and model.family == BINOMIAL):
+        return None
+    gain = 0.0
+    if model.family == POISSON:  # The best intercept scales the fitted total to the observed one.
+        residual, fitted = float(start.score[0]), float(start.information[0, 0])
+        gain = (fitted + residual) * math.log1p(residual / fitted) - residual
+    return -2 * (start.objective + gain) * model.unit**2
+
+
+def _summarize(
+    study: Study, model: _Model, group: GroupFit, confidence: float
+) -> tuple[list[Row], Row]:
+    """Return a converged group's coefficients and its fit statistics, in the formula's units."""
+    fit, terms = group.newton, model.scaling.terms
+    assert fit is not None
+    people, rows, *digits = group.block.sections[0][0].values or ()
+    deviance, pearson, likelihood = decode_reals(digits)[:_STATISTICS]
+    fitting.note_repeated_rows(study, people, rows)
+    freedom, is_gaussian = rows - len(terms), model.family == GAUSSIAN
+    mapping = model.scaling.to_original_units() * model.unit
+    estimates = mapping @ fit.coefficients
+    estimates[0] += model.center * model.response.multiplier
+    covariance = mapping @ fit.covariance @ mapping.T * (deviance / freedom if is_gaussian else 1)
+    coefficients = fitting.coefficient_rows(
+        group,
+        terms,
+        estimates,
+        covariance,
+        confidence,
+        ratio=_RATIOS.get(model.family),
+        freedom=freedom if is_gaussian else None,
+    )
+    if (null := _null_deviance(model, fit.first)) is None:
+        study.note(
+            "There is no null deviance for a model without an intercept, or a logistic model with "
+            "an offset. Fit the null model separately to compare deviances."
+        )
+    deviance *= model.unit**2
+    row: Row = {**group.block.labels, "n": rows, "df_resid": freedom}
+    row |= {"deviance": deviance, "null_deviance": null}
+    if is_gaussian:
+        likelihood = -rows / 2 * (math.log(2 * math.pi * deviance / rows) + 1)
+        row |= {"sigma": math.sqrt(deviance / freedom)}
+        row |= {"r_squared": 1 - deviance / null if null else None}
+    else:
+        row["pearson_chi2"] = pearson
+    if model.family == POISSON and pearson > _OVERDISPERSED * freedom:
+        study.note(
+            f"{group.block.prefix}The counts are overdispersed (Pearson's chi-square is "
+            f"{pearson / freedom:.2g} times its degrees of freedom), so intervals are too narrow."
+        )
+    row |= {"log_likelihood": likelihood, "aic": 2 * len(terms) - 2 * likelihood}
+    return coefficients, {**row, "iterations": fit.steps}

@@ -1,0 +1,534 @@
+"""One analysis as a sequence of secure sums over an unchanging cohort."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final, Protocol, TypeVar
+
+from roost.client.errors import RoostError, UsageError
+from roost.client_wasm.reference import fnv1a
+from roost.client_wasm.stats_vectors import MAX_NUMBERS, NAME_CELL_SIZE, decode_names
+from roost.protocol.task.sum_thresholds import BELOW_THRESHOLD, MAX_RANGES, WITHHELD, SumThresholds
+from roost.protocol.task.sums import MIN_SUM_DEVICES
+from roost.stats.columns import (
+    NUMBER,
+    OTHER,
+    UNKNOWN,
+    WORDS,
+    Column,
+    merge_columns,
+    other_spellings,
+)
+from roost.stats.errors import CohortChangedError
+from roost.stats.filters import MAX_CONDITIONS, Condition, parse_filter
+from roost.stats.options import Options
+from roost.stats.policies import Policies, suggest_column
+from roost.stats.results import Cohort, Result, Row, to_json_types
+from roost.stats.site_comparison import SiteComparison, schema_warnings
+from roost.stats.totals import Cell, Copy, Layout, Section
+from roost.wire.name_lists import abbreviate_names
+
+Item = TypeVar("Item")
+
+_NAME_CELLS: Final = (200, 1200, 5000)
+"""The sizes of the table of names, tried in turn until one can be decoded."""
+_FEW_COLUMNS: Final = 12
+_MAX_COLUMNS: Final = 256
+_MAX_BATCH: Final = 100
+_LOCATOR_MODULUS: Final = 2**31 - 1
+_NAMES_SHOWN: Final = 30
+
+
+class Summer(Protocol):
+    """A way to add the devices' answers to a query."""
+
+    def __call__(
+        self, query: Mapping[str, Any], thresholds: SumThresholds | None, model: str | None
+    ) -> str:
+        """Return the published total over all devices. `model` is a model version's topic."""
+
+
+@dataclass(frozen=True)
+class Block:
+    """One group's part of a total.
+
+    Attributes:
+        index: The group's position among all groups of all copies, including empty ones.
+        labels: The group's `device` and `group`, as far as the results are split by them.
+        rows: The number of rows in the group; 0 under differential privacy.
+        sections: The cells of each section.
+    """
+
+    index: int
+    labels: dict[str, str]
+    rows: int
+    sections: list[list[Cell]]
+
+    @property
+    def prefix(self) -> str:
+        """The group's name at the start of a message, such as `clinic-1, f: `."""
+        return f"{', '.join(self.labels.values())}: " if self.labels else ""
+
+
+@dataclass(frozen=True)
+class Total:
+    """A decoded total: the blocks of the groups that have rows, and the header's flags."""
+
+    blocks: list[Block]
+    has_undefined: bool
+    has_overflow: bool
+
+
+class Study:
+    """The state that the sums of one analysis share: columns, filter, groups and cohort.
+
+    Attributes:
+        analysis: The name of the analysis, such as `glm`.
+        options: The shared options.
+        policies: The devices and their owners' published policies.
+        columns: The columns that the analysis reads, by name. `open` fills it.
+        by_axis: The guest's axis for the groups; None without `by`. `open` sets it.
+        notes: The caveats collected for the result.
+        known_moments: The rows, mean and standard deviation of columns, if the analysis computed
+            them. The comparison of the devices then publishes no moments of its own.
+    """
+
+    def __init__(self, analysis: str, options: Options, policies: Policies, summer: Summer) -> None:
+        self.analysis, self.options, self.policies = analysis, options, policies
+        self.columns: dict[str, Column] = {}
+        self.by_axis: dict[str, Any] | None = None
+        self.notes: list[str] = []
+        self.known_moments: dict[str, Sequence[float]] = {}
+        self._compared: dict[str, Column] = {}
+        self._all_names: list[str] | None = None
+        self._table_people = 0
+        self._filter_only: set[str] = set()
+        self._model_terms: list[Mapping[str, Any]] = []
+        self._has_withheld = False
+        self._counted: set[str] = set()
+        self._summer = summer
+        self._clauses = [clause for text in options.filters for clause in parse_filter(text)]
+        if sum(map(len, self._clauses)) > MAX_CONDITIONS:
+            raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
+        self._shared: dict[str, Any] = {}
+        self._group_rows: list[list[int]] = []
+        self._snapshot: tuple[int, int] | None = None
+        self._size: tuple[int, int] | None = None
+        self._sums = 0
+
+    @property
+    def is_noisy(self) -> bool:
+        """Whether the analysis uses differential privacy."""
+        return self.options.epsilon is not None
+
+    @property
+    def group_names(self) -> list[str]:
+        """The names of the groups of `by`, in the guest's order; empty without `by`."""
+        return [] if self.by_axis is None else [*self.by_axis["levels"], OTHER]
+
+    @property
+    def block_count(self) -> int:
+        """The number of blocks in a vector, including those of empty groups."""
+        return len(self._selections) * max(1, len(self.group_names))
+
+    @property
+    def _selections(self) -> list[str]:
+        if not self.options.per_device:
+            return ["the selection"]
+        return [f"the selection on {device}" for device in self.policies.devices]
+
+    def note(self, text: str) -> None:
+        """Add a caveat to the result, unless it already has it."""
+        if text not in self.notes:
+            self.notes.append(text)
+
+    def open(self, names: Iterable[str], *, everything: bool = False) -> None:
+        """Check the owners' policies, then look up the columns and determine the groups.
+
+        Args:
+            names: The columns that the analysis reads, apart from those of `where` and `by`.
+            everything: Whether to look up all other allowed columns too.
+
+        Raises:
+            AnalysisRefusedError: If a published policy forbids the analysis.
+            UsageError: If a column does not exist, or cannot be pooled.
+        """
+        by = self.options.by
+        selecting = [c.column for clause in self._clauses for c in clause]
+        names = list(names)
+        self._filter_only = set() if everything else {n for n in selecting if n not in (*names, by)}
+        selecting += [] if by is None else [by]
+        needed = list(dict.fromkeys([*names, *selecting]))
+        self._check_spelling(needed)
+        self.policies.check(self.analysis, needed, self.options)
+        if self.is_noisy:
+            public = [*self.options.bounds, *self.options.levels] if everything else []
+            self.columns = {name: Column(name, UNKNOWN) for name in (*public, *needed)}
+        elif everything or needed:
+            self.columns = self._discover(self._allowed_columns() if everything else needed)
+        self._add_compared(self.columns)
+        for name, levels in self.options.levels.items():
+            if name in self.columns:
+                named = tuple(map(str, levels))
+                self.columns[name] = replace(self.columns[name], kind=WORDS, levels=named)
+        unused = {*self.options.levels, *self.options.bounds} - self.columns.keys()
+        for name in sorted(unused) if self.options.sample is None else ():
+            self.note(f"The levels or bounds of {name!r} are unused: no such column was read.")
+        for name in needed:
+            self._require_column(name, on_every_device=name in selecting)
+        if self._clauses:
+            self._shared["where"] = [self._clause_query(clause) for clause in self._clauses]
+        if by is not None:
+            self.by_axis = self.columns[by].axis()
+            if not self.is_noisy:
+                self._count_groups(by)
+
+    def compare_columns(self, names: Collection[str]) -> None:
+        """Also check that the devices agree on columns that only a model reads."""
+        try:
+            self._add_compared(self._discover(names))
+        except UsageError:
+            self.note("The check that the devices agree was skipped: there are too many names.")
+
+    def spelling_hint(self, name: str) -> str:
+        """Describe other spellings of a column that some devices lack; empty if there are none."""
+        if self._all_names is None:
+            try:
+                self._all_names = list(self._discover(None, levels=False))
+            except UsageError:  # There are too many columns to list.
+                self._all_names = []
+        others = " or ".join(map(repr, other_spellings(name, self._all_names)))
+        return others and (
+            f"; it is also spelled {others}. Names must match exactly, so the owners must import "
+            "it under one name"
+        )
+
+    def column(self, name: str) -> Column:
+        """Return a column that every device has and that can be pooled."""
+        return self._require_column(name, on_every_device=True)
+
+    def condition(self, condition: Condition) -> dict[str, Any]:
+        """Translate a condition for the guest, and note categories that no device named."""
+        column = self.column(condition.column)
+        for value in condition.unknown_levels(column):
+            known = abbreviate_names(column.levels or (), _NAMES_SHOWN) or "none"
+            self.note(f"{value!r} is not a known category of {column.name!r} (known: {known}).")
+        return condition.to_query(column)
+
+    def sum(
+        self,
+        query: Mapping[str, Any],
+        sections: Sequence[Section],
+        *,
+        grouped: bool = True,
+        model: str | None = None,
+    ) -> Total:
+        """Run a query on the selected rows of all devices, and decode its total.
+
+        Args:
+            query: The operation and its keys.
+            sections: The layout of one group's block.
+            grouped: Whether to split the rows by the groups of `by`.
+            model: The topic of the model version that the query evaluates.
+
+        Raises:
+            CohortChangedError: If a device's table differs from that in an earlier sum.
+            UsageError: If the vector would be too long.
+        """
+        names = self.group_names if grouped else []
+        layout = Layout(sections, len(names) or 1, self._selections, not self.is_noisy)
+        copies = self._sum_selection(query, layout, model, grouped=bool(names))
+        if query.get("complete"):
+            self._model_terms = list(query["terms"])
+        for grid in query.get("grids", ()) if self.block_count == 1 else ():
+            if len(grid["axes"]) == 1 and "levels" in grid["axes"][0]:
+                self._counted.add(grid["axes"][0]["column"])
+        blocks = []
+        for position, copy in enumerate(copies):
+            for group, cells in enumerate(copy.groups):
+                labels = self._labels(position, names[group] if names else None)
+                has_sizes = bool(names and self._group_rows)
+                rows = self._group_rows[position][group] if has_sizes else copy.header.get("rows")
+                if rows != 0:
+                    blocks.append(Block(position * layout.groups + group, labels, rows or 0, cells))
+        flags = (any(c.header.get(flag) for c in copies) for flag in ("undefined", "overflow"))
+        return Total(blocks, *flags)
+
+    def batches(self, items: Iterable[tuple[Item, Sequence[Section]]]) -> Iterator[list[Item]]:
+        """Split items, each with its sections, into lists that fit into one vector each."""
+        batch: list[Item] = []
+        used: list[Section] = []
+        for item, sections in items:
+            layout = Layout([*used, *sections], len(self.group_names) or 1, self._selections)
+            if batch and (len(batch) == _MAX_BATCH or not _fits(layout)):
+                yield batch
+                batch, used = [], []
+            batch.append(item)
+            used += sections
+        if batch:
+            yield batch
+
+    def result(
+        self,
+        title: str,
+        tables: Mapping[str, list[Row]],
+        used_rows: Iterable[int | None],
+        *,
+        noisy_rows: float | None = None,
+        **details: Any,
+    ) -> Result:
+        """Check that the devices agree on the columns, and assemble the result.
+
+        Args:
+            title: A one-line description of the analysis.
+            tables: The tables by name.
+            used_rows: The rows that entered each part of the result; None for a withheld part.
+            noisy_rows: The number of selected rows under differential privacy.
+            details: The analysis's own arguments.
+        """
+        options, used = self.options, list(used_rows)
+        people, rows = self._size or (None, None if noisy_rows is None else round(noisy_rows))
+        is_known = self._size is not None and None not in used
+        dropped = (rows or 0) - sum(filter(None, used)) if is_known else None
+        self._compare_sites(uses_all_rows=dropped == 0)
+        cohort = Cohort(
+            data=options.data,
+            devices=self.policies.devices,
+            offline=self.policies.offline,
+            where=options.filters,
+            by=options.by,
+            people=people,
+            rows=rows,
+            dropped=dropped,
+            min_count=None if self.is_noisy else options.min_count,
+            sums=self._sums,
+        )
+        notes = tuple(sorted(self.notes, key=lambda note: not note.startswith("Warning")))
+        return Result(self.analysis, title, cohort, to_json_types(tables), notes, details)
+
+    def _labels(self, position: int, group: str | None) -> dict[str, str]:
+        labels = {"device": self.policies.devices[position]} if self.options.per_device else {}
+        return labels if group is None else {**labels, "group": group}
+
+    def _clause_query(self, clause: Sequence[Condition]) -> dict[str, Any]:
+        conditions = [self.condition(condition) for condition in clause]
+        return conditions[0] if len(conditions) == 1 else {"any": conditions}
+
+    def _allowed_columns(self) -> Collection[str] | None:
+        allowed = self.policies.allowed_columns()
+        if allowed is not None:
+            self.note("Only the columns that every owner allows are included.")
+        return allowed
+
+    def _discover(self, names: Collection[str] | None, *, levels: bool = True) -> dict[str, Column]:
+        """Look up columns and their categories inside a secure sum. None looks up all columns."""
+        query: dict[str, Any] = {"op": "discover", "levels": levels}
+        if names is not None and len(names) <= _MAX_COLUMNS:
+            query["columns"] = sorted(names)
+        is_small = names is not None and len(names) <= _FEW_COLUMNS
+        for cells in _NAME_CELLS[0 if is_small else 1 :]:
+            layout = Layout([Section(1, cells * NAME_CELL_SIZE)], selections=["the data"])
+            (copy,) = self._run({**query, "cells": cells}, layout, None)
+            self._table_people = copy.header["people"]
+            items = decode_names(copy.groups[0][0][0].values or ())
+            if items is not None:
+                columns = merge_columns(items, len(self.policies.devices))
+                return {name: c for name, c in columns.items() if names is None or name in names}
+        raise UsageError(
+            f"{self.options.data} has too many columns and categories to list them all; name "
+            "fewer columns"
+        )
+
+    def _check_spelling(self, names: Sequence[str]) -> None:
+        """Reject a misspelt column as such, although an owner's `columns` forbids it too."""
+        suspects = [] if self.is_noisy else self.policies.possible_typos(names)
+        if not suspects:
+            return
+        self.policies.check(self.analysis, [n for n in names if n not in suspects], self.options)
+        known = list(self._discover(None, levels=False))
+        if unknown := [name for name in suspects if name not in known]:
+            raise self._no_such_column(unknown[0], known)
+
+    def _no_such_column(self, name: str, known: Sequence[str]) -> UsageError:
+        return UsageError(
+            f"{self.options.data} has no column {name!r}{suggest_column(name, known)}; its columns "
+            f"are {abbreviate_names(list(known), _NAMES_SHOWN)}"
+        )
+
+    def _add_compared(self, columns: Mapping[str, Column]) -> None:
+        self._compared |= columns
+        for column in columns.values():
+            for warning in schema_warnings(column, len(self.policies.devices)):
+                self.note(warning)
+
+    def _compare_sites(self, *, uses_all_rows: bool) -> None:
+        """Compare the devices, without a total from which the analysis's could be subtracted."""
+        if self.is_noisy:
+            self.note(
+                "The check that the devices' codes, units and magnitudes agree was skipped: it "
+                "needs exact values, which differential privacy and privacy budgets rule out."
+            )
+            return
+        tables = SiteComparison(self.policies, self._sum_tables)
+        selection = SiteComparison(self.policies, self._sum_analysed_rows)
+        filtered = {condition.column for clause in self._clauses for condition in clause}
+        filter_only = [c for c in self._compared.values() if c.name in self._filter_only]
+        analysed = [c for c in self._compared.values() if c.name not in self._filter_only]
+        repeats_counts = self.analysis in ("describe", "histogram") and self.block_count == 1
+        may_count = repeats_counts or (uses_all_rows and not self._has_withheld)
+        countable = (set(self._compared) if may_count else self._counted) - filtered
+        if self._has_withheld:  # Other levels would be withheld in another pattern.
+            countable -= self.options.levels.keys()
+        counted = [c for c in analysed if c.name in countable]
+        refuted = tables.refuted_warnings([*analysed, *filter_only])
+        self.notes = [text for text in self.notes if text not in refuted]
+        for text in (
+            *selection.check_codes(counted),
+            *tables.check_codes([c for c in analysed if c not in counted], self._table_people),
+            *tables.check_codes(filter_only),
+            *selection.check_magnitudes(analysed, self.known_moments),
+            *tables.check_magnitudes(filter_only, {}),
+        ):
+            self.note(text)
+        for column in analysed:
+            if column.name in filtered and column.kind == NUMBER and not column.levels:
+                self.note(
+                    f"--where could hide a device that has another unit for {column.name!r}. To "
+                    "check, describe that column without the filter."
+                )
+
+    def _sum_tables(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
+        """Run a query without the filter, which could hide a device that has other units."""
+        return self._run(query, Layout(sections, selections=["the data"]), None)[0]
+
+    def _sum_analysed_rows(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
+        """Run a comparison's query on the selection. Moments cover a model's rows and groups."""
+        terms = self._model_terms if query["op"] == "moments" else []
+        query = {**query, "complete": True} if terms else query
+        if query["op"] == "counts" or "compare" in query:
+            return self._sum_tables({**query, **self._shared}, sections)
+        groups = len(self.group_names) if terms else 0
+        layout = Layout([*sections, *[sections[0]] * len(terms)], groups or 1, self._selections)
+        query = {**query, "terms": [*query["terms"], *terms]}
+        copies = self._sum_selection(query, layout, None, grouped=bool(groups))
+        header = {"overflow": _header_sum(copies, "overflow")}
+        return Copy(header, [group for copy in copies for group in copy.groups])
+
+    def _require_column(self, name: str, *, on_every_device: bool) -> Column:
+        if name not in self.columns:
+            known = list(self._discover(self.policies.allowed_columns(), levels=False))
+            raise self._no_such_column(name, known)
+        column = self.columns[name]
+        if column.conflict:
+            raise UsageError(
+                f"cannot pool the column {name!r}: {column.conflict}. Its owners must import it "
+                "alike; `roost data import` prints each column's type and unit"
+            )
+        if column.absent and on_every_device:
+            devices = len(self.policies.devices)
+            fix = self.spelling_hint(name) or (
+                "; select the devices that have it with --devices"
+                if devices - column.absent >= MIN_SUM_DEVICES
+                else "; too few others remain for a secure sum, so leave the column out"
+            )
+            raise UsageError(f"{column.absent} of {devices} devices have no column {name!r}{fix}")
+        return column
+
+    def _count_groups(self, by: str) -> None:
+        """Count the rows of each group, adding groups that are withheld to the other group."""
+        query = {"op": "counts", "grids": [{"axes": []}]}
+        merged: list[str] = []
+        while self.by_axis is not None:
+            names = self.group_names
+            layout = Layout([Section(1, 4)], len(names), self._selections, withholds_groups=True)
+            copies = self._sum_selection(query, layout, None, grouped=True)
+            sizes = [[group[0][0].rows for group in copy.groups] for copy in copies]
+            if all(None not in rows for rows in sizes):
+                self._group_rows = [[size or 0 for size in rows] for rows in sizes]
+                break
+            withheld = [n for i, n in enumerate(names[:-1]) if any(s[i] is None for s in sizes)]
+            remaining = [name for name in names[:-1] if name not in withheld]
+            if not withheld or not remaining:
+                raise RoostError(
+                    f"cannot group by {by!r}: a group has fewer than {self.options.min_count} "
+                    "people, and too few others are left to hide it. Select the categories with "
+                    f'--where "{by} in (…)", or lower --min-count'
+                )
+            merged += withheld
+            self.by_axis = {"column": by, "levels": remaining}
+        if merged:
+            self.note(
+                f"The group {OTHER} includes {abbreviate_names(merged, _NAMES_SHOWN)}, so that no "
+                f"group of fewer than {self.options.min_count} people can be worked out. To see "
+                f'a category alone, select it with --where "{by} == …".'
+            )
+
+    def _sum_selection(
+        self, query: Mapping[str, Any], layout: Layout, model: str | None, *, grouped: bool
+    ) -> list[Copy]:
+        query = {**query, **self._shared}
+        if grouped:
+            query["by"] = [self.by_axis]
+        if self.options.per_device:
+            query["devices"] = list(self.policies.devices)
+        copies = self._run(query, layout, model)
+        if self.is_noisy:
+            return copies
+        size = (_header_sum(copies, "people"), _header_sum(copies, "rows"))
+        if self._size not in (None, size):
+            raise CohortChangedError(
+                "the number of selected rows changed during the analysis; run it again", devices=[]
+            )
+        if not size[1]:
+            raise RoostError(" ".join(["the selection has no rows; check --where.", *self.notes]))
+        self._size = size
+        return copies
+
+    def _run(self, query: Mapping[str, Any], layout: Layout, model: str | None) -> list[Copy]:
+        if not _fits(layout):
+            raise UsageError(
+                f"the analysis is too large: it needs {layout.size:,} numbers in one sum (the "
+                f"limit is {MAX_NUMBERS:,}, in {MAX_RANGES:,} ranges); use fewer columns, bins "
+                "or groups"
+            )
+        self._sums += 1
+        if self.options.progress is not None:
+            self.options.progress(f"secure sum {self._sums}: {query['op']}")
+        request = {"v": 1, "data": self.options.data, **query}
+        try:
+            total = self._summer(request, layout.thresholds(self.options.min_count), model)
+        except RoostError as error:
+            if error.details.get("reason") == BELOW_THRESHOLD and self.notes:
+                raise RoostError(" ".join([f"{error}.", *self.notes]), **error.details) from error
+            raise
+        copies = layout.decode(total)
+        self._has_withheld |= WITHHELD in total.split()
+        if layout.has_header:
+            self._check_snapshot(copies)
+        return copies
+
+    def _check_snapshot(self, copies: Sequence[Copy]) -> None:
+        snapshot = (_header_sum(copies, "fingerprint"), _header_sum(copies, "locator"))
+        before, self._snapshot = self._snapshot or snapshot, snapshot
+        if snapshot == before:
+            return
+        fingerprint, locator = (new - old for new, old in zip(snapshot, before, strict=True))
+        changed = [
+            device
+            for device in self.policies.devices
+            if (fingerprint * fnv1a(device.encode()) - locator) % _LOCATOR_MODULUS == 0
+        ]
+        raise CohortChangedError(
+            f"{self.options.data} was imported again on {', '.join(changed) or 'several devices'} "
+            "during the analysis, so its sums do not describe one cohort; run it again",
+            devices=changed,
+        )
+
+
+def _header_sum(copies: Iterable[Copy], name: str) -> int:
+    return sum(copy.header[name] for copy in copies)
+
+
+def _fits(layout: Layout) -> bool:
+    guarded = sum(section.rule is not None for section in layout.sections)
+    ranges = len(layout.selections) * (3 + layout.groups * guarded)
+    return layout.size <= MAX_NUMBERS and ranges <= MAX_RANGES
