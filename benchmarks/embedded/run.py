@@ -19,8 +19,8 @@ from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.transfer.fetcher import publish_all
-from roost.cli.broker import plan_broker
 from roost.client.mqtt.reachability import is_port_open
+from roost.site.broker import plan_broker
 from roost.site.state_dir import StateDir
 
 from benchmarks.environments import create_environment

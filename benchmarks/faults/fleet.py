@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from roost.cli.broker import plan_broker
-from roost.cli.cluster.local_roost import build_process_specs
-from roost.cli.ports import free_port
-from roost.cli.supervision.child_process import ProcessSpec
-from roost.cli.workload_folders import find_workload_folders
+from roost.site.broker import plan_broker
+from roost.site.ports import free_port
 from roost.site.state_dir import StateDir
+from roost.site.workload_folders import find_workload_folders
+from roost.supervisor.local_roost import build_process_specs
+from roost.supervisor.processes.child_process import ProcessSpec
 
 from tests.support.ports import wait_open
 

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from roost.cli.supervision.forked_process import ForkedProcess, preload_modules
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.state.queries import online_proplets
 from roost.protocol.round.messages import RoundComplete, RoundState
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
+from roost.supervisor.processes.forked_process import ForkedProcess, preload_modules
 
 from benchmarks.rounds.run import free_port
 

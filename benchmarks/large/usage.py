@@ -14,7 +14,7 @@ MB = 1e6
 #: Roles by a part of the command's first four words. The first match applies.
 _ROLES = {
     "mosquitto": "broker",
-    "roost.cli.broker": "broker",
+    "roost.site.broker": "broker",
     "roost.proplet": "proplet",
     "roost.train": "script",
     "large/scripts/": "script",
@@ -23,7 +23,7 @@ _ROLES = {
     "roost.manager": "manager",
     "roost.sum_server": "sum server",
     "roost.dashboard": "dashboard",
-    "roost.cli.upstream": "site",
+    "roost.hierarchy": "site",
     "roost.cli up": "roost up",  # includes the services that `roost try` forks
     "roost.cli.": "roost up",
     "roost.cli": "command",

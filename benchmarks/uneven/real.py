@@ -11,15 +11,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from roost.cli.background import running_roost
-from roost.cli.ports import free_port
 from roost.client import connect
 from roost.client.demo import HYPERPARAMS, MOUNT
 from roost.client.deployment import Roost
 from roost.client.digits import Split, write_xy
 from roost.client.modeling.architectures import accuracy
 from roost.protocol.round.messages import RoundComplete
+from roost.site.ports import free_port
 from roost.site.state_dir import StateDir
+from roost.supervisor.background import running_roost
 
 from .virtual import SLOWER, STEP_S
 

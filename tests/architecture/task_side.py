@@ -24,7 +24,8 @@ LEARNING_PACKAGES: Final = frozenset(
         "lightgbm", "transformers", "polars", "pyarrow",
         "roost-round-protocol", "roost-coordinator", "roost-model-server", "roost-client-wasm",
         "roost-train", "roost-client", "roost-site", "roost-dashboard", "roost-cli",
-        "roost-data", "roost-stats",
+        "roost-data", "roost-stats", "roost-hierarchy", "roost-supervisor", "roost-doctor",
+        "roost-simulation",
     }
 )  # fmt: skip
 

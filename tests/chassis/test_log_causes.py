@@ -11,7 +11,7 @@ from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.log_causes import LogCause
 from roost.chassis.mqtt import broker_faults
 from roost.chassis.storage import disk_faults
-from roost.cli.doctor import log_parser
+from roost.doctor import log_parser
 from structlog.testing import capture_logs
 
 

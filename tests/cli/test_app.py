@@ -202,7 +202,7 @@ def test_how_a_command_ends_decides_the_exit_code(
     def fail(*_: object, **__: object) -> None:
         raise raised
 
-    monkeypatch.setattr("roost.cli.doctor.host_checks.check_installation", fail)
+    monkeypatch.setattr("roost.doctor.host_checks.check_installation", fail)
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.FileIO(1, "w", closefd=False)))
     assert app.main(["doctor"]) == code
     assert ("error: x" in capfd.readouterr().err) == isinstance(raised, CliError)

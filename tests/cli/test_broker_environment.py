@@ -4,9 +4,9 @@ from pathlib import Path
 from unittest.mock import MagicMock, Mock
 
 import pytest
-from roost.cli.cluster import local_roost, shared_site
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.state_dir import StateDir
+from roost.supervisor import local_roost, shared_site
 
 UNIT = Path(__file__).parents[2] / "deploy" / "systemd" / "roost-broker.service"
 

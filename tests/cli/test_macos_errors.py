@@ -11,11 +11,11 @@ from unittest.mock import Mock
 import pytest
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
-from roost.cli.doctor import connectivity
-from roost.cli.supervision.child_process import ChildProcess, ProcessSpec
 from roost.client.errors import NoBroker
 from roost.client.mqtt.connection import BrokerConnection
+from roost.doctor import connectivity
 from roost.site import device_enrollment
+from roost.supervisor.processes.child_process import ChildProcess, ProcessSpec
 
 from tests.support.ports import free_port
 

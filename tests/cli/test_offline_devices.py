@@ -4,18 +4,18 @@ from datetime import datetime
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.doctor import fleet
 from roost.cli.fleet.top_screen import fleet_as_json, render_screen
-from roost.cli.table_rows import (
+from roost.client.formatting.timestamps import format_local_time
+from roost.client.state.device_rows import (
     duplicate_name_warning,
     format_last_outage,
-    format_local_time,
     format_offline_reason,
     proplet_rows,
 )
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.dashboard.core.overview import build_overview
 from roost.dashboard.core.response_builders import build_entity_response
+from roost.doctor import fleet
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.topics import PRESENCE, PROPLET_STATE, TELEMETRY

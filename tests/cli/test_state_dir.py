@@ -8,11 +8,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.cli.cluster.local_roost import LocalRoost
 from roost.cli.errors import UsageError
-from roost.cli.supervision.log_sink import LogSink, shorten_log_line
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.site.state_dir import StateDir
+from roost.supervisor.local_roost import LocalRoost
+from roost.supervisor.processes.log_sink import LogSink, shorten_log_line
 
 HOLD = """
 import sys
@@ -83,7 +83,7 @@ def test_logs_are_moved_aside_when_they_grow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A folder holds at most twice the limit."""
-    monkeypatch.setattr("roost.cli.supervision.log_sink._ROTATE_AT_BYTES", 50)
+    monkeypatch.setattr("roost.supervisor.processes.log_sink._ROTATE_AT_BYTES", 50)
     sink = LogSink(tmp_path, None, ["s"])
     for n in range(20):
         sink.write("s", f"line {n:04d}")

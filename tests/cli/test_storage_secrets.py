@@ -6,13 +6,13 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.cluster.local_roost import build_process_specs
 from roost.cli.errors import UsageError
 from roost.cli.simulation import demo
-from roost.cli.supervision.child_process import ChildProcess
 from roost.manager.binding_layers import BindingLayers
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.state_dir import StateDir
+from roost.supervisor.local_roost import build_process_specs
+from roost.supervisor.processes.child_process import ChildProcess
 
 SECRETS = ("ROOST_STORE_URL", "ROOST_BLOB_URL", "PGPASSWORD", "AWS_SECRET_ACCESS_KEY")
 

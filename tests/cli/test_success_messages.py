@@ -9,30 +9,27 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
 from unittest.mock import Mock
 
 import pytest
-import roost.cli
 from roost.chassis.log_level import LogLevelController
 from roost.chassis.metrics import Metrics
 from roost.cli import success_messages
-from roost.cli.broker.feature_probe import NO_WILLS
-from roost.cli.cluster.local_roost import format_startup_message
-from roost.cli.device.allowed_programs import allow_program, build_program_entry
-from roost.cli.doctor import broker, host_checks, programs_and_mounts, service_health
-from roost.cli.doctor.finding import Finding, passed_finding
 from roost.cli.errors import NoBroker
 from roost.cli.options import CommandContext
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_experiment, format_round_outcome
-from roost.cli.success_messages import SuccessMessage
 from roost.cli.task_formatting import format_update_status
 from roost.cli.tasks.follow import follow_task_group
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client_wasm import GuestDamagedError
+from roost.doctor import broker, host_checks, programs_and_mounts, service_health
+from roost.doctor import success_messages as doctor_messages
+from roost.doctor.finding import Finding, passed_finding
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentState,
@@ -47,8 +44,13 @@ from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 from roost.protocol.task.state import Tally, TaskState, TaskStatus
 from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
+from roost.site.broker.feature_probe import NO_WILLS
 from roost.site.certificate_renewal import CertificateExpiry
+from roost.site.device.allowed_programs import allow_program, build_program_entry
+from roost.site.reporting import SuccessMessage
 from roost.site.state_dir import StateDir
+from roost.supervisor import success_messages as supervisor_messages
+from roost.supervisor.local_roost import format_startup_message
 
 from tests.conftest import Mosquitto
 from tests.support.cli import GREETER, Roost, wasm
@@ -61,7 +63,10 @@ TELLING: Final = re.compile(r"\b(ok|completed|updated|succeeded|is well|all supp
 def test_each_has_a_test() -> None:
     """Those without one are listed here."""
     known = {
-        name for name, value in vars(success_messages).items() if isinstance(value, SuccessMessage)
+        name
+        for module in (success_messages, doctor_messages, supervisor_messages)
+        for name, value in vars(module).items()
+        if isinstance(value, SuccessMessage)
     }
     named = tried(Path(__file__).parents[1])
     assert sorted(known - named) == []
@@ -82,9 +87,10 @@ def told_texts(source: str) -> Iterator[str]:
             yield str(node.value)
 
 
-def test_they_stand_in_one_place() -> None:
+@pytest.mark.parametrize("package", ["cli", "doctor", "hierarchy", "simulation", "supervisor"])
+def test_they_stand_in_one_place(package) -> None:
     """No other module of the commands says by itself that something is well."""
-    folder = Path(roost.cli.__path__[0])
+    folder = Path(import_module(f"roost.{package}").__path__[0])
     strange = [
         f"{file.relative_to(folder)}: {text}"
         for file in sorted(folder.rglob("*.py"))
@@ -167,13 +173,13 @@ def test_limits_of_this_machine(call: CommandContext, monkeypatch: pytest.Monkey
 def test_programs(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing shuts them in; a file of them cannot be read."""
     assert one(programs_and_mounts.check_programs(call), "programs") == passed_finding(
-        "programs", success_messages.NO_PROGRAMS
+        "programs", doctor_messages.NO_PROGRAMS
     )
     call.state.root.mkdir()
     allow_program(call.state.programs, "disk", build_program_entry(("df",), call.state.root))
     monkeypatch.setattr(programs_and_mounts, "sandbox_unavailable_reason", lambda: None)
     assert one(programs_and_mounts.check_programs(call), "programs") == passed_finding(
-        "programs", success_messages.PROGRAMS, names="disk"
+        "programs", doctor_messages.PROGRAMS, names="disk"
     )
     monkeypatch.setattr(
         programs_and_mounts, "sandbox_unavailable_reason", lambda: "bubblewrap is not installed"
@@ -221,7 +227,7 @@ def test_what_is_around(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -
     found = next(service_health.check_services(call))
     about = "is not running"
     assert found == passed_finding(
-        "instance", success_messages.INSTANCE, folder=call.state.root, about=about
+        "instance", doctor_messages.INSTANCE, folder=call.state.root, about=about
     )
 
 
@@ -381,7 +387,7 @@ def test_a_start_without_a_service() -> None:
     """Regression: Roost was said to be up while its coordinator never answered."""
     state = StateDir.at(Path("s"))
     found = {"proplets": ["a"], "missing": []}
-    assert format_startup_message(found, "mqtt://h:1", state) == success_messages.UP(
+    assert format_startup_message(found, "mqtt://h:1", state) == supervisor_messages.UP(
         proplets="1 proplet", url="mqtt://h:1", folder=state.root
     )
     ill = format_startup_message(

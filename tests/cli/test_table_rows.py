@@ -5,15 +5,15 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from roost.cli.table_rows import (
-    Row,
     count_healthy_devices,
     format_for_display,
-    format_local_time,
     newest_tasks,
     task_duration_s,
     unhealthy_task_messages,
 )
 from roost.cli.tasks.follow import format_task
+from roost.client.formatting.timestamps import format_local_time
+from roost.client.state.device_rows import Row
 from roost.protocol.task.health import Health, ServiceStatus
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.state import Durations, FailedAttempt, TaskState, TaskStatus

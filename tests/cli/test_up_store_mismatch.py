@@ -4,9 +4,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.cluster.local_roost import LocalRoost
 from roost.cli.errors import UsageError
 from roost.site.state_dir import StateDir
+from roost.supervisor.local_roost import LocalRoost
 
 URL = "postgresql://roost@127.0.0.1:1/roost"
 

@@ -7,9 +7,9 @@ import shlex
 from pathlib import Path
 
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.cluster.startup_hints import format_next_steps
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.state_dir import StateDir
+from roost.supervisor.startup_hints import format_next_steps
 
 from tests.support.cli import Roost
 

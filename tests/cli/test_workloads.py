@@ -6,18 +6,18 @@ import shutil
 from pathlib import Path
 
 import pytest
-from roost.cli import workload_folders
 from roost.cli.app import main
-from roost.cli.doctor import service_health
 from roost.cli.errors import UsageError
-from roost.cli.workload_folders import (
+from roost.client.mqtt.broker_discovery import LocalInstance
+from roost.doctor import service_health
+from roost.protocol.task.workloads import BindingState, WorkloadsState
+from roost.site import workload_folders
+from roost.site.state_dir import StateDir
+from roost.site.workload_folders import (
     copy_builtin_bindings,
     find_workload_folders,
     startup_warnings,
 )
-from roost.client.mqtt.broker_discovery import LocalInstance
-from roost.protocol.task.workloads import BindingState, WorkloadsState
-from roost.site.state_dir import StateDir
 
 BUILT_IN = Path(__file__).parents[2] / "workloads"
 LEARNING = "federated-learning.toml"

@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 import pandas as pd
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
 from roost.client import NoBroker, RoostError, UsageError, connect
 from roost.client.mqtt import broker_discovery
 from roost.client.mqtt.connection import BrokerConnection
@@ -28,6 +27,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.topics import EXPERIMENT_CURVE, EXPERIMENT_STATE, ROUND_COMPLETE
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
+from roost.site.broker import BrokerLaunchPlan
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost
 from tests.support.ports import free_port

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from roost.cli.broker.selection import BrokerLaunchPlan
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests import differential_privacy, guest_checks
@@ -17,6 +16,7 @@ from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
+from roost.site.broker.selection import BrokerLaunchPlan
 
 from tests.support.model_versions import version
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from roost.cli.broker.selection import BrokerLaunchPlan
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import apply_defaults
@@ -12,6 +11,7 @@ from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.topics import PRESENCE, TELEMETRY
+from roost.site.broker.selection import BrokerLaunchPlan
 
 from tests.coordinator.world import version
 

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from roost.cli.broker.selection import BrokerLaunchPlan
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state import watch
+from roost.site.broker.selection import BrokerLaunchPlan
 
 from tests.dashboard.messages import experiment, running, task, telemetry
 from tests.dashboard.test_transfers import DOWNLOAD, UPLOAD

@@ -4,9 +4,9 @@ from unittest.mock import Mock
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.doctor.site_checks import check_site
 from roost.cli.tasks.request import warn_unreadable_topics
 from roost.client.state.read_model import ReadModel
+from roost.doctor.site_checks import check_site
 from roost.manager.core.events import BindingsApplied
 from roost.manager.core.handle import ManagerCore
 from roost.protocol.task.request import TaskRequest

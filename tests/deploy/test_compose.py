@@ -20,7 +20,7 @@ from . import compose, dockerfile
 SERVICES: dict[str, Any] = compose.read()["services"]
 STAGES = dockerfile.read()
 SETTINGS = {each.name: settings_class(each.name) for each in TABLE}
-#: Read by deploy/'s scripts, the `roost` command and `roost.cli.readiness`.
+#: Read by deploy/'s scripts, the `roost` command and `roost.supervisor.readiness`.
 SCRIPTS = {"ROOST_SETTINGS", "ROOST_STATE", "ROOST_WORKLOADS", "ROOST_HOST",
            "ROOST_DESK_IMAGES", "ROOST_DESK_PROPLETS", "ROOST_MDNS", "ROOST_AFTER"}  # fmt: skip
 every_service = pytest.mark.parametrize("name", SERVICES)

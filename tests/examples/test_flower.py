@@ -9,9 +9,9 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.cli.background import running_roost
 from roost.client import connect
 from roost.site.state_dir import StateDir
+from roost.supervisor.background import running_roost
 
 from benchmarks.flower.on_roost import ADAPTER, COMMAND, allow_app, run_server
 from benchmarks.training.flower import deployment

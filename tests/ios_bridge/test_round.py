@@ -14,7 +14,6 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.chassis.one_time_tokens import make_token
-from roost.cli.device.simulated_phones import WasmtimeRunner
 from roost.client_wasm import guest_path
 from roost.ios_bridge.invitation import build_invite
 from roost.ios_bridge.simulator.client import pair
@@ -22,6 +21,7 @@ from roost.ios_bridge.simulator.core.states import PhoneProfile
 from roost.ios_bridge.simulator.phone import SimulatedPhone, SimulationSettings
 from roost.protocol.phone import topics
 from roost.protocol.task.request import TaskRequest
+from roost.simulation.phones import WasmtimeRunner
 
 from .conftest import DEADLINE_S, Bridge, Operator
 

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.cli.device.simulated_phones import WasmtimeRunner
 from roost.ios_bridge.adapters.key_certification import KeyCertifier
 from roost.ios_bridge.core.effects import Vouch
 from roost.ios_bridge.core.events import (
@@ -29,6 +28,7 @@ from roost.ios_bridge.simulator.phone import SimulatedPhone, SimulationSettings
 from roost.protocol.phone.messages import PhoneAnswer, PhoneAsk, PhoneFile, PhoneKeys, PhoneSum
 from roost.protocol.task.request import TaskOutput, TaskRequest
 from roost.protocol.task.sums import Card, PrivateSum, SumAgreed, SumOpened
+from roost.simulation.phones import WasmtimeRunner
 from roost.site.certificates import create_ca
 from roost.sums.key_certificates import RENEW_AFTER_S, find_certificate_error
 

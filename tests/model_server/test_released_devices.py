@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client import NotFound, connect
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
@@ -17,6 +16,7 @@ from roost.client.requests.defaults import default_image
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.simulation.digits_data import partition_digits
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 from roost.wire.topic import Topic

@@ -13,9 +13,9 @@ import numpy as np
 import pytest
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.device.mount_rules import add_grant
 from roost.client_wasm import guest_digest, guest_path
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.site.device.mount_rules import add_grant
 
 from ..ios_bridge.conftest import DEADLINE_S, Operator  # noqa: TID252 - as the other tests do
 from . import guests

@@ -15,7 +15,6 @@ from unittest.mock import DEFAULT, patch
 import pytest
 from roost.chassis.mqtt import discovery
 from roost.cli import app
-from roost.cli.cluster.remote_access import remote_access_warning
 from roost.cli.errors import CliError, UsageError
 from roost.site import certificates, join_server, settings
 from roost.site.acl import SERVICES
@@ -38,6 +37,7 @@ from roost.site.users import (
     new_password,
     password_matches_hash,
 )
+from roost.supervisor.remote_access import remote_access_warning
 
 from tests.support.secured_broker import NOW, WORKLOADS, make_site
 

@@ -18,8 +18,8 @@ from roost.chassis.mqtt.ca_rotation import (
     renew_ca,
     request_enrollment_server,
 )
-from roost.cli.doctor import broker
 from roost.client.errors import RoostError
+from roost.doctor import broker
 from roost.proplet.adapters.secure_sum.key_renewal import RETRY_S, KeyRenewal
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.settings import PropletSettings

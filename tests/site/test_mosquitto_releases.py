@@ -132,7 +132,7 @@ def test_doctor_names_a_configuration_of_another_release(
         f'grep -q 2147483648 "$3" 2>/dev/null || exit 0\necho "{said}" >&2; exit 3\n'
     )
     program.chmod(0o755)
-    monkeypatch.setattr("roost.cli.doctor.broker.find_mosquitto", lambda: str(program))
+    monkeypatch.setattr("roost.doctor.broker.find_mosquitto", lambda: str(program))
     monkeypatch.setenv("ROOST_MDNS", "off")
     config.parent.mkdir()
     for size, expected in ((MAX_C_INT + 1, 1), (MAX_C_INT, 0)):

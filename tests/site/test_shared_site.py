@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.storage.postgres import parse_store_url
-from roost.cli.doctor.standby import check_machines
 from roost.client.errors import RoostError, UsageError
 from roost.dashboard.adapters.credentials import AccessTokens, Credentials
+from roost.doctor.standby import check_machines
 from roost.ios_bridge.invitation import local_invite_marker
 from roost.site import device_admin
 from roost.site.broker_folder import BrokerFolder

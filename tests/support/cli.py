@@ -17,8 +17,8 @@ import psutil
 import pytest
 import wasmtime
 from roost.cli import app
-from roost.cli.broker import BrokerLaunchPlan, plan_broker
-from roost.cli.simulation.digits_data import partition_digits
+from roost.simulation.digits_data import partition_digits
+from roost.site.broker import BrokerLaunchPlan, plan_broker
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 

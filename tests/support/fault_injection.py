@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from roost.cli.simulation.digits_data import partition_digits
+from roost.simulation.digits_data import partition_digits
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 

@@ -1,4 +1,4 @@
-"""Which test breaks the thing that a sentence of `roost.cli.success_messages` says is well."""
+"""A marker for the tests that break the condition of a success message."""
 
 from __future__ import annotations
 

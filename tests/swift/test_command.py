@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.cli.simulation.digits_data import partition_digits
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 from roost.tables import import_table
 

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from roost.chassis.storage.store import Store
 from roost.cli.app import main
-from roost.cli.device.mount_rules import read_rules
 from roost.cli.device.policy_descriptions import is_statistics_grant
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.proplet.adapters.update_program_check import ProgramRegressionCheck
 from roost.proplet.core.data_grants import PrivacyBudgetLimit
 from roost.site.broker_folder import BrokerFolder
+from roost.site.device.mount_rules import read_rules
 from roost.site.settings import SiteSettings
 from roost.site.state_dir import StateDir
 from roost.site.team import Team

@@ -11,7 +11,7 @@ from roost.chassis.objects import s3
 from roost.chassis.objects.port import ObjectStoreRefusedError, ObjectStoreUnavailableError
 from roost.chassis.objects.sweeper import Sweeper
 from roost.chassis.objects.url import parse_blob_url
-from roost.cli.doctor.object_store import check_object_store
+from roost.doctor.object_store import check_object_store
 from roost.site.state_dir import StateDir
 
 pytestmark = pytest.mark.extra

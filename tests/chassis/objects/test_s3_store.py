@@ -17,7 +17,7 @@ from roost.chassis.objects.port import (
     ObjectStoreUnavailableError,
 )
 from roost.chassis.objects.url import parse_blob_url
-from roost.cli.doctor.object_store import check_object_store
+from roost.doctor.object_store import check_object_store
 from roost.site.state_dir import StateDir
 
 from tests.support.memory_objects import MemoryObjects

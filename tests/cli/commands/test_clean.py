@@ -11,10 +11,10 @@ import click
 import paho.mqtt.client as paho
 import pytest
 from paho.mqtt.enums import CallbackAPIVersion
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.broker.retained_topics import RETAINED, RetainedTopic, find_retained_topics
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.mqtt.retained_cleanup import clear_retained
+from roost.site.broker import BrokerLaunchPlan
+from roost.site.broker.retained_topics import RETAINED, RetainedTopic, find_retained_topics
 from roost.wire.topic import Topic
 
 from tests.support.cli import CommandResult, RunningRoost
@@ -43,7 +43,7 @@ THEIRS = [
 @pytest.fixture
 def nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait for no answer: no service runs there."""
-    monkeypatch.setattr("roost.cli.broker.retained_topics.PING_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("roost.site.broker.retained_topics.PING_TIMEOUT_S", 0.1)
 
 
 @pytest.fixture

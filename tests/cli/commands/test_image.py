@@ -25,13 +25,13 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from nacl.secret import SecretBox
 from roost.chassis.settings import BrokerSettings
-from roost.cli.broker import BrokerLaunchPlan
 from roost.cli.images.resolver import docker_credentials_file
 from roost.client.mqtt.connection import BrokerConnection
 from roost.images.reference import parse
 from roost.images.signature import InvalidKeyError
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.signing.private_keys import load_private_key
 from roost.wire.blob import BLOB_SIGNATURES
 

@@ -10,19 +10,19 @@ from pathlib import Path
 
 import pytest
 from roost.cli.app import main
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.cluster.local_roost import build_process_specs as local_services
-from roost.cli.device import allowed_programs
-from roost.cli.device.program_availability import is_program_advertised
 from roost.cli.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.manager.binding_layers import BindingLayers
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
+from roost.site.broker import BrokerLaunchPlan
+from roost.site.device import allowed_programs
+from roost.site.device.program_availability import is_program_advertised
 from roost.site.device_enrollment import DeviceFolder, render_systemd_unit
 from roost.site.state_dir import StateDir
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
+from roost.supervisor.local_roost import build_process_specs as local_services
 
 from tests.support.cli import Roost, RunningRoost
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.version import roost_version
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.fleet.release_builder import DEVICE_DEPENDENCIES, build_release
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.release import platform_build_key
 from roost.protocol.task.topics import PRESENCE
+from roost.site.broker import BrokerLaunchPlan
+from roost.site.release_builder import DEVICE_DEPENDENCIES, build_release
 
 from tests.support.cli import Roost
 from tests.support.uv import find_uv

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 from roost.chassis.mqtt.mdns_records import ServiceRecord
 from roost.chassis.storage.store import Store
-from roost.cli.doctor import broker as broker_checks
 from roost.cli.fleet import rollout
 from roost.client.mqtt.connection import BrokerConnection
+from roost.doctor import broker as broker_checks
 from roost.manager.core.handle import ManagerCore
 from roost.protocol.task.presence import Presence, PresenceStatus, Resources
 from roost.protocol.task.release import UPDATE, Release

@@ -4,9 +4,9 @@ import os
 import sys
 
 import pytest
-from roost.cli.device.allowed_programs import read_programs
 from roost.proplet.guest import Stopper
 from roost.proplet.runtimes.program import gpu, runtime
+from roost.site.device.allowed_programs import read_programs
 from structlog.testing import CapturingLogger
 
 from tests.proplet.programs import PYTHON, find, order, sandboxed

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.cli.device.allowed_programs import _paths_to_expose
+from roost.site.device.allowed_programs import _paths_to_expose
 
 from tests.proplet.programs import PREFIXES, sandboxed
 

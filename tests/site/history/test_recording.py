@@ -13,13 +13,13 @@ from types import SimpleNamespace
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.broker import BrokerLaunchPlan
 from roost.cli.errors import CliError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import ModelIndex, ModelLine, RoundComplete, RoundStatus
 from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.history.database import open_database
 from roost.site.history.schema import TABLES, message_to_rows
 from roost.wire.message import Message

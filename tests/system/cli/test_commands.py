@@ -14,7 +14,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 from roost.chassis.transfer.blobs import file_sha256
-from roost.cli.workload_folders import find_workload_folders
 from roost.client import RoostError, connect
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import ModelIndex
@@ -22,6 +21,7 @@ from roost.protocol.round.model import parse_model
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 from roost.site.broker_folder import BrokerFolder
+from roost.site.workload_folders import find_workload_folders
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_outright, start
 from tests.support.ports import free_port

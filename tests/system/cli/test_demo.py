@@ -19,8 +19,6 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.cluster.startup_hints import format_model_adoption_hints, format_next_steps
 from roost.cli.digits import load_digits
 from roost.cli.output import CommandOutput
 from roost.cli.simulation import demo as demo_run
@@ -43,8 +41,10 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model import encode_model, parse_model
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL_INDEX, ROUND_COMPLETE
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
+from roost.supervisor.startup_hints import format_model_adoption_hints, format_next_steps
 
 from tests.support.cli import BROKERS, CommandResult, start, up
 from tests.support.ports import free_port

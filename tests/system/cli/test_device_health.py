@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.topics import PRESENCE, TELEMETRY
+from roost.site.broker import BrokerLaunchPlan
 
 from tests.support.cli import Roost
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.cli.ports import free_port
 from roost.client import connect
 from roost.client.digits import Split, write_xy
 from roost.client.requests.differential_privacy import TooFewRowsWarning
+from roost.site.ports import free_port
 from roost.site.state_dir import StateDir
 from roost.tables import import_table
 

@@ -17,13 +17,13 @@ from typing import Any
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
-from roost.cli.cluster.local_roost import BRIDGE
-from roost.cli.cluster.startup_hints import example_round_request
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.phone.topics import CARD
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir, lock_holder_pid
+from roost.supervisor.local_roost import BRIDGE
+from roost.supervisor.startup_hints import example_round_request
 
 from tests.support.cli import Roost, kill_outright, start, up
 from tests.support.ports import free_port
@@ -185,7 +185,7 @@ def test_doctor_reports_a_stuck_round(
 ) -> None:
     """The model server is suspended, and the doctor's clock is two minutes ahead."""
     later = SimpleNamespace(time=lambda: time.time() + 120, monotonic=time.monotonic)
-    monkeypatch.setattr("roost.cli.doctor.service_health.time", later)
+    monkeypatch.setattr("roost.doctor.service_health.time", later)
     with site.suspended("model-server"):
         site.start_round(roost, "stuck", "--detach")
         site.await_round("stuck", state="publishing")

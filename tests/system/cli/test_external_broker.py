@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client.mqtt.broker_discovery import is_port_open
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 from roost.site.users import hash_password
 

@@ -18,14 +18,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.chassis.program_task_reader import ProgramTask
-from roost.cli.background import running_roost
-from roost.cli.simulation.digits_data import partition_digits
-from roost.cli.upstream.settings import UpstreamLink
-from roost.cli.upstream.site_round import SiteRound
-from roost.cli.upstream.update_encoding import write_site_update
-from roost.cli.upstream.update_tracking import UpstreamUpdateTracker
 from roost.client import connect
 from roost.client.deployment import Roost
+from roost.hierarchy.site_round import SiteRound
+from roost.hierarchy.update_encoding import write_site_update
+from roost.hierarchy.update_tracking import UpstreamUpdateTracker
 from roost.protocol.round.floats import BF16, round_to, to_floats
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
@@ -33,7 +30,10 @@ from roost.protocol.round.non_trainable import declared_non_trainable
 from roost.protocol.round.update import parse_update
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
+from roost.supervisor.background import running_roost
+from roost.supervisor.upstream_link import UpstreamLink
 
 from tests.support.cli import Roost as Run
 from tests.support.cli import RunningRoost, kill_outright

@@ -9,11 +9,11 @@ import time
 from pathlib import Path
 
 import pytest
-from roost.cli.broker import BrokerLaunchPlan
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.proplet_requests import DrainProplet
 from roost.protocol.task.topics import DRAIN, PRESENCE, TELEMETRY
+from roost.site.broker import BrokerLaunchPlan
 
 pytestmark = pytest.mark.system
 

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from roost.chassis.transfer.blobs import file_sha256
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client import connect
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 
 from tests import conftest as broker_setup

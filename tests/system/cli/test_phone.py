@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.cli.background import running_roost
 from roost.client.mqtt.connection import BrokerConnection
 from roost.ios_bridge.simulator.client import pair
 from roost.protocol.phone.messages import PairRequest
@@ -23,6 +22,7 @@ from roost.site.certificates import create_ca, issue_certificate
 from roost.site.paths import SitePaths
 from roost.site.phone_invitations import wait_for_bridge
 from roost.site.state_dir import StateDir
+from roost.supervisor.background import running_roost
 
 from tests.support.fault_injection import await_true, pid_of
 from tests.support.ports import free_port, wait_open

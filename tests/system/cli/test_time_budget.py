@@ -14,10 +14,10 @@ from pathlib import Path
 import httpx
 import pytest
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client import connect
 from roost.client.requests.time_budget import with_default_timeout
 from roost.protocol.round.messages import Work
+from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up

@@ -15,11 +15,11 @@ import psutil
 import pytest
 from roost.chassis.files import write_atomic
 from roost.cli.device import foreground_proplet
-from roost.cli.device.program_availability import is_program_advertised
-from roost.cli.simulation.digits_data import partition_digits
 from roost.client import RoostError, aio, connect
 from roost.client.deployment import Roost as Client
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.simulation.digits_data import partition_digits
+from roost.site.device.program_availability import is_program_advertised
 from roost.site.device_enrollment import DeviceFolder, enroll
 from roost.site.invitations import InvitationUrl
 from roost.site.mosquitto import find_mosquitto

@@ -14,14 +14,14 @@ import click
 import pytest
 from roost.chassis.metrics import Metrics
 from roost.cli.app import cli, main
-from roost.cli.broker import BrokerLaunchPlan
-from roost.cli.cluster.local_roost import DEFAULT_PROPLETS, build_process_specs
 from roost.coordinator.adapters import learning_metrics
 from roost.manager.adapters import proplet_metrics
 from roost.manager.binding_layers import BindingLayers
 from roost.protocol.round.messages import ExperimentStatus
+from roost.site.broker import BrokerLaunchPlan
 from roost.site.mosquitto import LIMITS, MosquittoRelease, find_mosquitto, mosquitto_config
 from roost.site.state_dir import StateDir
+from roost.supervisor.local_roost import DEFAULT_PROPLETS, build_process_specs
 from ruamel.yaml import YAML
 
 from specs.generate.metrics import counted_events, metrics

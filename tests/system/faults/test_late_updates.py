@@ -8,8 +8,8 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
-from roost.cli.device import allowed_programs
 from roost.protocol.round.messages import ExperimentStart
+from roost.site.device import allowed_programs
 from roost.site.mosquitto import find_mosquitto
 
 from tests.manager.client import Client

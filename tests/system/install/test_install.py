@@ -29,19 +29,20 @@ GENERATED = (
     "client_wasm/fl-client.wasm",
     "client_wasm/stats.wasm",
     "client_wasm/released/stats/stats-cf7e02c27d74.wasm",
-    "cli/workloads/statistics.toml",
+    "site/workloads/statistics.toml",
     "ios_bridge/page/index.html",
     "dashboard/page/index.html",
     "client/digits.csv.gz",
-    "cli/workloads/federated-learning.toml",
+    "site/workloads/federated-learning.toml",
     "cli/examples/word-count/word-count.wasm",
 )
 READY = "round start"  # the last hint that `roost up` prints
 #: Messages and pages that address a device's owner.
 FOR_OWNERS = (
     "proplet/src/**/*.py", "train/src/**/*.py", "libs/site/src/roost/site/device_enrollment.py",
-    "cli/src/roost/cli/doctor/enrolled_device.py", "cli/src/roost/cli/doctor/connectivity.py",
-    "cli/src/roost/cli/doctor/programs_and_mounts.py", "cli/src/roost/cli/commands/data*.py",
+    "libs/doctor/src/roost/doctor/enrolled_device.py",
+    "libs/doctor/src/roost/doctor/connectivity.py",
+    "libs/doctor/src/roost/doctor/programs_and_mounts.py", "cli/src/roost/cli/commands/data*.py",
     "cli/src/roost/cli/commands/pro*.py", "cli/src/roost/cli/commands/work.py",
     "specs/programs.md", "specs/budgets.md", "specs/private-sums.md",
     "specs/updating.md", "specs/guest.md",

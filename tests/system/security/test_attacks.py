@@ -208,7 +208,7 @@ def test_no_group_is_there_to_be_joined() -> None:
     sources = [*ROOT.glob("*/src"), *ROOT.glob("libs/*/src"), *ROOT.glob("web/*/src")]
     files = [file for each in sources for end in ("*.py", "*.js") for file in each.rglob(end)]
     assert len(files) > len(sources) > 10
-    files.remove(ROOT / "cli/src/roost/cli/broker/embedded/packets.py")
+    files.remove(ROOT / "libs/site/src/roost/site/broker/embedded/packets.py")
     named = {file.name for file in files if "$share" in file.read_text("utf-8")}
     assert named == {"mqtt_forwarder.py", "incoming.py"}
 

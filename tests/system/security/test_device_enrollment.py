@@ -15,17 +15,17 @@ import numpy as np
 import pytest
 import segno
 from roost.cli import app
-from roost.cli.device.allowed_programs import read_programs
 from roost.cli.errors import NoBroker
-from roost.cli.upstream.settings import UpstreamLink
 from roost.client.ids import SITE_PROGRAM
 from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
 from roost.site.broker_folder import BrokerFolder
+from roost.site.device.allowed_programs import read_programs
 from roost.site.device_enrollment import DeviceFolder, fetch_ca_certificate, render_systemd_unit
 from roost.site.invitations import InvitationUrl
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 from roost.site.users import Role
+from roost.supervisor.upstream_link import UpstreamLink
 
 from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
 from tests.support.ports import free_port, wait_open

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from roost.cli.broker.feature_probe import find_missing_features
 from roost.cli.errors import CliError
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.site.broker.feature_probe import find_missing_features
 from roost.site.users import Role
 
 from tests.support.secured_broker import NOT_AUTHORIZED, Client, SecuredBroker

@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.chassis.import_aliases import Aliases
 
+_MODULES: Final = {"background": "roost.supervisor.background", "ports": "roost.site.ports"}
 _NAMES: Final = {
     "digits": {"deal": "partition_non_iid"},
     "state": {
@@ -18,4 +19,4 @@ _NAMES: Final = {
     },
 }
 
-ALIASES: Final = Aliases("roost.cli", {}, _NAMES)
+ALIASES: Final = Aliases("roost.cli", _MODULES, _NAMES)

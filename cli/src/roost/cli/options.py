@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -13,49 +12,23 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from roost.cli.errors import CliError, UsageError, WaitTimeoutError
 from roost.cli.output import CommandOutput
-from roost.cli.team_context import shared_site_login, team_context
-from roost.cli.transfer_display import TransferDisplay
-from roost.client.mqtt.broker_discovery import DEFAULT_STATE, resolve_broker_url
+from roost.client.mqtt.broker_discovery import DEFAULT_STATE
+from roost.site.context import SiteContext
 from roost.site.state_dir import StateDir
+from roost.site.team_context import shared_site_login, team_context
 
 if TYPE_CHECKING:
     from roost.client.mqtt.connection import BrokerConnection
 
-_LOOKUP_TIMEOUT_S = 5.0
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True)
-class CommandContext:
-    """A command's context, built from the shared options.
-
-    Attributes:
-        out: The command's output.
-        state: The state folder named by `--state`.
-        broker: The value of `--broker`, if given.
-        timeout_s: The response timeout in seconds.
-        timeout_is_explicit: Whether `--timeout` was given explicitly.
-    """
+class CommandContext(SiteContext):
+    """A command's context, built from the shared options."""
 
     out: CommandOutput
-    state: StateDir
-    broker: str | None = None
-    timeout_s: float = 30.0
-    timeout_is_explicit: bool = False
-
-    @property
-    def target_flags(self) -> str:
-        """The command-line options that select this same Roost, each with a leading space."""
-        broker = f" --broker {shlex.quote(self.broker)}" if self.broker else ""
-        return self.state.option + broker
-
-    @property
-    def lookup_timeout_s(self) -> float:
-        """The timeout for reading existing state: `--timeout` if given, otherwise at most 5 s."""
-        return (
-            self.timeout_s if self.timeout_is_explicit else min(self.timeout_s, _LOOKUP_TIMEOUT_S)
-        )
 
     @contextmanager
     def hint_on_interrupt(self, watch: str, stop: str | None) -> Iterator[None]:
@@ -98,28 +71,6 @@ class CommandContext:
                 f"unknown {kind} {name!r}; run `roost {kind} list{self.target_flags}` to see what "
                 "exists, or use --timeout to wait for one that starts later"
             ) from error
-
-    @property
-    def broker_url(self) -> str:
-        """The URL of the broker to connect to.
-
-        In order of precedence: `--broker`, ROOST_BROKER, the state folder's instance, the default.
-        """
-        return resolve_broker_url(self.broker, self.state.root)
-
-    @contextmanager
-    def connect(self) -> Iterator[BrokerConnection]:
-        """Connect to the broker for the duration of the `with` block.
-
-        Raises:
-            NoBroker: If the broker is unreachable.
-        """
-        from roost.client.mqtt.connection import BrokerConnection, silence_logs  # noqa: PLC0415 - only where one is needed
-
-        silence_logs()
-        with BrokerConnection.connect(self.broker_url) as connection:
-            connection.on_transfer = TransferDisplay(self.out)
-            yield connection
 
 
 _JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
@@ -255,4 +206,9 @@ slow_option = click.option(
     type=click.FloatRange(1, 1000),
     metavar="N",
     help="Simulate a straggler: make the last proplet N times slower.",
+)
+no_sandbox_option = click.option(
+    "--no-sandbox",
+    is_flag=True,
+    help="Allow the command even though this machine has no sandbox, as on macOS and Windows.",
 )

@@ -5,30 +5,18 @@ stderr, so that a pipe carries only results. With `--json`, every result, note a
 of JSON, errors go to stdout, and progress is not shown.
 """
 
-import os
 import shutil
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, TextIO
 
 from roost.client.formatting.text_table import escape_control_characters, format_table, to_json_line
+from roost.site.reporting import colourize, supports_colour
 
 if TYPE_CHECKING:
     from roost.wire.message import Message
 
-PALETTE = ("36", "33", "35", "32", "34", "96", "93", "95", "92", "94")
-"""ANSI colour codes that are readable on both dark and light backgrounds."""
 _CLEAR_LINE = "\r\x1b[2K"
-
-
-def supports_colour(stream: TextIO) -> bool:
-    """Return whether the stream is a terminal and NO_COLOR is unset (see no-color.org)."""
-    return not os.environ.get("NO_COLOR") and stream.isatty()
-
-
-def colourize(text: str, code: str) -> str:
-    """Return `text` in the ANSI colour `code`."""
-    return f"\x1b[{code}m{text}\x1b[0m"
 
 
 class CommandOutput:

@@ -1,12 +1,12 @@
 """Building a request's fields from command-line options and a JSON file."""
 
-import json
 from pathlib import Path
 
 from roost.cli.errors import UsageError
 from roost.cli.options import parse_key_values
 from roost.client.ids import require_id
 from roost.client.requests.defaults import RequestFields, resolve_program
+from roost.client.requests.strategy_syntax import parse_strategy
 from roost.client.time_zone import local_time_zone
 from roost.wire.json import InvalidJsonError
 from roost.wire.json import read_json as parse_strict_json
@@ -38,30 +38,6 @@ def parse_json(where: str, text: str) -> RequestFields:
     if not isinstance(value, dict):
         raise UsageError(f'{where} must be a JSON object, such as {{"lr":0.05}}')
     return value
-
-
-def parse_strategy(text: str) -> RequestFields:
-    """Parse `NAME` or `NAME:SETTING=NUMBER,…` into a request's strategy fields.
-
-    Raises:
-        UsageError: If the name is not lowercase, or a setting is malformed.
-    """
-    name, colon, rest = text.partition(":")
-    if name != name.lower():
-        raise UsageError(
-            f"--strategy {text}: strategy names are lowercase; write {name.lower()!r}, not {name!r}"
-        )
-    settings: dict[str, object] = {}
-    for item in rest.split(",") if colon else ():
-        setting, _, number = (part.strip() for part in item.partition("="))
-        try:
-            settings[setting] = json.loads(number)
-        except ValueError:
-            raise UsageError(
-                f"--strategy {text}: invalid setting {item!r}; expected NAME:SETTING=NUMBER,…, "
-                "such as fedadam:lr=0.02,tau=0.01"
-            ) from None
-    return {"strategy": name, "strategy_settings": settings or None}
 
 
 def merge_request_fields(file: Path | None, options: RequestFields) -> RequestFields:

@@ -3,22 +3,20 @@
 import re
 from collections import Counter
 from collections.abc import Container, Iterable, Sequence, Sized
-from datetime import datetime
 
 from roost.cli.options import CommandContext
 from roost.cli.task_formatting import format_rolling_update_note, format_task_progress_values
 from roost.client.formatting.quantities import shorten_digests
-from roost.client.formatting.timestamps import unix_seconds
+from roost.client.formatting.timestamps import format_local_time, unix_seconds
 from roost.client.formatting.transfers import format_slowest_transfer, format_transfer
+from roost.client.state.device_rows import Row
 from roost.client.state.entity_summaries import NaturalKey, natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.client.state.task_blockers import Blocker
 from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
 
-Row = dict[str, object]
 _ID_TIMESTAMP = re.compile(r"(?<=-)[0-9]{4}-[0-9]{6}(?=-)")
 """The timestamp in an id from `generate_id`."""
 
@@ -39,11 +37,6 @@ _ROUND_FIELDS = {
 _AT_DEVICE = (TaskStatus.DISPATCHED, TaskStatus.RUNNING)
 """The states in which a task is on a device."""
 
-_NO_OUTAGE_S = 1.0
-"""After a server restart, a device's last will and its presence arrive within this many seconds."""
-_RECENT_S = 86_400.0
-"""How long a device's past outage is still reported."""
-
 _COMMON_LIMIT = 1000
 """The most retained messages per wildcard on some brokers, such as ejabberd by default."""
 
@@ -55,66 +48,6 @@ def warn_if_truncated(call: CommandContext, rows: Sized) -> None:
             f"The list may be incomplete: some brokers return at most {_COMMON_LIMIT} entries; "
             "`roost doctor` checks this."
         )
-
-
-def proplet_rows(site: ReadModel) -> list[Row]:
-    """Return one row per proplet in natural order, so that pi-10 follows pi-9."""
-    lines, proplets = (
-        site.summaries(EntityKind.PROPLET),
-        map(site.proplet, site.names(EntityKind.PROPLET)),
-    )
-    rows: list[Row] = []
-    for fields in proplets:
-        name = fields.pop("name")
-        # New keys go last, because scripts may read the JSON values by position.
-        identity = {key: fields.pop(key) for key in ("device_model", "os")}
-        rows.append({"proplet": name, **fields, "waits": _wait_text(lines[name].waits), **identity})
-    return rows
-
-
-def _wait_text(waits: Blocker | None) -> str | None:
-    return None if waits is None else waits.text
-
-
-def format_pause_reason(row: Row) -> str | None:
-    """Explain why an online device is paused, unless its row already shows the reason."""
-    is_shown = row["status"] != PresenceStatus.ONLINE or row["drain"] or row["trouble"]
-    return None if is_shown or row["waits"] is None else str(row["waits"])
-
-
-def format_offline_reason(row: Row) -> str | None:
-    """Describe since when and why a device is offline, as far as the manager knows."""
-    if row["status"] != PresenceStatus.OFFLINE or not (row["since"] or row["why"]):
-        return None
-    since = f"since {format_local_time(str(row['since']))}" if row["since"] else "for a long time"
-    reason = f": {row['why']}" if row["why"] else ""
-    trouble = f"; last reported problem: {row['last_trouble']}" if row["last_trouble"] else ""
-    return f"{since}{reason}{trouble}"
-
-
-def duplicate_name_warning(row: Row) -> str | None:
-    """Return a warning and its fix if two devices use the row's name, otherwise None."""
-    if not row["rivals_at"]:
-        return None
-    return (
-        f"two devices use the name {row['proplet']} (last at "
-        f"{format_local_time(str(row['rivals_at']))}), for example after an SD card was cloned: "
-        "stop one, remove its `proplet.env`, and enroll it with a new invitation (`roost proplet "
-        "invite`)"
-    )
-
-
-def format_last_outage(row: Row, now: float) -> str | None:
-    """Describe the last outage of a device that came back online within the past day."""
-    if row["status"] != PresenceStatus.ONLINE or not (row["since"] and row["away_since"]):
-        return None
-    if now - unix_seconds(str(row["since"])) > _RECENT_S:
-        return None
-    left_at, back_at = (unix_seconds(str(row[name])) for name in ("away_since", "since"))
-    if back_at - left_at <= _NO_OUTAGE_S:
-        return None
-    start, end = (format_local_time(str(row[name])) for name in ("away_since", "since"))
-    return f"was offline from {start} until {end}: {row['why']}"
 
 
 def round_rows(site: ReadModel, names: Iterable[str] | None = None) -> list[Row]:
@@ -174,11 +107,6 @@ def task_duration_s(state: TaskState, now: float) -> float | None:
     if state.since is None:
         return None
     return max(0, round(now - unix_seconds(state.since)))
-
-
-def format_local_time(moment: str) -> str:
-    """Format a message's timestamp in the local time zone."""
-    return f"{datetime.fromisoformat(moment).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def format_for_display(rows: Iterable[Row]) -> list[Row]:

@@ -15,12 +15,12 @@ from roost.chassis.version import roost_version
 from roost.cli import success_messages
 from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.store_move import move_site
-from roost.cli.workload_folders import bindings_folder_not_backed_up
 from roost.site.backup import model_integrity, rotation
 from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, extract_archive, write_archive
 from roost.site.backup.restore import cancel_rollouts, check_database_versions
 from roost.site.backup.snapshot import snapshot
+from roost.site.store_move import move_site
+from roost.site.workload_folders import bindings_folder_not_backed_up
 
 _RETRY_S = 600.0
 _SECRETS_WARNING = "it contains passwords, keys and models; make sure that only you can read it"

@@ -6,8 +6,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import click
-from roost.cli.cluster.credentials import write_client_credentials
-from roost.cli.cluster.site_options import SiteOptions, resolve_site_settings
 from roost.cli.commands import user
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
@@ -17,8 +15,6 @@ from roost.cli.options import (
     broker_hosts_option,
     with_local_options,
 )
-from roost.cli.supervision.open_file_limit import raise_open_file_limit
-from roost.cli.workload_folders import find_workload_folders, require_bindings_folder
 from roost.client.formatting.quantities import format_count
 from roost.site import mdns
 from roost.site.broker_folder import BrokerFolder
@@ -29,6 +25,10 @@ from roost.site.mosquitto import detect_release, find_mosquitto
 from roost.site.mosquitto_process import running_pid
 from roost.site.settings import site_name_from_host
 from roost.site.users import Role
+from roost.site.workload_folders import find_workload_folders, require_bindings_folder
+from roost.supervisor.credentials import write_client_credentials
+from roost.supervisor.processes.open_file_limit import raise_open_file_limit
+from roost.supervisor.site_options import SiteOptions, resolve_site_settings
 
 
 @click.group(name="broker")
@@ -264,7 +264,7 @@ def serve(call: CommandContext, listen: str) -> int:
     It copies the site's certificate, users and permissions from the database in ROOST_STORE_URL,
     runs Mosquitto with them, and applies every change.
     """
-    from roost.cli.cluster.shared_site import serve_broker  # noqa: PLC0415 - a database driver
+    from roost.supervisor.shared_site import serve_broker  # noqa: PLC0415 - a database driver
 
     raise_open_file_limit()
     return serve_broker(call.out, call.state, listen)

@@ -3,16 +3,16 @@
 import sys
 
 import click
-from roost.cli.broker.retained_topics import (
+from roost.cli.errors import CliError, UsageError
+from roost.cli.options import CommandContext, with_broker_options
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.retained_cleanup import clear_retained
+from roost.site.broker.retained_topics import (
     RetainedTopic,
     find_online_clients,
     find_retained_topics,
     topic_totals_by_template,
 )
-from roost.cli.errors import CliError, UsageError
-from roost.cli.options import CommandContext, with_broker_options
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.mqtt.retained_cleanup import clear_retained
 
 _MAX_TOPICS_SHOWN = 5
 

@@ -23,7 +23,6 @@ from roost.cli.commands.policy_options import (
     select_rules_file,
     warn_of_gaps,
 )
-from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
     describe_budget,
     describe_partners,
@@ -37,6 +36,7 @@ from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
 from roost.proplet.core.data_grants import ANY, privacy_budgets_by_mount
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
+from roost.site.device import local_proplets, mount_rules
 
 DEFAULT_PROPLETS = 5
 
@@ -82,7 +82,7 @@ def digits(
 
     One fifth of the samples is held out as a test set.
     """
-    from roost.cli.simulation.digits_data import partition_digits  # noqa: PLC0415 - roost-board has no NumPy
+    from roost.simulation.digits_data import partition_digits  # noqa: PLC0415 - roost-board has no NumPy
 
     number = proplets or call.state.proplet_count() or DEFAULT_PROPLETS
     names = [f"proplet-{n}" for n in range(1, number + 1)]
@@ -279,6 +279,6 @@ def _warn_if_no_topics(
 
 
 def _programs_with_network(call: CommandContext, images: Sequence[str]) -> list[str]:
-    from roost.cli.device import allowed_programs  # noqa: PLC0415 - it needs Linux, and `roost data import` does not
+    from roost.site.device import allowed_programs  # noqa: PLC0415 - it needs Linux, and `roost data import` does not
 
     return allowed_programs.programs_with_network(call.state, images)

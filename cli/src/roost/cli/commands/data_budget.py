@@ -8,7 +8,6 @@ from datetime import datetime
 from pathlib import Path
 
 import click
-from roost.cli.device import local_proplets, mount_rules
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
@@ -17,6 +16,7 @@ from roost.proplet.core.data_grants import PrivacyBudgetLimit, privacy_budgets_b
 from roost.proplet.core.privacy_ledger import PrivacyBudgetLedger, PrivacyLedgerEntry
 from roost.protocol.task.privacy_budgets import format_epsilon
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.site.device import local_proplets, mount_rules
 
 
 @dataclass(frozen=True)

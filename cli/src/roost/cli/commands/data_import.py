@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 from roost.cli.commands import data_media
-from roost.cli.device import local_proplets
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
@@ -21,6 +20,7 @@ from roost.cli.tabular.parsing_options import (
 )
 from roost.client.demo import MOUNT
 from roost.client.ids import require_id
+from roost.site.device import local_proplets
 from roost.site.state_dir import is_numbered_proplet
 from roost.tables import MISSING_ID_POLICIES, PredictionType, import_table
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.policy_options import file_option, select_rules_file
-from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
     describe_budget,
     describe_column_gap,
@@ -18,6 +17,7 @@ from roost.cli.device.policy_descriptions import (
 from roost.cli.options import CommandContext, with_local_options
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
+from roost.site.device import local_proplets, mount_rules
 
 
 @click.command("policy")

@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-from roost.cli.device import local_proplets
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.time_parsing import seconds_ago
 from roost.client.ids import require_id
+from roost.site.device import local_proplets
 from roost.wire.requester import SHARED_NAMES
 
 if TYPE_CHECKING:

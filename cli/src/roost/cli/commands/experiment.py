@@ -36,7 +36,7 @@ from roost.cli.rounds.progress import (
 )
 from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
-from roost.cli.table_rows import Row, warn_if_truncated
+from roost.cli.table_rows import warn_if_truncated
 from roost.cli.tabular.model_options import prepare_tabular_request
 from roost.client.curve_export import export_to_mlflow, export_to_tensorboard, write_csv
 from roost.client.experiments import (
@@ -51,6 +51,7 @@ from roost.client.mlflow_destination import describe_destination
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.defaults import apply_defaults, build_request, resolve_labels
 from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.time_left import estimate_time_left

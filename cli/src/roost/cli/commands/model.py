@@ -13,7 +13,6 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import NOISY, format_evaluation, format_metrics
-from roost.cli.table_rows import Row
 from roost.cli.tabular.model_options import (
     DEFAULT_HIDDEN,
     parse_hidden,
@@ -46,6 +45,7 @@ from roost.client.models import (
     roll_back,
 )
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.state.device_rows import Row
 from roost.client.state.queries import model_index
 from roost.client.streaming_inference import LatestModelPredictor
 from roost.client.tabular.model_builder import (

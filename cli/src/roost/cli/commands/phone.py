@@ -54,8 +54,8 @@ def bridge(call: CommandContext, host: str, port: int) -> int:
     ROOST_PHONE_CERT_FILE and ROOST_PHONE_KEY_FILE are set, otherwise over plain HTTP.
     `roost up --phones` does all of this and invites a phone.
     """
-    from roost.cli.cluster.phone_bridge import bridge_url  # noqa: PLC0415 - not for the other commands
     from roost.site.settings import WILDCARDS  # noqa: PLC0415 - as above
+    from roost.supervisor.phone_bridge import bridge_url  # noqa: PLC0415 - not for the other commands
 
     folder = call.state.root / "ios-bridge"
     folder.mkdir(parents=True, exist_ok=True)
@@ -236,8 +236,8 @@ def simulate(
     phones do: one task at a time, and only while awake and ready. To give one data, run
     `roost data import --proplet phone-1`.
     """
-    from roost.cli.device.simulated_phones import simulated_phone, wait_until_awake  # noqa: PLC0415
     from roost.ios_bridge.simulator.phone import SimulationSettings  # noqa: PLC0415
+    from roost.simulation.phones import simulated_phone, wait_until_awake  # noqa: PLC0415
 
     names = [f"phone-{n}" for n in range(1, number + 1)]
     with call.connect() as connection, ExitStack() as stack:

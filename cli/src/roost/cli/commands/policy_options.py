@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
     describe_column_gap,
     describe_exemption,
@@ -28,6 +27,7 @@ from roost.proplet.core.data_grants import (
 )
 from roost.protocol.task.owner_policy import PARTNER_PATTERN, partner_name
 from roost.protocol.task.privacy_budgets import format_epsilon
+from roost.site.device import local_proplets, mount_rules
 
 DEFAULT_DELTA = 1e-5
 

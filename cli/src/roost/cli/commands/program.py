@@ -8,13 +8,19 @@ from typing import Any
 
 import click
 from roost.cli import platform_guards
-from roost.cli.device import allowed_programs, local_proplets
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
-from roost.cli.options import CommandContext, combine_options, parse_key_values, with_local_options
+from roost.cli.options import (
+    CommandContext,
+    combine_options,
+    no_sandbox_option,
+    parse_key_values,
+    with_local_options,
+)
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
+from roost.site.device import allowed_programs, local_proplets
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
 
 
@@ -107,7 +113,7 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     help="Working directory of the command.",
 )
 @combine_options(*field_options(ProgramEntry, _ENTRY_OPTIONS))
-@allowed_programs.no_sandbox_option
+@no_sandbox_option
 @_scope_options
 @with_local_options
 def allow(
@@ -225,7 +231,7 @@ def _wait_until_advertised(
         if call.state.is_enrolled:
             time.sleep(2 * POLL_S)  # An enrolled device's proplet cannot be queried from here.
         return
-    from roost.cli.device.program_availability import wait_until_advertised  # noqa: PLC0415 - only where a Roost runs
+    from roost.site.device.program_availability import wait_until_advertised  # noqa: PLC0415 - only where a Roost runs
 
     proplets = call.state.proplet_names() if proplet is None else [proplet]
     wait_until_advertised(instance.broker, name, proplets)

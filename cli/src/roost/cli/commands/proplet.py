@@ -20,16 +20,16 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.platform_guards import is_linux, not_on_windows
-from roost.cli.table_rows import (
+from roost.cli.table_rows import format_for_display
+from roost.client.errors import RoostError
+from roost.client.ids import require_id
+from roost.client.state.device_rows import (
     duplicate_name_warning,
-    format_for_display,
     format_last_outage,
     format_offline_reason,
     format_pause_reason,
     proplet_rows,
 )
-from roost.client.errors import RoostError
-from roost.client.ids import require_id
 from roost.client.state.entities import device_budgets
 from roost.client.state.queries import load_snapshot
 from roost.client.state.read_model import EntityKind

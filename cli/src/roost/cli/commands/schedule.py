@@ -8,7 +8,7 @@ from roost.cli.commands.task import TASK_SECTIONS, launch
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.table_rows import Row, format_for_display
+from roost.cli.table_rows import format_for_display
 from roost.cli.tasks.follow import follow_task, format_task
 from roost.cli.tasks.placement_warnings import (
     explain_no_eligible_device,
@@ -26,6 +26,7 @@ from roost.client.schedules import (
     schedule_states,
     set_schedule,
 )
+from roost.client.state.device_rows import Row
 from roost.client.tasks import run_schedule
 from roost.client.time_zone import local_time_zone
 from roost.protocol.task.cron import find_misleading_steps

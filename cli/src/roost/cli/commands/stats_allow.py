@@ -17,7 +17,6 @@ from roost.cli.commands.policy_options import (
     select_rules_file,
     warn_of_gaps,
 )
-from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
     STATISTICS_TOPICS,
     describe_budget,
@@ -34,6 +33,7 @@ from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_diges
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
+from roost.site.device import local_proplets, mount_rules
 
 DEFAULT_MIN_SUBSET: Final = 5
 PER_DEVICE_MIN_CELL: Final = 5

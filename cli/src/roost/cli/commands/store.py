@@ -3,7 +3,7 @@
 import click
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.store_move import move_site
+from roost.site.store_move import move_site
 
 
 @click.group(name="store")

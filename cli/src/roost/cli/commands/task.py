@@ -11,7 +11,7 @@ from roost.cli.commands.task_replay import replay
 from roost.cli.errors import CliError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.table_rows import Row, format_for_display, newest_tasks, task_rows, warn_if_truncated
+from roost.cli.table_rows import format_for_display, newest_tasks, task_rows, warn_if_truncated
 from roost.cli.tasks.follow import (
     first_long_error_in_full,
     follow_rolling_update,
@@ -37,6 +37,7 @@ from roost.cli.tasks.secure_sums import (
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.state.device_rows import Row
 from roost.client.state.queries import load_snapshot, task_states
 from roost.client.state.read_model import EntityKind
 from roost.client.state.watch import (

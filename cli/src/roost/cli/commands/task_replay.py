@@ -6,7 +6,6 @@ import sys
 from pathlib import Path
 
 import click
-from roost.cli.device.local_proplets import LocalProplet, find_local_proplets
 from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.proplet.errors import PropletError
@@ -17,6 +16,7 @@ from roost.proplet.runtimes.program.failed_tasks import (
     FailedTasks,
 )
 from roost.proplet.runtimes.program.replay import Replay
+from roost.site.device.local_proplets import LocalProplet, find_local_proplets
 
 
 @click.argument("task_id", required=False)

@@ -3,13 +3,13 @@
 import click
 from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.workload_folders import find_workload_folders
 from roost.site import team_admin
 from roost.site.acl import OPERATOR
 from roost.site.broker_folder import BrokerFolder
 from roost.site.state_dir import StateDir
 from roost.site.team import Team, validate_team_name
 from roost.site.users import PEOPLE, Role
+from roost.site.workload_folders import find_workload_folders
 
 
 @click.group(name="team")

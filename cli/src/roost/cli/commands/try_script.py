@@ -8,7 +8,7 @@ from typing import Any
 import click
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, slow_option, with_local_options
-from roost.cli.request_fields import parse_json, parse_strategy
+from roost.cli.request_fields import parse_json
 from roost.cli.rounds.options import (
     epsilon_option,
     strategy_option,
@@ -16,14 +16,15 @@ from roost.cli.rounds.options import (
     work_option,
 )
 from roost.cli.rounds.tracking import TrackingTargets, tracking_options
-from roost.cli.simulation.config import MAX_STAYING_DEVICES, SimulationConfig
-from roost.cli.simulation.debugging import DebugSession
 from roost.cli.simulation.options import simulation_options
-from roost.cli.simulation.python_interpreter import find_python
 from roost.cli.simulation.script_options import NOTES, ScriptCommand
 from roost.cli.simulation.script_runner import debug_simulation, run_simulation
-from roost.cli.simulation.seeds import report_seeds, seeded_simulations
-from roost.cli.simulation.simulated_site import empty_state_folder
+from roost.client.requests.strategy_syntax import parse_strategy
+from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig
+from roost.simulation.debugging import DebugSession
+from roost.simulation.python_interpreter import find_python
+from roost.simulation.seeds import report_seeds, seeded_simulations
+from roost.simulation.simulated_site import empty_state_folder
 from roost.site.state_dir import StateDir
 
 _MAX_SEEDS = 100

@@ -21,21 +21,8 @@ from roost.cli.rounds.options import (
     experiment_options,
     round_options,
 )
-from roost.cli.simulation.config import ROUND_S, SimulationConfig
 from roost.cli.simulation.options import simulation_options
-from roost.cli.simulation.python_interpreter import find_python
-from roost.cli.table_rows import Row
 from roost.cli.tabular.model_options import prepare_tabular_request
-from roost.cli.tuning.ranking import Trial, TuningMetric, rank_trials, tuning_advice
-from roost.cli.tuning.runner import TrialRun, Tuner
-from roost.cli.tuning.search_grid import (
-    DEFAULT_GRID,
-    MAX_RUNS,
-    STRATEGY,
-    apply_trial_setting,
-    expand_grid,
-    format_trial_setting,
-)
 from roost.client.ids import generate_id, require_id
 from roost.client.requests.defaults import (
     RequestFields,
@@ -45,9 +32,22 @@ from roost.client.requests.defaults import (
 )
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.validation import check_feature_conflicts
+from roost.client.state.device_rows import Row
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import RoundPolicy
+from roost.simulation.config import ROUND_S, SimulationConfig
+from roost.simulation.python_interpreter import find_python
+from roost.simulation.tuning.ranking import Trial, TuningMetric, rank_trials, tuning_advice
+from roost.simulation.tuning.runner import TrialRun, Tuner
+from roost.simulation.tuning.search_grid import (
+    DEFAULT_GRID,
+    MAX_RUNS,
+    STRATEGY,
+    apply_trial_setting,
+    expand_grid,
+    format_trial_setting,
+)
 from roost.site.output_file import open_output_file
 from roost.site.state_dir import StateDir
 
@@ -159,7 +159,7 @@ def _simulate(
         raise UsageError(f"cannot combine {option} with a script, which runs on simulated devices")
     if sys.platform == "win32":
         raise UsageError("simulated devices need Linux or macOS: run `roost tune SCRIPT` in WSL")
-    from roost.cli.simulation.simulated_site import simulated_site  # noqa: PLC0415 - not on Windows
+    from roost.simulation.simulated_site import simulated_site  # noqa: PLC0415 - not on Windows
 
     simulation = SimulationConfig(
         python=find_python(python),

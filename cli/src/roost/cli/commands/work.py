@@ -8,15 +8,20 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
-from roost.cli.device import allowed_programs
 from roost.cli.errors import UsageError
-from roost.cli.options import CommandContext, parse_key_values, with_local_options
+from roost.cli.options import (
+    CommandContext,
+    no_sandbox_option,
+    parse_key_values,
+    with_local_options,
+)
 from roost.cli.output import CommandOutput
 from roost.client.ids import require_id
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import broker_settings
 from roost.proplet.runtimes.program.config import GPU, PROGRAMS_FILE_NAME
 from roost.proplet.settings import PropletSettings
+from roost.site.device import allowed_programs
 from roost.site.device_enrollment import DeviceFolder, enroll
 from roost.site.invitations import InvitationUrl
 from roost.site.login_check import broker_settings_from_env, find_login_error
@@ -54,7 +59,7 @@ _COMMAND_FILE = "work.toml"
     metavar="K=V",
     help="Set an environment variable for COMMAND. Can be repeated.",
 )
-@allowed_programs.no_sandbox_option
+@no_sandbox_option
 @click.option("--on-battery", is_flag=True, help="Also accept tasks while on battery.")
 @click.option(
     "--set",

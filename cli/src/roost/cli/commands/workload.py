@@ -8,8 +8,15 @@ import click
 from roost.chassis.transfer.blobs import file_sha256
 from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_broker_options, with_local_options
-from roost.cli.table_rows import Row
-from roost.cli.workload_folders import (
+from roost.client.ids import generate_id
+from roost.client.mqtt.connection import await_state, get_retained
+from roost.client.state.device_rows import Row
+from roost.manager.binding_layers import BindingLayers
+from roost.manager.bindings import InvalidBindingsError, binding_files
+from roost.protocol.task.cron import find_misleading_steps
+from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
+from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
+from roost.site.workload_folders import (
     DEFAULT_FOLDER,
     active_workload_folders,
     binding_conflict_warnings,
@@ -18,13 +25,6 @@ from roost.cli.workload_folders import (
     missing_round_binding_warning,
     require_bindings_folder,
 )
-from roost.client.ids import generate_id
-from roost.client.mqtt.connection import await_state, get_retained
-from roost.manager.binding_layers import BindingLayers
-from roost.manager.bindings import InvalidBindingsError, binding_files
-from roost.protocol.task.cron import find_misleading_steps
-from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
-from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
 
 _RULE_KINDS = ("launches", "forwards", "schedules", "services")
 _COLUMNS = ("file", *_RULE_KINDS, "sha256")

@@ -1,1 +1,1 @@
-"""This machine as a device: its proplets, allowed programs and data rules."""
+"""Terminal output for device owners."""

@@ -3,16 +3,15 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from roost.cli.table_rows import (
+from roost.cli.table_rows import round_rows, task_rows
+from roost.client.formatting.quantities import shorten_digests
+from roost.client.formatting.text_table import escape_control_characters, format_table
+from roost.client.state.device_rows import (
     Row,
     format_offline_reason,
     format_pause_reason,
     proplet_rows,
-    round_rows,
-    task_rows,
 )
-from roost.client.formatting.quantities import shorten_digests
-from roost.client.formatting.text_table import escape_control_characters, format_table
 from roost.client.state.read_model import SOURCE_TOPICS, EntityKind, ReadModel
 from roost.client.state.time_left import estimate_round_time_left
 from roost.protocol.task.presence import PresenceStatus, Telemetry

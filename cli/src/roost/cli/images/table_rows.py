@@ -5,8 +5,8 @@ from collections.abc import Collection, Container, Sequence
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import file_sha256
-from roost.cli.table_rows import Row
 from roost.client.mqtt.connection import BrokerConnection, decode_received
+from roost.client.state.device_rows import Row
 from roost.client.wasm_images import WASM_CONTENT_TYPE
 from roost.client_wasm import guest_path
 from roost.images.errors import ImageError, ImageRejectedError

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from roost.cli.rounds.idempotency import original_request_fields
-from roost.cli.table_rows import Row
 from roost.client import experiments
+from roost.client.state.device_rows import Row
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import ExperimentState
 

@@ -1,1 +1,1 @@
-"""Federated training on simulated devices: `roost demo` and `roost try`."""
+"""The options and terminal output of `roost demo` and `roost try`."""

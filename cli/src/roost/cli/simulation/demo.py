@@ -7,16 +7,10 @@ from itertools import chain
 from typing import Any
 
 import numpy as np
-from roost.cli.background import BackgroundRoost, local_storage_environment, running_roost
-from roost.cli.broker import BrokerLaunchPlan, parse_broker_url
-from roost.cli.cluster.local_roost import DEFAULT_PORT
-from roost.cli.cluster.startup_hints import format_next_steps, roost_command
 from roost.cli.errors import CliError, UsageError
 from roost.cli.output import CommandOutput
-from roost.cli.ports import find_port_owner, free_port
 from roost.cli.rounds.progress import format_round_outcome
 from roost.cli.simulation.demo_progress import DemoProgress
-from roost.cli.simulation.digits_data import MOUNT, TEST_SPLIT, partition_digits
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.demo import HYPERPARAMS, LAYERS, SEED
 from roost.client.digits import Split
@@ -36,8 +30,14 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import ROUND_COMPLETE
+from roost.simulation.digits_data import MOUNT, TEST_SPLIT, partition_digits
+from roost.site.broker import BrokerLaunchPlan, parse_broker_url
+from roost.site.ports import find_port_owner, free_port
 from roost.site.state_dir import StateDir
 from roost.site.store.location import uses_postgresql
+from roost.supervisor.background import BackgroundRoost, local_storage_environment, running_roost
+from roost.supervisor.local_roost import DEFAULT_PORT
+from roost.supervisor.startup_hints import format_next_steps, roost_command
 
 TARGET_ACCURACY = 0.95
 DEFAULT_PROPLETS = 5

@@ -2,8 +2,8 @@
 
 import click
 from roost.cli.options import combine_options
-from roost.cli.simulation.config import DEFAULT_DEVICES
 from roost.protocol.round.messages import MAX_PARTICIPANTS
+from roost.simulation.config import DEFAULT_DEVICES
 
 _MAX_WORKERS = 128
 

@@ -1,53 +1,26 @@
-"""`roost try`: federated training of a script on devices simulated on this machine."""
+"""`roost try`: following a simulation and printing its rounds."""
 
 from collections.abc import Iterable
-from contextlib import ExitStack
 from dataclasses import dataclass
-from pathlib import Path
 
-from roost.chassis.transfer.blobs import BlobFolder
-from roost.cli.errors import CliError, UsageError
+from roost.cli.errors import CliError
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_metrics_percent, format_round_outcome
 from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets
-from roost.cli.simulation.config import ROUND_S, SimulationConfig
-from roost.cli.simulation.debugging import DebugSession
-from roost.cli.simulation.disk_usage import (
-    MAX_HISTORY_BYTES,
-    disk_space_warning,
-    remove_model_copies,
-)
-from roost.cli.simulation.script_workers import ScriptWorkers
-from roost.cli.simulation.simulated_site import MODEL_FOLDER, simulated_site
-from roost.cli.transfer_display import TransferDisplay
 from roost.cli.wait_with_progress import ExperimentReporter
-from roost.client.checkpoints.attachments import has_attachments
-from roost.client.checkpoints.model_file import map_file, map_model
 from roost.client.errors import RoostError
-from roost.client.model_download import save_model, temporary_download
-from roost.client.model_storage import delete_model
-from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import (
-    RequestFields,
-    apply_epsilon,
-    apply_time_budget,
-    build_request,
-)
-from roost.client.requests.initial_model_creation import create_initial_model
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import get_task_states, model_index
-from roost.protocol.round.messages import Evaluation, ExperimentStart, ModelVersion, RoundComplete
-from roost.protocol.round.timeouts import default_timeout_s
+from roost.protocol.round.messages import Evaluation, RoundComplete
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.site.output_file import is_stream, open_output_file
+from roost.simulation.config import SimulationConfig
+from roost.simulation.debugging import DebugSession
+from roost.simulation.runner import SimulationRun, start_simulation
 from roost.site.state_dir import StateDir
 from roost.train.progress_output import PRINTED
 from roost.wire.ids import derive_id
-
-_FETCH_S = 30.0
-_DEADLINE_S = 86_400.0
 
 
 def run_simulation(
@@ -67,26 +40,11 @@ def run_simulation(
     Raises:
         CliError: If any step fails. The message includes the script's own error.
     """
-    with (
-        ExitStack() as after_shutdown,
-        simulated_site(out, site, simulation) as (url, workers),
-        BrokerConnection.connect(url) as connection,
-    ):
+    with start_simulation(out, site, simulation) as run:
+        url = run.connection.url
         with tracking.open(out, url, simulation.experiment_id, simulation.hyperparams) as curve:
-            reporter, first = _train(out, connection, site, simulation, workers, curve)
-            topic = reporter.experiment.model
-        version = find_version(connection, simulation.name, topic)
-        _save_model(out, connection, site, simulation, version)
-        # Nothing confirms that the reader of a pipe has stored the model.
-        is_piped = simulation.model and is_stream(Path(simulation.model))
-        if _has_large_history(first, simulation) and not is_piped:
-            try:
-                delete_model(connection, simulation.name, None, _FETCH_S)
-            except RoostError as error:
-                out.note(f"warning: earlier versions remain in {site.root}: {error}")
-            else:
-                after_shutdown.callback(remove_model_copies, site)
-    return version.evaluation or version.metrics
+            topic = _train(out, run, curve).model
+        return run.finish(topic)
 
 
 def debug_simulation(
@@ -99,90 +57,20 @@ def debug_simulation(
     Raises:
         CliError: If the simulation fails for another reason than the script.
     """
-    with (
-        simulated_site(out, site, simulation, session) as (url, workers),
-        BrokerConnection.connect(url) as connection,
-    ):
+    with start_simulation(out, site, simulation, session) as run:
         try:
-            _train(out, connection, site, simulation, workers, LiveCurve(out))
+            _train(out, run, LiveCurve(out))
         except RoostError:
             if not session.has_task():
                 raise
-    return session.run(out, workers)
+    return session.run(out, run.workers)
 
 
-def _has_large_history(first: ModelVersion, simulation: SimulationConfig) -> bool:
-    """Return whether a run keeps only its final model, or its newest versions if it fails."""
-    return first.size * (simulation.rounds + 1) > MAX_HISTORY_BYTES
-
-
-def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool) -> RequestFields:
-    """Return the fields of the experiment request, starting from `model`."""
-    fields = {
-        "experiment_id": simulation.experiment_id,  # A fixed id gives reproducible random numbers.
-        "rounds": simulation.rounds,
-        "model_uri": model,
-        "task_wasm_image": simulation.image,
-        "participants": list(simulation.proplets),
-        "hyperparams": dict(simulation.hyperparams),
-        "k_of_n": simulation.devices_per_round,
-        "on_timeout": "aggregate",  # A failed device only loses its own update.
-    }
-    if simulation.round_s is None and simulation.update_type != "sum":
-        fields["deadline_s"] = _DEADLINE_S
-    if simulation.devices_per_round < simulation.devices:
-        fields["participants_per_round"] = simulation.devices_per_round
-        if is_small:  # All devices are cheap to ask, and the few sampled ones give a noisy result.
-            fields["evaluate_every"] = 1
-    if simulation.evaluate_every is not None:
-        fields["evaluate_every"] = simulation.evaluate_every
-    if simulation.update_type is not None:
-        fields["update_type"] = simulation.update_type
-    return {
-        **fields,
-        **simulation.strategy,
-        "epsilon": simulation.epsilon,
-        "work_s": simulation.work_s,
-    }
-
-
-def _train(
-    out: CommandOutput,
-    connection: BrokerConnection,
-    site: StateDir,
-    simulation: SimulationConfig,
-    workers: ScriptWorkers,
-    curve: LiveCurve,
-) -> tuple["_RoundReporter", ModelVersion]:
-    """Create version 0 and run the rounds. Return their reporter and version 0."""
-    connection.blobs, connection.scratch = BlobFolder(site.blobs), site.root
-    connection.on_transfer = TransferDisplay(out)
-    out.step(f"initializing the model with {simulation.script} …")
+def _train(out: CommandOutput, run: SimulationRun, curve: LiveCurve) -> ExperimentReporter:
+    """Create version 0, then run and print the rounds."""
+    connection, simulation = run.connection, run.config
     warned = WarningReporter(out, connection)
-    first = create_initial_model(
-        connection,
-        simulation.name,
-        simulation.image,
-        simulation.proplets[:1],
-        hyperparams=simulation.hyperparams,
-        timeout_s=simulation.timeout_s,
-        tell=warned.report,
-    )
-    if not _has_large_history(first, simulation):
-        connection.blobs = BlobFolder()  # The stored version stays, so do not link to it.
-    if warning := disk_space_warning(site, first.size, simulation.devices_per_round):
-        out.note(warning)
-    fields = _request_fields(simulation, first.topic, is_small=workers.is_small)
-    if not workers.is_small and simulation.stay is None:
-        sampled = "participants_per_round" in fields and "evaluate_every" not in fields
-        out.line(
-            f"{simulation.worker_count} at a time; the script starts afresh for each device and "
-            f"round{', and only sampled devices evaluate' if sampled else ''}"
-        )
-    out.step("training …")
-    timeout_s = simulation.round_s or max(ROUND_S, default_timeout_s(first.size))
-    fields = apply_time_budget(connection, {**fields, "timeout_s": timeout_s})
-    request = build_request(ExperimentStart, apply_epsilon(connection, fields, out.note))
+    request, timeout_s = run.prepare(warned.report)
     reporter = _RoundReporter(
         ExperimentReporter(out, simulation.rounds, simulation.devices_per_round),
         connection,
@@ -196,37 +84,7 @@ def _train(
         curve.refresh()
         reporter.on_round(complete)
     reporter.finish()
-    return reporter, first
-
-
-def _save_model(
-    out: CommandOutput,
-    connection: BrokerConnection,
-    site: StateDir,
-    simulation: SimulationConfig,
-    version: ModelVersion,
-) -> None:
-    """Save the final model, by default also as a directory if it is a Hugging Face model."""
-    target = simulation.model or site.root / f"{simulation.name}.safetensors"
-    path, folder = Path(target), None
-    with temporary_download(connection, version, _FETCH_S) as file:
-        try:
-            if is_stream(path):
-                with open_output_file(path) as stream:
-                    stream.write(map_file(file))
-            elif save_model(connection, file, target, _FETCH_S, out.note):
-                folder = path
-            elif simulation.model is None and has_attachments(map_model(file).metadata):
-                folder = site.root / MODEL_FOLDER
-                save_model(connection, file, folder, _FETCH_S, out.note)
-        except OSError as error:
-            raise UsageError(f"cannot write {path}: {error.strerror}") from error
-    shown = str(_relative_to_cwd(folder or path))
-    how = f"`from_pretrained({shown!r})`" if folder else f"`fl.load(model, {shown!r})`"
-    out.result(
-        {"event": "finished", "model": str(path), **({"directory": str(folder)} if folder else {})},
-        f"\nThe model is in {shown}. Load it in your script with {how}.",
-    )
+    return reporter.experiment
 
 
 @dataclass
@@ -332,8 +190,3 @@ class _RoundReporter:
 
 def _failed_first(item: tuple[str, TaskState]) -> bool:
     return item[1].state is not TaskStatus.FAILED
-
-
-def _relative_to_cwd(file: Path) -> Path:
-    """Return the path relative to the working directory if it is inside it."""
-    return file.relative_to(Path.cwd()) if file.is_relative_to(Path.cwd()) else file

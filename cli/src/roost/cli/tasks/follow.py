@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from roost.cli import success_messages
 from roost.cli.options import CommandContext
-from roost.cli.table_rows import format_local_time
 from roost.cli.task_formatting import format_task_progress_values, format_update_status
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.formatting.text_table import MAX_MESSAGE_LENGTH
+from roost.client.formatting.timestamps import format_local_time
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.energy import task_energy
 from roost.client.state.queries import task_states

@@ -1,1 +1,1 @@
-"""Hierarchical federation (`roost up --upstream`): a site as one participant of another Roost."""
+"""The command line of `roost.hierarchy`, under the name that owners' program lists contain."""

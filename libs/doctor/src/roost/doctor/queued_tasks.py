@@ -1,0 +1,142 @@
+"""Checks for tasks that are stuck waiting for a device, a slot or an operator."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+
+from roost.client.formatting.timestamps import unix_seconds
+from roost.doctor.finding import WARNING, Finding, fault_finding
+from roost.doctor.legacy_messages import queued_task_reason_code
+from roost.protocol.task.reason_codes import MessageCode
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.name_lists import abbreviate_names
+
+# Further findings of one kind probably have the same cause.
+_MAX_FINDINGS = 5
+_NEEDS_ACTION = (
+    MessageCode.UNKNOWN_PROGRAM,
+    MessageCode.UNKNOWN_PROPLET,
+    MessageCode.UNKNOWN_LABEL,
+)
+"""Reasons that waiting does not resolve."""
+_BEHIND_OTHERS = (MessageCode.PROPLETS_BUSY, MessageCode.AWAITING_TASKS)
+# The time that a newly connected manager needs to discover the devices.
+_DISCOVERY_GRACE_S = 60.0
+# Waiting this long behind other tasks is normal.
+_NORMAL_WAIT_S = 300.0
+
+
+def pending_tasks_by_device(tasks: Iterable[TaskState]) -> Mapping[str, Sequence[str]]:
+    """Return the IDs of tasks that have not started, grouped by their assigned device."""
+    by_device = defaultdict(list)
+    for task in tasks:
+        if task.proplet and task.state in (TaskStatus.QUEUED, TaskStatus.DISPATCHED):
+            by_device[task.proplet].append(task.task_id)
+    return by_device
+
+
+def check_queued_tasks(
+    tasks: Iterable[TaskState], reported: Collection[str], now: float
+) -> Iterator[Finding]:
+    """Report tasks that have been waiting for a long time.
+
+    Args:
+        tasks: All tasks that the broker retains.
+        reported: The devices already reported as keeping tasks waiting.
+        now: The current time, in Unix seconds.
+    """
+    tasks = [task for task in tasks if task.tally is None and task.proplet not in reported]
+    yield from islice(check_stuck_tasks(tasks, now), _MAX_FINDINGS)
+    yield from check_longest_blocked_task(tasks, now)
+
+
+def check_stuck_tasks(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
+    """Report queued tasks that need an operator's action, such as allowing a program."""
+    for task in tasks:
+        why, code = task.message, queued_task_reason_code(task)
+        if task.state is not TaskStatus.QUEUED or not why or code in _BEHIND_OTHERS:
+            continue
+        if code in _NEEDS_ACTION or _waited_s(task, now) > _DISCOVERY_GRACE_S:
+            yield fault_finding(
+                f"task {task.task_id}" if task.proplet is None else f"proplet {task.proplet}",
+                "is waiting" if task.proplet is None else f"cannot get the task {task.task_id}",
+                f"To cancel it, run `roost task cancel {task.task_id}`",
+                since=task.since,
+                why=why,
+                level=WARNING,
+            )
+
+
+def check_longest_blocked_task(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
+    """Report the task that has waited longest for a slot, and the task that blocks it."""
+    tasks = sorted((other for other in tasks if other.since), key=lambda other: other.since or "")
+    busy = [other for other in tasks if _holds_slot(other)]
+    for task in tasks:
+        if _waited_s(task, now) < _NORMAL_WAIT_S or not _waits_for_slot(task):
+            continue
+        blocker = next((other for other in busy if task.proplet in (None, other.proplet)), None)
+        if blocker is not None:
+            name = blocker.task_id
+            yield fault_finding(
+                f"task {task.task_id}",
+                "is waiting",
+                f"{name} has run longest, on {blocker.proplet}; check its progress with "
+                f"`roost task logs {name}`, or stop it with `roost task cancel {name}`",
+                since=task.since,
+                why=task.message or f"{blocker.proplet} is busy",
+                level=WARNING,
+            )
+            return
+
+
+def check_saturated_devices(
+    tasks: Iterable[TaskState], slots: Mapping[str, int]
+) -> Iterator[Finding]:
+    """Report devices whose task slots are all occupied, so that a later task never ran."""
+    by_device = defaultdict(list)
+    for task in sorted(
+        (other for other in tasks if other.since), key=lambda other: other.since or ""
+    ):
+        by_device[task.proplet].append(task)
+    for name in sorted(slots):
+        busy = [other for other in by_device[name] if _holds_slot(other)]
+        if len(busy) < slots[name]:
+            continue
+        since = busy[-1].since or ""
+        missed = [
+            other for other in by_device[name] if _never_ran(other) and (other.since or "") > since
+        ]
+        if missed:
+            first = busy[0].task_id
+            yield fault_finding(
+                f"proplet {name}",
+                "has no free slot",
+                f"Check the oldest task with `roost task logs {first}`, or stop it with "
+                f"`roost task cancel {first}`",
+                since=since,
+                why=f"{abbreviate_names([other.task_id for other in busy], _MAX_FINDINGS)} still "
+                f"run there, and {missed[-1].task_id} never started",
+                level=WARNING,
+            )
+
+
+def _never_ran(task: TaskState) -> bool:
+    given_up = task.state in (TaskStatus.EXPIRED, TaskStatus.CANCELLED)
+    return given_up and not task.durations.running_s
+
+
+def _waits_for_slot(task: TaskState) -> bool:
+    """Return whether a task is waiting for a slot, at the manager or on its device."""
+    if task.state is TaskStatus.QUEUED:
+        return queued_task_reason_code(task) == MessageCode.PROPLETS_BUSY
+    return task.state is TaskStatus.DISPATCHED and not task.message
+
+
+def _holds_slot(task: TaskState) -> bool:
+    """Return whether a task occupies a device's task slot; long-running services do not count."""
+    is_service = task.service is not None or task.update is not None
+    return task.state is TaskStatus.RUNNING and task.proplet is not None and not is_service
+
+
+def _waited_s(task: TaskState, now: float) -> float:
+    return now - unix_seconds(task.since) if task.since else 0.0

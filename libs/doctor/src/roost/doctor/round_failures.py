@@ -1,0 +1,174 @@
+"""Checks for failed rounds, model regressions and participants that send no updates."""
+
+from collections.abc import Collection, Iterator, Mapping
+from datetime import UTC, datetime
+from itertools import islice
+from math import inf
+from typing import NamedTuple
+
+from roost.client.state.read_model import EntityKind, ReadModel
+from roost.doctor.finding import WARNING, Finding, fault_finding
+from roost.doctor.task_failures import suggest_remedy
+from roost.protocol.round.messages import (
+    ExperimentState,
+    ExperimentStatus,
+    RoundComplete,
+    RoundStatus,
+)
+from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL, QUANTIZED_MODEL
+
+_RECENT_S = 86_400.0
+_MAX_FINDINGS = 5
+_RECOVERED_ACCURACY_RATIO = 0.9
+# This many consecutive failures are unlikely to be a coincidence.
+_MIN_FAILURES = 2
+# Prefixes of verdicts that are not failures, as when others were faster or the device was offline.
+_BENIGN_VERDICTS = (
+    "accepted",
+    "missing",
+    "masked",
+    "not_asked",
+    "duplicate",
+    "late",
+    "expired",
+    "cancelled",
+)
+
+
+class _RunOutcome(NamedTuple):
+    """The outcome of a finished round or experiment.
+
+    Attributes:
+        at: When it ended, in Unix seconds.
+        subject: Its kind and ID.
+        model: The name of its model.
+        why: The reason it failed, or None if it did not.
+        details_command: The command that shows the details.
+    """
+
+    at: float
+    subject: str
+    model: str
+    why: str | None
+    details_command: str
+
+
+def check_failed_training(site: ReadModel, now: float) -> Iterator[Finding]:
+    """Report models whose most recent round or experiment failed within the last day.
+
+    Older failures are ignored, since the model has probably been abandoned or replaced.
+    """
+    failures: dict[str, list[_RunOutcome]] = {}
+    for end in sorted((*_training_rounds(site), *_failed_experiments(site))):
+        before = failures.pop(end.model, [])
+        if end.why is not None:
+            failures[end.model] = [*before, end]
+    for first, end in ((streak[0], streak[-1]) for streak in failures.values()):
+        if now - end.at < _RECENT_S:
+            yield fault_finding(
+                f"model {end.model}",
+                "has failed to train",
+                suggest_remedy(
+                    end.why or "",
+                    f"For details, run `{end.details_command}`, or `roost doctor` on a device",
+                ),
+                since=datetime.fromtimestamp(first.at, UTC),
+                why=f"{end.subject} failed: {end.why}",
+                level=WARNING,
+            )
+
+
+def check_model_regressions(site: ReadModel, now: float) -> Iterator[Finding]:
+    """Report models that regressed within the last day, and were not rolled back or recovered."""
+    good: dict[str, Mapping[str, float]] = {}
+    bad: dict[str, tuple[float, RoundComplete]] = {}
+    for at, outcome in _outcomes(site):
+        name = _model_name(outcome.model_topic)
+        if outcome.worse_than is not None:
+            bad.setdefault(name, (at, outcome))
+        elif name not in bad or _has_recovered(outcome.metrics, good.get(name, {})):
+            bad.pop(name, None)
+            good[name] = outcome.metrics
+    for name, (at, outcome) in bad.items():
+        history = site.index.models.get(name)
+        digests = [version.digest for version in history.versions] if history else []
+        rolled_back = bool(digests) and digests[-1] in digests[:-1]
+        if name != "?" and now - at < _RECENT_S and not rolled_back:
+            yield fault_finding(
+                f"model {name}",
+                "is much worse",
+                f"`roost round show {outcome.round_id}` has the details",
+                since=datetime.fromtimestamp(at, UTC),
+                why=f"round {outcome.round_id}: {outcome.message}",
+                level=WARNING,
+            )
+
+
+def _has_recovered(now: Mapping[str, float], before: Mapping[str, float]) -> bool:
+    accurate = now.get("accuracy", inf) >= _RECOVERED_ACCURACY_RATIO * before.get("accuracy", 0.0)
+    return accurate and now.get("loss", 0.0) <= 2 * max(1.0, before.get("loss", inf))
+
+
+def _outcomes(site: ReadModel) -> Iterator[tuple[float, RoundComplete]]:
+    """Yield each finished round's end time and outcome, oldest first."""
+    for line in sorted(site.summaries(EntityKind.ROUND).values(), key=lambda line: line.ended_at):
+        outcome = site.round(line.id).outcome if line.ended_at < inf else None
+        if outcome is not None:
+            yield line.ended_at, outcome
+
+
+def check_failing_participants(
+    site: ReadModel, devices: Collection[str], now: float
+) -> Iterator[Finding]:
+    """Report known devices that keep failing their rounds, most recently within the last day."""
+    failures: dict[str, list[tuple[float, str]]] = {}
+    for at, outcome in _outcomes(site):
+        for name, verdict in outcome.verdicts.items():
+            if verdict.startswith("accepted"):
+                failures.pop(name, None)
+            elif not verdict.startswith(_BENIGN_VERDICTS):
+                failures.setdefault(name, []).append((at, verdict))
+    repeated = {
+        name: streak
+        for name, streak in failures.items()
+        if name in devices and len(streak) >= _MIN_FAILURES and now - streak[-1][0] < _RECENT_S
+    }
+    for name, streak in islice(repeated.items(), _MAX_FINDINGS):
+        (first, _), (_, why) = streak[0], streak[-1]
+        yield fault_finding(
+            f"proplet {name}",
+            f"has sent no update in the last {len(streak)} rounds",
+            suggest_remedy(why, "Run `roost doctor` on that device for details"),
+            since=datetime.fromtimestamp(first, UTC),
+            why=why,
+            level=WARNING,
+        )
+
+
+def _training_rounds(site: ReadModel) -> Iterator[_RunOutcome]:
+    """Yield the outcomes of finished training rounds, excluding evaluation rounds."""
+    for line in site.summaries(EntityKind.ROUND).values():
+        fields = site.round(line.id).fields
+        if line.ended_at < inf and not fields.get("measure_on"):
+            why = (fields["message"] or "") if line.status == RoundStatus.FAILED else None
+            name, command = _model_name(fields["model_uri"]), f"roost round show {line.id}"
+            yield _RunOutcome(line.ended_at, f"round {line.id}", name, why, command)
+
+
+def _failed_experiments(site: ReadModel) -> Iterator[_RunOutcome]:
+    """Yield the experiments that failed for a reason other than a failed round."""
+    for line in site.summaries(EntityKind.EXPERIMENT).values():
+        state = site.require_message(EXPERIMENT_STATE, ExperimentState, line.id)
+        last_round = site.summaries(EntityKind.ROUND).get(state.current_round or "")
+        by_round = last_round is not None and last_round.status == RoundStatus.FAILED
+        if state.state is ExperimentStatus.FAILED and not by_round:
+            name, command = _model_name(state.model_topic), f"roost experiment watch {line.id}"
+            yield _RunOutcome(
+                line.ended_at, f"experiment {line.id}", name, state.message or "", command
+            )
+
+
+def _model_name(uri: str | None) -> str:
+    """Return the model name in a topic, or "?" if there is none, as after an early failure."""
+    match = MODEL.match(uri or "") or QUANTIZED_MODEL.match(uri or "")
+    return match["name"] if match else "?"

@@ -1,0 +1,338 @@
+"""Checks for the Roost that commands connect to: its broker and services."""
+
+import shlex
+import time
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+
+from roost.client.errors import NoBroker, RoostError, UsageError
+from roost.client.mqtt.connection import BrokerConnection, broker_settings, decode_received
+from roost.client.state.queries import load_snapshot, model_index
+from roost.client.state.read_model import EntityKind
+from roost.doctor import (
+    disk_space,
+    log_parser,
+    service_logs,
+    site_checks,
+    standby,
+    success_messages,
+)
+from roost.doctor.broker import is_reachable
+from roost.doctor.finding import (
+    PROBLEM,
+    WARNING,
+    Finding,
+    fault_finding,
+    modified_at,
+    passed_finding,
+)
+from roost.doctor.models_and_backups import check_broker_retention
+from roost.doctor.stuck_rounds import check_stuck_rounds
+from roost.doctor.suspended_processes import check_process_suspended
+from roost.protocol.round.messages import CoordinatorState
+from roost.protocol.round.topics import COORDINATOR_STATE, ROUND_EVALUATE, ROUND_START
+from roost.protocol.task.topics import WORKLOADS_STATE
+from roost.protocol.task.workloads import WorkloadsState
+from roost.site.broker import parse_broker_url
+from roost.site.broker.external_broker_checks import (
+    PING_TIMEOUT_S,
+    collect_ping_replies,
+    ping_services,
+)
+from roost.site.broker.feature_probe import FEATURES, find_missing_features
+from roost.site.context import SiteContext
+from roost.site.ports import PortOwner, find_port_owner
+from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
+from roost.site.workload_folders import (
+    active_workload_folders,
+    missing_round_binding_warning,
+    outdated_binding_warnings,
+)
+
+# Services start one after another, which takes a while on a busy machine.
+_STARTS_WITHIN = timedelta(minutes=1)
+# The time that a service may take to reconnect after a broker outage.
+_CONNECTS_WITHIN = timedelta(minutes=5)
+
+
+def check_services(call: SiteContext) -> Iterator[Finding]:
+    """Connect to the broker, then check it, the services behind it and the whole site."""
+    pid = call.state.running_pid()
+    status = f"is running with pid {pid}" if pid is not None else "is not running"
+    yield passed_finding(
+        "instance", success_messages.INSTANCE, folder=call.state.root, about=status
+    )
+    if pid is not None and call.broker is None and call.state.read_instance() is None:
+        yield _missing_instance_file(call.state, pid)
+        return  # The default port may belong to another broker.
+    stopped = call.state.stopped_services() if pid is not None else []
+    elsewhere = standby.services_active_elsewhere(call.state) if stopped else set()
+    not_running = [name for name in stopped if name not in elsewhere]
+    yield from (explain_service_not_running(call.state, name) for name in not_running)
+    url = ""
+    try:
+        url = call.broker_url
+        yield from _port_holder_finding(url)
+        with call.connect() as connection:
+            yield passed_finding("broker", success_messages.BROKER, url=url)
+            yield from _check_broker_features(url, is_external=not _was_own_broker(call.state, url))
+            manager = connection.retained(WORKLOADS_STATE.template)
+            coordinator = connection.retained(COORDINATOR_STATE.template)
+            index = model_index(connection)
+            snapshot = load_snapshot(
+                connection, *(kind for kind in EntityKind if kind is not EntityKind.MODEL)
+            )
+            published = {"manager": manager, "coordinator": coordinator, "model-server": index}
+            running = _responding_services(
+                connection, {name for name, payload in published.items() if payload is not None}
+            )
+            stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
+    except RoostError as error:
+        yield explain_unreachable_broker(call.state, url, error)
+        return
+    if pid is None and not any(published.values()) and _was_own_broker(call.state, url):
+        yield _foreign_broker(url)
+        return
+    state = decode_received(WORKLOADS_STATE, manager, WorkloadsState)
+    coordinator_state = decode_received(COORDINATOR_STATE, coordinator, CoordinatorState)
+    for name, payload in published.items():
+        if name not in not_running:  # Those were reported above.
+            yield check_unresponsive_service(call.state, name, running) or _service_status(
+                name, running, has_published=payload is not None
+            )
+    if state is not None:
+        yield from _check_workloads(state)
+        if call.broker is None:
+            yield from check_outdated_bindings(call.state)
+    yield from check_broker_retention(index)
+    yield from _last_rejections(
+        {
+            "manager": state.last_refusal if state else None,
+            "coordinator": coordinator_state.last_refusal if coordinator_state else None,
+            "model server": index.refusals[-1].reason if index and index.refusals else None,
+        }
+    )
+    suspended = {
+        name: finding
+        for name in call.state.proplet_names()
+        if (finding := _suspended_proplet(call.state, name))
+    }
+    yield from suspended.values()
+    yield from stuck_rounds
+    yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
+
+
+def _missing_instance_file(state: StateDir, pid: int) -> Finding:
+    return fault_finding(
+        "instance",
+        "has lost the file that commands use to find it",
+        f"Stop it with `kill {pid}`, then rerun `roost up{state.option}` with the same options to "
+        "rewrite the file",
+        since=modified_at(state.instance_file),
+        why=f"{state.instance_file} is missing or damaged",
+    )
+
+
+def explain_unreachable_broker(state: StateDir, url: str, error: RoostError) -> Finding:
+    """Explain why the connection to the broker failed."""
+    instance = state.read_instance()
+    pid = state.running_pid()
+    is_local = instance is not None and instance.broker == url and pid is not None
+    if is_local and (crash_loop := service_logs.check_broker_crash_loop(state)) is not None:
+        return crash_loop
+    has_valid_url = url and not isinstance(error, UsageError)
+    if has_valid_url and (suspended := _suspended_broker(url)) is not None:
+        return suspended
+    if pid is not None or not isinstance(error, NoBroker) or is_reachable(url):
+        config = state.broker / "mosquitto.conf"
+        hint = f". Was {config} edited? Restart `roost up` to rewrite it"
+        return Finding("broker", PROBLEM, str(error) + (hint if is_local else ""))
+    if instance is None or instance.broker != url:
+        return Finding("broker", WARNING, str(error))
+    remedy = f"Start it with `roost up{state.option}`"
+    if instance.kind == "external":
+        remedy = f"Start that broker, then run `roost up{state.option} --broker {url}`"
+    return fault_finding(
+        "broker",
+        "is down",
+        remedy,
+        since=disk_space.last_written_at(state.logs),
+        why=f"nothing answers at {url}, and no `roost up` runs on {state.root}",
+    )
+
+
+def explain_service_not_running(state: StateDir, name: str) -> Finding:
+    """Report a service of a running `roost up` that is still starting or waiting to restart."""
+    log, started_at = state.logs / f"{name}.log", modified_at(state.root / "lock")
+    folder = state.service(name) if name in SERVICES else state.proplet(name) / "state"
+    has_run = (folder / "lock").exists() and modified_at(folder / "lock") >= started_at
+    if not has_run and datetime.now(UTC) - started_at < _STARTS_WITHIN:
+        return fault_finding(
+            name, "is starting", "Check again in a minute", since=started_at, level=WARNING
+        )
+    lines = log_parser.read_log_lines(log)
+    entries, why = (
+        log_parser.parse_log(lines),
+        log_parser.exit_reason(lines) if has_run else log_parser.last_logged_reason(lines),
+    )
+    hint = f"For the reason, run `tail {shlex.quote(str(log))}`"
+    return fault_finding(
+        name,
+        "is not running",
+        service_logs.suggest_remedy(why or "", hint),
+        since=entries[-1].at if entries else started_at,
+        why=why,
+    )
+
+
+def _check_workloads(state: WorkloadsState) -> Iterator[Finding]:
+    """Report workload bindings that the manager rejected or that predate the installed release."""
+    if state.refused:
+        yield Finding("workloads", PROBLEM, state.refused)
+    topics = {topic for binding in state.bindings for topic in binding.launches}
+    if warning := missing_round_binding_warning(topics):
+        yield Finding("workloads", WARNING, warning)
+    if ROUND_START.template in topics and ROUND_EVALUATE.template not in topics:
+        yield Finding(
+            "workloads",
+            WARNING,
+            "the manager's federated-learning.toml is from an earlier release, so participants "
+            "cannot evaluate models; copy the current one there, then run `roost workload reload`",
+        )
+
+
+def check_outdated_bindings(state: StateDir) -> Iterator[Finding]:
+    """Report the running `roost up`'s workload bindings copied from an earlier release."""
+    if (layers := active_workload_folders(state)) is not None:
+        yield from (
+            Finding("workloads", WARNING, text) for text in outdated_binding_warnings(layers)
+        )
+
+
+def _check_broker_features(url: str, *, is_external: bool) -> Iterator[Finding]:
+    """Probe the broker for each MQTT feature that Roost needs."""
+    try:
+        missing = find_missing_features(broker_settings(broker=url), lists_many=is_external)
+    except RoostError as error:
+        yield Finding("broker features", WARNING, f"not checked: {error}")
+        return
+    for feature in missing:
+        yield Finding("broker features", PROBLEM if feature.is_fatal else WARNING, str(feature))
+    if not missing:
+        yield passed_finding(
+            "broker features", success_messages.BROKER_FEATURES, features=", ".join(FEATURES)
+        )
+
+
+def _port_holder_finding(url: str) -> Iterator[Finding]:
+    """Report which process holds the port of a local broker."""
+    program = _local_port_holder(url)
+    if program is not None:
+        yield passed_finding(
+            f"port {parse_broker_url(url)[2]}", success_messages.PORT, holder=program
+        )
+
+
+def _was_own_broker(state: StateDir, url: str) -> bool:
+    """Return whether this state folder's `roost up` ran its own broker at the URL."""
+    instance = state.read_instance()
+    return instance is not None and instance.broker == url and instance.kind != "external"
+
+
+def _foreign_broker(url: str) -> Finding:
+    """Report a broker that responds, but that no Roost service has ever used."""
+    port, process = parse_broker_url(url)[2], _local_port_holder(url)
+    pid = process and process.pid
+    stop = f"stop that program (`kill {pid}`), or " if pid else ""
+    return fault_finding(
+        "broker",
+        "does not belong to this Roost",
+        f"To run Roost here, {stop}use another port with `roost up --port`",
+        why=f"port {port} is held by {process}" if process else f"no service ever used {url}",
+    )
+
+
+def _last_rejections(last: Mapping[str, str | None]) -> Iterator[Finding]:
+    """Show the last request that each service rejected. This is information, not a fault."""
+    for name, reason in last.items():
+        if reason is not None:
+            yield passed_finding(
+                f"last refusal of the {name}", success_messages.LAST_REFUSAL, reason=reason
+            )
+
+
+def _responding_services(connection: BrokerConnection, known: set[str]) -> set[str] | None:
+    """Return the known services that respond now, or None if this user may not query them."""
+    try:
+        ping_services(connection, known)
+    except RoostError:
+        return None
+    replies = (
+        collect_ping_replies(connection, time.monotonic() + PING_TIMEOUT_S, known) if known else []
+    )
+    return {reply.service for reply in replies}
+
+
+def _suspended_proplet(state: StateDir, proplet: str) -> Finding | None:
+    """Report a local proplet whose process is suspended."""
+    pid = lock_holder_pid(state.proplet(proplet) / "state")
+    return None if pid is None else check_process_suspended(f"proplet {proplet}", pid, [])
+
+
+def _suspended_broker(url: str) -> Finding | None:
+    """Report a local broker whose process is suspended."""
+    program = _local_port_holder(url)
+    return (
+        None
+        if program is None or program.pid is None
+        else check_process_suspended("broker", program.pid, [])
+    )
+
+
+def _local_port_holder(url: str) -> PortOwner | None:
+    """Return the process that holds a local broker's port; None if remote or unknown."""
+    _, host, port = parse_broker_url(url)
+    return find_port_owner(port) if host in ("127.0.0.1", "localhost") else None
+
+
+def check_unresponsive_service(
+    state: StateDir, name: str, running: set[str] | None
+) -> Finding | None:
+    """Report a local service that has a process but does not respond."""
+    pid = lock_holder_pid(state.service(name))
+    if pid is None or running is None or name in running:
+        return None
+    log = state.logs / f"{name}.log"
+    entries = log_parser.parse_log(log_parser.read_log_lines(log))
+    what = name.replace("-", " ")
+    if (suspended := check_process_suspended(what, pid, entries)) is not None:
+        return suspended
+    outage = [*log_parser.outage_events(entries)]
+    if outage and datetime.now(UTC) - outage[0].at < _CONNECTS_WITHIN:
+        return fault_finding(
+            what,
+            "has no connection to the broker",
+            "It reconnects automatically; run `roost doctor` again in a few minutes",
+            since=outage[0].at,
+            why=outage[-1].why,
+            level=WARNING,
+        )
+    return fault_finding(
+        what,
+        "is not responding",
+        f"Stop it with `kill {pid}`, and `roost up` restarts it",
+        why=f"process {pid} exists; its log is {log}",
+    )
+
+
+def _service_status(service: str, running: set[str] | None, *, has_published: bool) -> Finding:
+    """Report whether a service is running. Its retained state alone does not prove that."""
+    name = service.replace("-", " ")
+    if not has_published:
+        return Finding(name, PROBLEM, "has never published its state to this broker")
+    if running is None:
+        message = "has published its state, but only an operator may check whether it is running"
+        return Finding(name, WARNING, message)
+    if service not in running:
+        return Finding(name, PROBLEM, "is not responding; start it (`roost up`), or read its log")
+    return passed_finding(name, success_messages.SERVICE)

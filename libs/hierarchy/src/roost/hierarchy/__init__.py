@@ -1,0 +1,1 @@
+"""Hierarchical federation (`roost up --upstream`): a site as one participant of another Roost."""

@@ -1,0 +1,1 @@
+"""Federated training on simulated devices, and hyperparameter tuning."""

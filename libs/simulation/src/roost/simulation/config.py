@@ -1,0 +1,100 @@
+"""The configuration of a simulation."""
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from roost.client.requests.defaults import RequestFields
+from roost.proplet.cgroup import cpu_count
+from roost.simulation.python_interpreter import ScriptInterpreter
+
+ROUND_S: Final = 3600.0
+DEFAULT_DEVICES: Final = 4
+MAX_STAYING_DEVICES: Final = 100
+"""The maximum number of devices that each keep a process between rounds."""
+
+
+@dataclass(frozen=True)
+class SimulationConfig:
+    """The configuration of a simulation.
+
+    Attributes:
+        script: The training script.
+        args: The script's arguments.
+        python: The interpreter that runs the script.
+        devices: The number of simulated devices.
+        rounds: The number of rounds.
+        hyperparams: The hyperparameters, available to the script as `fl.settings`.
+        round_s: The timeout of a round in seconds, or None for at least an hour.
+        model: The file or directory for the final model, or None to save it in the state folder.
+        strategy: The request fields that select the aggregation strategy.
+        per_round: The number of devices sampled per round, or None for all.
+        update_type: The encoding of updates.
+        epsilon: The differential privacy budget, or None to train without noise.
+        work_s: Each device's training time per round in seconds, or None to let the script decide.
+        slow: The simulated slowdown factor of the last device.
+        workers: The number of devices that run concurrently, or None for one per processor.
+        stay: Whether each device keeps its process between rounds, or None if they all fit.
+        evaluate_every: The number of rounds between evaluations on all devices, or None.
+        experiment_id: The experiment's id, from which client sampling follows.
+        is_debugging: Whether the run leads up to a task that is debugged, and ignores breakpoints.
+    """
+
+    script: Path
+    args: tuple[str, ...]
+    python: ScriptInterpreter
+    devices: int
+    rounds: int
+    hyperparams: Mapping[str, Any] = field(default_factory=dict)
+    round_s: float | None = None
+    model: str | Path | None = None
+    strategy: RequestFields = field(default_factory=dict)
+    per_round: int | None = None
+    update_type: str | None = None
+    epsilon: float | None = None
+    work_s: float | None = None
+    slow: float | None = None
+    workers: int | None = None
+    stay: bool | None = None
+    evaluate_every: int | None = None
+    experiment_id: str = "try"
+    is_debugging: bool = False
+
+    @property
+    def devices_per_round(self) -> int:
+        """The number of devices that train in each round."""
+        return min(self.per_round or self.devices, self.devices)
+
+    @property
+    def worker_count(self) -> int:
+        """The number of scripts that run concurrently."""
+        return min(self.workers or cpu_count(), self.devices)
+
+    @property
+    def threads(self) -> str:
+        """The compute threads per script. Results depend on them, so `workers` has no effect."""
+        return os.environ.get("ROOST_THREADS", str(max(1, cpu_count() // self.devices)))
+
+    @property
+    def timeout_s(self) -> float:
+        """The time that the script may take per round, in seconds."""
+        return self.round_s or ROUND_S
+
+    @property
+    def name(self) -> str:
+        """The name of the model and the program, derived from the script's name."""
+        name = re.sub(r"[^A-Za-z0-9_-]+", "-", self.script.stem).strip("-_")
+        return name[:48] or "script"
+
+    @property
+    def image(self) -> str:
+        """The image reference by which tasks run the script."""
+        return f"program:{self.name}"
+
+    @property
+    def proplets(self) -> list[str]:
+        """The devices' ids."""
+        return [f"proplet-{n}" for n in range(1, self.devices + 1)]

@@ -1,0 +1,107 @@
+"""Finding the user's Python interpreter for a training script, which may differ from Roost's."""
+
+import atexit
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from types import MappingProxyType
+
+import roost.train
+from roost.client.errors import UsageError
+
+# Run in the script's interpreter to check that `roost.train` and its dependencies import.
+_PROBE = "import msgpack, numpy, safetensors, roost.train"
+# Earlier releases lack this module, and cannot run on the pool of workers.
+_CURRENT_PROBE = f"{_PROBE}.debugging"
+_PROBE_S = 60.0
+
+
+class ScriptInterpreter:
+    """A Python interpreter that can import `roost.train`.
+
+    Attributes:
+        path: The interpreter's path.
+        env: The environment variables that it needs for the import.
+    """
+
+    def __init__(self, path: str, env: Mapping[str, str] = MappingProxyType({})) -> None:
+        self.path = path
+        self.env = env
+
+
+def find_python(requested: str | None) -> ScriptInterpreter:
+    """Return the `--python` interpreter, else the `python` on PATH, else the current one.
+
+    In a source checkout, `roost.train` need not be installed in that interpreter. If the
+    interpreter has an earlier release of it, the script imports this release's instead.
+
+    Raises:
+        UsageError: If the interpreter does not exist or cannot import `roost.train`.
+    """
+    path = shutil.which(requested or "python")
+    if path is None and requested:
+        raise UsageError(
+            f"Python interpreter {requested!r} not found: specify the one that runs your script"
+        )
+    candidates = [path, None if requested else sys.executable]
+    problems = []
+    for python in dict.fromkeys(option for option in candidates if option):
+        for env in _environments():
+            problem = _import_error(python, env, _CURRENT_PROBE)
+            if problem is None:
+                return ScriptInterpreter(python, env)
+            problems.append((python, problem))
+        if _import_error(python, {}, _PROBE) is None:
+            return ScriptInterpreter(python, _prepend_to_path(_link_train_package()))
+    python, problem = problems[0]
+    raise UsageError(
+        f"{python} cannot import roost.train: {problem}. Install its dependencies with `{python} "
+        "-m pip install msgpack numpy safetensors`, or choose another interpreter with --python"
+    )
+
+
+def _environments() -> list[dict[str, str]]:
+    """Return the extra environment variables to try when importing `roost.train`.
+
+    The first set is empty. In a source checkout, a second one sets PYTHONPATH.
+    """
+    source = Path(roost.train.__file__).parents[2]
+    if not (source.parent / "pyproject.toml").is_file():
+        return [{}]
+    return [{}, _prepend_to_path(source)]
+
+
+def _prepend_to_path(folder: Path) -> dict[str, str]:
+    """Return the variable that makes Python search a folder first."""
+    paths = [str(folder), os.environ.get("PYTHONPATH", "")]
+    return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
+
+
+def _link_train_package() -> Path:
+    """Return a temporary folder that provides this release's `roost.train` and nothing else."""
+    folder = Path(tempfile.mkdtemp(prefix="roost-train-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    (folder / "roost").mkdir()
+    (folder / "roost" / "train").symlink_to(Path(roost.train.__file__).parent)
+    return folder
+
+
+def _import_error(path: str, env: Mapping[str, str], probe: str) -> str | None:
+    """Try to import `roost.train`; return the last line of the error, or None on success."""
+    try:
+        result = subprocess.run(  # noqa: S603 - the user's own interpreter
+            [path, "-c", probe],
+            env={**os.environ, **env},
+            capture_output=True,
+            text=True,
+            timeout=_PROBE_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return str(error)
+    lines = result.stderr.strip().splitlines() or [f"exit code {result.returncode}"]
+    return None if result.returncode == 0 else lines[-1]

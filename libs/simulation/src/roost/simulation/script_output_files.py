@@ -1,0 +1,141 @@
+"""Locating the files that a script wrote on simulated devices, and detecting shared ones."""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from roost.client.state.participant_failures import abbreviate_names
+from roost.proplet.runtimes.program.overlay_filesystem import (
+    overlay_upper_directory,
+    unsupported_overlays,
+)
+from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
+from roost.site.reporting import Reporter
+from roost.site.state_dir import StateDir
+
+_MAX_NAMES_SHOWN = 5
+# Suffixes of environment variables that name cache folders. `_DATA` lists non-hidden ones in home.
+_CACHE_SUFFIXES = ("_HOME", "_CACHE", "_CACHE_DIR", "_DATA")
+_SYSTEM = {
+    *SYSTEM_DIR_NAMES,
+    "boot",
+    "dev",
+    "home",
+    "lost+found",
+    "proc",
+    "root",
+    "run",
+    "snap",
+    "var",
+}
+_DATA = ("scikit_learn_data", "nltk_data", "tensorflow_datasets")
+_MAX_FILES_SCANNED = 10_000
+
+
+def shared_cache_folders(home: Path, environ: Mapping[str, str], folder: Path) -> list[Path]:
+    """Return the user's folders that all devices share: the download caches of libraries.
+
+    Args:
+        home: The user's home folder.
+        environ: The environment, which may name caches in variables such as `HF_HOME`.
+        folder: The script's working directory. Neither it nor its parents are shared.
+    """
+    (home / ".cache").mkdir(exist_ok=True)  # Otherwise each device would create a private one.
+    named = [Path(value) for name, value in environ.items() if name.endswith(_CACHE_SUFFIXES)]
+    candidates = [*home.glob(".*"), *(home / name for name in _DATA), *named]
+    return [
+        path
+        for path in candidates
+        if path.is_absolute() and path.is_dir() and not folder.is_relative_to(path)
+    ]
+
+
+def writable_root_folders() -> list[Path]:
+    """Return the writable top-level folders outside home, such as `/tmp` and `/data`."""
+    return [
+        path
+        for path in (*Path("/").iterdir(), Path("/var/tmp"))  # noqa: S108 - as scripts name it
+        if path.name not in _SYSTEM and path.is_dir() and os.access(path, os.W_OK)
+    ]
+
+
+def device_changes_folder(site: StateDir, device: str) -> Path:
+    """Return the folder that stores a device's changes to the user's files."""
+    return site.root / "changes" / device
+
+
+def report_written_files(
+    out: Reporter, site: StateDir, proplets: Sequence[str], since: float
+) -> None:
+    """Report where to find the files that a script wrote, or warn if the devices shared them.
+
+    Args:
+        out: The receiver of progress and results.
+        site: The devices' state folder. Its `written` subfolder gets a link per device.
+        proplets: The devices' ids.
+        since: The start of the simulation as a Unix timestamp.
+    """
+    folder, links = Path.cwd(), site.root / "written"
+    names = set[str]()
+    for proplet in proplets:
+        data = device_changes_folder(site, proplet)
+        if not data.exists():
+            continue
+        changes = overlay_upper_directory(data, folder)
+        here, elsewhere = _files(changes), _files_elsewhere(data, changes)
+        names.update(here, elsewhere)
+        for link, target, files in (
+            (links / proplet, changes, here),
+            (links / "elsewhere" / proplet, data, elsewhere),
+        ):
+            if files:
+                link.parent.mkdir(parents=True, exist_ok=True)
+                link.symlink_to(target)
+    shown = sorted(names, key=lambda name: (name.startswith("/"), name))
+    if shown:
+        out.result(
+            {"event": "written", "folder": str(links), "files": shown},
+            f"Files that the script wrote are in {os.path.relpath(links)}, one folder per device: "
+            f"{abbreviate_names(shown, _MAX_NAMES_SHOWN)}",
+        )
+    elif len(proplets) > 1 and (causes := unsupported_overlays([folder], site.root)):
+        mixed = list(_modified_since(folder, since))
+        if mixed:
+            out.note(
+                f"warning: all devices wrote the same files in {folder}, and may have read each "
+                f"other's: {abbreviate_names(mixed, _MAX_NAMES_SHOWN)}. Separate folders per "
+                f"device need kernel support ({causes[folder]}). Have the script save to a folder "
+                "created by `tempfile.mkdtemp()`"
+            )
+
+
+def _files(folder: Path) -> list[str]:
+    """Return the names in a folder, except `__pycache__`."""
+    if not folder.is_dir():
+        return []
+    return [entry.name for entry in folder.iterdir() if entry.name != "__pycache__"]
+
+
+def _files_elsewhere(data: Path, changes: Path) -> list[str]:
+    """Return the absolute paths of files written outside the working and temporary directories."""
+    paths, skipped = [], (changes, data / "tmp", data / "var")
+    for parent, folders, files in os.walk(data):
+        folders[:] = [
+            sub for sub in folders if Path(parent, sub) not in skipped and sub != "__pycache__"
+        ]
+        paths += [f"/{Path(parent, name).relative_to(data)}" for name in files]
+    return paths
+
+
+def _modified_since(folder: Path, since: float) -> Iterator[str]:
+    """Yield the files modified after `since`, stopping early in a very large folder."""
+    budget = _MAX_FILES_SCANNED
+    for parent, folders, files in os.walk(folder):
+        folders[:] = [sub for sub in folders if not sub.startswith((".", "__pycache__"))]
+        for name in files:
+            path = Path(parent, name)
+            if path.lstat().st_mtime > since:
+                yield str(path.relative_to(folder))
+        budget -= len(files)
+        if budget < 0:
+            return

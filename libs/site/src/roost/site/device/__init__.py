@@ -1,0 +1,1 @@
+"""A device owner's configuration: local proplets, allowed programs and data rules."""

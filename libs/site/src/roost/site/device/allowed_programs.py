@@ -1,0 +1,336 @@
+"""Reading and editing the file in which a device's owner allows programs.
+
+Hand-written content is preserved, except for the program being changed. The file is replaced
+atomically, so that a proplet never reads a partial one.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from pydantic import ValidationError
+from roost.chassis.files import write_atomic
+from roost.client.errors import UsageError
+from roost.proplet.runtimes.program.config import (
+    PROGRAMS_FILE_NAME,
+    InvalidProgramsFileError,
+    ProgramEntry,
+    parse_programs_file,
+)
+from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
+from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.site.device import local_proplets
+from roost.site.device.file_locking import lock_for_edit
+from roost.site.reporting import Reporter
+from roost.site.state_dir import StateDir
+from roost.wire.message import summarize_validation_error
+
+_PROBE_S = 60.0
+_MAX_INLINE_ITEMS = 8
+# Prints the paths in which a Python interpreter looks for packages.
+_PROBE = """
+import json, site, sys
+users = site.getuserbase() if site.ENABLE_USER_SITE else None
+print(json.dumps([sys.path, [sys.prefix, sys.base_prefix], users]))
+"""
+_SHEBANG_BYTES = 1024
+_TRAIN = "roost.train"
+# Matches a Python shebang, including the /bin/sh form that pip writes for long paths.
+_INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' )?\"?(?P<python>/[^\n\"]*/python[0-9.]*)[ \"\n]")
+_HEADER = re.compile(
+    r"""\s*\[\s*program\s*\.\s*(?P<quote>["']?)(?P<name>[^"'\]]*?)(?P=quote)\s*[.\]]"""
+)
+_ANY_HEADER = re.compile(r"\s*\[")
+
+
+def require_consent_if_unsandboxed(out: Reporter, *, is_given: bool) -> None:
+    """Require the owner's consent before allowing a program on a machine without a sandbox.
+
+    Raises:
+        UsageError: If there is no sandbox and `--no-sandbox` was not given.
+    """
+    if (cause := sandbox_unavailable_reason()) is None:
+        return
+    warning = (
+        f"{cause}, so the program runs with your permissions: it can access the network and all "
+        "your files, including this device's password, its keys, and data protected by `roost "
+        "data allow`. Those rules apply to what it passes to Roost, not to what it sends directly"
+    )
+    if not is_given:
+        raise UsageError(f"{warning}. If you trust it, pass --no-sandbox")
+    out.note(warning)
+
+
+def shared_program_files(state: StateDir) -> dict[Path, str]:
+    """Return the machine-wide allowed-programs files, each labelled with its proplets.
+
+    These are the files of `roost up`, of an enrolled device, and of a device that is configured in
+    the environment or the working directory.
+    """
+    enrolled = (
+        {state.device_dir / "data" / PROGRAMS_FILE_NAME: "board"} if state.is_enrolled else {}
+    )
+    managed = {state.programs_of(name) for name in state.proplet_names()}
+    for device in local_proplets.find_local_proplets(state):
+        file = device.programs[0]
+        if file not in managed and file.resolve() not in map(Path.resolve, enrolled):
+            enrolled[file] = device.name
+    shared = {state.programs: "all"} if state.proplet_names() or not enrolled else {}
+    return {**shared, **enrolled}
+
+
+def has_local_proplet(state: StateDir) -> bool:
+    """Return whether any local proplet visible to this user reads an allowed-programs file."""
+    return bool(state.proplet_names()) or list(shared_program_files(state)) != [state.programs]
+
+
+def all_program_files(state: StateDir) -> dict[Path, str]:
+    """Return the machine-wide allowed-programs files and existing ones of `roost up` proplets."""
+    single = {state.programs_of(name): name for name in state.proplet_names()}
+    return {
+        **shared_program_files(state),
+        **{file: name for file, name in single.items() if file.exists()},
+    }
+
+
+def programs_with_network(state: StateDir, images: Collection[str]) -> list[str]:
+    """Return the names of the local programs among `images` that have network access."""
+    allowed = [
+        entries for file in all_program_files(state) for entries in read_programs(file).items()
+    ]
+    return sorted(
+        {
+            name
+            for name, entry in allowed
+            if f"{PROGRAM_SCHEME}{name}" in images and (entry.network or entry.unconfined)
+        }
+    )
+
+
+def read_programs(file: Path) -> dict[str, ProgramEntry]:
+    """Return the programs that the file allows, or none if it does not exist.
+
+    Raises:
+        UsageError: If the file is invalid or unreadable.
+    """
+    try:
+        return parse_programs_file(str(file), file.read_bytes())
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise UsageError(f"cannot read {file}: {error.strerror}") from error
+    except InvalidProgramsFileError as error:
+        raise UsageError(
+            f"{error}; fix it by hand: the whole file is ignored until then"
+        ) from error
+
+
+def build_program_entry(command: Sequence[str], folder: Path, **more: Any) -> ProgramEntry:
+    """Build the allowed-program entry for a command as it would currently run in `folder`.
+
+    Args:
+        command: The command line. The executable is looked up as a shell would.
+        folder: The working directory.
+        more: Other fields of the entry.
+
+    Raises:
+        UsageError: If the command or folder does not exist, or a field is invalid.
+    """
+    folder = folder.expanduser().absolute()
+    if not folder.is_dir():
+        raise UsageError(f"folder {folder} does not exist")
+    path = _find_executable(command[0], folder)
+    env = dict(more.pop("env", {}))
+    read, python_env = _runtime_requirements(path, env)
+    # Expose files named by absolute path, such as a script, which the sandbox would otherwise hide.
+    read += [word for word in (path, *command[1:]) if word[:1] == "/" and os.path.isfile(word)]  # noqa: PTH113 - a word of any length
+    fields = {
+        "command": [path, *command[1:]],
+        "folder": str(folder),
+        "env": {**python_env, **env},
+        "read": [*more.pop("read", ()), *_paths_to_expose(read, folder)],
+        **more,
+    }
+    try:
+        return ProgramEntry.model_validate_json(json.dumps(fields))
+    except (ValidationError, UnicodeError) as error:
+        message = (
+            summarize_validation_error(error) if isinstance(error, ValidationError) else str(error)
+        )
+        raise UsageError(message) from error
+
+
+def isolate_writes_per_device(entry: ProgramEntry) -> ProgramEntry:
+    """Adapt an allowed training script's entry so that simulated devices do not share files.
+
+    Otherwise each device would save its `best.pt` to the same path and load another's. Other
+    programs write to the folders directly, as their owner specified.
+    """
+    folders = tuple(path for path in entry.write if Path(path).is_dir())
+    if not folders or not _is_training_script(entry):
+        return entry
+    write = tuple(path for path in entry.write if path not in folders)
+    return entry.model_copy(update={"write": write, "overlay": (*entry.overlay, *folders)})
+
+
+def _is_training_script(entry: ProgramEntry) -> bool:
+    """Return whether the command runs a script that uses `roost.train`."""
+    if _TRAIN in entry.command:
+        return True
+    scripts = [Path(entry.folder, word) for word in entry.command[1:] if word.endswith(".py")]
+    return any(script.is_file() and _TRAIN.encode() in script.read_bytes() for script in scripts)
+
+
+def allow_program(file: Path, name: str, entry: ProgramEntry) -> None:
+    """Add a program to an allowed-programs file, replacing any entry with the same name.
+
+    Raises:
+        UsageError: If the file is invalid or cannot be written.
+    """
+    with lock_for_edit(file) as target:
+        before = read_programs(target)
+        text = _text_without(target, name)
+        gap = "" if not text or text.endswith("\n\n") else "\n" if text.endswith("\n") else "\n\n"
+        _write(target, text + gap + _format_section(name, entry), {**before, name: entry})
+
+
+def forbid_program(file: Path, name: str) -> bool:
+    """Remove a program from an allowed-programs file, and return whether it was there.
+
+    Raises:
+        UsageError: If the file is invalid or cannot be written.
+    """
+    if name not in read_programs(file):
+        return False
+    with lock_for_edit(file) as target:
+        others = {other: entry for other, entry in read_programs(target).items() if other != name}
+        _write(target, _text_without(target, name), others)
+    return True
+
+
+def _write(file: Path, text: str, wanted: Mapping[str, ProgramEntry]) -> None:
+    """Replace an allowed-programs file after checking that the new text parses as intended."""
+    try:
+        parsed = parse_programs_file(str(file), text.encode())
+    except (InvalidProgramsFileError, UnicodeError):
+        parsed = {}
+    if parsed != wanted:
+        raise UsageError(f"cannot edit the TOML layout of {file} automatically: edit it by hand")
+    try:
+        write_atomic(file, text.encode())
+    except OSError as error:
+        raise UsageError(f"cannot write {file}: {error.strerror}") from error
+
+
+def _text_without(file: Path, name: str) -> str:
+    """Return the text of an allowed-programs file without one program's TOML tables."""
+    if not file.exists():
+        return ""
+    remaining, inside = [], False
+    for line in file.read_text(encoding="utf-8").splitlines(keepends=True):
+        if _ANY_HEADER.match(line):
+            header = _HEADER.match(line)
+            inside = header is not None and header["name"] == name
+        if not inside:
+            remaining.append(line)
+    return "".join(remaining)
+
+
+def _format_section(name: str, entry: ProgramEntry) -> str:
+    key = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else _quoted(name)
+    fields = entry.model_dump(mode="json", exclude_defaults=True)
+    lines = [f"{field} = {_format_value(value)}\n" for field, value in fields.items()]
+    return f"[program.{key}]\n{''.join(lines)}"
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, Mapping):
+        return (
+            "{ "
+            + ", ".join(f"{name} = {_format_value(item)}" for name, item in value.items())
+            + " }"
+        )
+    if isinstance(value, list):
+        if len(value) > _MAX_INLINE_ITEMS:
+            return "[\n" + "".join(f"    {_format_value(item)},\n" for item in value) + "]"
+        return f"[{', '.join(map(_format_value, value))}]"
+    return _quoted(value)
+
+
+def _quoted(value: object) -> str:
+    """Format a scalar as TOML. JSON's escapes and numbers are valid in TOML."""
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def _find_executable(command: str, folder: Path) -> str:
+    is_path = "/" in command or os.sep in command
+    executable = shutil.which(str(folder / command) if is_path else command)
+    if executable is None:
+        reason = "not an executable file" if is_path else "command not found"
+        raise UsageError(f"{command}: {reason}; specify it as you would in a shell in {folder}")
+    return str(Path(executable).absolute())
+
+
+def _runtime_requirements(path: str, env: Mapping[str, str]) -> tuple[list[str], dict[str, str]]:
+    """Return the folders and variables that a command needs, including a Python's package paths."""
+    folders = [p.parent for p in _symlink_chain(Path(path))]
+    # Use the prefix above each bin/, except for /bin, which would expose all of /.
+    install_roots = [p.parent for p in folders if p.name == "bin" and p != Path("/bin")]
+    needed = [str(p) for p in install_roots]
+    python = _python_of(Path(path))
+    if python is None:
+        return needed, {}
+    system = os.environ if sys.platform == "win32" else {}  # Python needs these on Windows.
+    try:
+        result = subprocess.run(  # noqa: S603 - the owner's own interpreter
+            [python, "-c", _PROBE],
+            env={**system, "PATH": os.defpath, "HOME": str(Path.home()), **env},
+            cwd="/",
+            capture_output=True,
+            timeout=_PROBE_S,
+            check=True,
+        )
+        packages, prefixes, user_base = json.loads(result.stdout)
+    except (OSError, subprocess.SubprocessError, ValueError) as error:
+        raise UsageError(f"cannot run {python}: {error}") from error
+    # The sandbox has a separate home, where Python would look for the user's packages.
+    extra_env = {"PYTHONUSERBASE": user_base} if user_base and Path(user_base).is_dir() else {}
+    return [*needed, *packages, *prefixes], extra_env
+
+
+def _python_of(path: Path) -> str | None:
+    """Return the Python interpreter that a command is, or that its shebang names; else None."""
+    if path.name.startswith("python"):
+        return str(path)
+    with path.open("rb") as file:
+        shebang = _INTERPRETER.match(file.read(_SHEBANG_BYTES))
+    return None if shebang is None else os.fsdecode(shebang["python"])
+
+
+def _symlink_chain(path: Path) -> Iterator[Path]:
+    """Yield the path and each target in its chain of symbolic links."""
+    yield path
+    while path.is_symlink():
+        path = Path(os.path.normpath(path.parent / path.readlink()))
+        yield path
+
+
+def _paths_to_expose(paths: Sequence[str], folder: Path) -> list[str]:
+    """Return the outermost existing paths that the sandbox does not already expose."""
+    visible = [folder, *(Path("/", name) for name in SYSTEM_DIR_NAMES)]
+    for path in sorted({Path(other) for other in paths}):
+        if not (path.is_absolute() and path.exists()):
+            continue
+        real = path.resolve()
+        if not any(path.is_relative_to(other) for other in visible):
+            visible.append(path)
+        elif real.is_dir() and not any(real.is_relative_to(other.resolve()) for other in visible):
+            visible += [path, real]  # A link, such as `.venv`, leads out of a visible directory.
+    return [str(path) for path in visible[1 + len(SYSTEM_DIR_NAMES) :]]

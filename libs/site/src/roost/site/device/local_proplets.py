@@ -1,0 +1,153 @@
+"""The proplets on this machine, and the files that they read."""
+
+import os
+import shlex
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from roost.client.errors import UsageError
+from roost.client.ids import require_id
+from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.site.state_dir import StateDir
+from roost.updater import SETTINGS_FILE_NAME
+
+_PROGRAMS_FILE = "programs.toml"
+
+
+@dataclass(frozen=True)
+class LocalProplet:
+    """A proplet whose files are on this machine.
+
+    Attributes:
+        name: Its id.
+        state: Its state folder.
+        rules: The file with its data rules.
+        programs: The files with the programs that it may run.
+        data: Its data folder.
+    """
+
+    name: str
+    state: Path
+    rules: Path
+    programs: tuple[Path, ...]
+    data: Path
+
+
+def find_local_proplets(state: StateDir, folder: Path | None = None) -> list[LocalProplet]:
+    """Return this machine's proplets: from `roost up`, enrollment and environment variables.
+
+    Args:
+        state: The state folder of `roost up`.
+        folder: Another place to look: a device's folder, or any folder inside it.
+    """
+    managed = [_managed_proplet(state, name) for name in state.proplet_names()]
+    nearby = (folder.resolve(), *folder.resolve().parents) if folder else ()
+    devices = [read_enrolled_device(root) for root in (state.device_dir, Path.cwd(), *nearby)]
+    if "ROOST_DATA_DIR" in os.environ and "ROOST_STATE_DIR" in os.environ:
+        devices.insert(0, _from_settings(os.environ, Path.cwd()))
+    by_state: dict[Path, LocalProplet] = {}
+    for proplet in (*managed, *filter(None, devices)):
+        by_state.setdefault(proplet.state.resolve(), proplet)
+    return list(by_state.values())
+
+
+def get_local_proplet(state: StateDir, name: str) -> LocalProplet:
+    """Return the proplet with this id or, if there is none, where `roost up` would put it."""
+    require_id("proplet", name)
+    matches = (proplet for proplet in find_local_proplets(state) if proplet.name == name)
+    return next(matches, _managed_proplet(state, name))
+
+
+def read_enrolled_device(root: Path) -> LocalProplet | None:
+    """Return the device that enrolled with this folder; None if none did, or it is unreadable."""
+    try:
+        lines = (root / SETTINGS_FILE_NAME).read_text("utf-8", "replace").splitlines()
+    except OSError:
+        return None
+    pairs = (line.removeprefix("export ").partition("=") for line in lines)
+    try:
+        settings = {
+            key: "".join(shlex.split(value)[:1])
+            for key, _, value in pairs
+            if key.startswith("ROOST_")
+        }
+    except ValueError as error:
+        raise UsageError(
+            f"cannot read {root / SETTINGS_FILE_NAME}: {error}; fix its quotes"
+        ) from error
+    return _from_settings(settings, root)
+
+
+def unused_data_folder_warning(state: StateDir, folder: Path) -> str | None:
+    """Return a warning if this machine is an enrolled device that reads another data folder."""
+    device = read_enrolled_device(state.device_dir)
+    if device is None or folder.resolve() in {
+        p.data.resolve() for p in find_local_proplets(state, folder)
+    }:
+        return None
+    return (
+        f"warning: no proplet found on this machine reads {folder}; {device.name} reads "
+        f"{device.data}. Repeat the command without --data to import there"
+    )
+
+
+def unused_rules_file_warning(state: StateDir, file: Path) -> str | None:
+    """Return a warning if no proplet reads its data rules from this file, else None."""
+    return _unread_warning(state, file, "ROOST_MOUNT_RULES", lambda proplet: [proplet.rules])
+
+
+def unused_programs_file_warning(state: StateDir, file: Path) -> str | None:
+    """Return a warning if no proplet reads its programs from this file, else None."""
+    return _unread_warning(state, file, "ROOST_PROGRAMS", lambda proplet: proplet.programs)
+
+
+def _unread_warning(
+    state: StateDir, file: Path, setting: str, files_of: Callable[[LocalProplet], Iterable[Path]]
+) -> str | None:
+    proplets = find_local_proplets(state, file.parent) + find_local_proplets(
+        state, file.resolve().parent
+    )
+    proplets.append(_managed_proplet(state, file.absolute().parent.parent.name))
+    proplets = [proplet for proplet in proplets if _will_run(state, proplet)]
+    read = {path.resolve(): proplet.name for proplet in proplets for path in files_of(proplet)}
+    if file.resolve() in read:
+        return None
+    others = "".join(f"; {name} reads {path}" for path, name in list(read.items())[-3:])
+    return (
+        f"warning: {file} has no effect, because no proplet found on this machine reads it"
+        f"{others}. Repeat the command with the proplet's file, or set its {setting} to this one"
+    )
+
+
+def _will_run(state: StateDir, proplet: LocalProplet) -> bool:
+    """Return whether a proplet is expected to run, rather than being a misspelled id.
+
+    A misspelled id leaves a folder that holds nothing but a data rule.
+    """
+    name = proplet.name
+    if (
+        proplet != _managed_proplet(state, name)
+        or state.will_start_proplet(name)
+        or name in state.known_proplets()
+    ):
+        return True
+    return any(path.is_dir() for path in proplet.rules.parent.glob("*"))
+
+
+def _managed_proplet(state: StateDir, name: str) -> LocalProplet:
+    programs = (state.programs_of(name), state.programs)
+    folder = state.proplet(name)
+    return LocalProplet(name, folder / "state", state.mount_rules(name), programs, folder / "data")
+
+
+def _from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
+    data = root / settings.get("ROOST_DATA_DIR", "data")
+    programs = filter(None, settings.get("ROOST_PROGRAMS", "").split(os.pathsep))
+    return LocalProplet(
+        settings.get("ROOST_PROPLET_ID", "board"),
+        root / settings.get("ROOST_STATE_DIR", "state"),
+        root / (settings.get("ROOST_MOUNT_RULES") or data.absolute() / RULES_FILE_NAME),
+        tuple(root / path for path in programs) or (data / _PROGRAMS_FILE,),
+        data,
+    )

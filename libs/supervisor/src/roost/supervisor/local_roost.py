@@ -1,0 +1,502 @@
+"""A complete Roost on this machine: its processes, their settings and their supervision."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any
+
+from roost.client.errors import UsageError
+from roost.client.mqtt.broker_discovery import LocalInstance
+from roost.client.mqtt.connection import broker_settings
+from roost.manager.binding_layers import BindingLayers
+from roost.proplet.adapters.secure_sum.key_store import SumKeys
+from roost.proplet.cgroup import cpu_count
+from roost.protocol.task.topics import SUM_SERVER
+from roost.site.acl import MANAGER
+from roost.site.broker import BrokerLaunchPlan, plan_broker
+from roost.site.broker_folder import BrokerFolder
+from roost.site.mosquitto import MOSQUITTO_ENV
+from roost.site.reporting import Reporter
+from roost.site.service_registry import always_started_services
+from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
+from roost.site.shared.membership import PASSPHRASE_VARIABLE
+from roost.site.state_dir import StateDir
+from roost.site.workload_folders import (
+    describe_binding_folders,
+    find_workload_folders,
+    startup_warnings,
+)
+from roost.supervisor import success_messages
+from roost.supervisor.dashboard_port import (
+    DASHBOARD,
+    DashboardListener,
+    dashboard_folder_env,
+    open_dashboard_port,
+)
+from roost.supervisor.phone_bridge import BRIDGE, FIRST_PHONE, bridge_ports, bridge_settings
+from roost.supervisor.processes.child_process import ProcessSpec
+from roost.supervisor.processes.forked_process import preload_modules
+from roost.supervisor.processes.log_sink import LogSink
+from roost.supervisor.processes.supervisor import Supervisor
+from roost.supervisor.remote_access import (
+    RemoteAccessSetup,
+    enable_remote_access,
+    plan_team_broker,
+    remote_access_warning,
+    set_up_team_access,
+)
+from roost.supervisor.site_options import SiteOptions
+from roost.supervisor.startup_hints import (
+    format_model_adoption_hints,
+    format_next_steps,
+    format_phone_status,
+)
+from roost.supervisor.upstream_link import UpstreamLink
+
+if TYPE_CHECKING:
+    from roost.supervisor.shared_site import SharedSite
+
+DEFAULT_PROPLETS = 3
+DEFAULT_PORT = 1883
+_NO_SETTINGS: Mapping[str, Any] = MappingProxyType({})
+
+
+@dataclass(frozen=True)
+class LocalRoost:
+    """The configuration of a local Roost.
+
+    Attributes:
+        state: The state folder.
+        proplets: The ids of the local proplets.
+        port: The loopback port, if the broker is started locally.
+        broker: `auto`, `embedded`, `mosquitto` or a URL.
+        workloads: The folders of workload bindings.
+        listen: The `ADDRESS[:PORT]` for remote devices, or None to accept none.
+        hosts: The names by which remote devices reach this machine.
+        phones: Whether to run the phone bridge.
+        dashboard_port: The dashboard's port, `off`, or None for the default or next free port.
+        upstream: The broker URL or invitation of another Roost whose rounds this one takes part
+            in, `off`, or None to keep the previous choice.
+        site: This site's name at the upstream Roost.
+        backups: The folder for daily backups, or None for no backups.
+        forked: Whether to fork services from this process, which starts them faster.
+        slow: The simulated slowdown factor of the last proplet, or None.
+        alerts: The manager's settings for alerts about offline devices.
+    """
+
+    state: StateDir
+    proplets: tuple[str, ...]
+    port: int
+    broker: str
+    workloads: BindingLayers
+    listen: str | None = None
+    hosts: tuple[str, ...] = ()
+    phones: bool = False
+    dashboard_port: str | None = None
+    upstream: str | None = None
+    site: str | None = None
+    backups: Path | None = None
+    forked: bool = False
+    slow: float | None = None
+    alerts: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def plan(
+        cls,
+        state: StateDir,
+        *,
+        proplets: int | None = None,
+        port: int | None = None,
+        broker: str = "auto",
+        workloads: str | None = None,
+        no_builtin_workloads: bool = False,
+        **others: Any,
+    ) -> LocalRoost:
+        """Build a local Roost's configuration; omitted options use the last run's or defaults.
+
+        Args:
+            state: The state folder.
+            proplets: The number of proplets.
+            port: The loopback port, if the broker is started locally.
+            broker: `auto`, `embedded`, `mosquitto` or a URL.
+            workloads: The folder of the user's workload bindings.
+            no_builtin_workloads: Whether to leave out the built-in bindings.
+            **others: Other attributes, passed through unchanged.
+
+        Raises:
+            UsageError: If the folder of workload bindings does not exist.
+        """
+        last = state.read_instance()
+        count = proplets
+        if count is None:
+            default = 0 if _is_shared(broker, others.get("listen")) else DEFAULT_PROPLETS
+            count = last.proplets if last else state.proplet_count() or default
+        if port is None:
+            port = last.port if last and last.kind != "external" else DEFAULT_PORT
+        names = tuple(f"proplet-{n}" for n in range(1, count + 1))
+        bindings = find_workload_folders(workloads, state, builtin=not no_builtin_workloads)
+        return cls(state, names, port, broker, bindings, **others)
+
+    def run(self, out: Reporter) -> int:
+        """Run all processes until a signal stops them, and return the exit code.
+
+        Raises:
+            UsageError: If another instance is running on this state folder, or the state is not
+                in the configured store.
+            NoBroker: If no broker is available.
+        """
+        from roost.site.store.location import require_matching_store  # noqa: PLC0415 - a driver
+
+        with self.state.locked():
+            require_matching_store(self.state)
+            upstream = UpstreamLink(self.state)
+            shared = self._join_shared_site(out, upstream)
+            roost = self if shared is None else replace(self, workloads=shared.workloads)
+            return LocalRoost._start(roost, out, upstream, shared)
+
+    def _join_shared_site(self, out: Reporter, upstream: UpstreamLink) -> SharedSite | None:
+        """Join the site in PostgreSQL, or return None if this Roost can have no standby."""
+        if not _is_shared(self.broker, self.listen):
+            if (url := os.environ.get("ROOST_STORE_URL")) and self.state.site is None:
+                from roost.site.shared.status import require_only_server  # noqa: PLC0415 - a driver
+
+                require_only_server(url, self.state)
+            if (membership := self.state.broker / MEMBERSHIP_FILE).exists():
+                membership.unlink()
+                out.note(f"{self.state.root} no longer shares its users with other machines")
+            return None
+        from roost.supervisor.shared_site import join_site  # noqa: PLC0415 - a driver
+
+        if self.upstream != "off" and (self.upstream or upstream.name_and_broker()):
+            raise UsageError("a site with a standby cannot join an upstream: use --upstream off")
+        return join_site(
+            out,
+            self.state,
+            broker=self.broker,
+            listen=self.listen,
+            hosts=self.hosts,
+            workloads=self.workloads,
+            proplets=self.proplets,
+        )
+
+    def _start(self, out: Reporter, upstream: UpstreamLink, shared: SharedSite | None) -> int:
+        if shared is not None:
+            plan = shared.plan
+        elif self.state.site is None:
+            plan = plan_broker(self.broker, self.port, self.state, proplets=self.proplets)
+        else:
+            plan = plan_team_broker(self.state.broker)
+        upstream.configure(self.upstream, self.site)
+        hosted = self._remote_access(plan) if shared is None else shared.access
+        last = self.state.read_instance()
+        ports = last.phone_ports if last is not None else {}
+        bridge = self._bridge_settings(ports, secured=hosted is not None)
+        ports = {**ports, **bridge_ports(bridge or {})}
+        door = open_dashboard_port(self.dashboard_port)
+        self.state.images.mkdir(exist_ok=True)
+        self.state.write_instance(
+            LocalInstance(
+                os.getpid(),
+                plan.url,
+                plan.kind,
+                plan.port,
+                len(self.proplets),
+                ports,
+                None if door is None else door.url,
+                list(self.workloads.paths),
+            )
+        )
+        out.result({"event": "starting", "broker": plan.url, "kind": plan.kind}, plan.description)
+        if hosted is not None:
+            out.result({"event": "listening", "url": hosted.url}, hosted.description)
+        elif (
+            plan.kind != "external"
+            and (closed := remote_access_warning(self.state.broker)) is not None
+        ):
+            out.note(closed)
+        paths = self.workloads.paths
+        out.result({"event": "workloads", "folders": paths}, describe_binding_folders(paths))
+        for warning in startup_warnings(self.workloads):
+            out.note(warning)
+        extra_programs = list(hosted.programs) if hosted is not None else []
+        if (uplink := upstream.program(plan.url)) is not None:
+            extra_programs.append(replace(uplink[0], withheld=_storage_secrets()))
+            out.result({"event": "upstream"}, uplink[1])
+        if shared is not None:
+            extra_programs.append(shared.follower)
+        if self.backups is not None:
+            extra_programs.append(_daily_backups(self.state, self.backups))
+        return self._supervise(out, plan, hosted, extra_programs, bridge, door, shared)
+
+    def _bridge_settings(self, ports: Mapping[str, int], *, secured: bool) -> dict[str, str] | None:
+        """Return the phone bridge's settings, with HTTPS if `secured`; None if it is disabled."""
+        if not self.phones:
+            return None
+        folder = BrokerFolder(self.state.broker) if secured else None
+        return bridge_settings(self.hosts, folder, datetime.now(UTC), ports)
+
+    def _remote_access(self, plan: BrokerLaunchPlan) -> RemoteAccessSetup | None:
+        """Set up the broker for remote devices or a team, or return None for loopback only."""
+        states = {name: self.state.proplet(name) / "state" for name in self.proplets}
+        if self.state.site is not None:
+            return set_up_team_access(self.state.broker, self.workloads, states)
+        if self.listen is None:
+            for folder in states.values():
+                SumKeys(
+                    folder / "sums"
+                ).delete_certificate()  # No other device has a key certificate here.
+            return None
+        requested = SiteOptions(
+            listen=self.listen,
+            hosts=self.hosts,
+            loopback_port=plan.port,
+            prefix=broker_settings().topic_prefix,
+            workloads=self.workloads.folder,
+            builtin_workloads=str(self.workloads.builtin or ""),
+        )
+        return enable_remote_access(requested, plan, self.state.broker, states)
+
+    def _supervise(
+        self,
+        out: Reporter,
+        plan: BrokerLaunchPlan,
+        hosted: RemoteAccessSetup | None,
+        extra_programs: Sequence[ProcessSpec],
+        bridge: Mapping[str, str] | None,
+        listener: DashboardListener | None,
+        shared: SharedSite | None,
+    ) -> int:
+        shutil.rmtree(self.state.blobs, ignore_errors=True)  # Left over from killed services.
+        broker = ProcessSpec("broker", plan.argv, MOSQUITTO_ENV) if plan.argv else None
+        credentials = hosted.credentials if hosted is not None else {}
+        services = build_process_specs(
+            self.state, plan, self.proplets, self.workloads, credentials, bridge, listener
+        )
+        extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
+        if self.slow is not None and self.proplets:
+            extra_env[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
+        services = [
+            replace(service, env={**service.env, **extra_env.get(service.name, {})})
+            for service in services
+        ]
+        if self.forked and sys.platform == "linux":  # macOS system libraries are not fork-safe.
+            services = [replace(service, module=service.argv[-1]) for service in services]
+            preload_modules({service.argv[-1]: None for service in services})
+        services += extra_programs
+        names = (["broker"] if broker else []) + [p.name for p in services]
+        sink = LogSink(self.state.logs, None if out.as_json else sys.stdout, names)
+
+        def on_event(event: str, name: str, fields: dict[str, object]) -> None:
+            out.result(
+                {"event": event, "service": name, **fields}, _format_event(event, name, fields)
+            )
+
+        def on_report(_name: str, report: dict[str, object]) -> None:
+            if report.get("event") == "role":
+                out.result(report, _format_roles(report))
+                return
+            if report.get("event") == "phones":
+                out.result(report, "\n" + format_phone_status(report, self.state))
+                return
+            if report.get("event") == "unadopted":
+                out.result(
+                    report,
+                    "\n".join(["", *format_model_adoption_hints(report["models"], self.state)]),
+                )
+                return
+            url = None if listener is None else listener.url
+            page = [] if listener is None else listener.access_hints(self.state)
+            lines = [format_startup_message(report, plan.url, self.state), *page]
+            if shared is None or hosted is None:  # Mosquitto's clients would need credentials.
+                lines += format_next_steps(plan, report, self.state)
+            out.result({"event": "ready", "dashboard": url, **report}, "\n" + "\n".join(lines))
+
+        stop_signal = Supervisor(
+            broker, services, (plan.host, plan.port), sink, on_event=on_event, on_report=on_report
+        ).run()
+        return 128 + signal.SIGINT if stop_signal == signal.SIGINT else 0  # as shells expect
+
+
+def _is_shared(broker: str, listen: str | None) -> bool:
+    """Return whether a Roost with these options keeps its site in PostgreSQL, for a standby."""
+    can_share = listen is not None or bool(os.environ.get("ROOST_BLOB_URL"))
+    return can_share and "://" in broker and bool(os.environ.get("ROOST_STORE_URL"))
+
+
+def _storage_secrets() -> tuple[str, ...]:
+    """Return the variables that give access to the site's storage, which proplets must not have."""
+    urls = {"ROOST_STORE_URL": "PG", "ROOST_BLOB_URL": "AWS_"}
+    prefixes = tuple(prefix for url, prefix in urls.items() if os.environ.get(url))
+    return (*urls, PASSPHRASE_VARIABLE, *(name for name in os.environ if name.startswith(prefixes)))
+
+
+def _daily_backups(state: StateDir, folder: Path) -> ProcessSpec:
+    """Return the specification of the process that backs up the state folder once a day."""
+    options = ("--keep", "14", "--every", "24", "--state", str(state.root))
+    argv = (sys.executable, "-m", "roost.cli", "backup", str(folder.absolute()), *options)
+    return ProcessSpec("backup", argv)
+
+
+def build_process_specs(
+    state: StateDir,
+    plan: BrokerLaunchPlan,
+    proplets: Sequence[str],
+    workloads: BindingLayers,
+    credentials: Mapping[str, Mapping[str, str]] = _NO_SETTINGS,
+    bridge: Mapping[str, str] | None = None,
+    listener: DashboardListener | None = None,
+) -> list[ProcessSpec]:
+    """Return the specification (command and settings) of each process of a local Roost.
+
+    Args:
+        state: The state folder.
+        plan: The broker.
+        proplets: The ids of the local proplets.
+        workloads: The folders of workload bindings.
+        credentials: User name and password settings by service, if the broker requires them.
+        bridge: The phone bridge's settings, or None for no bridge.
+        listener: The dashboard's port, or None for no dashboard.
+    """
+    services = [service.name for service in always_started_services()]
+    services.remove(SUM_SERVER)  # It goes last: metrics scrapers rely on the others' ports.
+    health = _health_ports([*services, *proplets, BRIDGE, SUM_SERVER])
+    factory = _SpecFactory(_common_settings(state, plan, workloads), credentials, health)
+    result = [
+        factory.service(service.name, service.module, state.service(service.name))
+        for service in always_started_services()
+        if service.name != DASHBOARD
+    ]
+    if listener is not None:
+        site_env = {"ROOST_DASHBOARD_SITE": str(state.broker)} if credentials else {}
+        settings = {**listener.settings, **dashboard_folder_env(state, proplets), **site_env}
+        dashboard = factory.service(
+            DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings
+        )
+        result.append(replace(dashboard, inherits=(listener.listening.fileno(),)))
+    for number, name in enumerate(proplets, start=1):
+        env = _proplet_settings(state, name, number, len(proplets))
+        proplet = factory.service(name, "roost.proplet", state.proplet(name) / "state", env)
+        result.append(replace(proplet, withheld=_storage_secrets()))
+    if bridge is not None:
+        result.append(factory.service(BRIDGE, "roost.ios_bridge", state.service(BRIDGE), bridge))
+    awaited = _readiness_settings(state, proplets, phones=bridge is not None)
+    argv = (sys.executable, "-m", "roost.supervisor.readiness")
+    env = {**factory.common, **credentials.get("readiness", {}), **awaited}
+    return [*result, ProcessSpec("readiness", argv, env, reports=True)]
+
+
+def _common_settings(
+    state: StateDir, plan: BrokerLaunchPlan, workloads: BindingLayers
+) -> dict[str, str]:
+    """Return the settings shared by all services."""
+    common = {
+        "ROOST_BROKER": plan.url,
+        "ROOST_WORKLOADS": str(workloads.folder),
+        # The same folder twice means no built-in bindings, whatever the environment has.
+        "ROOST_BUILTIN_WORKLOADS": str(workloads.builtin or workloads.folder),
+        "ROOST_BLOBS_DIR": os.environ.get("ROOST_BLOBS_DIR") or str(state.blobs),
+    }
+    if state.site is not None and (url := os.environ.get("ROOST_STORE_URL")):
+        from roost.site.store.location import site_store_url  # noqa: PLC0415 - a driver
+
+        common["ROOST_STORE_URL"] = site_store_url(state, url)
+    if plan.kind == "external" and (user := os.environ.get("ROOST_USERNAME")):
+        # Every client, including the manager's forwarder, connects as the user's one account.
+        common["ROOST_FORWARDER_USERNAME"] = os.environ.get("ROOST_FORWARDER_USERNAME") or user
+    return common
+
+
+@dataclass(frozen=True)
+class _SpecFactory:
+    """A factory for the `ProcessSpec` of each service.
+
+    Attributes:
+        common: The settings shared by all services.
+        credentials: User name and password settings, by service.
+        health: The port of /metrics, by service.
+    """
+
+    common: Mapping[str, str]
+    credentials: Mapping[str, Mapping[str, str]]
+    health: Mapping[str, int]
+
+    def service(
+        self, name: str, module: str, folder: Path, settings: Mapping[str, str] = _NO_SETTINGS
+    ) -> ProcessSpec:
+        """Create a service's state folder and return the specification of its process."""
+        folder.mkdir(parents=True, exist_ok=True)
+        env = {**self.common, **self.credentials.get(name, {}), "ROOST_STATE_DIR": str(folder)}
+        env |= {"ROOST_HTTP_PORT": str(self.health[name])} if name in self.health else {}
+        return ProcessSpec(name, (sys.executable, "-m", module), {**env, **settings})
+
+
+def _proplet_settings(state: StateDir, name: str, number: int, total: int) -> dict[str, str]:
+    data = state.proplet(name) / "data"
+    data.mkdir(parents=True, exist_ok=True)
+    # Oversubscribed threads that wait for each other run about ten times slower.
+    threads = max(1, cpu_count() // total)
+    return {
+        "ROOST_PROPLET_ID": name,
+        "ROOST_DATA_DIR": str(data),
+        "ROOST_PROGRAMS": f"{state.programs_of(name)}:{state.programs}",
+        "ROOST_THREADS": os.environ.get("ROOST_THREADS", str(threads)),
+        # The proplets share one machine's data, so each gets a shard.
+        **({"ROOST_SHARD": f"{number}/{total}"} if total > 1 else {}),
+    }
+
+
+def _health_ports(names: Sequence[str]) -> dict[str, int]:
+    """Assign consecutive /metrics ports from ROOST_HTTP_PORT, or none if it is not set."""
+    value = os.environ.get("ROOST_HTTP_PORT", "")
+    first = int(value) if value.isdecimal() else 0  # The services report an invalid value.
+    return {name: first + n for n, name in enumerate(names)} if first else {}
+
+
+def _readiness_settings(
+    state: StateDir, proplets: Sequence[str], *, phones: bool
+) -> dict[str, str]:
+    """Return the settings for `roost.supervisor.readiness`."""
+    settings = {"ROOST_DESK_IMAGES": str(state.images), "ROOST_DESK_PROPLETS": ",".join(proplets)}
+    phone = {"ROOST_DESK_PHONE": FIRST_PHONE, "ROOST_DESK_SITE": str(state.broker)}
+    return {**settings, **phone} if phones else settings
+
+
+def _format_event(event: str, name: str, fields: dict[str, object]) -> str | None:
+    if event == "ended":
+        code = fields["code"]
+        cause = (
+            f"was killed by signal {-code}"
+            if isinstance(code, int) and code < 0
+            else f"exited with {code}"
+        )
+        return f"{name} {cause}; restarting it in {fields['restart_in_s']} s"
+    return "\nstopping …" if event == "stopping" else None
+
+
+def _format_roles(report: Mapping[str, Any]) -> str:
+    parts = {"active here": report["active"], "standing by for": report["standby"]}
+    return "; ".join(f"{label}: {', '.join(names)}" for label, names in parts.items() if names)
+
+
+def _format_proplet_count(proplets: object) -> str:
+    number = len(proplets) if isinstance(proplets, list) else 0
+    return f"{number} proplet{'' if number == 1 else 's'}"
+
+
+def format_startup_message(status: Mapping[str, object], url: str, state: StateDir) -> str:
+    """Return the startup message, listing any services that are not running yet."""
+    missing, proplets = status.get("missing"), _format_proplet_count(status["proplets"])
+    if isinstance(missing, list) and missing:
+        return (
+            f"Roost has started with {proplets} on {url}, state in {state.root}.\n"
+            f"Not running yet: {', '.join(map(str, missing))}; {state.logs} has their logs"
+        )
+    return success_messages.UP(proplets=proplets, url=url, folder=state.root)

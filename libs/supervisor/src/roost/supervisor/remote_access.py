@@ -1,0 +1,172 @@
+"""`roost up --listen`: a local Roost whose broker also accepts remote devices."""
+
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from roost.client.errors import NoBroker, RoostError, UsageError
+from roost.client.mqtt.broker_discovery import is_port_open
+from roost.manager.binding_layers import BindingLayers
+from roost.site.acl import BRIDGE, SERVICES
+from roost.site.broker import BrokerLaunchPlan
+from roost.site.broker_folder import BrokerFolder
+from roost.site.key_certificate_issuer import certify_local_proplets
+from roost.site.mosquitto import detect_release, install_command
+from roost.site.ports import find_port_owner
+from roost.site.settings import SiteSettings, is_loopback
+from roost.supervisor.processes.child_process import ProcessSpec
+from roost.supervisor.site_options import SiteOptions, resolve_site_settings
+
+
+@dataclass(frozen=True)
+class RemoteAccessSetup:
+    """The result of setting up a broker folder for remote devices.
+
+    Attributes:
+        url: The URL that devices connect to.
+        description: A description for the user.
+        credentials: Settings with a user name and password, by service and local proplet.
+        programs: Additional processes to run: the enrollment server that redeems invitations.
+    """
+
+    url: str
+    description: str
+    credentials: Mapping[str, Mapping[str, str]]
+    programs: Sequence[ProcessSpec]
+
+
+def enable_remote_access(
+    options: SiteOptions, plan: BrokerLaunchPlan, root: Path, proplets: Mapping[str, Path]
+) -> RemoteAccessSetup:
+    """Replace the loopback-only broker configuration with one that accepts remote devices.
+
+    Args:
+        options: The listen address and related options.
+        plan: The chosen broker.
+        root: The broker's folder.
+        proplets: The state folder of each local proplet, by name.
+
+    Raises:
+        UsageError: If the address is invalid or the broker is not a locally started mosquitto.
+        NoBroker: If a port is in use.
+    """
+    if plan.kind != "mosquitto":
+        raise UsageError(
+            "--listen requires a mosquitto started by Roost: the embedded broker has neither TLS "
+            "nor an ACL, and Roost cannot configure an external one. Install mosquitto "
+            f"(`{install_command()}`), or use `roost broker setup` for one that runs elsewhere. "
+            "For a site with a standby, set ROOST_STORE_URL"
+        )
+    folder = BrokerFolder(root)
+    site = resolve_site_settings(options, folder)
+    for port in (site.port, site.people_port, site.join_port):
+        _require_free(port)
+    release = detect_release(plan.argv[0])
+    now = datetime.now(UTC)
+    folder.setup(site, now, release)
+    about = "\n".join(filter(None, [_describe_site(site), release.offline_queue_warning]))
+    return RemoteAccessSetup(
+        site.url, about, _credentials(folder, proplets, now), [join_program(folder)]
+    )
+
+
+def plan_team_broker(root: Path) -> BrokerLaunchPlan:
+    """Return the connection plan with which a team's operator reaches the site's broker.
+
+    Raises:
+        NoBroker: If the broker is not running.
+    """
+    site = BrokerFolder(root).site()
+    if not is_port_open(site.hosts[0], site.people_port, timeout_s=3):
+        raise NoBroker(
+            f"cannot connect to {site.operator_url}: a team uses its site's broker, so start "
+            f"`roost up --listen {site.listen}:{site.port}` first"
+        )
+    about = f"broker: shared with the site, topic prefix {site.prefix}"
+    return BrokerLaunchPlan(
+        "external", site.operator_url, site.hosts[0], site.people_port, (), about
+    )
+
+
+def set_up_team_access(
+    root: Path, workloads: BindingLayers, proplets: Mapping[str, Path]
+) -> RemoteAccessSetup:
+    """Set up a team's credentials, and broker permissions for its workload bindings.
+
+    Args:
+        root: The team's folder within the broker's folder.
+        workloads: The folders of the team's workload bindings.
+        proplets: The state folder of each local proplet, by name.
+    """
+    folder = BrokerFolder(root)
+    team = folder.team()
+    assert team is not None  # Commands reject unknown teams.
+    builtin = str(workloads.builtin or "")
+    folder.setup_team(replace(team, workloads=str(workloads.folder), builtin_workloads=builtin))
+    url = folder.site().url
+    about = f"remote devices: {url}; `roost proplet invite --team {team.name}` adds one"
+    return RemoteAccessSetup(url, about, _credentials(folder, proplets, datetime.now(UTC)), [])
+
+
+def _credentials(
+    folder: BrokerFolder, proplets: Mapping[str, Path], now: datetime
+) -> dict[str, dict[str, str]]:
+    credentials = folder.service_environments((*SERVICES, BRIDGE)) | folder.register_local_devices(
+        list(proplets)
+    )
+    certify_local_proplets(folder.paths, proplets, now)
+    return credentials
+
+
+def remote_access_warning(root: Path) -> str | None:
+    """Return a warning if an earlier `roost up` accepted remote devices but this one does not.
+
+    Args:
+        root: The broker's folder.
+    """
+    folder = BrokerFolder(root)
+    if not folder.exists:
+        return None
+    try:
+        site = folder.site()
+    except RoostError:
+        return None  # `roost up --listen` will report the error.
+    return (
+        f"remote devices and sites can no longer connect at {site.url}; to accept them, run `roost "
+        f"up --listen {site.listen}:{site.port}`"
+    )
+
+
+def _describe_site(site: SiteSettings) -> str:
+    text = (
+        f"remote devices: {site.url}, operators: {site.operator_url}; "
+        "`roost proplet invite` enrolls a device"
+    )
+    if is_loopback(site.listen):
+        text += (
+            f"\nOnly this machine can reach {site.listen}. For other devices, use --listen 0.0.0.0"
+        )
+    if site.run_as != "root":
+        return text
+    return (
+        f"{text}\nThe broker runs as root. To avoid that, start Roost as an ordinary user or with "
+        "--state under /var"
+    )
+
+
+def join_program(folder: BrokerFolder) -> ProcessSpec:
+    """Return the specification of a site's enrollment server."""
+    argv = (sys.executable, "-m", "roost.site.join_server", str(folder.paths.root))
+    return ProcessSpec("join", argv)
+
+
+def _require_free(port: int) -> None:
+    holder = find_port_owner(port)
+    if holder is not None:
+        raise NoBroker(
+            f"port {port} is in use by {holder}; stop it, or choose another with --listen "
+            "ADDRESS:PORT (the next two ports are used as well)",
+            port=port,
+        )

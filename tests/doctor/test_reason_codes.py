@@ -1,0 +1,178 @@
+"""Diagnoses follow reason codes, and the sentences of releases that send none (TASK-231)."""
+
+import ast
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from roost.chassis.received_message import ReceivedMessage
+from roost.client.state import task_blockers
+from roost.client.state.read_model import ReadModel
+from roost.doctor import queued_tasks, site_checks, task_failures
+from roost.protocol.task.cron import format_time
+from roost.protocol.task.presence import Presence, Telemetry
+from roost.protocol.task.state import TaskState
+
+from tests.manager.world import EPOCH, World, make_world
+
+ROOT = Path(__file__).parents[2]
+REWORDED = "Some other text; see `roost proplet list`"
+Rewrite = Callable[[dict[str, Any], str, str], dict[str, Any]]
+
+
+def reworded(body: dict[str, Any], text_field: str, _sentence: str) -> dict[str, Any]:
+    """Return a message as a later release might send it."""
+    return {**body, text_field: REWORDED}
+
+
+def released(body: dict[str, Any], text_field: str, sentence: str) -> dict[str, Any]:
+    """Return a message as a release without codes sends it."""
+    return {**body, text_field: sentence, f"{text_field}_code": None}
+
+
+both_versions = pytest.mark.parametrize("rewrite", [reworded, released])
+
+
+def task_state(body: dict[str, Any]) -> TaskState:
+    """Decode a task's state."""
+    return TaskState.decode(json.dumps(body).encode())
+
+
+@pytest.fixture
+def world() -> World:
+    """A manager with one proplet whose only slot is taken by the task `first`."""
+    world = make_world()
+    world.presence("roof", slots=1, labels={"room": "roof"}, runtimes=["wasm", "program"])
+    world.wait(5)
+    world.launch("first")
+    world.report("roof", "first", 1, "running")
+    return world
+
+
+@both_versions
+@pytest.mark.parametrize(
+    ("request_", "sentence", "reported_after_s"),
+    [
+        ({"proplet": "rooof"}, "proplet 'rooof' was never seen; known: roof", [1, 100]),
+        ({"selector": {"rom": "a"}}, "no proplet is online; none has such a label", [1, 100]),
+        ({"image": "program:x"}, "allows a program there with `roost program allow`", [1, 100]),
+        ({"selector": {"room": "a"}}, "no proplet is online; there are room=roof", [100]),
+        ({"after": ["first"]}, "waits for task 'first' to succeed", []),
+        ({}, "all proplets that can run it are busy: it starts when one of them has room", []),
+    ],
+)
+def test_when_doctor_reports_a_queued_task(
+    world: World,
+    rewrite: Rewrite,
+    request_: dict[str, Any],
+    sentence: str,
+    reported_after_s: list[int],
+) -> None:
+    """Immediately if somebody must act, never if it is behind other tasks, else after a minute."""
+    world.launch("t", **request_)
+    task = task_state(rewrite(world.state("t"), "message", sentence))
+    assert [
+        s for s in (1, 100) if list(queued_tasks.check_stuck_tasks([task], world.at + s))
+    ] == reported_after_s
+
+
+@both_versions
+def test_doctor_names_the_task_that_holds_the_slot(world: World, rewrite: Rewrite) -> None:
+    """Once another task has waited for five minutes."""
+    world.launch("t")
+    queued = rewrite(world.state("t"), "message", "all proplets that can run it are busy")
+    states = [task_state(world.state("first")), task_state(queued)]
+    (finding,) = queued_tasks.check_longest_blocked_task(states, world.at + 400)
+    assert "`roost task cancel first`" in finding.found
+
+
+@both_versions
+@pytest.mark.parametrize(
+    ("stopped", "sentence", "outages"),
+    [
+        (False, "it went without a goodbye: no network, no power, or a crash", 1),
+        (True, "it was stopped, or its device was shut down", 0),
+    ],
+)
+def test_doctor_detects_a_correlated_outage(
+    rewrite: Rewrite, stopped: bool, sentence: str, outages: int
+) -> None:
+    """Devices that were shut down cleanly at the same time are no outage."""
+    world, site = make_world(), ReadModel()
+    for name in ("attic", "roof"):
+        world.presence(name)
+        world.presence(name, "offline", stopped=stopped)
+        state = rewrite(world.health(name), "why", sentence)
+        for topic, body in (("presence", state["card"]), ("state", state)):
+            site.apply(
+                ReceivedMessage(f"proplets/{name}/{topic}", json.dumps(body).encode()), world.at
+            )
+    findings = site_checks.check_site(site, (), world.at)
+    assert [finding.what for finding in findings].count("2 boards") == outages
+
+
+@pytest.mark.parametrize(
+    ("message", "service"),
+    [(REWORDED, {"pause_s": 4.0}), ("started again 4 s after its last end: exit_code", {})],
+)
+def test_a_service_has_recovered_a_minute_after_its_restart(
+    message: str, service: dict[str, float]
+) -> None:
+    """Without a known pause, doctor would wait for six minutes."""
+    moment = format_time(EPOCH, "UTC")
+    body = {"task_id": "s", "state": "running", "since": moment, "ends": [moment, moment]}
+    task = task_state({**body, "message": message, "service": {"restarts": 3, **service}})
+    assert [
+        len(list(task_failures.check_crash_looping_services([task], EPOCH + s))) for s in (63, 65)
+    ] == [1, 0]
+
+
+@both_versions
+def test_client_recognizes_an_exhausted_budget(world: World, rewrite: Rewrite) -> None:
+    """The manager passes the device's code on."""
+    report = {"reason": "data_refused", "message": "no", "message_code": "budget_exceeded"}
+    world.report("roof", "first", 1, "failed", **report)
+    body = rewrite(world.state("first"), "message", "2 is spent, and this task would make it 4")
+    wait = task_blockers.task_blocker(task_state(body), None, 0)
+    assert wait is not None
+    assert wait.reason is task_blockers.BlockerCause.BUDGET
+
+
+@pytest.mark.parametrize(
+    ("trouble", "code", "cause"),
+    [
+        (REWORDED, "disk_full", task_blockers.BlockerCause.DISK_FULL),
+        (
+            "cannot write to /x (disk I/O error; 0 MB are free)",
+            None,
+            task_blockers.BlockerCause.DISK_FULL,
+        ),
+        ("not because the disk is full", "a_later_code", task_blockers.BlockerCause.TROUBLE),
+        (REWORDED, None, task_blockers.BlockerCause.TROUBLE),
+    ],
+)
+def test_client_recognizes_a_full_disk(
+    trouble: str, code: str | None, cause: task_blockers.BlockerCause
+) -> None:
+    """A code wins over the text, even if the code is unknown."""
+    presence = Presence.decode(b'{"proplet_id": "roof", "status": "online", "boot_id": "b1"}')
+    wait = task_blockers.device_blocker(
+        presence, Telemetry(trouble=trouble, trouble_code=code), None, None
+    )
+    assert wait is not None
+    assert wait.reason is cause
+
+
+def test_manager_never_changes_a_message_without_its_code() -> None:
+    """Otherwise the code of the previous message would stay next to the new text."""
+    calls = [
+        (path.name, node.lineno, {keyword.arg for keyword in node.keywords})
+        for path in (ROOT / "manager" / "src").rglob("*.py")
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+        if isinstance(node, ast.Call) and ast.unparse(node.func) == "replace"
+    ]
+    changes = [call for call in calls if "message" in call[2]]
+    assert changes
+    assert [call for call in changes if "message_code" not in call[2]] == []

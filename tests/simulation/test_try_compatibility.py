@@ -1,0 +1,73 @@
+"""Command lines and environments that worked with an earlier `roost try` keep their meaning."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from roost.cli.commands.try_script import try_script
+from roost.cli.simulation.script_options import NOTES
+from roost.simulation import python_interpreter
+
+DEFINES = 'parser.add_argument("--workers"); parser.add_argument("--debug")'
+OTHER = 'import argparse; argparse.ArgumentParser().add_argument("--lr")'
+UNKNOWN = (
+    "import typer",
+    "from installed_package import main",
+    "import sys; print(sys.argv)",
+    "from transformers import HfArgumentParser",
+    "from lightning.pytorch.cli import LightningCLI",
+    "parser.add_argument(f'--{name}')",
+    "add = parser.add_argument; add('--' + name)",
+    "parser.add_argument('rest', nargs=argparse.REMAINDER)",
+    "parser.parse_known_args()",
+    "parser.add_argument('--workers-per-loader')",
+    "importlib.import_module(name)",
+    "syntax of a newer Python",
+)
+
+
+@pytest.mark.parametrize(
+    ("source", "line", "expected"),
+    [
+        (DEFINES, "train.py a --workers 0 --rounds 2 --debug", ("a --workers 0 --debug", None, 2)),
+        (DEFINES, "--workers 2 train.py --workers=8", ("--workers=8", 2, 1)),
+        (DEFINES, "train.py -- --workers 8", ("--workers 8", None, 0)),
+        ("from lib import options", "train.py --workers 8", ("--workers 8", None, 1)),
+        *((source, "train.py --workers 8", ("--workers 8", None, 1)) for source in UNKNOWN),
+        (UNKNOWN[0], "train.py --tensorboard --debug", ("--tensorboard --debug", None, 2)),
+        (UNKNOWN[0], "--workers 8 train.py", ("", 8, 0)),
+        (OTHER, "train.py --lr 1 --workers 8", ("--lr 1", 8, 0)),
+        ("import numpy", "train.py --workers 8", ("", 8, 0)),
+    ],
+)
+def test_script_keeps_its_own_options(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    source: str,
+    line: str,
+    expected: tuple[str, int | None, int],
+) -> None:
+    """PROG-075: the result is the script's arguments, Roost's workers and the number of notes."""
+    monkeypatch.chdir(tmp_path)
+    Path("train.py").write_text(source)
+    Path("lib").mkdir()
+    Path("lib/options.py").write_text(DEFINES)
+    with try_script.make_context("try", line.split()) as context:
+        params = context.params
+        assert (" ".join(params["args"]), params["workers"], len(context.meta[NOTES])) == expected
+        assert not params["debug"]
+
+
+@pytest.mark.system
+def test_earlier_roost_train_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """PROG-076: also outside a source checkout."""
+    (tmp_path / "roost/train").mkdir(parents=True)
+    (tmp_path / "roost/train/__init__.py").touch()
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setattr(python_interpreter, "_environments", lambda: [{}])
+    python = python_interpreter.find_python(sys.executable)
+    assert python.env
+    command = [python.path, "-c", "import roost.train.debugging"]
+    subprocess.run(command, env={**os.environ, **python.env}, check=True)

@@ -1,0 +1,130 @@
+"""A broker that lacks what Roost needs is named so, with the cure, before anything starts there."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import pytest
+from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
+from roost.protocol.task.topics import WORKLOADS_STATE
+from roost.protocol.task.workloads import BindingState, WorkloadsState
+from roost.site.broker import BrokerLaunchPlan
+from roost.site.broker.feature_probe import find_missing_features
+from roost.site.broker.missing_features import (
+    NO_EXPIRY,
+    NO_PROPERTIES,
+    NO_RETAINED,
+    NO_WILDCARDS,
+    NO_WILLS,
+    MissingBrokerFeature,
+)
+
+from tests import conftest as broker_setup
+from tests.conftest import Mosquitto
+from tests.support import limited_brokers
+from tests.support.cli import Roost
+
+pytestmark = pytest.mark.system
+
+MakeBroker = Callable[..., Mosquitto]
+LACKS = {
+    limited_brokers.drop_retain_flags: NO_RETAINED,
+    limited_brokers.keep_from_wildcards: NO_WILDCARDS,
+    limited_brokers.drop_content_types: NO_PROPERTIES,
+    limited_brokers.leave_politely: NO_WILLS,
+    limited_brokers.forget_expiry: NO_EXPIRY,
+}
+
+
+@pytest.fixture(autouse=True)
+def no_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep doctor from looking around on the network, which takes seconds."""
+    monkeypatch.setenv("ROOST_MDNS", "off")
+
+
+@pytest.fixture(params=LACKS, ids=lambda alter: alter.__name__)
+def lacking(
+    request: pytest.FixtureRequest, make_broker: MakeBroker
+) -> Iterator[tuple[str, MissingBrokerFeature]]:
+    """The URL of a broker without one feature, and that feature."""
+    with limited_brokers.altered(make_broker().port, request.param) as url:
+        yield url, LACKS[request.param]
+
+
+def test_each_feature_is_tried(lacking: tuple[str, MissingBrokerFeature]) -> None:
+    """Only what is missing is named (BROKER-060)."""
+    url, lack = lacking
+    assert find_missing_features(broker_settings(broker=url)) == [lack]
+
+
+def test_doctor_and_start_name_what_is_missing(make_broker: MakeBroker, roost: Roost) -> None:
+    """Nothing starts where Roost cannot work (BROKER-060).
+
+    Regression: lists were empty at RabbitMQ, and doctor said that all was well.
+    """
+    with limited_brokers.altered(make_broker().port, limited_brokers.keep_from_wildcards) as url:
+        told = roost("doctor", "--json", "--broker", url)
+        refused = roost("up", "--broker", url)
+    found = {each["found"]: each["level"] for each in told.json}
+    assert (told.code, found[str(NO_WILDCARDS)]) == (1, "problem")
+    assert (refused.code, refused.out) == (3, "")
+    assert str(NO_WILDCARDS) in refused.err
+
+
+@pytest.mark.parametrize("today", [True, False])
+def test_doctor_knows_bindings_of_an_earlier_release(
+    today: bool, make_broker: MakeBroker, roost: Roost
+) -> None:
+    """A folder that people copied stays as it was, and devices measure no models by it."""
+    launches = (ROUND_START.template, *((ROUND_EVALUATE.template,) if today else ()))
+    binding = BindingState(file="fl.toml", sha256="0" * 64, launches=launches)
+    url = make_broker().url
+    with BrokerConnection.connect(url) as wire:
+        state = WorkloadsState(bindings=(binding,))
+        wire.publish(WORKLOADS_STATE.template, state, retain=True, expiry_s=None)
+    told = roost("doctor", "--json", "--broker", url).json
+    found = [each["found"] for each in told if each["what"] == "workloads"]
+    assert ["earlier release" in each for each in found] == ([] if today else [True])
+
+
+def test_our_own_brokers_lack_nothing(broker: BrokerLaunchPlan) -> None:
+    """Nor does trying leave anything behind."""
+    assert find_missing_features(broker_settings(broker=broker.url)) == []
+    with BrokerConnection.connect(broker.url) as wire:
+        assert wire.collect("#") == []
+
+
+@pytest.mark.parametrize(
+    ("setting", "why"),
+    [
+        ("max_packet_size 200000", "limit is 200000 bytes: allow packets of 4 MiB"),
+        ("retain_available false", "does not support retained messages, which Roost needs"),
+    ],
+)
+def test_what_mosquitto_was_told_not_to_do(
+    setting: str, why: str, make_broker: MakeBroker, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The message names the setting (BROKER-060)."""
+    settings = broker_setup.CONFIG.replace("max_packet_size 4194304\n", "") + setting + "\n"
+    monkeypatch.setattr(broker_setup, "CONFIG", settings)
+    told = roost("doctor", "--broker", make_broker().url)
+    assert why in told.out
+    assert "\nok       broker features" not in told.out
+
+
+@pytest.mark.parametrize("refuses", [True, False], ids=["refuses", "hangs up"])
+def test_a_broker_of_an_older_mqtt(
+    refuses: bool, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Start and doctor name the version that is needed (BROKER-060).
+
+    Regression: services were started again for ever.
+    """
+    monkeypatch.setattr("roost.client.mqtt.connection._CONNECT_TIMEOUT_S", 0.5)
+    with limited_brokers.old_broker(refuses=refuses) as url:
+        refused, told = roost("up", "--broker", url), roost("doctor", "--broker", url)
+    assert (refused.code, told.code) == (3, 1)
+    assert "the broker supports only MQTT 3.1.1; Roost needs MQTT 5" in refused.err
+    assert "problem  broker: " in told.out
+    assert "the broker supports only MQTT 3.1.1; Roost needs MQTT 5" in told.out

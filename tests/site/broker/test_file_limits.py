@@ -1,0 +1,33 @@
+"""A broker has one open file for each client; 1,024 are too few for a thousand boards."""
+
+from __future__ import annotations
+
+import resource
+import subprocess
+import sys
+
+import pytest
+
+CODE = """
+import resource
+from roost.supervisor.processes.open_file_limit import raise_open_file_limit
+resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))
+print(raise_open_file_limit(), *resource.getrlimit(resource.RLIMIT_NOFILE))
+"""
+
+
+MOST = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+
+
+@pytest.mark.parametrize(
+    ("soft", "hard", "after"), [(256, 2048, 2048), (256, 256, 256), (300, MOST, min(MOST, 65_536))]
+)
+def test_as_many_as_are_allowed(soft: int, hard: int, after: int) -> None:
+    """The limit that a process can lift itself is lifted, to what a broker can need."""
+    said = subprocess.run(
+        [sys.executable, "-c", CODE.format(soft=soft, hard=hard)],
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert said.stdout.split() == [str(after), str(after), str(hard)]

@@ -1,0 +1,230 @@
+"""Which broker is chosen, how it is configured, and what is said when it cannot be had."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from roost.cli.errors import NoBroker, UsageError
+from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.connection import BrokerConnection
+from roost.site.broker import BrokerLaunchPlan, parse_broker_url, plan_broker
+from roost.site.mosquitto import find_mosquitto, mosquitto_config
+from roost.site.ports import PortOwner, find_port_owner, free_port
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import BROKERS
+from tests.support.ports import wait_open
+
+
+def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
+    """Its own program is run with the configuration below the state folder."""
+    port = free_port()
+    plan = plan_broker("auto", port, state, find=lambda: "/usr/sbin/mosquitto")
+    assert (plan.kind, plan.port) == ("mosquitto", port)
+    assert plan.argv == ("/usr/sbin/mosquitto", "-c", str(state.broker / "mosquitto.conf"))
+    assert f"listener {port} 127.0.0.1" in (state.broker / "mosquitto.conf").read_text()
+
+
+def test_auto_falls_back_to_the_embedded_broker(state: StateDir) -> None:
+    """One line, with the reason."""
+    plan = plan_broker("auto", free_port(), state, find=lambda: None)
+    assert plan.kind == "embedded"
+    assert "mosquitto is not installed" in plan.description
+    assert "\n" not in plan.description
+
+
+def test_mosquitto_that_is_not_there_is_a_usage_problem_with_a_cure(state: StateDir) -> None:
+    """Asked for by name, so nothing else is taken instead."""
+    with pytest.raises(UsageError, match="apt-get install mosquitto"):
+        plan_broker("mosquitto", free_port(), state, find=lambda: None)
+
+
+def test_mac_without_mosquitto_is_referred_to_homebrew(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The installation command depends on the platform."""
+    monkeypatch.setattr("roost.site.mosquitto.sys", SimpleNamespace(platform="darwin"))
+    with pytest.raises(UsageError, match="brew install mosquitto"):
+        plan_broker("mosquitto", free_port(), state, find=lambda: None)
+
+
+def test_a_taken_port_says_who_holds_it_and_the_ways_out(state: StateDir) -> None:
+    """The holder is this very process."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        with pytest.raises(NoBroker) as caught:
+            plan_broker("embedded", port, state)
+    text = str(caught.value)
+    assert f"port {port} is in use by pid {os.getpid()}" in text
+    assert sys.executable in text
+    assert f"`kill {os.getpid()}`" in text
+    assert "--port" in text
+    assert f"--broker mqtt://127.0.0.1:{port}" in text
+
+
+@pytest.mark.parametrize("kind", BROKERS)
+def test_a_broker_whose_roost_was_killed_is_waited_for(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    """Regression: whoever started Roost again at once was told to end it, with its own pid."""
+    if kind == "mosquitto" and find_mosquitto() is None:
+        pytest.skip("mosquitto is not installed: only the embedded broker is tested")
+    port = free_port()
+    plan = plan_broker(kind, port, state)
+    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as left, state.locked():
+        assert wait_open(plan.host, port, 60)
+
+        def look(wanted: int) -> PortOwner | None:
+            found = find_port_owner(wanted)
+            left.terminate()
+            return found
+
+        monkeypatch.setattr("roost.site.broker.selection.find_port_owner", look)
+        assert plan_broker(kind, port, state) == plan
+
+
+def test_a_holder_that_may_not_be_looked_at_is_named_by_its_user(tmp_path: Path) -> None:
+    """Another user's process shows its socket's uid and nothing else."""
+    (tmp_path / "net").mkdir()
+    row = "0: 0100007F:075B 00000000:0000 0A 0:0 00:0 0 0 0 4711 1 0 100 0 0 10 0"
+    (tmp_path / "net" / "tcp").write_text(f"header\n  {row}\n")
+    assert find_port_owner(0x075B, tmp_path) == PortOwner(None, "", "root")
+    assert str(find_port_owner(0x075B, tmp_path)) == "a process of user root"
+    assert find_port_owner(0x075C, tmp_path) is None
+
+
+def test_a_listener_on_ipv6_is_found() -> None:
+    """`::` takes IPv4 connections as well."""
+    with socket.create_server(("::", 0), family=socket.AF_INET6, dualstack_ipv6=True) as server:
+        found = find_port_owner(server.getsockname()[1])
+    assert found is not None
+    assert found.pid == os.getpid()
+
+
+@given(port=st.integers(1, 65535), scheme=st.sampled_from(["mqtt", "mqtts"]))
+def test_a_broker_url_is_taken_apart(port: int, scheme: str) -> None:
+    """Scheme, host and port come back as they went in."""
+    assert parse_broker_url(f"{scheme}://broker.example:{port}") == (scheme, "broker.example", port)
+
+
+def test_the_port_of_a_url_defaults_by_scheme() -> None:
+    """1883, or 8883 with TLS."""
+    assert parse_broker_url("mqtt://h") == ("mqtt", "h", 1883)
+    assert parse_broker_url("mqtts://h") == ("mqtts", "h", 8883)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "h:1883", "http://h", "mqtt://", "mqtt://h:x", "mqtt://h:70000"]
+)
+def test_what_is_no_broker_is_refused(text: str) -> None:
+    """And the message lists what would be one."""
+    with pytest.raises(UsageError, match="auto, embedded, mosquitto, mqtt://HOST"):
+        parse_broker_url(text)
+
+
+def test_an_external_broker_must_answer(state: StateDir) -> None:
+    """No half-started Roost."""
+    with pytest.raises(NoBroker, match="cannot connect to"):
+        plan_broker(f"mqtt://127.0.0.1:{free_port()}", 1, state)
+    with pytest.raises(NoBroker, match="set ROOST_USERNAME and ROOST_PASSWORD"):
+        plan_broker(f"mqtt://anna:secret@127.0.0.1:{free_port()}", 1, state)
+
+
+def test_an_external_broker_is_not_started(state: StateDir, broker: BrokerLaunchPlan) -> None:
+    """There is no process to run, and its port may of course be in use."""
+    plan = plan_broker(broker.url, 1883, state)
+    assert (plan.kind, plan.argv, plan.port) == ("external", (), broker.port)
+
+
+def test_mosquitto_listens_on_loopback_only() -> None:
+    """Nobody outside this machine reaches a broker without passwords."""
+    assert "listener 1234 127.0.0.1\n" in mosquitto_config(Path("/state/broker"), 1234)
+
+
+def test_mosquitto_keeps_what_it_has_acknowledged() -> None:
+    """The measured limits: its defaults drop messages silently."""
+    lines = mosquitto_config(Path("/s"), 1).splitlines()
+    assert "max_queued_messages 1000000" in lines
+    assert "persistence true" in lines
+    assert "persistence_location /s/" in lines
+    assert "max_packet_size 4194304" in lines
+
+
+def test_a_folder_that_mosquitto_cannot_name_is_refused() -> None:
+    """Its configuration has no quotes."""
+    with pytest.raises(UsageError, match="--state"):
+        mosquitto_config(Path("/tmp/a\nb"), 1)
+
+
+def test_mosquitto_is_found_beside_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Debian installs it where an ordinary user's PATH does not look."""
+    if not Path("/usr/sbin/mosquitto").exists():
+        pytest.skip("mosquitto is not in /usr/sbin here")
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert find_mosquitto() == "/usr/sbin/mosquitto"
+
+
+def test_both_brokers_keep_and_hand_out_retained_messages(broker: BrokerLaunchPlan) -> None:
+    """Also with a path of spaces, user properties, and payloads beyond 20 KB."""
+    payload = bytes(range(256)) * 4000
+    with BrokerConnection.connect(broker.url) as wire:
+        wire.publish("a/1/x", b"one", retain=True, expiry_s=None)
+        wire.publish("a/2/x", payload, retain=True, expiry_s=None)
+        wire.publish("a/3/y", b"no match", retain=True, expiry_s=None)
+    with BrokerConnection.connect(broker.url) as wire:
+        found = wire.collect("a/+/x")
+        assert [(r.topic, r.payload) for r in found] == [("a/1/x", b"one"), ("a/2/x", payload)]
+        assert wire.retained("a/4/x") is None
+
+
+def test_a_blob_goes_out_and_comes_back(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
+    """In chunks, verified."""
+    file = tmp_path / "app.wasm"
+    file.write_bytes(os.urandom(700_000))
+    with BrokerConnection.connect(broker.url) as wire:
+        manifest = wire.upload_blob(file)
+        wire.send("orders", file.read_bytes() * 2)
+    assert manifest.chunks == 3
+    with BrokerConnection.connect(broker.url) as wire:
+        topic = f"blobs/operator/{manifest.sha256}/manifest"
+        assert wire.fetch(topic, 5) == file.read_bytes()
+
+
+def test_a_broker_that_stays_away_ends_the_waiting(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One that is only restarted does not; but nobody waits for ever for one that is gone."""
+    monkeypatch.setattr("roost.client.mqtt.connection._MAX_OUTAGE_S", 0.1)
+    plan = plan_broker("auto", free_port(), state)
+    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as process:
+        assert wait_open(plan.host, plan.port, 60)
+        with BrokerConnection.connect(plan.url) as wire:
+            process.terminate()
+            with pytest.raises(NoBroker, match=f"{plan.port} has been unreachable"):
+                wire.next(None)
+
+
+def test_nobody_listening_is_no_broker() -> None:
+    """With a hint how to start one."""
+    url = f"mqtt://127.0.0.1:{free_port()}"
+    with pytest.raises(NoBroker, match="roost up"), BrokerConnection.connect(url):
+        pass
+    assert not is_port_open("127.0.0.1", int(url.rpartition(":")[2]))
+
+
+def test_something_else_listening_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A port that accepts and says nothing."""
+    monkeypatch.setattr("roost.client.mqtt.connection._CONNECT_TIMEOUT_S", 0.5)
+    monkeypatch.setattr("roost.chassis.mqtt.broker_faults._PROBE_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        url = f"mqtt://127.0.0.1:{server.getsockname()[1]}"
+        with pytest.raises(NoBroker, match="an MQTT broker's port"), BrokerConnection.connect(url):
+            pass

@@ -1,0 +1,59 @@
+"""A service as a copy of the process that supervises it."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+#: Runs a module as a copy of itself, and says how that ended.
+_PARENT = """
+import os, sys, signal
+from roost.supervisor.processes.forked_process import ForkedProcess, preload_modules
+
+kept, secret = os.pipe()
+signal.signal(signal.SIGTERM, lambda *_: None)
+preload_modules(["service"])
+child = ForkedProcess("service", {"ROOM": "attic", "SECRET": str(secret)}, {kept}, lambda: None)
+print(child.stdout.readline().decode().strip(), flush=True)
+if sys.argv[1:]:
+    child.send_signal(signal.SIGTERM)
+print(child.stdout.read().decode().strip())
+while (code := child.poll()) is None:
+    pass
+print(code)
+"""
+_SERVICE = """
+import atexit, os, sys, time
+if __name__ == "__main__":
+    atexit.register(print, "bye")
+    try:
+        os.fstat(int(os.environ["SECRET"]))
+    except OSError:
+        print(sorted(os.environ), __name__)
+    {ends}
+"""
+
+
+@pytest.mark.parametrize(
+    ("ends", "how", "said"),
+    [
+        ("sys.exit(3)", [], ["bye", "3"]),
+        ("sys.exit('no room')", [], ["bye", "no room", "1"]),
+        ("pass", [], ["bye", "0"]),
+        ("time.sleep(60)", ["signal"], ["", "-15"]),
+    ],
+)
+def test_it_runs_as_a_program_of_its_own(
+    tmp_path: Path, ends: str, how: list[str], said: list[str]
+) -> None:
+    """With its own environment and end; of its parent it has neither files nor signals."""
+    (tmp_path / "service.py").write_text(_SERVICE.replace("{ends}", ends))
+    command = [sys.executable, "-c", _PARENT, *how]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.stderr == ""
+    first, *more = done.stdout.splitlines()
+    assert first == "['ROOM', 'SECRET'] __main__"
+    assert sorted(more) == sorted(said)

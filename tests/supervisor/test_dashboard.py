@@ -1,0 +1,140 @@
+"""The dashboard that `roost up` starts."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from roost.cli.errors import NoBroker, UsageError
+from roost.site.state_dir import StateDir
+from roost.supervisor.dashboard_port import open_dashboard_port
+from safetensors.numpy import load
+
+from tests.support.cli import GREETER, Roost, RunningRoost, kill_outright, wasm
+from tests.support.fault_injection import await_true
+
+
+def changes(lines: Iterator[str]) -> Iterator[dict[str, Any]]:
+    """What a stream of events says."""
+    for line in lines:
+        if line.startswith("data: "):
+            yield json.loads(line.removeprefix("data: "))
+
+
+@pytest.mark.system
+def test_a_round_is_started_watched_and_taken(running: RunningRoost) -> None:
+    """As a program would, without a word of MQTT; a killed dashboard comes back at its address."""
+    url = running.ready["dashboard"]
+    with httpx.Client(base_url=f"{url}/api/v1/", timeout=60) as api:
+        with api.stream("GET", "events") as events:
+            last = next(events.iter_lines()).removeprefix("id: ")
+        kill_outright(running.ready["pids"]["dashboard"])
+        assert api.get("now").json()["counts"]["proplets_online"] == 2
+        with api.stream("GET", "events", headers={"Last-Event-ID": last}) as events:
+            told = changes(events.iter_lines())
+            assert next(told) == {}  # a reset: its numbers are another process's
+            started = api.post("rounds", json={"round_id": "by-http", "k_of_n": 2})
+            assert started.status_code == 201, started.text
+            states = []
+            for each in told:
+                if each["id"] == "by-http":
+                    states.append(each["item"]["state"])
+                    if states[-1] in ("completed", "failed"):
+                        break
+        assert states[-1] == "completed"
+        made = api.get("rounds/by-http").json()
+        assert made["verdicts"] == {"proplet-1": "accepted", "proplet-2": "accepted"}
+        line = api.get("rounds/by-http/timeline").json()
+        assert [lane["bars"][-1]["state"] for lane in line["devices"]] == ["sent", "sent"]
+        assert line["kth"]["proplet"] in made["verdicts"]
+        file = api.get(f"models/global_model/versions/{made['model_version']}/file")
+        assert load(file.content)["layers.0.weight"].shape == (16, 64)
+
+
+def succeeded(api: httpx.Client, task_id: str) -> dict[str, Any]:
+    """A task as the dashboard tells it, which may hear of its end later than who launched it."""
+    told: dict[str, Any] = {}
+
+    def look() -> bool:
+        told.update(api.get(task_id).json())
+        return told.get("state") == "succeeded"
+
+    await_true(look, lambda: f"{task_id} has not succeeded: {told}")
+    return told
+
+
+@pytest.mark.system
+def test_a_task_that_others_launched_is_run_again(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
+    """Over HTTP and by command; what it was is known to the manager alone."""
+    pushed = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
+    out = "greeting=greetings/first"
+    launched = roost(
+        "task", "launch", pushed.out.strip(), "--id", "t-greeting", "--out", out, *running.at
+    )
+    assert launched.code == 0, launched.err
+    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/tasks/", timeout=60) as api:
+        assert succeeded(api, "t-greeting")["outputs"][0]["topic"] == "greetings/first"
+        assert api.post("t-greeting/output", json={}).content == b"hi\n"
+        again = api.post("t-greeting/rerun", json={}).json()["task_id"]
+        succeeded(api, again)
+        assert api.post(f"{again}/output", json={}).content == b"hi\n"
+    assert roost("task", "output", again, *running.at).out == "hi\n"
+    file = tmp_path / "greeting"
+    assert roost("task", "output", again, "-o", file, *running.at).out.startswith("3 bytes in")
+    assert file.read_bytes() == b"hi\n"
+    assert roost("task", "rerun", again, "--id", "t-third", *running.at).out.startswith(
+        "task t-third"
+    )
+
+
+def test_other_machines_are_told_an_address_and_a_token(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: `http://0.0.0.0:8080` was printed, and no word of a token."""
+
+    class Unbound(socket.socket):
+        def getsockname(self) -> tuple[str, int]:
+            return os.environ["ROOST_DASHBOARD_HOST"], 8080
+
+    monkeypatch.setattr(
+        "roost.supervisor.dashboard_port.local_addresses", lambda _host: ("192.0.2.7", "den")
+    )
+    said = []
+    for host in ("127.0.0.1", "0.0.0.0"):
+        monkeypatch.setenv("ROOST_DASHBOARD_HOST", host)
+        with Unbound() as unbound:
+            monkeypatch.setattr(socket, "create_server", lambda *_, found=unbound, **__: found)
+            door = open_dashboard_port("8080")
+            assert door is not None
+            said.append(door.access_hints(state))
+    here, (local, others, token) = said
+    assert here == [local] == ["Dashboard: http://127.0.0.1:8080"]
+    assert others == "From other machines: http://192.0.2.7:8080"
+    assert str(state.root / "dashboard/operator-token") in token
+
+
+def test_the_port_is_free_or_said(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without a wish the next free one is taken; one that was said and is taken is an error."""
+    monkeypatch.delenv("ROOST_DASHBOARD_PORT")
+    first = open_dashboard_port()
+    assert first is not None
+    with closing(first.listening):
+        other = open_dashboard_port()
+        assert other is not None
+        with closing(other.listening):
+            assert first.url != other.url
+        taken = first.listening.getsockname()[1]
+        with pytest.raises(NoBroker, match=f"dashboard port {taken} is in use by pid"):
+            open_dashboard_port(str(taken))
+    with pytest.raises(UsageError, match="must be a port number or off, got 'x'"):
+        open_dashboard_port("x")
+    assert open_dashboard_port("off") is None

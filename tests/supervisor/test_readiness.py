@@ -1,0 +1,121 @@
+"""`roost.supervisor.readiness`: what it tells after the first look, when something changes."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, Any
+
+import pytest
+from roost.client.mqtt.connection import OPERATOR, BrokerConnection
+from roost.protocol.round.messages import CoordinatorState, ModelIndex
+from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
+from roost.protocol.task.topics import WORKLOADS_STATE
+from roost.site.broker import BrokerLaunchPlan
+from roost.supervisor.processes.child_process import REPORT_FD
+from roost.supervisor.readiness import IMAGES_VARIABLE, PROPLETS_VARIABLE
+from roost.wire.blob import BLOB_MANIFEST
+
+from tests.conftest import Mosquitto
+
+pytestmark = pytest.mark.system
+
+DEADLINE_S = 60.0
+FIRST_GUEST = "980de94c756b0b1aade12d0d58cbd48b14333c2d7ba88b6982070cb7ec63eab3"
+
+
+@contextmanager
+def readiness(broker: BrokerLaunchPlan, images: Path) -> Iterator[IO[str]]:
+    """Run it without a Roost around it, and give what it reports."""
+    read_end, write_end = os.pipe()
+    env = {
+        **os.environ, "ROOST_BROKER": broker.url, IMAGES_VARIABLE: str(images),
+        PROPLETS_VARIABLE: "",
+        REPORT_FD: str(write_end),
+    }  # fmt: skip
+    argv = [sys.executable, "-m", "roost.cli.desk"]  # its earlier name, which installed units have
+    with subprocess.Popen(argv, env=env, pass_fds=[write_end]) as process:
+        os.close(write_end)
+        ending = threading.Timer(DEADLINE_S, process.kill)
+        ending.start()
+        try:
+            with os.fdopen(read_end) as reports:
+                yield reports
+        finally:
+            ending.cancel()
+            process.kill()
+
+
+def test_the_first_training_guest_stays_on_offer(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
+    """Orders name it by its digest, as the first README did; nobody had to push it."""
+    topic = BLOB_MANIFEST.format(owner=OPERATOR, sha256=FIRST_GUEST)
+    with BrokerConnection.connect(broker.url) as wire, readiness(broker, tmp_path):
+        assert hashlib.sha256(wire.fetch(topic, DEADLINE_S)).hexdigest() == FIRST_GUEST
+
+
+def test_models_that_are_unknown_are_told_however_late(
+    broker: BrokerLaunchPlan, tmp_path: Path
+) -> None:
+    """A busy coordinator finds them after everything was said to be up; each is told once."""
+
+    def state(*unadopted: str) -> CoordinatorState:
+        return CoordinatorState(unadopted=unadopted)
+
+    def say(wire: BrokerConnection, *unadopted: str) -> None:
+        wire.publish(COORDINATOR_STATE.template, state(*unadopted), retain=True, expiry_s=None)
+
+    with BrokerConnection.connect(broker.url) as wire:
+        wire.publish(WORKLOADS_STATE.template, b"{}", retain=True, expiry_s=None)
+        wire.publish(MODEL_INDEX.template, ModelIndex(models={}), retain=True, expiry_s=None)
+        say(wire)
+        with readiness(broker, tmp_path) as reports:
+            ready: dict[str, Any] = json.loads(reports.readline())
+            assert (ready["missing"], ready["unadopted"]) == ([], [])
+            say(wire, "global_model")
+            told = [json.loads(reports.readline())]  # it listens now, if it did not before
+            for unadopted in (("global_model",), (), ("global_model", "toy")):
+                say(wire, *unadopted)
+            told.append(json.loads(reports.readline()))
+    assert told == [
+        {"event": "unadopted", "models": ["global_model"]},
+        {"event": "unadopted", "models": ["global_model", "toy"]},
+    ]
+
+
+@contextmanager
+def started_with(url: str, images: Path) -> Iterator[subprocess.Popen[str]]:
+    """Run it with JSON logs on a pipe."""
+    env = {**os.environ, "ROOST_BROKER": url, IMAGES_VARIABLE: str(images), PROPLETS_VARIABLE: ""}
+    argv = [sys.executable, "-m", "roost.cli.readiness"]
+    with subprocess.Popen(
+        argv, env={**env, "ROOST_LOG_FORMAT": "json"}, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_it_waits_for_a_broker_that_starts_later(tmp_path):
+    broker = Mosquitto(tmp_path)
+    with started_with(broker.url, tmp_path) as process:
+        events = (json.loads(line)["event"] for line in process.stderr)
+        assert next(events) == "broker.unreachable"
+        broker.start()
+        try:
+            assert "image.offered" in events
+        finally:
+            broker.kill()
+
+
+def test_it_exits_without_a_traceback_if_waiting_cannot_help(tmp_path):
+    with started_with("mqtt://127.0.0.1:port", tmp_path) as process:
+        [line] = process.stderr
+        assert (process.wait(), line[:7]) == (2, "error: ")
