@@ -58,8 +58,15 @@ def _format_pattern() -> re.Pattern[str]:
 def _word_pattern() -> re.Pattern[str]:
     # The lookahead spares most text a search of the long list of marks.
     mark = rf"(?:(?![\x00-\xff])[{_characters('M')}])"
-    letters = f"{_LETTER}++(?:{mark}{_LETTER}*+)*+"
-    return re.compile(rf"{letters}(?:'{letters})*+|[^\s\x00-\x1f\x7f-\x9f]{mark}*+")
+    letters = f"{_LETTER}++" + _repeated(f"{mark}{_LETTER}*+")
+    word = letters + _repeated(f"'{letters}")
+    return re.compile(rf"{word}|[^\s\x00-\x1f\x7f-\x9f]{_repeated(mark)}")
+
+
+def _repeated(pattern: str) -> str:
+    """Return a pattern for any number of repetitions, without backtracking."""
+    # Python 3.11.2 keeps what a failed last repetition consumed, unless an alternative follows.
+    return f"(?:{pattern}|(?!))*+"
 
 
 def _fnv1a(data: bytes, state: int, prime: int, bits: int) -> int:
