@@ -121,7 +121,8 @@ def listed_api(reference: Path) -> set[str]:
     for path, cell in _TABLE_ROW.findall(text.partition("## Other modules")[2].split("\n## ")[0]):
         module = import_module(path)
         for name in re.findall(r"`(\w+)`", cell) or _exported(module):
-            lines.update(_describe(module, name))
+            # The listed path may be an alias of a private module.
+            lines.update(line.replace(module.__name__, path, 1) for line in _describe(module, name))
     return lines
 
 

@@ -10,8 +10,8 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, TextIO
 
+from roost.client.formatting.colours import colourize, supports_colour
 from roost.client.formatting.text_table import escape_control_characters, format_table, to_json_line
-from roost.site.reporting import colourize, supports_colour
 
 if TYPE_CHECKING:
     from roost.wire.message import Message

@@ -4,10 +4,10 @@ import sys
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.formatting.colours import colourize, supports_colour
 from roost.doctor import success_messages
 from roost.doctor.diagnosis import diagnose
 from roost.doctor.finding import PROBLEM, WARNING, Finding
-from roost.site.reporting import colourize, supports_colour
 
 _COLOURS = {success_messages.OK: "32", WARNING: "33", PROBLEM: "31"}
 

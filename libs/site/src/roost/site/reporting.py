@@ -1,10 +1,9 @@
 """The interface through which long operations report their progress and results."""
 
-import os
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, Protocol, TextIO
+from typing import Final, Protocol
 
 from roost.client.formatting.transfers import format_transfer
 from roost.wire.transfers import TransferProgress
@@ -63,13 +62,3 @@ class TransferDisplay:
         if self._out.shows_status or self._clock() - self._logged_at >= _LOG_INTERVAL_S:
             self._logged_at = self._clock()
             self._out.step(f"{name}: {format_transfer(progress)}")
-
-
-def supports_colour(stream: TextIO) -> bool:
-    """Return whether the stream is a terminal and NO_COLOR is unset (see no-color.org)."""
-    return not os.environ.get("NO_COLOR") and stream.isatty()
-
-
-def colourize(text: str, code: str) -> str:
-    """Return `text` in the ANSI colour `code`."""
-    return f"\x1b[{code}m{text}\x1b[0m"

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TextIO
 
 from roost.chassis.logs import log_format_from_env
+from roost.client.formatting.colours import colourize, supports_colour
 from roost.client.formatting.text_table import escape_control_characters
-from roost.site.reporting import colourize, supports_colour
 
 _TIMESTAMP = re.compile(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z ")
 _SERVICE = re.compile(r" service=[\w-]+$")
