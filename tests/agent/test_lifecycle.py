@@ -53,16 +53,16 @@ def sending(agent: Agent, access: DataAccess | None = None) -> SendOutputs:
     return found
 
 
-def test_a_start_is_accepted(agent: Agent) -> None:
-    """It is queued until its deadline, counted from its receipt (TASK-033, TASK-034)."""
+def test_start_is_accepted_and_queued_until_its_deadline(agent: Agent) -> None:
+    """The deadline is counted from receipt of the request (TASK-033, TASK-034)."""
     made = agent.step(None, *START)
     assert made.held == new(agent, 2, Phase.QUEUED, DEADLINE, SPEC)
     assert done(made) == [SetTimer(f"deadline/{agent.timer_key}", DEADLINE)]
     assert agent.told(made) == [{"v": 1, "attempt": 2, "boot_id": "boot", "status": "accepted"}]
 
 
-def test_a_start_without_time_is_not_accepted(agent: Agent) -> None:
-    """Nothing could come of it, and what runs goes on (TASK-033)."""
+def test_expired_start_is_ignored(agent: Agent) -> None:
+    """TASK-033."""
     running = agent.held(Phase.RUNNING)
     for before in (None, running):
         made = agent.step(before, StartRequested, 3, 0.0, SPEC)
@@ -72,7 +72,7 @@ def test_a_start_without_time_is_not_accepted(agent: Agent) -> None:
 
 
 def test_a_stop_before_its_start_leaves_a_tombstone(agent: Agent) -> None:
-    """The start that it overtook is not run; a later attempt is (TASK-032)."""
+    """The overtaken start request is not run, but a later attempt is (TASK-032)."""
     made = agent.step(None, *STOP)
     assert made.held == new(agent, 2, Phase.STOPPED, AT + TOMBSTONE_S)
     assert done(made) == [SetTimer(f"deadline/{agent.timer_key}", AT + TOMBSTONE_S)]
@@ -88,8 +88,7 @@ def test_a_stop_before_its_start_leaves_a_tombstone(agent: Agent) -> None:
     [RECORDED, (ResendRequested,), (DeadlinePassed,), (RetryDue,), (GuestEnded, 1, DONE)],
     ids=lambda event: event[0].__name__,
 )
-def test_other_news_of_an_unknown_task_are_ignored(agent: Agent, event: Any) -> None:
-    """They are late."""
+def test_late_events_for_an_unknown_task_are_ignored(agent: Agent, event: Any) -> None:
     made = agent.step(None, *event)
     assert made.held is None
     assert done(made) == agent.told(made) == []
@@ -101,22 +100,23 @@ def test_other_news_of_an_unknown_task_are_ignored(agent: Agent, event: Any) -> 
     [((GuestStarted, 2), "running", None), ((GuestProgressed, 2, {"a": 1}), "progress", {"a": 1})],
     ids=["started", "progressed"],
 )
-def test_a_running_guest_is_reported(agent: Agent, event: Any, status: str, progress: Any) -> None:
-    """Reports of its start and progress change nothing here (TASK-034)."""
+def test_guest_start_and_progress_are_reported_without_a_state_change(
+    agent: Agent, event: Any, status: str, progress: Any
+) -> None:
+    """TASK-034."""
     made = agent.step(agent.held(Phase.RUNNING), *event)
     assert made.held == agent.held(Phase.RUNNING)
     [report] = agent.told(made)
     assert (report["status"], report.get("progress")) == (status, progress)
 
 
-def test_a_success_with_outputs_sends_them(agent: Agent) -> None:
-    """The final report waits for them (TASK-035)."""
+def test_success_sends_outputs_before_the_final_report(agent: Agent) -> None:
+    """TASK-035."""
     made = agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, DONE)
     assert made == TransitionResult(agent.held(Phase.SENDING), (sending(agent),))
 
 
-def test_a_success_without_outputs_is_reported(agent: Agent) -> None:
-    """There is nothing to wait for."""
+def test_success_without_outputs_is_reported_immediately(agent: Agent) -> None:
     made = agent.step(agent.held(Phase.RUNNING, spec=PLAIN), GuestEnded, 2, DONE)
     assert made.held == agent.held(Phase.ENDED, spec=PLAIN, tries=1)
     assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
@@ -128,8 +128,7 @@ def test_a_success_without_outputs_is_reported(agent: Agent) -> None:
     assert (resent.held, done(resent)) == (made.held, [])
 
 
-def test_a_failure_is_reported(agent: Agent) -> None:
-    """With its reason, its message, its tail of stderr; its outputs are not sent."""
+def test_failure_is_reported_with_details_and_sends_no_outputs(agent: Agent) -> None:
     made = agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, BROKEN)
     assert made.held == agent.held(Phase.ENDED, outcome=BROKEN, tries=1)
     assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
@@ -140,16 +139,15 @@ def test_a_failure_is_reported(agent: Agent) -> None:
     assert reasons(made) == ["trap"]
 
 
-def test_long_texts_are_cut(agent: Agent) -> None:
-    """The head of a message, the tail of stderr: both fit the report."""
+def test_long_message_and_stderr_are_truncated(agent: Agent) -> None:
     outcome = AttemptOutcome(FailureReason.INTERNAL, "m" * 5000, stderr_tail="a" * 5000 + "z")
     [report] = agent.told(agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, outcome))
     assert len(report["message"]) == len(report["stderr_tail"]) == 4096
     assert report["stderr_tail"].endswith("z")
 
 
-def test_sent_outputs_end_the_attempt(agent: Agent) -> None:
-    """Only now is success reported (TASK-035)."""
+def test_success_is_reported_after_outputs_are_sent(agent: Agent) -> None:
+    """TASK-035."""
     made = agent.step(agent.held(Phase.SENDING), OutputsSent, 2)
     assert made.held == agent.held(Phase.ENDED, tries=1)
     assert agent.told(made)[0]["status"] == "succeeded"
@@ -163,8 +161,8 @@ def test_refused_outputs_fail_the_attempt(agent: Agent) -> None:
     assert (report["exit_code"], report["message"]) == (0, "too large")
 
 
-def test_delayed_outputs_are_tried_again(agent: Agent) -> None:
-    """With backoff, until they are sent; not while they are being sent (TASK-035, TASK-037)."""
+def test_delayed_outputs_are_retried_with_backoff(agent: Agent) -> None:
+    """TASK-035, TASK-037."""
     made = agent.step(agent.held(Phase.SENDING), OutputsDelayed, 2)
     assert made.held == agent.held(Phase.SENDING, tries=1)
     assert made.held.needs_resend
@@ -181,8 +179,8 @@ def test_delayed_outputs_are_tried_again(agent: Agent) -> None:
     assert agent.step(again.held, OutputsSent, 2).held == agent.held(Phase.ENDED, tries=1)
 
 
-def test_the_final_report_is_repeated(agent: Agent) -> None:
-    """With backoff, until it is recorded (TASK-036)."""
+def test_final_report_is_retried_with_backoff_until_recorded(agent: Agent) -> None:
+    """TASK-036."""
     made = agent.step(agent.held(Phase.ENDED, tries=1), RetryDue)
     assert made.held == agent.held(Phase.ENDED, tries=2)
     assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 4)]
@@ -192,14 +190,14 @@ def test_the_final_report_is_repeated(agent: Agent) -> None:
     assert recorded.effects == (ClearTimer(f"retry/{agent.timer_key}"),)
 
 
-def test_the_backoff_is_bounded() -> None:
-    """2, 4, 8 … 60 seconds, also after a thousand tries (TASK-036)."""
+def test_backoff_doubles_up_to_60_seconds() -> None:
+    """TASK-036."""
     assert [backoff_s(tries) for tries in (1, 2, 3, 5, 6, 1000)] == [2, 4, 8, 32, 60, 60]
 
 
 @pytest.mark.parametrize("phase", [Phase.ENDED, Phase.RECORDED])
-def test_outputs_are_sent_again(agent: Agent, phase: Phase) -> None:
-    """As long as they are kept; those of a failure are not (TASK-037)."""
+def test_outputs_are_resent_on_request_only_after_success(agent: Agent, phase: Phase) -> None:
+    """TASK-037."""
     made = agent.step(agent.held(phase), ResendRequested)
     assert made == TransitionResult(agent.held(phase, again=True), (sending(agent),))
     failed = agent.step(agent.held(phase, outcome=BROKEN), ResendRequested)
@@ -208,11 +206,8 @@ def test_outputs_are_sent_again(agent: Agent, phase: Phase) -> None:
 
 @pytest.mark.parametrize("phase", [Phase.ENDED, Phase.RECORDED])
 @pytest.mark.parametrize("over", [OutputsSent, OutputsDelayed])
-def test_three_resends_give_one_sending(agent: Agent, phase: Phase, over: Any) -> None:
-    """On a slow line many megabytes would queue up, whoever asks how often (TASK-037).
-
-    Regression: the bridge sent a phone's outputs for each of them.
-    """
+def test_repeated_resend_requests_send_outputs_once(agent: Agent, phase: Phase, over: Any) -> None:
+    """Duplicate uploads would queue many megabytes on a slow link (TASK-037)."""
     held, sendings = agent.held(phase), []
     for kind in (ResendRequested, RetryDue) * 3:
         made = agent.step(held, kind)
@@ -225,8 +220,8 @@ def test_three_resends_give_one_sending(agent: Agent, phase: Phase, over: Any) -
     assert done(agent.step(then.held, ResendRequested)) == sendings
 
 
-def test_what_it_could_read_goes_with_every_sending(agent: Agent) -> None:
-    """The first, one that was delayed, and what is wanted again after its end (GUEST-047)."""
+def test_data_access_record_accompanies_every_output_upload(agent: Agent) -> None:
+    """GUEST-047."""
     access = DataAccess(("attic",), "a" * 64)
     effects = (sending(agent, access),)
     made = agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, DONE, access)
@@ -239,8 +234,8 @@ def test_what_it_could_read_goes_with_every_sending(agent: Agent) -> None:
     assert agent.step(recorded.held, ResendRequested).effects == effects
 
 
-def test_a_duplicate_start_is_answered(agent: Agent) -> None:
-    """It changes nothing, and asks how the attempt stands (TASK-031)."""
+def test_duplicate_start_only_reports_the_current_status(agent: Agent) -> None:
+    """TASK-031."""
     answers = {
         Phase.RUNNING: ["running"], Phase.SENDING: ["running"], Phase.ENDED: ["succeeded"],
         Phase.RECORDED: ["succeeded"], Phase.STOPPED: [],
@@ -260,8 +255,8 @@ def test_a_duplicate_start_is_answered(agent: Agent) -> None:
      (GuestEnded, 1, DONE), (OutputsSent, 1), (OutputsDelayed, 1), (GuestEnded, 3, DONE)],
     ids=lambda event: f"{event[0].__name__}-{event[-1]}"[:30],
 )  # fmt: skip
-def test_other_attempts_are_stale(agent: Agent, event: Any) -> None:
-    """Whatever comes of them changes nothing, and is counted (TASK-031)."""
+def test_events_of_other_attempts_are_ignored_as_stale(agent: Agent, event: Any) -> None:
+    """TASK-031."""
     for phase in agent.phases:
         made = agent.step(agent.held(phase), *event)
         assert made.held == agent.held(phase)
@@ -269,8 +264,8 @@ def test_other_attempts_are_stale(agent: Agent, event: Any) -> None:
         assert done(made) == agent.told(made) == []
 
 
-def test_a_newer_attempt_replaces(agent: Agent) -> None:
-    """The old one's files go, but never those of the new one (TASK-031)."""
+def test_newer_attempt_replaces_the_current_attempt(agent: Agent) -> None:
+    """Only the old attempt's files are deleted (TASK-031)."""
     for phase in agent.phases:
         made = agent.step(agent.held(phase), *NEWER)
         assert made.held == new(agent, 3, Phase.QUEUED, DEADLINE, SPEC)
@@ -280,8 +275,10 @@ def test_a_newer_attempt_replaces(agent: Agent) -> None:
 
 
 @pytest.mark.parametrize("attempt", [2, 5])
-def test_a_stop_ends_it(agent: Agent, attempt: int) -> None:
-    """Its files go, a tombstone stays; nothing is reported (TASK-032)."""
+def test_stop_deletes_files_and_leaves_a_tombstone_without_a_report(
+    agent: Agent, attempt: int
+) -> None:
+    """TASK-032."""
     for phase in agent.phases:
         # Once its end is recorded, no start of the same attempt can be on its way.
         is_over = phase is Phase.RECORDED and attempt == 2
@@ -293,8 +290,7 @@ def test_a_stop_ends_it(agent: Agent, attempt: int) -> None:
         assert agent.told(made) == []
 
 
-def test_a_stop_is_logged_once(agent: Agent) -> None:
-    """However often it is said; that of a later attempt is news."""
+def test_repeated_stop_is_logged_once_per_attempt(agent: Agent) -> None:
     for first in (None, agent.held(Phase.RUNNING)):
         once = agent.step(first, *STOP)
         again = agent.step(once.held, *STOP)
@@ -327,8 +323,8 @@ def test_a_finished_attempt_logs_any_other_stop_reason(agent: Agent) -> None:
     assert dict(logged.fields)["why"] == "cancelled"
 
 
-def test_recorded_without_an_end_is_a_stop(agent: Agent) -> None:
-    """The manager knows an end that this agent does not: it waits for nothing more."""
+def test_recorded_notice_stops_an_unfinished_attempt(agent: Agent) -> None:
+    """The manager has already recorded an outcome and expects no more reports."""
     for phase in agent.phases:
         if phase in (Phase.ENDED, Phase.RECORDED, Phase.STOPPED):
             continue
@@ -337,15 +333,15 @@ def test_recorded_without_an_end_is_a_stop(agent: Agent) -> None:
         assert made.held.phase is Phase.STOPPED
 
 
-def test_a_tombstone_outlives_the_deadline(agent: Agent) -> None:
-    """A start may be on its way until then."""
+def test_tombstone_lasts_at_least_until_the_deadline(agent: Agent) -> None:
+    """A start request may still be in flight until the deadline."""
     made = agent.step(agent.held(Phase.RUNNING, deadline=1e9), *STOP)
     assert made.held is not None
     assert made.held.deadline == 1e9
 
 
-def test_the_deadline_ends_it(agent: Agent) -> None:
-    """What goes on is reported once; whatever it was, it is forgotten (TASK-033)."""
+def test_deadline_removes_the_attempt_and_reports_time_limit_if_unfinished(agent: Agent) -> None:
+    """TASK-033."""
     over = {
         Phase.ENDED: "never_recorded", Phase.RECORDED: "deadline", Phase.STOPPED: "deadline",
     }  # fmt: skip
@@ -366,8 +362,8 @@ EVENTS: list[Any] = [
 ]  # fmt: skip
 
 
-def test_what_is_not_in_the_table_changes_nothing(agent: Agent) -> None:
-    """Every event in every phase is either in the table or ignored and counted (TASK-030)."""
+def test_event_missing_from_the_transition_table_is_ignored(agent: Agent) -> None:
+    """TASK-030."""
     events = [(each, classify_event(agent.event(*each), 2)) for each in EVENTS]
     assert {trigger for _, trigger in events} == set(Trigger)
     for phase in agent.phases:
