@@ -182,8 +182,8 @@ LAST_READ = {"manager": "tasks/launch", "manager-fwd": "meters/north/results/p1"
 
 
 @pytest.mark.parametrize("user", ["manager", "manager-fwd"])
-def test_manager_writes_what_is_named_and_no_more(user: str, port: int) -> None:
-    """Of all topics there are, only those named reach anyone (proof 6; WIRE-080)."""
+def test_manager_can_publish_only_to_declared_topics(user: str, port: int) -> None:
+    """Part of architecture proof 6 (WIRE-080)."""
     with connected("witness", port) as witness, connected(user, port) as manager:
         witness.subscribe("#")
         answers = manager.publish(PROBES)
@@ -195,8 +195,8 @@ def test_manager_writes_what_is_named_and_no_more(user: str, port: int) -> None:
 
 
 @pytest.mark.parametrize("user", ["manager", "manager-fwd"])
-def test_manager_reads_what_is_named_and_no_more(user: str, port: int) -> None:
-    """Whatever is published, only what is named comes to the manager (proof 6; WIRE-080)."""
+def test_manager_can_read_only_declared_topics(user: str, port: int) -> None:
+    """Part of architecture proof 6 (WIRE-080)."""
     last = LAST_READ[user]
     with connected("witness", port) as witness, connected(user, port) as manager:
         manager.subscribe("#")
@@ -206,8 +206,8 @@ def test_manager_reads_what_is_named_and_no_more(user: str, port: int) -> None:
     assert arrived | {last} == MAY_READ[user]
 
 
-def test_proplet_writes_as_itself_alone(port: int) -> None:
-    """A proplet reports and answers under its own id and nobody else's (WIRE-081)."""
+def test_proplet_can_publish_only_under_its_own_id(port: int) -> None:
+    """WIRE-081."""
     own = {
         "proplets/p1/presence", "proplets/p1/telemetry", "proplets/p1/tasks/r1:p1/report",
         "proplets/p1/tasks/r1:p1/printed", "proplets/p1/logged",
@@ -228,8 +228,8 @@ def test_proplet_writes_as_itself_alone(port: int) -> None:
     assert arrived == own
 
 
-def test_proplet_reads_its_orders_and_what_all_may_read(port: int) -> None:
-    """Nobody else's orders, updates, blobs; a model's topic opens its siblings (WIRE-082)."""
+def test_proplet_can_read_only_its_own_and_public_topics(port: int) -> None:
+    """The wildcard for model topics also covers their sibling topics (WIRE-082)."""
     everyones = named_by_table({"anyone"}, write=False) | {
         topic_of(each) for each in ROUND_TOPICS if "anyone" in each.readers
     }
@@ -247,8 +247,8 @@ def test_proplet_reads_its_orders_and_what_all_may_read(port: int) -> None:
     assert arrived == everyones | own | others_public | siblings
 
 
-def test_bindings_alone_give_the_manager_rights(workloads: WorkloadTopics) -> None:
-    """Without bindings the forwarder may nothing and the manager knows no workload (WIRE-080)."""
+def test_manager_gets_workload_permissions_only_from_bindings(workloads: WorkloadTopics) -> None:
+    """WIRE-080."""
     with_bindings, without = mosquitto_acl(workloads), mosquitto_acl(WorkloadTopics())
     assert "topic read fl/rounds/start" in _section(with_bindings, "manager")
     assert "topic write fml/updates" in _section(with_bindings, "manager-fwd")
@@ -263,8 +263,8 @@ def _section(acl: str, user: str) -> list[str]:
     return lines[start : [*lines, ""].index("", start)]
 
 
-def test_everybody_is_named_and_nobody_else_has_rights(workloads: WorkloadTopics) -> None:
-    """No patterns, which would give every user what a proplet has; no line before a user."""
+def test_acl_has_only_per_user_rules_and_no_patterns(workloads: WorkloadTopics) -> None:
+    """A pattern would give every user a proplet's permissions."""
     acl = mosquitto_acl(workloads, proplets=("p1",), viewers=("eye",)).splitlines()
     users = [line.removeprefix("user ") for line in acl if line.startswith("user ")]
     wanted = [
@@ -278,23 +278,24 @@ def test_everybody_is_named_and_nobody_else_has_rights(workloads: WorkloadTopics
     assert not [line for line in acl if line.startswith("pattern") or "%" in line]
 
 
-def test_others_blobs_are_read_where_tasks_feed_tasks(workloads: WorkloadTopics) -> None:
-    """A chained input may come as a blob of any proplet; else they stay private (WIRE-081)."""
+def test_other_proplets_blobs_are_readable_only_with_chained_tasks(
+    workloads: WorkloadTopics,
+) -> None:
+    """A chained input may arrive as a blob of any proplet (WIRE-081)."""
     chained = replace(workloads, inputs=("meters/+/results/+",))
     assert "topic read blobs/+/+/+" not in _section(mosquitto_acl(workloads, proplets=["p"]), "p")
     assert "topic read blobs/+/+/+" in _section(mosquitto_acl(chained, proplets=["p"]), "p")
 
 
-def test_proplets_of_a_group_write_below_their_own_names(tmp_path: Path) -> None:
-    """As the protocol fills `{proplet}` in (TASK-155, WIRE-081)."""
+def test_proplet_placeholder_grants_write_access_under_the_proplet_id(tmp_path: Path) -> None:
+    """TASK-155, WIRE-081."""
     binding = OTHER_BINDING.replace('proplet = "{each}"', 'proplets = "all"')
     (tmp_path / "a.toml").write_text(binding.replace("results/{each}", "results/{{proplet}}"))
     acl = mosquitto_acl(topics_of(load(tmp_path)), proplets=["p"])
     assert "topic write meters/+/results/p" in _section(acl, "p")
 
 
-def test_a_task_of_no_binding_has_a_place_for_its_outputs() -> None:
-    """Below its proplet's name, for it and its operators; others neither write nor read it."""
+def test_default_output_topics_are_private_to_the_proplet_and_operators() -> None:
     acl = mosquitto_acl(WorkloadTopics(), proplets=["p", "q"], viewers=["v"])
     rights = {user: " ".join(_section(acl, user)) for user in ("p", "q", "operator", "v")}
     assert "topic read outputs/p/#" in rights["p"]
@@ -304,8 +305,8 @@ def test_a_task_of_no_binding_has_a_place_for_its_outputs() -> None:
     assert "outputs/" not in rights["v"]
 
 
-def test_what_schedules_read_and_write(tmp_path: Path) -> None:
-    """A device may what the tasks need that files have launched by the clock (WIRE-081)."""
+def test_proplet_gets_permissions_for_topics_of_scheduled_tasks(tmp_path: Path) -> None:
+    """WIRE-081."""
     (tmp_path / "a.toml").write_text(
         '[[schedule]]\nname = "n"\ncron = "@daily"\n[schedule.task]\nimage = "program:x"\n'
         'proplets = "all"\ninputs = [{ name = "i", topic = "plans/today" }]\n'
@@ -317,23 +318,21 @@ def test_what_schedules_read_and_write(tmp_path: Path) -> None:
         assert f"topic {right}" in found
 
 
-def test_nameless_may_everything_only_where_that_is_said(workloads: WorkloadTopics) -> None:
-    """Lines before the first user are for those who give no name."""
+def test_anonymous_clients_get_full_access_only_when_enabled(workloads: WorkloadTopics) -> None:
+    """Rules before the first user apply to anonymous clients."""
     assert "topic readwrite #" not in mosquitto_acl(workloads)
     before, _, _ = mosquitto_acl(workloads, anonymous=True).partition("\nuser ")
     assert "topic readwrite #" in before
 
 
-def test_binding_covers_what_the_round_table_asks_of_the_manager(workloads: WorkloadTopics) -> None:
-    """The shipped binding names every topic at which the round table has the manager."""
+def test_shipped_binding_covers_all_round_topics_of_the_manager(workloads: WorkloadTopics) -> None:
     named = {*workloads.launches, *workloads.sources, *workloads.destinations}
     asked = {each.filter for each in ROUND_TOPICS if "manager" in (*each.readers, *each.writers)}
     assert asked <= named
     assert asked
 
 
-def test_mosquitto_is_the_real_one(mosquitto: str) -> None:
-    """The broker of these tests is mosquitto itself."""
+def test_broker_under_test_is_real_mosquitto(mosquitto: str) -> None:
     said = subprocess.run([mosquitto, "-h"], capture_output=True, text=True, check=False)
     assert "mosquitto version" in said.stdout + said.stderr
 

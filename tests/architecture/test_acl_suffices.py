@@ -162,7 +162,6 @@ class Client:
 
 
 def test_a_task_and_its_forward_run_under_the_acl(port: int, services: None) -> None:
-    """Operator, manager, proplet and forwarder do all their work with their rights alone."""
     operator = Client("operator", port, "proplets/+/presence", "tasks/+/state", "workloads/state")
     viewer = Client("viewer", port, "dashboard/#")
     try:
@@ -185,7 +184,6 @@ def test_a_task_and_its_forward_run_under_the_acl(port: int, services: None) -> 
 
 
 def test_a_round_runs_under_the_acl(port: int, services: None) -> None:
-    """Coordinator and model server, too, do all their work with their rights alone."""
     operator = Client("operator", port, "proplets/+/presence", "workloads/state", "fl/#")
     model = {"w": [0.0, 0.0], "b": 0.0, "version": 0}
     start = {

@@ -91,7 +91,7 @@ def transfer(
     ],
 )
 def test_transfers_need_no_new_rule(port: int, tmp_path: Path, owner: str, reader: str) -> None:
-    """Whoever may read a retained blob may request it (BLOB-023)."""
+    """A user that may read a retained blob may also request it (BLOB-023)."""
     assert transfer(port, tmp_path, owner, reader, reader) == CONTENT
 
 
@@ -105,7 +105,7 @@ def test_a_devices_blob_stays_private(port: int, tmp_path: Path, user: str) -> N
 
 
 def test_a_viewer_needs_the_current_acl(acl: str, port: int, tmp_path: Path) -> None:
-    """Its only new permission is to request public blobs (BLOB-023)."""
+    """The viewer's only new permission is to request public blobs (BLOB-023)."""
     if acl == "current":
         assert transfer(port, tmp_path, "model-server", "eye", "operator") == CONTENT
     else:

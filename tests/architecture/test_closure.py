@@ -45,28 +45,26 @@ def _name(requirement: str) -> str:
 
 
 @pytest.mark.parametrize("member", MEMBERS)
-def test_locked_closure_holds_no_learning(member: str) -> None:
-    """By uv.lock, on no platform and with no extra, a learning package comes along."""
+def test_locked_dependencies_include_no_ml_package(member: str) -> None:
+    """The check covers every platform and extra in uv.lock."""
     closure = locked_closure(ROOT / "uv.lock", member)
     assert closure & LEARNING_PACKAGES == set()
     assert "pydantic" in closure
 
 
 @pytest.mark.parametrize("member", MEMBERS)
-def test_installed_closure_holds_no_learning(member: str) -> None:
-    """By the metadata of what is installed, no learning package comes along."""
+def test_installed_dependencies_include_no_ml_package(member: str) -> None:
     closure = installed_closure(member)
     assert closure & LEARNING_PACKAGES == set()
     assert "pydantic" in closure
 
 
-def test_the_learning_side_is_told_apart() -> None:
-    """The same look at the coordinator finds NumPy: the list and the walk can find something."""
+def test_dependency_check_finds_numpy_in_the_coordinator() -> None:
+    """This is the positive control for the dependency check."""
     assert "numpy" in locked_closure(ROOT / "uv.lock", "roost-coordinator") & LEARNING_PACKAGES
     assert "numpy" in installed_closure("roost-coordinator") & LEARNING_PACKAGES
 
 
-def test_a_planted_dependency_is_found(tmp_path: Path) -> None:
-    """NumPy behind an extra of a package that the manager needs is found."""
+def test_dependency_check_finds_numpy_behind_a_transitive_extra(tmp_path: Path) -> None:
     (tmp_path / "uv.lock").write_text(LOCK)
     assert "numpy" in locked_closure(tmp_path / "uv.lock", "roost-manager")

@@ -142,16 +142,16 @@ def broken(copy: Path) -> str:
     return ended.stdout
 
 
-def test_contracts_hold() -> None:
-    """All contracts are kept (proof 2)."""
+def test_import_contracts_hold() -> None:
     ended = lint(ROOT)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "0 broken" in ended.stdout
 
 
 @pytest.mark.parametrize(("contract", "file", "text"), PLANTED)
-def test_a_planted_import_is_found(contract: str, file: str, text: str, broken: str) -> None:
-    """Each contract is broken by an import that it forbids, and names it."""
+def test_injected_forbidden_import_breaks_its_contract(
+    contract: str, file: str, text: str, broken: str
+) -> None:
     config = configparser.ConfigParser()
     config.read(CONTRACTS)
     name = config[f"importlinter:contract:{contract}"]["name"]
@@ -163,18 +163,16 @@ def test_a_planted_import_is_found(contract: str, file: str, text: str, broken: 
     assert f"{importer} -> {text.removeprefix('import ')} (l." in found
 
 
-def test_a_planted_cycle_is_found(broken: str) -> None:
-    """Each planted import of a higher layer also closes a cycle."""
+def test_injected_import_cycle_is_detected(broken: str) -> None:
+    """Each injected import of a higher layer also closes a cycle."""
     assert "No package has an import cycle BROKEN" in broken
 
 
-def test_a_module_without_a_layer_is_found(broken: str) -> None:
-    """A new module of a service must be given its place among the layers."""
+def test_module_without_a_layer_is_reported(broken: str) -> None:
     assert "roost.model_server.helpers" in broken
 
 
-def test_every_contract_has_a_plant() -> None:
-    """No contract is stated that was never seen to break."""
+def test_every_contract_has_an_injected_violation() -> None:
     config = configparser.ConfigParser()
     config.read(CONTRACTS)
     stated = {name.rpartition(":")[2] for name in config.sections() if ":contract:" in name}
@@ -195,8 +193,8 @@ def core_files() -> list[Path]:
     return sorted(path for pattern in patterns for path in ROOT.glob(f"{pattern}/**/*.py"))
 
 
-def test_cores_call_no_io() -> None:
-    """Cores and protocols call no built-in that does I/O; imports are not needed for those."""
+def test_core_and_protocol_modules_call_no_io_builtins() -> None:
+    """Built-ins need no import, so import contracts cannot catch them."""
     files = core_files()
     assert {path.relative_to(ROOT).as_posix().partition("/src/")[0] for path in files} == {
         "manager", "proplet", "coordinator", "model-server", "ios-bridge", "dashboard",
@@ -206,6 +204,5 @@ def test_cores_call_no_io() -> None:
     assert found == {}
 
 
-def test_a_planted_call_is_found() -> None:
-    """The search sees such a call wherever it stands."""
+def test_injected_io_call_is_detected() -> None:
     assert list(impure_calls("def f():\n    return open('x').read()\n")) == ["line 2: open()"]

@@ -35,16 +35,14 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ABSENT)
-def test_nothing_else_is_installed(name: str, python: str) -> None:
-    """Neither another service nor a learning package can be imported there."""
+def test_other_services_and_ml_packages_are_not_importable(name: str, python: str) -> None:
     code = f"import importlib; importlib.import_module({name!r})"
     ended = subprocess.run([python, "-c", code], capture_output=True, text=True, check=False)
     assert "ModuleNotFoundError" in ended.stderr
 
 
 @pytest.mark.slow
-def test_the_managers_tests_pass_there(python: str) -> None:
-    """The manager's own tests pass without the rest of Roost (proof 3)."""
+def test_manager_tests_pass_with_only_the_manager_installed(python: str) -> None:
     chosen = ["-m", "not slow and not system", "-q", "-p", "no:cacheprovider"]
     ended = subprocess.run(
         [python, "-m", "pytest", "tests/manager", *chosen],
@@ -58,8 +56,10 @@ def test_the_managers_tests_pass_there(python: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_managers_process_starts_there(python: str, tmp_path: Path) -> None:
-    """All that its process imports is there: it comes as far as its bindings."""
+def test_manager_process_starts_with_only_the_manager_installed(
+    python: str, tmp_path: Path
+) -> None:
+    """Reaching the invalid binding shows that all imports succeeded."""
     (tmp_path / "bad.toml").write_text("x = 1\n")
     ended = subprocess.run(
         [python, "-m", "roost.manager"], env={"ROOST_WORKLOADS": str(tmp_path)},

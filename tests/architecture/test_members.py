@@ -74,8 +74,7 @@ def declared(member: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("member", MEMBERS, ids=lambda path: path.name)
-def test_member_declares_what_it_imports(member: Path) -> None:
-    """Neither more nor less than the sources import."""
+def test_member_dependencies_match_its_imports(member: Path) -> None:
     name = tomllib.loads((member / "pyproject.toml").read_text())["project"]["name"]
     processes = PROCESSES.get(name, set())
     assert used(member) <= declared(member)
@@ -83,15 +82,13 @@ def test_member_declares_what_it_imports(member: Path) -> None:
 
 
 def test_no_two_members_share_a_package() -> None:
-    """Members are told apart by what they import: no package lies in another one's."""
     packages = [name for each in PACKAGES.values() for name in each]
     assert len(set(packages)) == len(packages)
     assert all(name.startswith("roost.") for name in packages)
     assert not [p for p in packages for other in packages if p.startswith(f"{other}.")]
 
 
-def test_the_page_says_what_each_member_may_import() -> None:
-    """The table of distributions on the page about the architecture is that of the members."""
+def test_architecture_page_matches_member_packages_and_dependencies() -> None:
     page = (ROOT / "docs/concepts/architecture.md").read_text()
     rows = re.findall(r"^\| `([a-z-/]+)` \| (`roost\.[^|]+) \| ([^|]+) \|$", page, re.MULTILINE)
     assert {ROOT / folder for folder, _, _ in rows} == set(MEMBERS)
@@ -103,8 +100,7 @@ def test_the_page_says_what_each_member_may_import() -> None:
         assert named == declared(ROOT / folder), folder
 
 
-def test_the_whole_distribution_has_all_members_and_needs_what_they_need() -> None:
-    """``pip install`` from the root gives every package, and the others' that these import."""
+def test_root_distribution_includes_all_members_and_their_dependencies() -> None:
     packages = WHOLE["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     assert {ROOT / folder for folder in packages} == {member / "src/roost" for member in MEMBERS}
     needed: dict[str, set[str]] = {}
@@ -120,8 +116,7 @@ def test_the_whole_distribution_has_all_members_and_needs_what_they_need() -> No
     assert [line for line, name in whole.items() if line not in needed[name]] == []
 
 
-def test_the_boards_distribution_has_the_same_packages_and_needs_less() -> None:
-    """What it needs it needs in the same versions."""
+def test_board_distribution_has_the_same_packages_and_fewer_dependencies() -> None:
     board = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     included = board["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
     packages = WHOLE["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
@@ -129,21 +124,19 @@ def test_the_boards_distribution_has_the_same_packages_and_needs_less() -> None:
     assert set(board["project"]["dependencies"]) < set(WHOLE["project"]["dependencies"])
 
 
-def test_no_member_takes_the_namespace_for_itself() -> None:
-    """``roost`` and ``roost.protocol`` are namespaces: no member may put an __init__ there."""
+def test_namespace_packages_have_no_init_file() -> None:
     for member in MEMBERS:
         roots = (member / "src" / "roost", member / "src" / "roost" / "protocol")
         assert not [root for root in roots if (root / "__init__.py").exists()]
 
 
-def test_a_planted_import_is_found(tmp_path: Path) -> None:
-    """An import deep inside a function counts, however it is written."""
+def test_imports_inside_a_function_are_detected(tmp_path: Path) -> None:
     source = "def f():\n    from roost.protocol.round import topics\n    import roost.cli.app\n"
     found = {distribution(name) for name in imports(source)}
     assert found == {"roost-round-protocol", "roost-cli"}
 
 
-def test_no_extra_is_asked_for_by_name_alone() -> None:
+def test_install_instructions_never_name_an_extra_without_a_source() -> None:
     """A clone has the members, not `roost` itself: pip would look for it elsewhere."""
     by_name = re.compile(r"""roost\[\w+\](?! @ )""")
     manual = ("docs", "specs", "train", "examples", "README.md")

@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
     ],
 )
 def test_parsed_phrase_is_unchanged(source: str, phrase: str, reader: str) -> None:
-    """Rewording it would silently change the reader's diagnosis."""
+    """Rewording the phrase would silently change the parsing component's diagnosis."""
     files = (path for path in (ROOT / source).rglob("*") if path.suffix in (".py", ".c"))
     is_present = any(phrase in path.read_text(encoding="utf-8") for path in files)
     assert is_present, f"{phrase!r} is parsed by {reader}"

@@ -117,12 +117,10 @@ def missing_everywhere(service: ServiceDefinition) -> Iterator[str]:
 
 @pytest.mark.parametrize("service", SERVICES, ids=lambda service: service.name)
 def test_a_service_is_registered_everywhere(service: ServiceDefinition) -> None:
-    """What the table cannot feed has the service's lines."""
     assert list(missing_everywhere(service)) == []
 
 
-def test_a_new_service_is_told_what_it_needs() -> None:
-    """An entry alone names every other file that must be changed, once each line."""
+def test_unregistered_service_reports_every_file_to_update() -> None:
     told = list(missing_everywhere(ServiceDefinition("gateway", StartPolicy.ALWAYS)))
     assert len(told) == len(set(told))
     files = {line.partition(",")[0].partition(":")[0] for line in told}
@@ -133,7 +131,7 @@ def test_a_new_service_is_told_what_it_needs() -> None:
 
 
 def test_no_container_or_unit_runs_an_unknown_service() -> None:
-    """A service that was deployed without an entry would have no user and no rights."""
+    """An unregistered service would have no broker user and no permissions."""
     known = {each.module for each in SERVICES}
     commands = [" ".join(each["command"]) for each in compose.read()["services"].values()]
     units = (ROOT / "deploy" / "systemd").glob("*.service")
@@ -146,7 +144,6 @@ def test_no_container_or_unit_runs_an_unknown_service() -> None:
 
 
 def test_every_member_is_in_every_list_of_the_workspace() -> None:
-    """Types, import rules and the lock file leave out no member of the workspace."""
     workspace = toml("pyproject.toml")["tool"]
     rules = configparser.ConfigParser()
     rules.read_string(CONTRACTS.read_text(encoding="utf-8"))
@@ -168,8 +165,9 @@ def test_every_member_is_in_every_list_of_the_workspace() -> None:
     assert told == []
 
 
-def test_an_operators_role_gives_an_operators_rights(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A service that gives orders may start workloads and read results, under its own name."""
+def test_service_with_operator_role_gets_operator_permissions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     workloads = WorkloadTopics(launches=("words/count",), destinations=("words/results",))
     service = ServiceDefinition("dashboard", StartPolicy.ALWAYS, roles=("operator",))
     monkeypatch.setattr(acl, "_OTHER_SERVICES", (service,))

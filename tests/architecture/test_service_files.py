@@ -18,6 +18,5 @@ FILES = (
     "service", ["manager", "proplet", "coordinator", "model-server", "ios-bridge", "sum-server"]
 )
 def test_each_service_has_the_same_files(service: str) -> None:
-    """What comes in, what is remembered, what can happen, what is done; and what messages mean."""
     package = ROOT / service / "src/roost" / service.replace("-", "_")
     assert [name for name in FILES if not (package / name).is_file()] == []

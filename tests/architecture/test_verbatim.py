@@ -82,8 +82,8 @@ def launched(topic: str, message: dict[str, Any]) -> tuple[str, list[tuple[str, 
     return sha256(payload).hexdigest(), [(each.topic, each.payload) for each in world.take()]
 
 
-def test_every_shipped_rule_launches() -> None:
-    """Otherwise the next test would compare refusals."""
+def test_every_shipped_rule_launches_a_task() -> None:
+    """Otherwise the next test would only compare rejections."""
     assert len(TOPICS) >= 4
     for rule in RULES:
         _, published = launched(rule.topic, message_of(rule))
@@ -94,11 +94,8 @@ def test_every_shipped_rule_launches() -> None:
 @pytest.mark.parametrize("rule", RULES, ids=TOPICS)
 @examples(20)
 @given(data=st.data())
-def test_fields_that_no_binding_names(rule: LaunchRule, data: st.DataObject) -> None:
-    """Whatever else a message holds, the same tasks start with the same bytes.
-
-    Only the digest of the whole message, by which its launch is known, may differ.
-    """
+def test_unbound_fields_do_not_affect_launched_tasks(rule: LaunchRule, data: st.DataObject) -> None:
+    """Only the message digest, which identifies the launch, may differ."""
     named = message_of(rule)
     names = (TEMPTING | st.text(min_size=1)).filter(lambda name: name not in named)
     others = st.dictionaries(names, VALUES)
@@ -112,8 +109,7 @@ def test_fields_that_no_binding_names(rule: LaunchRule, data: st.DataObject) -> 
 
 @examples(20)
 @given(value=VALUES, other=VALUES)
-def test_a_field_that_is_handed_on(value: Any, other: Any) -> None:
-    """What a binding hands to a guest is handed on whatever it means: nobody looks inside."""
+def test_bound_field_is_passed_to_the_guest_uninterpreted(value: Any, other: Any) -> None:
     (rule,) = [rule for rule in RULES if rule.topic == "fl/rounds/start"]
     starts = []
     for each in (value, other):
@@ -175,11 +171,10 @@ def _nothing_drops(name: str, why: str) -> None:
 
 @examples(60)
 @given(payload=st.binary(), other=st.binary(), user=USER)
-def test_forwards(payload: bytes, other: bytes, user: list[tuple[str, str]]) -> None:
-    """The same topic, properties and acknowledgement, and the very bytes, whatever they are.
-
-    (FWD-001, FWD-003, FWD-004)
-    """
+def test_forwarding_is_verbatim_and_independent_of_the_payload(
+    payload: bytes, other: bytes, user: list[tuple[str, str]]
+) -> None:
+    """FWD-001, FWD-003, FWD-004."""
     one, two = (forwarded("fl/rounds/r1/updates/p1", each, user) for each in (payload, other))
     assert one.acknowledged == two.acknowledged == [TOKEN]
     ((first,), (second,)) = one.published, two.published

@@ -8,8 +8,7 @@ import pytest
 from .task_side import FOLDERS, ROOT, words_in
 
 
-def test_no_learning_word() -> None:
-    """No file of the task side has a learning word in its name or text."""
+def test_task_side_contains_no_ml_terms() -> None:
     assert list(words_in(ROOT)) == []
     assert [folder for folder in FOLDERS if not any((ROOT / folder).rglob("*.py"))] == []
 
@@ -22,15 +21,13 @@ def test_no_learning_word() -> None:
         "seconds since the epoch", "gradients", "aggregated = 1", "training_dir", "Federated",
     ],
 )  # fmt: skip
-def test_a_planted_word_is_found(text: str, tmp_path: Path) -> None:
-    """The search sees each word in code, in comments and in strings."""
+def test_injected_ml_term_in_source_is_detected(text: str, tmp_path: Path) -> None:
     for folder in FOLDERS:
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "libs/chassis/new.py").write_text(f"x = 1\n{text}\n")
     assert list(words_in(tmp_path)) == [f"libs/chassis/new.py:2: {text}"]
 
 
-def test_a_planted_name_is_found(tmp_path: Path) -> None:
-    """The search sees file and folder names."""
+def test_injected_ml_term_in_a_path_is_detected(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "libs/protocol", tmp_path / "manager" / "fedavg")
     assert any("its name" in found for found in words_in(tmp_path))
