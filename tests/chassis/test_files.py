@@ -21,7 +21,6 @@ from tests.support.full_disk import fill_the_disk
 
 
 def test_a_file_is_mapped_read_only(tmp_path: Path) -> None:
-    """Its bytes are seen, and cannot be changed."""
     path = tmp_path / "file"
     path.write_bytes(b"0123")
     with map_readonly(path) as view:
@@ -32,14 +31,13 @@ def test_a_file_is_mapped_read_only(tmp_path: Path) -> None:
 
 
 def test_an_empty_file_is_an_empty_view(tmp_path: Path) -> None:
-    """The system cannot map it."""
+    """The operating system cannot map an empty file."""
     (tmp_path / "file").touch()
     with map_readonly(tmp_path / "file") as view:
         assert bytes(view) == b""
 
 
 def test_a_file_is_replaced_and_keeps_its_mode(tmp_path: Path) -> None:
-    """A new one has the usual mode; nothing else is left beside it."""
     path = tmp_path / "file"
     write_atomic(path, b"old")
     path.chmod(0o640)
@@ -48,18 +46,16 @@ def test_a_file_is_replaced_and_keeps_its_mode(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_file_that_cannot_be_replaced_leaves_nothing_beside_it(tmp_path: Path) -> None:
-    """Here for what has its name already."""
+def test_failed_replace_leaves_no_temporary_file(tmp_path: Path) -> None:
     (tmp_path / "file").mkdir()
     with pytest.raises(IsADirectoryError):
         write_atomic(tmp_path / "file", b"new")
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
 
 
-def test_files_that_belong_together_are_replaced_together(
+def test_file_set_is_replaced_completely_or_not_at_all(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Or not at all: here the disk is full at the second one."""
     files = {tmp_path / name: name.encode() for name in ("one", "two")}
     write_file_set(files)
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == files
@@ -69,8 +65,7 @@ def test_files_that_belong_together_are_replaced_together(
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == files
 
 
-def test_a_secret_is_its_owners_alone_from_the_first_byte(tmp_path: Path) -> None:
-    """Nobody reads it while it is written, nor under its name, whatever was there before."""
+def test_private_mode_applies_to_the_temporary_file_too(tmp_path: Path) -> None:
     path = tmp_path / "key"
     path.write_bytes(b"old")
     path.chmod(0o644)
@@ -81,8 +76,7 @@ def test_a_secret_is_its_owners_alone_from_the_first_byte(tmp_path: Path) -> Non
     assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new", 0o600)
 
 
-def test_a_file_belongs_to_whom_it_is_given(tmp_path: Path) -> None:
-    """By name; a name that nobody has changes nothing."""
+def test_unknown_owner_raises_and_leaves_the_file_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_atomic(path, b"mine", owner=pwd.getpwuid(os.getuid()).pw_name)
     with pytest.raises(LookupError):
@@ -91,14 +85,13 @@ def test_a_file_belongs_to_whom_it_is_given(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_file_is_as_old_as_is_said(tmp_path: Path) -> None:
-    """The disk's clock may jump; a service's does not."""
+def test_write_atomic_sets_the_given_mtime(tmp_path: Path) -> None:
+    """The system clock may jump, but a service's clock does not."""
     write_atomic(tmp_path / "file", b"", at=1234.0)
     assert (tmp_path / "file").stat().st_mtime == 1234.0
 
 
-def test_what_ends_with_an_exception_changes_nothing(tmp_path: Path) -> None:
-    """Half of a file is never seen under its name, and does not stay."""
+def test_exception_during_write_keeps_the_old_file(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_atomic(path, b"old")
     with pytest.raises(TypeError), open_atomic(path) as out:
@@ -107,8 +100,8 @@ def test_what_ends_with_an_exception_changes_nothing(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_process_that_is_killed_while_it_writes_leaves_the_old_file(tmp_path: Path) -> None:
-    """What it leaves beside it is in nobody's way."""
+def test_kill_during_write_keeps_the_old_file(tmp_path: Path) -> None:
+    """The leftover temporary file does not block later writes."""
     path = tmp_path / "file"
     write_atomic(path, b"old")
     script = (
@@ -127,8 +120,8 @@ def test_a_process_that_is_killed_while_it_writes_leaves_the_old_file(tmp_path: 
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_no_link_leads_the_content_elsewhere(tmp_path: Path) -> None:
-    """Who may write to the folder can guess the other name, and gets nothing by it."""
+def test_symlink_at_the_temporary_path_is_not_followed(tmp_path: Path) -> None:
+    """Anyone who can write to the folder can guess the temporary name."""
     path, victim = tmp_path / "file", tmp_path / "victim"
     victim.write_bytes(b"untouched")
     (tmp_path / f".file.{os.getpid()}.partial").symlink_to(victim)
@@ -137,10 +130,10 @@ def test_no_link_leads_the_content_elsewhere(tmp_path: Path) -> None:
     assert not path.is_symlink()
 
 
-def test_the_bytes_are_on_disk_before_the_name_and_the_name_before_the_end(
+def test_file_is_synced_before_the_rename_and_the_folder_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else a loss of power may leave an empty file, or the old one after all."""
+    """Otherwise a power loss could leave an empty file or the old file."""
     path, told = tmp_path / "file", list[str]()
     fsync = os.fsync
 

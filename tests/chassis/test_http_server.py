@@ -12,8 +12,8 @@ class _Silent:
         """Answer nobody."""
 
 
-def test_answers_do_not_wait() -> None:
-    """Each packet is sent at once: what comes in two would else take 40 ms longer."""
+def test_accepted_sockets_have_tcp_nodelay() -> None:
+    """Otherwise a two-packet response would take 40 ms longer."""
     with listen("a test", "127.0.0.1", 0, "port") as listening:
         ServerThread(_Silent(), listening, 0.0)
         with socket.create_connection(listening.getsockname()), listening.accept()[0] as accepted:

@@ -6,8 +6,7 @@ import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 
 
-def test_garbage_is_collected_again_after_an_import_that_failed() -> None:
-    """A service that went on without the collector would grow for ever."""
+def test_gc_is_reenabled_after_a_failed_import() -> None:
     with gc_paused_for_imports():
         assert not gc.isenabled()
     with pytest.raises(ImportError), gc_paused_for_imports():

@@ -56,7 +56,7 @@ def test_duplicate_client_id_is_recognized() -> None:
 
 
 def test_logs_of_earlier_releases_are_recognized() -> None:
-    """They have no `cause` field."""
+    """Those logs have no `cause` field."""
     assert log_parser.unwritable_since(
         parsed(event="state.unwritable", why="cannot write to /x (full)")
     )

@@ -84,8 +84,10 @@ def shown(capsys: pytest.CaptureFixture[str]) -> list[str]:
     return [json.loads(line)["level"] for line in capsys.readouterr().err.splitlines()]
 
 
-def test_an_order_counts_for_its_time(capsys: pytest.CaptureFixture[str]) -> None:
-    """More is shown at once, the change is told, and all is as before after the time (WIRE-070)."""
+def test_requested_level_applies_until_its_duration_expires(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """WIRE-070."""
     harness = House()
     assert shown(capsys) == ["info", "warning", "error"]
     harness.order(Level.DEBUG, 90.0)
@@ -97,11 +99,10 @@ def test_an_order_counts_for_its_time(capsys: pytest.CaptureFixture[str]) -> Non
     assert now == [("attic", "debug", 90.0), ("attic", "info", None)]  # (WIRE-072)
 
 
-def test_the_latest_order_counts(capsys: pytest.CaptureFixture[str]) -> None:
-    """The end of an earlier order's time ends nothing, not even if it came too late to be stopped.
-
-    (WIRE-070)
-    """
+def test_earlier_request_timer_does_not_reset_a_later_level(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """WIRE-070."""
     harness = House()
     harness.order(Level.DEBUG, 60.0)
     harness.order(Level.ERROR, 600.0)
@@ -113,8 +114,10 @@ def test_the_latest_order_counts(capsys: pytest.CaptureFixture[str]) -> None:
     assert shown(capsys) == ["info", "warning", "error"]
 
 
-def test_an_order_is_ended(capsys: pytest.CaptureFixture[str]) -> None:
-    """Without a level, what the settings say holds again at once (WIRE-070)."""
+def test_request_without_a_level_restores_the_configured_level(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """WIRE-070."""
     harness = House()
     harness.order(Level.DEBUG)
     harness.order(None)
@@ -123,11 +126,8 @@ def test_an_order_is_ended(capsys: pytest.CaptureFixture[str]) -> None:
     assert harness.said()[-1].level is Level.INFO
 
 
-def test_who_only_asks_changes_nothing(capsys: pytest.CaptureFixture[str]) -> None:
-    """The level holds for as long as its order said, and the answer tells whose service it is.
-
-    (WIRE-073)
-    """
+def test_query_reports_the_level_without_changing_it(capsys: pytest.CaptureFixture[str]) -> None:
+    """WIRE-073."""
     harness = House()
     harness.order(Level.DEBUG)
     harness.broker.route(Publish(ORDER, SetLogLevel(ask=True).encode()))
@@ -136,8 +136,8 @@ def test_who_only_asks_changes_nothing(capsys: pytest.CaptureFixture[str]) -> No
     assert shown(capsys) == ["debug", "info", "warning", "error"]
 
 
-def test_every_change_is_logged(capsys: pytest.CaptureFixture[str]) -> None:
-    """With the level that holds now, also where that level itself would hide it (WIRE-072)."""
+def test_level_change_is_logged_at_every_level(capsys: pytest.CaptureFixture[str]) -> None:
+    """WIRE-072."""
     harness = House()
     for level in (Level.WARNING, Level.ERROR, Level.DEBUG, None):
         harness.order(level, 90.0)
@@ -151,16 +151,18 @@ def test_every_change_is_logged(capsys: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.parametrize(
     "payload", [b"debug", b'{"level":"loud"}', b'{"level":"debug","for_s":604801}', b'{"for_s":0}']
 )
-def test_a_bad_order_changes_nothing(capsys: pytest.CaptureFixture[str], payload: bytes) -> None:
-    """It is refused, counted and logged with its reason (WIRE-071)."""
+def test_malformed_request_is_rejected_counted_and_logged(
+    capsys: pytest.CaptureFixture[str], payload: bytes
+) -> None:
+    """WIRE-071."""
     harness = House()
     harness.broker.route(Publish(ORDER, payload))
     assert '"reason": "malformed"' in capsys.readouterr().err
     assert (harness.refusals(), harness.said(), harness.alarms) == (1, [], [])
 
 
-def test_an_order_that_the_broker_kept_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    """It would be given again after each reconnect, for ever (WIRE-071, WIRE-007)."""
+def test_retained_request_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
+    """A retained request would be redelivered after every reconnect (WIRE-071, WIRE-007)."""
     harness = House()
     harness.order(Level.DEBUG, retain=True)
     assert '"reason": "retained_order"' in capsys.readouterr().err
@@ -168,8 +170,8 @@ def test_an_order_that_the_broker_kept_is_refused(capsys: pytest.CaptureFixture[
     assert harness.refusals() == 1
 
 
-def test_every_order_is_acknowledged() -> None:
-    """None is given again by the broker, be it obeyed or refused (WIRE-071)."""
+def test_accepted_and_rejected_requests_are_acknowledged() -> None:
+    """WIRE-071."""
     harness = House()
     harness.order(Level.DEBUG)
     harness.broker.route(Publish(ORDER, b"?"))
@@ -177,8 +179,8 @@ def test_every_order_is_acknowledged() -> None:
     assert not session._unacknowledged
 
 
-def test_loggers_follow_at_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """One that was bound and used before the change obeys it, too (WIRE-070)."""
+def test_existing_loggers_use_the_new_level_immediately(capsys: pytest.CaptureFixture[str]) -> None:
+    """WIRE-070."""
     harness = House()
     logger = get_logger(client_id="x").bind(a=1)
     logger.debug("before.it")
@@ -188,8 +190,8 @@ def test_loggers_follow_at_once(capsys: pytest.CaptureFixture[str]) -> None:
     assert [json.loads(x)["event"] for x in capsys.readouterr().err.splitlines()] == ["after.it"]
 
 
-def test_time_passes() -> None:
-    """The real alarm goes off, and one that is cancelled does not (WIRE-070)."""
+def test_call_later_fires_unless_cancelled() -> None:
+    """WIRE-070."""
     gone, never = threading.Event(), threading.Event()
     call_later(3600.0, never.set).cancel()
     call_later(0.01, gone.set)

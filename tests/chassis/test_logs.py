@@ -21,16 +21,18 @@ class Recorded(io.StringIO):
         return super().write(text)
 
 
-def test_a_line_and_its_end_are_one_write(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two threads that log at once never share a line, which no reader of JSON would take."""
+def test_log_line_and_newline_are_written_in_a_single_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Concurrent threads must not interleave JSON lines."""
     err = Recorded()
     monkeypatch.setattr("sys.stderr", err)
     _StandardError().msg('{"event": "thing.done"}')
     assert err.writes == ['{"event": "thing.done"}\n']
 
 
-def test_a_file_keeps_the_last_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """For who looks where nobody keeps standard error; it never becomes long, and may fail."""
+def test_log_file_is_bounded_and_keeps_the_latest_lines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A failure to write the file is ignored."""
     monkeypatch.setattr("sys.stderr", io.StringIO())
     monkeypatch.setattr(logs, "_kept", None)
     file = tmp_path / logs.LAST_LOG_FILE

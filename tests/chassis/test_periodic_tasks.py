@@ -11,8 +11,7 @@ from tests.support.memory_broker import MemoryBroker
 DEADLINE_S = 60.0
 
 
-def test_it_is_done_until_it_ends() -> None:
-    """Not before a period has gone by, then again and again, then no more."""
+def test_periodic_task_repeats_until_stopped() -> None:
     done: queue.SimpleQueue[int] = queue.SimpleQueue()
     every = PeriodicTask(0.001, "test", lambda: done.put(1))
     assert done.empty()
@@ -24,8 +23,8 @@ def test_it_is_done_until_it_ends() -> None:
     assert not every._thread.is_alive()
 
 
-def test_the_last_will_is_said_at_a_clean_end() -> None:
-    """The broker sends none then; without a connection it has sent it (TASK-023)."""
+def test_will_is_published_on_clean_shutdown_if_connected() -> None:
+    """The broker does not publish the will after a clean disconnect (TASK-023)."""
     broker = MemoryBroker()
     session = broker.session()
     will = Publish("p/presence", b"offline", retain=True)
@@ -38,9 +37,7 @@ def test_the_last_will_is_said_at_a_clean_end() -> None:
     assert broker.published == [will]
 
 
-def test_a_broker_that_does_not_answer_keeps_nobody() -> None:
-    """The process ends all the same."""
-
+def test_unresponsive_broker_does_not_block_shutdown() -> None:
     class Silent:
         connected = True
 

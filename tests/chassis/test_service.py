@@ -28,8 +28,7 @@ from roost.chassis.storage.store import SqliteReader, Store
 from tests.support.ports import free_port
 
 
-def test_broker_urls(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Host, port and TLS follow from one URL."""
+def test_broker_url_determines_host_port_and_tls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ROOST_BROKER", "mqtts://broker.example")
     settings = BrokerSettings()
     assert (settings.host, settings.port, settings.tls) == ("broker.example", 8883, True)
@@ -46,14 +45,13 @@ def test_broker_urls(monkeypatch: pytest.MonkeyPatch) -> None:
         ("ROOST_HTTP_PORT", "70000", "less than or equal to 65535"),
     ],
 )
-def test_bad_settings_name_the_variable(
+def test_invalid_setting_exits_with_variable_value_and_fix(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     name: str,
     value: str,
     cure: str,
 ) -> None:
-    """A wrong setting ends the process with its name, its value and the cure."""
     monkeypatch.setenv(name, value)
     with pytest.raises(SystemExit, match="2"):
         load_settings(ServiceSettings)
@@ -67,7 +65,7 @@ class _Named(ServiceSettings):
     some_id: str = Field(description="this service's id")
 
 
-def test_a_setting_that_is_missing_is_named_and_described(
+def test_missing_setting_exits_with_its_name_and_description(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Nothing else is printed: the other settings may be secrets."""
@@ -77,8 +75,8 @@ def test_a_setting_that_is_missing_is_named_and_described(
     assert capsys.readouterr().err == "ROOST_SOME_ID is not set: this service's id\n"
 
 
-def test_a_state_folder_has_one_user(tmp_path: Path) -> None:
-    """A second process is refused with the first one's pid; after its end it may (WIRE-042)."""
+def test_state_folder_lock_is_exclusive_and_reports_the_holder_pid(tmp_path: Path) -> None:
+    """WIRE-042."""
     handle = lock_state(tmp_path / "state")
     code = (
         "from pathlib import Path; from roost.chassis.storage.state_lock import lock_state; "
@@ -92,8 +90,8 @@ def test_a_state_folder_has_one_user(tmp_path: Path) -> None:
     os.close(lock_state(tmp_path / "state"))
 
 
-def test_a_folder_that_cannot_be_used_is_named_with_its_setting(tmp_path: Path) -> None:
-    """A service that runs as another user meets that first (WIRE-042)."""
+def test_unusable_state_folder_error_names_the_setting(tmp_path: Path) -> None:
+    """WIRE-042."""
     (tmp_path / "file").touch()
     with pytest.raises(
         InvalidSettingError, match=r"ROOST_STATE_DIR .*/file/state: Not a directory"
@@ -111,8 +109,7 @@ def get(port: int, path: str) -> tuple[int, str]:
             return error.code, error.read().decode()
 
 
-def test_health_and_metrics() -> None:
-    """/healthz tells what is wrong, /metrics counts."""
+def test_health_server_serves_healthz_and_metrics() -> None:
     metrics = Metrics()
     metrics.messages.labels("accepted").inc()
     problems = ["not connected to the broker"]
@@ -130,8 +127,8 @@ def test_health_and_metrics() -> None:
     server.stop()
 
 
-def test_who_asks_nothing_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each costs a thread and a file that is open, and there are only so many."""
+def test_health_server_closes_idle_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each connection holds a thread and a file descriptor."""
     monkeypatch.setattr(health_server, "IDLE_TIMEOUT_S", 0.1)
     server = HealthServer("127.0.0.1", 0, Metrics().registry, lambda: None)
     server.start()
@@ -140,8 +137,8 @@ def test_who_asks_nothing_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyP
     server.stop()
 
 
-def test_a_port_that_is_taken_is_named_with_its_setting() -> None:
-    """So it goes with the second service of whoever gives all the same one (WIRE-042)."""
+def test_port_in_use_error_names_the_setting() -> None:
+    """WIRE-042."""
     metrics = Metrics()
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
@@ -149,8 +146,7 @@ def test_a_port_that_is_taken_is_named_with_its_setting() -> None:
             HealthServer("127.0.0.1", port, metrics.registry, lambda: None)
 
 
-def test_logs_are_json_lines_on_request() -> None:
-    """One line an event, with the service and the bound fields."""
+def test_json_log_format_writes_a_line_per_event_with_bound_fields() -> None:
     code = (
         "from roost.chassis.logs import configure, get_logger; "
         "configure('manager', 'info', 'json'); "
@@ -172,13 +168,12 @@ def test_logs_are_json_lines_on_request() -> None:
         (FileNotFoundError(errno.ENOENT, "no such file"), False),
     ],
 )
-def test_trouble_with_the_disk_is_told_apart(error: OSError, disk: bool) -> None:
-    """What is a bug keeps its traceback."""
+def test_storage_errors_are_distinguished_from_other_errors(error: OSError, disk: bool) -> None:
+    """Bugs must keep their traceback."""
     assert is_storage_error(error) is disk
 
 
-def test_what_is_left_to_do_is_counted(tmp_path: Path) -> None:
-    """/metrics of a service without a broker shows what waits in its outbox."""
+def test_metrics_report_the_outbox_size(tmp_path: Path) -> None:
     with Store(tmp_path / "state.sqlite", {}, ()) as store:
         store.add_to_outbox(Publish("left/a"))
         store.add_to_outbox(Publish("left/b"))
@@ -220,8 +215,8 @@ sys.exit(serve("test", settings, lambda _: ServiceComponents(core, lambda *_: No
 """
 
 
-def test_a_full_disk_ends_a_service_in_words(tmp_path: Path) -> None:
-    """One line names the folder, what happened and what to do; no traceback (WIRE-034)."""
+def test_full_disk_exits_with_a_message_and_no_traceback(tmp_path: Path) -> None:
+    """WIRE-034."""
     command = [sys.executable, "-c", FULL_DISK, str(tmp_path)]
     ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
     said = (ended.stdout + ended.stderr).decode()
@@ -265,8 +260,8 @@ sys.exit(serve("test", settings, build))
 """
 
 
-def test_a_service_that_cannot_go_on_ends_whatever_its_effects_wait_for(tmp_path: Path) -> None:
-    """Else nobody would start it again (WIRE-034)."""
+def test_fatal_error_exits_even_if_effects_are_blocked(tmp_path: Path) -> None:
+    """Otherwise the supervisor would never restart the service (WIRE-034)."""
     command = [sys.executable, "-c", BROKEN, str(tmp_path)]
     ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
     said = ended.stderr.decode()
@@ -293,8 +288,8 @@ sys.exit(serve("test", settings, lambda _: wiring))
 """
 
 
-def test_a_service_does_not_outlive_one_of_its_threads(tmp_path: Path) -> None:
-    """It would seem well, and no longer do what that thread did (WIRE-034)."""
+def test_thread_crash_terminates_the_service(tmp_path: Path) -> None:
+    """Otherwise the service would appear healthy without the thread's work (WIRE-034)."""
     command = [sys.executable, "-c", DEAF, str(tmp_path)]
     ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
     said = ended.stderr.decode()

@@ -7,8 +7,8 @@ from roost.chassis.one_time_tokens import digest, make_token
 from roost.wire.ids import TOKEN_PATTERN, Token
 
 
-def test_a_token_is_what_the_wire_calls_one() -> None:
-    """128 bits, never the same; what is kept of it tells nothing of it (JOIN-002)."""
+def test_tokens_are_unique_match_the_protocol_and_are_hidden_by_the_digest() -> None:
+    """JOIN-002."""
     made = {make_token() for _ in range(100)}
     assert len(made) == 100
     for token in made:

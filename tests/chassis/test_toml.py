@@ -69,8 +69,8 @@ EXPECTED = {
 }
 
 
-def test_every_table_and_key() -> None:
-    """Headers, keys, and values that span lines or look like headers."""
+def test_index_lines_locates_every_table_and_key() -> None:
+    """The document has multi-line values and values that look like headers."""
     tomllib.loads(DOCUMENT)
     assert index_lines(DOCUMENT) == EXPECTED
 
@@ -85,22 +85,17 @@ def test_every_table_and_key() -> None:
         ((), 1),
     ],
 )
-def test_the_nearest_thing_around(path: tuple[str | int, ...], line: int) -> None:
-    """What has no line of its own has that of what holds it."""
+def test_find_line_falls_back_to_the_nearest_parent(path: tuple[str | int, ...], line: int) -> None:
     assert find_line(index_lines(DOCUMENT), path) == line
 
 
-def test_nothing_but_white_space() -> None:
-    """No statement, no line."""
+def test_blank_document_has_an_empty_index() -> None:
     assert index_lines("") == {}
     assert index_lines(" \n# x\n\t") == {}
 
 
-def test_windows_files() -> None:
-    """Line ends of two characters, and the mark with which Notepad begins UTF-8.
-
-    Regression: such a file was "not TOML: Invalid statement" in its first line.
-    """
+def test_crlf_and_utf8_bom_are_accepted_and_utf16_is_rejected() -> None:
+    """Notepad starts UTF-8 files with a byte order mark."""
     assert read_toml(b"\xef\xbb\xbf[t]\r\nx = 1\r\n") == (
         {"t": {"x": 1}},
         {("t",): 1, ("t", "x"): 2},
@@ -115,15 +110,13 @@ def test_windows_files() -> None:
     "line",
     ['a = "x', 'a = x"', "a = 'x", 'a = ["x]', 'a = ["x, "y"]', 'a = ["x", y"] # z', 'a = "x\r'],
 )
-def test_a_missing_quote_is_named(line: str) -> None:
-    """Regression: some were called an illegal character, others an error at the file's end."""
+def test_missing_quote_is_reported_with_its_line(line: str) -> None:
     with pytest.raises(InvalidTomlError, match=r"^line 2: .*a quote is probably missing"):
         read_toml(f"b = \"it's\" # it's\n{line}\nc = 1\n".encode())
 
 
 @pytest.mark.parametrize("line", ["a = x", "a = 'x' 'y'", "a = # it's"])
-def test_nothing_is_guessed_of_other_slips(line: str) -> None:
-    """Their quotes are all there."""
+def test_other_syntax_errors_do_not_suggest_a_missing_quote(line: str) -> None:
     with pytest.raises(InvalidTomlError) as problem:
         read_toml(line.encode())
     assert "quote" not in problem.value.text
@@ -137,8 +130,7 @@ VALUES = st.sampled_from(
 
 
 @given(st.lists(st.tuples(st.text(" \n", max_size=3), VALUES), max_size=8))
-def test_keys_are_found_whatever_the_values_are(items: list[tuple[str, str]]) -> None:
-    """Each key's line holds that key, whatever stands between."""
+def test_key_lines_are_correct_for_arbitrary_values(items: list[tuple[str, str]]) -> None:
     text = "".join(f"{gap}\nkey{i} = {value} # c\n" for i, (gap, value) in enumerate(items))
     assert set(tomllib.loads(text)) == {f"key{i}" for i in range(len(items))}
     lines = index_lines(text)
@@ -148,8 +140,7 @@ def test_keys_are_found_whatever_the_values_are(items: list[tuple[str, str]]) ->
 
 
 @given(st.lists(st.tuples(NAMES, st.booleans()), min_size=1, max_size=6))
-def test_headers(items: list[tuple[str, bool]]) -> None:
-    """Every table that tomllib sees has a line."""
+def test_array_table_headers_and_nested_keys_are_indexed(items: list[tuple[str, bool]]) -> None:
     text = "".join(f"[[t]]\n[t.{name}]\nx = {i}\n" for i, (name, _) in enumerate(items))
     lines = index_lines(text)
     for i, table in enumerate(tomllib.loads(text)["t"]):

@@ -17,8 +17,9 @@ from roost.chassis.settings import BrokerSettings
 
 
 @given(st.permutations(range(1, 9)), st.integers(0, 8))
-def test_the_order_is_that_of_arrival(finished: list[int], missing: int) -> None:
-    """All are acknowledged, each once, in order; none after one that is not finished."""
+def test_acks_are_sent_in_arrival_order_up_to_the_first_unfinished_message(
+    finished: list[int], missing: int
+) -> None:
     sent: list[int] = []
     acks = OrderedAcks(sent.append)
     acks.restart(1)
@@ -30,8 +31,7 @@ def test_the_order_is_that_of_arrival(finished: list[int], missing: int) -> None
     assert sent == [mid for mid in range(1, 9) if not missing or mid < missing]
 
 
-def test_another_connection_begins_anew() -> None:
-    """What came on a lost connection is neither acknowledged nor in the way."""
+def test_reconnect_discards_pending_acks() -> None:
     sent: list[int] = []
     acks = OrderedAcks(sent.append)
     acks.restart(1)
@@ -43,12 +43,8 @@ def test_another_connection_begins_anew() -> None:
     assert sent == [7]
 
 
-def test_a_session_keeps_the_order(broker: Any) -> None:
-    """Two messages finished in reverse are acknowledged in order, on a real broker.
-
-    Regression: fetched chunks were acknowledged before orders that had come earlier, and the
-    embedded broker ended the connection.
-    """
+def test_session_acks_in_arrival_order_on_a_real_broker(broker: Any) -> None:
+    """Regression: the embedded broker disconnected on out-of-order acknowledgements."""
     session = Session(BrokerSettings(broker=broker.url), "one", rng=random.Random(1), clean=True)
     arrived: queue.SimpleQueue[AckToken] = queue.SimpleQueue()
     sent: list[int] = []

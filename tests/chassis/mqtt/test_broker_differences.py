@@ -49,7 +49,7 @@ NAMES = st.lists(st.sampled_from("abcdefghijkl"), unique=True, min_size=1)
 
 
 @given(st.lists(st.tuples(st.sampled_from(["add", "remove", "stray", "reconnect"]), NAMES)))
-def test_only_held_filters_are_unsubscribed(steps: list[tuple[str, list[str]]]) -> None:
+def test_only_subscribed_filters_are_unsubscribed(steps: list[tuple[str, list[str]]]) -> None:
     """Regression: on ejabberd, a command cancelled the services' subscriptions (WIRE-027)."""
     session = CountingSession()
     session.reconnect()
@@ -65,7 +65,7 @@ def test_only_held_filters_are_unsubscribed(steps: list[tuple[str, list[str]]]) 
 
 
 def test_an_overtaken_retained_message_is_dropped() -> None:
-    """A copy of the latest message is not, nor is one of a later subscription (WIRE-026)."""
+    """A copy of the latest message, or one from a later subscription, is accepted (WIRE-026)."""
     session = CountingSession()
     session.subscribe("a/+", ignore)
     session.reconnect()
@@ -80,7 +80,7 @@ def test_an_overtaken_retained_message_is_dropped() -> None:
     assert session.accepts(b"offline", retain=True)
 
 
-def test_a_state_that_a_full_queue_lost_is_requested_again() -> None:
+def test_retained_state_lost_to_a_full_queue_is_requested_again() -> None:
     """The second copy counts, unless a live message has arrived since the request (WIRE-026)."""
     session, topics = CountingSession(), ("a/1", "a/2", "a/3")
     session.subscribe("a/+", ignore)
@@ -107,7 +107,7 @@ def test_requests_and_forwarded_messages_are_never_dropped(option: str) -> None:
 
 @given(st.integers(MIN_PACKET_BYTES, 2**22), st.sampled_from([CHUNK_BYTES, INLINE_LIMIT]))
 def test_payloads_fit_the_packet_limit(limit: int, preferred: int) -> None:
-    """With a long topic, and the source topic that forwarding adds (BLOB-029)."""
+    """The limit holds with a long topic and the source topic that forwarding adds (BLOB-029)."""
     assert chunk_size(limit, preferred) <= min(preferred, inline_limit(limit))
     properties = (("source-topic", "s" * 500),)
     message = Publish("t" * 500, bytes(inline_limit(limit)), expiry_s=1, properties=properties)
@@ -115,6 +115,6 @@ def test_payloads_fit_the_packet_limit(limit: int, preferred: int) -> None:
 
 
 @pytest.mark.parametrize("limit", [None, 2**20, 2**22])
-def test_large_packets_keep_the_usual_sizes(limit: int | None) -> None:
+def test_high_packet_limit_keeps_default_inline_and_chunk_sizes(limit: int | None) -> None:
     """Released clients then split a blob in the same way (BLOB-029)."""
     assert (inline_limit(limit), chunk_size(limit)) == (INLINE_LIMIT, CHUNK_BYTES)

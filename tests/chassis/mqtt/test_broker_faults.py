@@ -38,8 +38,8 @@ def reasons_of(packet: int) -> list[ReasonCode]:
 
 
 @pytest.mark.parametrize("reason", reasons_of(PacketTypes.CONNACK), ids=str)
-def test_a_refused_connection_is_told_with_its_reason(reason: ReasonCode) -> None:
-    """All reasons of MQTT 5 (WIRE-024); what passes by itself ends nothing."""
+def test_refused_connection_reports_its_reason_unless_transient(reason: ReasonCode) -> None:
+    """WIRE-024."""
     fault = BrokerFaultClassifier("one").on_refused(reason, None)
     if reason.value in PASSING:
         assert fault is None
@@ -50,8 +50,8 @@ def test_a_refused_connection_is_told_with_its_reason(reason: ReasonCode) -> Non
 
 
 @pytest.mark.parametrize("reason", reasons_of(PacketTypes.DISCONNECT), ids=str)
-def test_a_connection_that_the_broker_ends_is_told_with_its_reason(reason: ReasonCode) -> None:
-    """Another process is blamed only where there may be one (WIRE-018, WIRE-024)."""
+def test_broker_disconnect_is_reported_with_its_reason(reason: ReasonCode) -> None:
+    """Only "session taken over" is attributed to another process (WIRE-018, WIRE-024)."""
     finder, faults = BrokerFaultClassifier("one"), []
     for _ in range(8):
         finder.on_accepted(100.0, None)
@@ -106,27 +106,24 @@ def only_to_3(connect: bytes) -> bytes:
     [lambda _: b"\x20\x02\0\1", lambda _: ACCEPTED_3, lambda _: b"\x20\x02\0\5", only_to_3],
     ids=["refuses the version", "accepts it unread", "asks for a login", "says nothing"],
 )
-def test_a_broker_of_an_older_version_is_named_so(
+def test_mqtt3_broker_is_reported_as_too_old(
     answer: Callable[[bytes], bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In whichever way it fails to understand (WIRE-024).
-
-    Regression: services were silent, or restarted for ever.
-    """
+    """Regression: services logged nothing or restarted forever (WIRE-024)."""
     monkeypatch.setattr(broker_faults, "RESPONSE_TIMEOUT_S", 0.1)
     with fake_broker(answer) as url:
         assert fault_at(url) == OLD
 
 
-def test_a_port_that_speaks_no_mqtt_is_no_old_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A proxy whose broker is away takes connections too: the service waits."""
+def test_non_mqtt_port_is_not_reported_as_an_mqtt3_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A proxy whose broker is down also accepts connections, so the service waits."""
     monkeypatch.setattr(broker_faults, "RESPONSE_TIMEOUT_S", 0.0)
     with fake_broker(lambda _: b"") as url:
         assert broker_faults.detect_mqtt3_broker(BrokerSettings(broker=url), "one") is None
 
 
-def test_a_service_ends_for_good_where_no_restart_helps(tmp_path: Path) -> None:
-    """Exit code 2 tells a supervisor so (WIRE-024)."""
+def test_service_exits_with_code_2_on_a_permanent_broker_fault(tmp_path: Path) -> None:
+    """Exit code 2 signals to a supervisor that a restart will not help (WIRE-024)."""
     with fake_broker(lambda _: ACCEPTED_3) as url:
         environment = {**os.environ, "ROOST_BROKER": url, "ROOST_STATE_DIR": str(tmp_path)}
         command = [sys.executable, "-m", "roost.model_server"]
@@ -137,20 +134,19 @@ def test_a_service_ends_for_good_where_no_restart_helps(tmp_path: Path) -> None:
     assert b"Traceback" not in ended.stderr
 
 
-def test_a_broker_without_retained_messages_is_named_so(
+def test_missing_retained_message_support_is_reported(
     make_broker: Callable[[], Mosquitto], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: it read "another process connected with this client id"."""
+    """Regression: the fault was reported as a duplicate client ID."""
     config = f"{broker_setup.CONFIG}retain_available false\n"
     monkeypatch.setattr(broker_setup, "CONFIG", config)
     assert "does not support retained messages" in fault_at(make_broker().url)
 
 
-def test_an_answer_that_comes_late_is_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A busy broker answers while it is asked what it speaks: the service goes on (WIRE-024).
-
-    The next connection is measured anew, and what measures it ends with its answer.
-    """
+def test_late_broker_response_during_version_probe_reports_no_fault(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """WIRE-024."""
     monkeypatch.setattr(broker_faults, "RESPONSE_TIMEOUT_S", 0.0)
     asked: queue.SimpleQueue[threading.Thread] = queue.SimpleQueue()
     told: list[object] = []

@@ -113,8 +113,8 @@ def connected(receive_maximum: int) -> Iterator[tuple[Session, Peer]]:
             yield session, peer
 
 
-def test_no_more_is_on_its_way_than_the_broker_takes() -> None:
-    """Some take ten, and end a connection that sends the eleventh ([MQTT-3.3.4-9], WIRE-019)."""
+def test_in_flight_messages_respect_receive_maximum() -> None:
+    """Some brokers disconnect a client that exceeds the limit ([MQTT-3.3.4-9]) (WIRE-019)."""
     with connected(receive_maximum=2) as (session, peer):
         for number in range(5):
             session.publish(Publish(f"t/{number}"))
@@ -127,8 +127,8 @@ def test_no_more_is_on_its_way_than_the_broker_takes() -> None:
         assert [each[2:5] for each in sent] == [b"t/0", b"t/1", b"t/2", b"t/3", b"t/4"]
 
 
-def test_a_packet_that_is_cut_off_ends_the_connection_alone() -> None:
-    """The session lives on, and connects again (WIRE-050)."""
+def test_truncated_packet_closes_only_the_connection() -> None:
+    """WIRE-050."""
     lost = threading.Event()
     with connected(receive_maximum=2) as (session, peer):
         session.on_disconnected = lost.set
@@ -136,8 +136,8 @@ def test_a_packet_that_is_cut_off_ends_the_connection_alone() -> None:
         assert lost.wait(_DEADLINE_S)
 
 
-def test_what_waited_for_the_connection_keeps_order_and_limit() -> None:
-    """Else such a broker would end each new connection at once (WIRE-019)."""
+def test_messages_queued_offline_keep_order_and_respect_receive_maximum() -> None:
+    """Otherwise a strict broker would close each new connection immediately (WIRE-019)."""
     with broker() as (session, server):
         session.subscribe("now", lambda *_: session.subscribe("all/that/went/before", print))
         for number in range(4):
@@ -161,8 +161,8 @@ def test_what_waited_for_the_connection_keeps_order_and_limit() -> None:
             assert [each[2:5] for each in sent] == [b"t/0", b"t/1", b"t/2", b"t/3", b"t/4"]
 
 
-def test_a_connection_begins_with_nothing_of_the_last_one() -> None:
-    """A broker ends one that acknowledges a message before it says who it is (WIRE-016)."""
+def test_stale_ack_is_not_sent_before_connect() -> None:
+    """A broker closes a connection whose first packet is not CONNECT (WIRE-016)."""
     came: queue.SimpleQueue[AckToken] = queue.SimpleQueue()
     with broker() as (session, server):
         session.subscribe("t", lambda _received, token: came.put(token))
@@ -181,11 +181,8 @@ def test_a_connection_begins_with_nothing_of_the_last_one() -> None:
             assert Peer(connection).read()[0] == _CONNECT
 
 
-def test_who_publishes_again_by_himself_has_nothing_sent_twice() -> None:
-    """What a lost connection left unanswered is forgotten, and so is who waited for it (FWD-005).
-
-    Its packet ids may be used again; their answers are those of other messages.
-    """
+def test_unacknowledged_messages_are_dropped_on_reconnect_if_resends_are_off() -> None:
+    """Their callbacks are dropped too, because packet IDs may be reused (FWD-005)."""
     answers: queue.SimpleQueue[str] = queue.SimpleQueue()
     with broker(resends=False) as (session, server):
 
@@ -210,8 +207,8 @@ def test_who_publishes_again_by_himself_has_nothing_sent_twice() -> None:
     assert answers.empty()
 
 
-def test_a_topic_that_is_no_text_makes_nobody_deaf() -> None:
-    """Some brokers pass it on, though none may; what follows it is heard (WIRE-050)."""
+def test_invalid_utf8_topic_does_not_block_later_messages() -> None:
+    """Some brokers forward such topics although MQTT forbids them (WIRE-050)."""
     came: queue.SimpleQueue[str] = queue.SimpleQueue()
     with connected(receive_maximum=2) as (session, peer):
         session.subscribe("+", lambda received, _token: came.put(received.topic))
@@ -221,8 +218,7 @@ def test_a_topic_that_is_no_text_makes_nobody_deaf() -> None:
         assert came.get(timeout=_DEADLINE_S) == "t"
 
 
-def test_what_the_broker_refuses_is_named() -> None:
-    """So that a right that is missing can be given."""
+def test_rejected_subscription_is_logged_with_topic_and_reason() -> None:
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()
     with capture_logs() as log, connected(receive_maximum=2) as (session, peer):
         session.publish(Publish("not/mine"), answers.put)
@@ -247,11 +243,8 @@ def expiry_of(publish: bytes) -> int:
     return int.from_bytes(properties[2:6], "big")
 
 
-def test_an_expiry_counts_from_when_the_message_was_handed_over() -> None:
-    """What waited for a broker is sent with what is left, and dropped when it is over (WIRE-023).
-
-    Regression: after an outage orders that were long over came as fresh ones.
-    """
+def test_message_expiry_includes_time_spent_in_the_local_queue() -> None:
+    """Regression: expired requests were delivered as new after an outage (WIRE-023)."""
     clock, over = Clock(), list[str | None]()
     with broker(clock) as (session, server):
         session.publish(Publish("t/over", expiry_s=30), over.append)
@@ -277,11 +270,8 @@ def test_an_expiry_counts_from_when_the_message_was_handed_over() -> None:
             assert (last[2:8], expiry_of(last)) == (b"t/last", 5)
 
 
-def test_a_process_that_was_there_first_takes_its_connection_back() -> None:
-    """A newer mosquitto says to whom it was taken; the one that came later ends (WIRE-018).
-
-    Regression: the right process ended, at once, when a second one was started by mistake.
-    """
+def test_session_takeover_is_fatal_only_for_the_newer_process() -> None:
+    """Regression: starting a second process by mistake terminated the first (WIRE-018)."""
     clock, fatal = Clock(), queue.SimpleQueue[str]()
     with broker(clock) as (session, server):
         session.on_fatal = fatal.put

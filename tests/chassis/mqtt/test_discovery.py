@@ -29,8 +29,8 @@ def seen(site: str, port: int) -> ServiceRecord:
     return next(each for each in looks if (each.site, each.port) == (site, port))
 
 
-def test_what_is_told_is_seen_until_it_ends() -> None:
-    """Changed, it is told anew; told of no more, it is gone (BROKER-030)."""
+def test_advertised_record_is_discoverable_and_updated_until_stopped() -> None:
+    """BROKER-030."""
     site = f"test-{uuid.uuid4().hex[:8]}"
     told = ServiceRecord(site=site, port=8883, join_port=8885, authorities=("ab" * 16,))
     asked = threading.Event()
@@ -78,8 +78,8 @@ def neighbour(*names: str) -> Iterator[None]:
         network.close()
 
 
-def test_names_without_an_address_hide_no_broker() -> None:
-    """Each was asked for, one after the other, until the time was over (BROKER-034)."""
+def test_unresolvable_names_do_not_hide_the_broker() -> None:
+    """Regression: resolving names sequentially used up the timeout (BROKER-034)."""
     told = ServiceRecord(site=f"test-{uuid.uuid4().hex[:8]}", port=8883)
     advertiser = Advertiser(lambda: told, LOOPBACK)
     advertiser.start()
@@ -91,21 +91,20 @@ def test_names_without_an_address_hide_no_broker() -> None:
         advertiser.stop()
 
 
-def test_it_can_be_off() -> None:
-    """Then nothing is opened and nothing is told (BROKER-030)."""
+def test_disabled_advertiser_advertises_nothing() -> None:
+    """BROKER-030."""
     advertiser = Advertiser(lambda: pytest.fail("nobody may ask"), "off", check_s=0.01)
     advertiser.start()
     advertiser.stop()
 
 
-def test_others_do_not_reach_the_loopback() -> None:
-    """Its addresses are told only where it was asked for (BROKER-030)."""
+def test_loopback_address_is_advertised_only_on_request() -> None:
+    """BROKER-030."""
     assert LOOPBACK not in local_addresses("all")
     assert local_addresses(LOOPBACK) == [LOOPBACK]
 
 
-def test_trouble_with_the_network_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The library has errors of its own: on a busy machine, where a name is taken, and others."""
+def test_advertiser_retries_after_a_zeroconf_error(monkeypatch: pytest.MonkeyPatch) -> None:
     tries, again = itertools.count(), threading.Event()
 
     def busy(**_: object) -> None:
@@ -120,8 +119,8 @@ def test_trouble_with_the_network_is_tried_again(monkeypatch: pytest.MonkeyPatch
     advertiser.stop()
 
 
-def test_the_machines_own_name_is_left_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its responder would see a rival, and rename the machine (BROKER-035)."""
+def test_advertiser_does_not_claim_the_machine_hostname(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The system's mDNS responder would detect a conflict and rename the machine (BROKER-035)."""
     said: queue.SimpleQueue[ServiceInfo] = queue.SimpleQueue()
 
     class Network:
@@ -144,10 +143,13 @@ def test_the_machines_own_name_is_left_to_it(monkeypatch: pytest.MonkeyPatch) ->
     assert len(name.removesuffix(".local.")) <= 63
 
 
-def test_addresses_that_only_containers_reach_are_not_told(
+def test_container_only_addresses_are_not_advertised(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """As of the bridge docker0; a card makes br0 a way to others (BROKER-035)."""
+    """Unlike docker0, br0 has a physical interface and is reachable from other hosts.
+
+    BROKER-035.
+    """
     links = {
         "eth0": ["device"],
         "docker0": ["bridge", "lower_veth1"],

@@ -12,28 +12,28 @@ def lives(watch: DuplicateClientDetector, *seconds: float, taken_over: bool = Fa
     return thought
 
 
-def test_many_short_lives_in_a_row_are_a_rival() -> None:
-    """Eight of them; mosquitto 2.0.11 says no word to the one that loses."""
+def test_eight_consecutive_short_connections_indicate_a_duplicate() -> None:
+    """Mosquitto 2.0.11 sends no reason code to the displaced client."""
     assert lives(DuplicateClientDetector(), *[0.5] * 9) == [False] * 7 + [True] * 2
 
 
-def test_a_connection_that_lasts_is_no_rivals() -> None:
-    """A broker that restarts ends connections, too, but not each of them at once."""
+def test_lasting_connection_resets_duplicate_detection() -> None:
+    """A broker restart also closes connections, but not each one immediately."""
     watch = DuplicateClientDetector()
     assert lives(watch, *[0.5] * 7, 1.0) == [False] * 8
     assert lives(watch, *[0.5] * 8) == [False] * 7 + [True]
 
 
-def test_the_later_of_two_processes_gives_way() -> None:
-    """The earlier one takes its connection back, each time that it is taken (WIRE-018)."""
+def test_only_the_newer_process_yields_on_takeover() -> None:
+    """WIRE-018."""
     assert lives(DuplicateClientDetector(), 0.5, taken_over=True) == [True]
     assert lives(DuplicateClientDetector(), 9.0, taken_over=True) == [True]
     earlier = DuplicateClientDetector()
     assert lives(earlier, 10.0, 3.0, 0.5, 5.0, taken_over=True) == [False] * 4
 
 
-def test_two_that_were_both_connected_for_long_do_not_take_turns_for_ever() -> None:
-    """They met after one of them had been offline."""
+def test_established_process_yields_after_repeated_takeovers() -> None:
+    """Two long-running processes can collide after one of them was offline."""
     settled = DuplicateClientDetector()
     assert lives(settled, 60.0, *[0.5] * 8, taken_over=True) == [False] * 8 + [True]
 

@@ -61,8 +61,8 @@ class Wire:
         self.subscriptions.add(names, take, OPTIONS)
 
 
-def test_everything_is_told_after_each_connect() -> None:
-    """In packets of a bounded size; nothing while there is no connection (WIRE-017)."""
+def test_all_filters_are_resubscribed_in_batches_after_connect() -> None:
+    """WIRE-017."""
     wire = Wire()
     names = [f"t{number}" for number in range(FILTERS_PER_PACKET + 1)]
     wire.add(*names)
@@ -73,11 +73,8 @@ def test_everything_is_told_after_each_connect() -> None:
     assert wire.told == [*packets, ("subscribe", ["more"])]
 
 
-def test_what_ends_without_a_connection_is_ended_after_the_next() -> None:
-    """Until the broker has confirmed it (WIRE-031).
-
-    Regression: it was forgotten, and its messages came as long as the session lived.
-    """
+def test_offline_unsubscribe_is_sent_on_reconnect_until_acknowledged() -> None:
+    """WIRE-031."""
     wire = Wire()
     wire.add("a", "b", "c")
     wire.subscriptions.remove(["a", "b"])
@@ -88,8 +85,8 @@ def test_what_ends_without_a_connection_is_ended_after_the_next() -> None:
     assert wire.reconnect() == [("subscribe", ["c", "b"])]
 
 
-def test_an_unsubscribe_that_was_lost_is_said_again() -> None:
-    """Confirmed means confirmed on this connection (WIRE-031)."""
+def test_lost_unsubscribe_is_resent() -> None:
+    """Only an UNSUBACK for the current connection counts (WIRE-031)."""
     wire = Wire()
     wire.add("a", "b")
     wire.reconnect()
@@ -101,8 +98,8 @@ def test_an_unsubscribe_that_was_lost_is_said_again() -> None:
     assert wire.reconnect()[0] == ("unsubscribe", ["a"]), "3 is of an earlier one"
 
 
-def test_who_waits_for_the_answers_waits_for_no_lost_connection() -> None:
-    """The next one begins with all of them (WIRE-017)."""
+def test_wait_for_acknowledgements_returns_when_disconnected() -> None:
+    """The next connection resubscribes to all filters (WIRE-017)."""
     subscriptions = (wire := Wire()).subscriptions
     subscriptions.remove(["a"])
     wire.add("b")
@@ -121,8 +118,8 @@ def test_who_waits_for_the_answers_waits_for_no_lost_connection() -> None:
     assert not waiting.is_alive()
 
 
-def test_a_shared_subscription_brings_the_messages_of_its_filter() -> None:
-    """Its group is no level of their topics (MQTT 5.0, section 4.8.2)."""
+def test_shared_subscription_matches_topics_without_its_group_prefix() -> None:
+    """See MQTT 5.0, section 4.8.2."""
     wire = Wire()
     wire.add("$share/all/room/+", "$share/all/yard")
     assert (
@@ -131,11 +128,8 @@ def test_a_shared_subscription_brings_the_messages_of_its_filter() -> None:
     assert wire.subscriptions.handler_for("$share/all/yard/x") is None
 
 
-def test_a_fetch_takes_no_standing_subscription_away() -> None:
-    """Its end gives the filter back to who had it before, with the options of its own.
-
-    Regression: a task with the proplet's own presence as an input left it deaf to that topic.
-    """
+def test_removing_a_temporary_subscription_restores_the_previous_handler() -> None:
+    """Regression: a task input could cancel the proplet's presence subscription."""
     wire = Wire()
     wire.reconnect()
     standing = SubscribeOptions(qos=1, retainAsPublished=True)
@@ -157,8 +151,8 @@ def test_a_fetch_takes_no_standing_subscription_away() -> None:
     assert subscriptions.handler_for("a") is None
 
 
-def test_a_stray_message_ends_its_own_subscription_once() -> None:
-    """Nothing that is wanted is ended, and nothing is repeated (WIRE-032)."""
+def test_stray_message_unsubscribes_its_topic_once() -> None:
+    """WIRE-032."""
     wire = Wire()
     wire.add("a/+")
     wire.reconnect().clear()
@@ -185,10 +179,9 @@ FILTERS = st.builds(
 )
 @example(wanted=["a/#"], gone=4, topic="a")
 @example(wanted=["+"], gone=4, topic="$x")
-def test_a_message_goes_to_whoever_wants_its_topic(
+def test_message_is_routed_to_the_exact_filter_or_the_first_match(
     wanted: list[str], gone: int, topic: str
 ) -> None:
-    """To the exact filter, else to the first that covers it, as MQTT says what covers what."""
     subscriptions = Wire().subscriptions
     handlers: dict[str, Handler] = {name: lambda _received, _token: None for name in wanted}
     for name, handler in handlers.items():
@@ -256,10 +249,10 @@ def left_at(broker: Mosquitto, topics: list[str], last: str) -> list[str]:
     return found
 
 
-def test_a_broker_forgets_what_ended_while_it_was_not_connected(
+def test_offline_unsubscribe_takes_effect_on_the_broker_after_reconnect(
     broker: Mosquitto, connect: Callable[[], Session]
 ) -> None:
-    """Its session is kept, its subscription is not (WIRE-031)."""
+    """WIRE-031."""
     session = connect()
     inbox = subscribed(session, "a", "b")
     synced(session, inbox, "b")
@@ -272,7 +265,7 @@ def test_a_broker_forgets_what_ended_while_it_was_not_connected(
     assert left_at(broker, ["a"], "b") == ["b"]
 
 
-def test_a_subscription_of_a_killed_process_is_ended_by_its_first_message(
+def test_leftover_subscription_is_removed_on_its_first_message(
     broker: Mosquitto, connect: Callable[[], Session]
 ) -> None:
     """The message is acknowledged, and dropped (WIRE-032)."""

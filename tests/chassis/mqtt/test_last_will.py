@@ -22,8 +22,8 @@ def will(text: str) -> Publish:
 
 
 @pytest.mark.system
-def test_the_broker_tells_the_newest(broker: Mosquitto) -> None:
-    """And gets all messages that were on their way when it changed (TASK-023)."""
+def test_broker_publishes_the_latest_will_and_loses_no_in_flight_message(broker: Mosquitto) -> None:
+    """TASK-023."""
     settings = BrokerSettings(broker=broker.url)
     heard: queue.Queue[bytes] = queue.Queue()
     watcher = Session(settings, "watcher", rng=random.Random(1), clean=True)

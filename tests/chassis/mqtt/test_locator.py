@@ -73,8 +73,8 @@ def settings(**said: Any) -> BrokerSettings:
     return BrokerSettings(mdns="all", **said)
 
 
-def test_a_known_address_is_dialled_without_looking(here: int) -> None:
-    """And the certificate must be good for the site (BROKER-032)."""
+def test_known_address_is_used_without_discovery(here: int) -> None:
+    """The certificate must be valid for the site name (BROKER-032)."""
     net = Net()
     locator = BrokerLocator(settings(broker=f"mqtts://127.0.0.1:{here}", site="hub"), net)
     locator.dial(DIAL_S).close()
@@ -82,8 +82,8 @@ def test_a_known_address_is_dialled_without_looking(here: int) -> None:
     assert (net.looks, locator.server_name) == (0, "hub")
 
 
-def test_a_broker_that_moved_is_found(here: int) -> None:
-    """After its address failed; from then on it is dialled there (BROKER-032)."""
+def test_moved_broker_is_discovered_and_its_address_cached(here: int) -> None:
+    """BROKER-032."""
     net = Net(at(here))
     locator = BrokerLocator(settings(broker=f"mqtts://127.0.0.1:{free_port()}", site="hub"), net)
     with pytest.raises(OSError, match="refused"):
@@ -93,8 +93,8 @@ def test_a_broker_that_moved_is_found(here: int) -> None:
     assert net.looks == 1
 
 
-def test_one_that_came_back_is_found_at_its_address(here: int) -> None:
-    """Both are tried in turn while nothing else is seen (BROKER-032)."""
+def test_known_address_is_retried_when_discovery_finds_nothing(here: int) -> None:
+    """BROKER-032."""
     net = Net()
     locator = BrokerLocator(settings(broker=f"mqtts://127.0.0.1:{here}", site="hub"), net)
     locator.dial(DIAL_S).close()
@@ -103,8 +103,10 @@ def test_one_that_came_back_is_found_at_its_address(here: int) -> None:
     assert net.looks == 1
 
 
-def test_addresses_where_nobody_answers_hide_no_broker(here: int, said: list[str]) -> None:
-    """Anybody may say hundreds; the known one is tried again after each (BROKER-032)."""
+def test_known_address_is_retried_between_unreachable_discovered_addresses(
+    here: int, said: list[str]
+) -> None:
+    """Any host can advertise hundreds of addresses (BROKER-032)."""
     net = Net(at(free_port()), at(free_port()), at(free_port()))
     locator = BrokerLocator(settings(broker=f"mqtts://127.0.0.1:{here}", site="hub"), net)
     locator.dial(DIAL_S).close()
@@ -115,8 +117,8 @@ def test_addresses_where_nobody_answers_hide_no_broker(here: int, said: list[str
     assert said == []
 
 
-def test_the_wrong_broker_is_left_for_the_next(here: int, said: list[str]) -> None:
-    """A certificate that is not trusted says so, once for each (BROKER-030)."""
+def test_untrusted_broker_is_logged_and_the_next_is_tried(here: int, said: list[str]) -> None:
+    """BROKER-030."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         net = Net(at(here), at(other.getsockname()[1]))
         locator = BrokerLocator(settings(broker="auto", site="hub"), net)
@@ -130,8 +132,8 @@ def test_the_wrong_broker_is_left_for_the_next(here: int, said: list[str]) -> No
     assert net.looks == 1
 
 
-def test_auto_keeps_on_looking(here: int, said: list[str]) -> None:
-    """The sentence is logged once; without a site the address is verified (BROKER-031)."""
+def test_auto_retries_discovery_and_logs_the_failure_once(here: int, said: list[str]) -> None:
+    """Without a site name, the certificate is verified against the address (BROKER-031)."""
     net = Net()
     locator = BrokerLocator(settings(broker="auto"), net)
     for _ in range(3):
@@ -143,7 +145,7 @@ def test_auto_keeps_on_looking(here: int, said: list[str]) -> None:
     assert (net.looks, locator.server_name) == (4, "127.0.0.1")
 
 
-def test_an_unreachable_configured_broker_is_named(said: list[str]) -> None:
+def test_unreachable_configured_broker_is_logged_with_its_address(said: list[str]) -> None:
     """Advice to set ROOST_BROKER alone would mislead during an outage."""
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -177,8 +179,8 @@ def test_an_ipv6_address_is_logged_in_brackets(said):
     assert "cannot reach the broker at [::1]:" in said[0]
 
 
-def test_commands_are_told_a_url() -> None:
-    """Or why there is none (BROKER-031)."""
+def test_discover_broker_url_returns_a_url_or_lists_ambiguous_sites() -> None:
+    """BROKER-031."""
     assert discover_broker_url(settings(broker="auto"), Net(at(8883, address="10.0.0.1"))) == (
         "mqtts://10.0.0.1:8883"
     )
@@ -186,8 +188,8 @@ def test_commands_are_told_a_url() -> None:
         discover_broker_url(settings(broker="auto"), Net(at(1), at(2, site="barn")))
 
 
-def test_no_password_goes_to_whoever_is_found() -> None:
-    """Anybody may have a public certificate for an address of theirs (BROKER-031)."""
+def test_discovery_with_a_password_requires_a_ca_file_or_site() -> None:
+    """Anyone can obtain a public certificate for their own address (BROKER-031)."""
     net = Net(at(8883))
     for sought in (discover_broker_url, lambda *what: BrokerLocator(*what).dial(DIAL_S)):
         with pytest.raises(BrokerNotFoundError, match="ROOST_CA_FILE or ROOST_SITE"):
@@ -196,8 +198,8 @@ def test_no_password_goes_to_whoever_is_found() -> None:
     assert discover_broker_url(settings(broker="auto", password="secret", site="hub"), net)
 
 
-def test_settings_say_what_may_move() -> None:
-    """Only what TLS can tell apart (BROKER-030)."""
+def test_broker_address_may_change_only_with_tls() -> None:
+    """BROKER-030."""
     assert settings(broker="auto").tls
     assert not settings(broker="mqtt://127.0.0.1:1883", site="hub").address_may_change
     assert settings(broker="mqtts://127.0.0.1", site="hub").address_may_change
@@ -206,15 +208,15 @@ def test_settings_say_what_may_move() -> None:
         settings(broker="automatic")
 
 
-def test_nobody_looks_where_that_is_off() -> None:
-    """`ROOST_MDNS=off`; an interface that is not there is named (BROKER-031)."""
+def test_discovery_is_empty_when_off_and_fails_on_an_unknown_interface() -> None:
+    """BROKER-031."""
     assert discover_services("off") == []
     with pytest.raises(BrokerNotFoundError, match=NOWHERE):
         discover_services(NOWHERE)
 
 
-def test_a_damaged_file_names_nobody(tmp_path: Any) -> None:
-    """Whoever connects says what is wrong with it (BROKER-031)."""
+def test_missing_or_corrupt_ca_file_yields_no_fingerprints(tmp_path: Any) -> None:
+    """The file error is reported later, when connecting (BROKER-031)."""
     assert read_ca_fingerprints(None) == []
     assert read_ca_fingerprints(tmp_path / "gone.pem") == []
     (tmp_path / "bad.pem").write_text("-----BEGIN CERTIFICATE-----\n!\n")

@@ -17,8 +17,8 @@ BRIDGE = ServiceRecord(site="hub", kind=PHONES, addresses=("10.0.0.1",), port=80
 @pytest.mark.parametrize(
     "told", [HUB, BARN, BRIDGE, ServiceRecord(site="x", port=1, join_port=8885)]
 )
-def test_what_is_told_is_read(told: ServiceRecord) -> None:
-    """As text records and back (BROKER-030)."""
+def test_service_record_round_trips_through_txt_records(told: ServiceRecord) -> None:
+    """BROKER-030."""
     records: dict[bytes, bytes | None] = {
         name.encode(): text.encode() for name, text in told.text_records().items()
     }
@@ -35,16 +35,16 @@ def test_what_is_told_is_read(told: ServiceRecord) -> None:
         {b"\xff": b"\xff"},
     ],
 )
-def test_nonsense_is_passed_over(records: dict[bytes, bytes | None]) -> None:
-    """Anybody may say anything there (BROKER-030)."""
+def test_malformed_records_are_ignored(records: dict[bytes, bytes | None]) -> None:
+    """BROKER-030."""
     assert parse_record(records, ["10.0.0.1"], 8883) is None
     assert parse_record({b"v": b"1", b"site": b"x"}, ["10.0.0.1"], None) is None
     odd = parse_record({b"v": b"1", b"site": b"x", b"join": b"\xb2"}, [], 1)
     assert odd == ServiceRecord(site="x", port=1)
 
 
-def test_what_strangers_say_is_harmless_to_show() -> None:
-    """No order to a terminal, no port that is none (BROKER-030)."""
+def test_control_characters_and_invalid_ports_are_stripped() -> None:
+    """BROKER-030."""
     records: dict[bytes, bytes | None] = {
         b"v": b"1",
         b"site": b"hub\x1b]0;owned\x07\nbarn\xe2\x80\xae",
@@ -56,21 +56,21 @@ def test_what_strangers_say_is_harmless_to_show() -> None:
     )
 
 
-def test_the_only_one_is_chosen() -> None:
-    """Bridges are no brokers (BROKER-031)."""
+def test_only_broker_is_selected_and_bridges_are_ignored() -> None:
+    """BROKER-031."""
     assert select_brokers([BRIDGE, HUB], None, []) == [HUB]
 
 
-def test_of_several_one_is_to_be_named() -> None:
-    """The message names them; a site or an authority is a choice (BROKER-031)."""
+def test_multiple_sites_require_a_site_name_or_ca_fingerprint() -> None:
+    """BROKER-031."""
     with pytest.raises(BrokerNotFoundError, match=r"barn, hub.*ROOST_SITE"):
         select_brokers([HUB, BARN], None, [])
     assert select_brokers([HUB, BARN], "barn", []) == [BARN]
     assert select_brokers([HUB, BARN], None, ["bb" * 32]) == [BARN]
 
 
-def test_one_site_may_be_told_of_twice() -> None:
-    """Each is tried: the certificate tells which is right (BROKER-031)."""
+def test_all_records_of_the_same_site_are_selected() -> None:
+    """The certificate determines which record is genuine (BROKER-031)."""
     copy = ServiceRecord(site="hub", addresses=("10.0.0.9",), port=8883)
     assert select_brokers([HUB, copy], "hub", []) == [HUB, copy]
 
@@ -84,9 +84,9 @@ def test_one_site_may_be_told_of_twice() -> None:
         ([HUB], "hub", ["cc" * 32], "ROOST_CA_FILE trusts.*found only hub"),
     ],
 )
-def test_what_is_missing_is_said(
+def test_no_matching_broker_raises_with_the_reason(
     seen: list[ServiceRecord], site: str | None, authorities: list[str], said: str
 ) -> None:
-    """Why none fits, and which there are (BROKER-031)."""
+    """BROKER-031."""
     with pytest.raises(BrokerNotFoundError, match=said):
         select_brokers(seen, site, authorities)

@@ -3,8 +3,7 @@
 from roost.chassis.mqtt.outgoing import PublishConfirmations
 
 
-def test_an_answer_is_heard_once() -> None:
-    """What was published with a packet id that is used again has an answer of its own."""
+def test_reused_packet_id_gets_a_separate_confirmation() -> None:
     answers, heard = PublishConfirmations(), list[str | None]()
     answers.expect(1, heard.append)
     answers.resolve(1, None)
@@ -13,8 +12,8 @@ def test_an_answer_is_heard_once() -> None:
     assert heard == [None, "no room"]
 
 
-def test_an_answer_before_its_message_is_kept() -> None:
-    """The network thread may be faster than the one that publishes."""
+def test_early_confirmation_is_delivered_once() -> None:
+    """The network thread may be faster than the publishing thread."""
     answers, heard = PublishConfirmations(), list[str | None]()
     answers.resolve(7, "refused")
     answers.expect(7, heard.append)
@@ -22,8 +21,7 @@ def test_an_answer_before_its_message_is_kept() -> None:
     assert heard == ["refused"]
 
 
-def test_an_answer_that_nobody_waits_for_is_used_up() -> None:
-    """It is not taken for the answer to the next message with that packet id."""
+def test_confirmation_without_a_callback_is_not_reused_for_the_next_message() -> None:
     answers, heard = PublishConfirmations(), list[str | None]()
     for early in (False, True):
         if early:

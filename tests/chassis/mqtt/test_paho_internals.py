@@ -68,26 +68,25 @@ def client() -> Iterator[paho.Client]:
 
 
 @pytest.mark.parametrize("name", METHODS)
-def test_a_private_method_takes_the_arguments_that_it_took(name: str) -> None:
+def test_private_method_signature_is_unchanged(name: str) -> None:
     """An override or a call with other arguments would fail in the middle of a connection."""
     method = getattr(paho.Client, name)
     assert [*inspect.signature(method).parameters][1:] == METHODS[name]
 
 
 @pytest.mark.parametrize("name", ATTRIBUTES)
-def test_a_private_attribute_is_of_the_kind_that_it_was(client: paho.Client, name: str) -> None:
-    """What is set under another name has no effect."""
+def test_private_attribute_type_is_unchanged(client: paho.Client, name: str) -> None:
+    """If paho renamed the attribute, setting it would have no effect."""
     assert isinstance(getattr(client, name), ATTRIBUTES[name])
 
 
-def test_an_arriving_packet_has_its_parts(client: paho.Client) -> None:
-    """``read_publish`` gets them by these names."""
+def test_incoming_packet_has_the_expected_keys(client: paho.Client) -> None:
+    """``read_publish`` depends on these keys."""
     parts = {"command", "packet", "have_remaining", "remaining_length", "to_process"}
     assert parts <= client._in_packet.keys()
 
 
 @pytest.mark.parametrize("kind", [BufferedClient, Client, DiscoveringClient])
-def test_each_override_is_in_the_list(kind: type[Any]) -> None:
-    """So that the tests above look at it: one that paho does not have is never called."""
+def test_every_override_is_covered_by_the_signature_check(kind: type[Any]) -> None:
     own = {name for name, value in vars(kind).items() if inspect.isfunction(value)}
     assert own & set(dir(paho.Client)) <= METHODS.keys()

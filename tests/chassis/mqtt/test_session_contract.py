@@ -133,8 +133,7 @@ def publish(session: SessionPort, message: Publish) -> str | None:
     return answers.get(timeout=DEADLINE_S)
 
 
-def test_a_message_arrives_as_it_was_sent(any_broker: Broker) -> None:
-    """Bytes, content type, correlation data and user properties are carried."""
+def test_payload_and_properties_arrive_unchanged(any_broker: Broker) -> None:
     reader, writer = any_broker.connect("reader"), any_broker.connect("writer")
     inbox = Inbox(reader)
     reader.subscribe("a/+", inbox)
@@ -152,8 +151,9 @@ def test_a_message_arrives_as_it_was_sent(any_broker: Broker) -> None:
     assert got.property("other") is None
 
 
-def test_retained_messages_come_on_subscribing(any_broker: Broker) -> None:
-    """A late reader gets the last message, marked as retained; clearing removes it."""
+def test_late_subscriber_receives_the_last_retained_message_unless_cleared(
+    any_broker: Broker,
+) -> None:
     writer = any_broker.connect("writer")
     publish(writer, Publish("a/b", b"1", retain=True))
     publish(writer, Publish("a/b", b"2", retain=True))
@@ -181,8 +181,8 @@ def test_retained_messages_can_be_declined(any_broker: Broker) -> None:
 
 # A simulated session starts only once, as its process does.
 @pytest.mark.parametrize("any_broker", ["memory", MOSQUITTO], indirect=True)
-def test_what_was_missed_can_be_declined(any_broker: Broker) -> None:
-    """Who reads sensors does not want yesterday's readings after a night without power."""
+def test_subscription_can_opt_out_of_offline_queueing(any_broker: Broker) -> None:
+    """A sensor consumer does not need stale readings after an outage."""
     reader, writer = any_broker.connect("reader"), any_broker.connect("writer")
     inbox = Inbox(reader)
     reader.subscribe("orders", inbox)
@@ -199,8 +199,7 @@ def test_what_was_missed_can_be_declined(any_broker: Broker) -> None:
     assert inbox.next().payload == b"3"
 
 
-def test_unsubscribed_topics_are_silent(any_broker: Broker) -> None:
-    """After unsubscribing nothing of that filter arrives."""
+def test_unsubscribe_stops_delivery(any_broker: Broker) -> None:
     session = any_broker.connect("one")
     inbox = Inbox(session)
     session.subscribe("a", inbox)
@@ -211,8 +210,7 @@ def test_unsubscribed_topics_are_silent(any_broker: Broker) -> None:
     assert inbox.next().topic == "b"
 
 
-def test_an_exact_topic_goes_before_a_filter(any_broker: Broker) -> None:
-    """A fetch of one topic gets its message although a wider filter covers it, too."""
+def test_exact_topic_takes_precedence_over_a_wildcard_filter(any_broker: Broker) -> None:
     session = any_broker.connect("one")
     wide, exact = Inbox(session), Inbox(session)
     session.subscribe("a/+", wide)
@@ -223,11 +221,10 @@ def test_an_exact_topic_goes_before_a_filter(any_broker: Broker) -> None:
     assert wide.next().topic == "a/c"
 
 
-def test_a_fetch_takes_no_standing_subscription_away(any_broker: Broker) -> None:
-    """Its end gives the filter back to who had it, who is told what is retained once more.
-
-    So a task may have as an input what its proplet listens to.
-    """
+def test_removing_a_temporary_subscription_restores_the_previous_handler(
+    any_broker: Broker,
+) -> None:
+    """This lets a task use a topic that its proplet subscribes to as an input."""
     session = any_broker.connect("one")
     standing, fetch = Inbox(session), Inbox(session)
     session.subscribe("a", standing, as_published=True)
@@ -254,16 +251,14 @@ def test_a_fetch_takes_no_standing_subscription_away(any_broker: Broker) -> None
     assert fetch.empty
 
 
-def test_a_wildcard_is_not_published(any_broker: Broker) -> None:
-    """It is a mistake of the sender's, and heard at once."""
+def test_publishing_to_a_wildcard_raises(any_broker: Broker) -> None:
     session = any_broker.connect("one")
     for topic in ("a/+", "#"):
         with pytest.raises(ValueError, match="opic"):
             session.publish(Publish(topic))
 
 
-def test_connected_is_told_with_a_generation(any_broker: Broker) -> None:
-    """Every connection has its number, and tokens of an older one acknowledge nothing."""
+def test_ack_token_from_an_earlier_connection_is_ignored(any_broker: Broker) -> None:
     session = any_broker.connect("one")
     inbox = Inbox(session, ack=False)
     session.subscribe("a", inbox)
@@ -273,8 +268,8 @@ def test_connected_is_told_with_a_generation(any_broker: Broker) -> None:
     assert session.connected
 
 
-def test_a_retain_flag_is_seen_where_orders_come(any_broker: Broker) -> None:
-    """An order may not be retained; elsewhere the flag tells what is old (WIRE-007)."""
+def test_retain_flag_is_preserved_only_with_as_published(any_broker: Broker) -> None:
+    """Services need the flag to reject retained requests (WIRE-007)."""
     session = any_broker.connect("one")
     inbox = Inbox(session)
     session.subscribe("order", inbox, as_published=True)
@@ -290,8 +285,8 @@ def test_a_retain_flag_is_seen_where_orders_come(any_broker: Broker) -> None:
     ]
 
 
-def test_what_finds_the_queue_full_waits_for_room(broker: Any) -> None:
-    """It was given up for good, whoever had filled the queue (WIRE-040)."""
+def test_publish_waits_when_the_send_queue_is_full(broker: Any) -> None:
+    """Regression: such messages were dropped permanently (WIRE-040)."""
     session = Session(BrokerSettings(broker=broker.url), "crowded", rng=random.Random(1))
     session._client.max_queued_messages_set(5)
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()

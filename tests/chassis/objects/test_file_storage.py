@@ -109,7 +109,7 @@ def test_a_committed_file_is_available_elsewhere(start, monkeypatch, long_upload
     )
 
 
-def test_a_returning_machine_does_not_trust_its_cache(start):
+def test_restarted_machine_ignores_stale_cached_files(start):
     """OBJ-005."""
     first = start("a")
     for name in ("same", "changed", "deleted"):
@@ -125,7 +125,7 @@ def test_a_returning_machine_does_not_trust_its_cache(start):
 
 
 @pytest.mark.parametrize(("damage", "problem"), [(None, "is missing"), (b"eno", "does not match")])
-def test_a_lost_object_is_never_used(start, objects, damage, problem):
+def test_missing_or_corrupt_object_raises_file_lost_error(start, objects, damage, problem):
     """OBJ-008."""
     first = start("a")
     first.write("1", b"one")
@@ -232,7 +232,7 @@ def test_a_slow_upload_cannot_undo_a_later_change(start, objects):
     assert second.read("rewritten") == b"new"
 
 
-def test_an_object_outlives_its_deletion_by_the_commit_and_the_grace_period(start, objects):
+def test_deleted_object_is_swept_only_after_commit_and_grace_period(start, objects):
     """OBJ-009."""
     process = start("a")
     process.write("1", b"one")
@@ -317,14 +317,14 @@ def test_every_takeover_sees_the_last_commit(start, objects, seed):
     assert sorted(objects.contents.values()) == sorted(current.values())
 
 
-def test_files_in_a_bucket_are_not_ignored(start, tmp_path, store):
+def test_start_without_blob_url_fails_if_files_are_in_a_bucket(start, tmp_path, store):
     """OBJ-010."""
     start("a")
     with pytest.raises(StateElsewhereError, match="in s3://bucket/site, but ROOST_BLOB_URL is not"):
         Process(tmp_path / "a", store)
 
 
-def test_local_files_are_not_ignored(start, tmp_path, store):
+def test_start_with_blob_url_fails_if_files_are_local(start, tmp_path, store):
     """OBJ-010."""
     Process(tmp_path / "a", store, is_state_shared=False).write("1", b"one")
     with pytest.raises(StateElsewhereError, match="roost store move --blob-url"):

@@ -68,7 +68,7 @@ def test_uploads_carry_the_checksum_that_object_lock_requires(server, size):
 @pytest.mark.parametrize(
     ("code", "hint"), [("InvalidRequest", "Not so"), ("VirtualHostDomainRequired", "=virtual")]
 )
-def test_a_refusal_explains_itself(server, code, hint):
+def test_refusal_error_includes_the_server_message_or_a_hint(server, code, hint):
     server.error = lambda _request: (400, code)
     with pytest.raises(ObjectStoreRefusedError, match=hint):
         server.store.delete("a")

@@ -78,7 +78,7 @@ def test_keys_are_listed_by_prefix_and_deleted_idempotently(either_store, s3_buc
         store.get("a/1", io.BytesIO())
 
 
-def test_a_failed_upload_leaves_nothing(store):
+def test_failed_upload_leaves_no_object_or_unfinished_upload(store):
     class FailingFile(io.BytesIO):
         def read(self, size=-1):
             if self.tell():
@@ -125,7 +125,7 @@ def test_the_doctor_checks_the_store(s3_bucket, monkeypatch, tmp_path):
     assert re.match("problem: .* check AWS_ACCESS_KEY_ID", check(s3_bucket.url()))
 
 
-def test_a_check_leaves_nothing(store):
+def test_store_check_deletes_its_probe_object(store):
     store.check("probe")
     assert list(store.keys("")) == []
 
@@ -139,7 +139,9 @@ def test_a_check_leaves_nothing(store):
         ({"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": ""}, "no credentials"),
     ],
 )
-def test_wrong_credentials_are_named_but_not_shown(s3_bucket, monkeypatch, variables, expected):
+def test_credential_error_names_the_variable_but_not_the_secret(
+    s3_bucket, monkeypatch, variables, expected
+):
     """OBJ-002. The fixture has turned the metadata lookup off."""
     for name, value in variables.items():
         monkeypatch.setenv(name, value)

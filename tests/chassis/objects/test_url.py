@@ -8,7 +8,7 @@ from roost.chassis.errors import InvalidSettingError
 from roost.chassis.objects.url import BlobUrl, parse_blob_url
 
 
-def test_all_parts_are_read():
+def test_bucket_prefix_and_options_are_parsed():
     """OBJ-001."""
     url = parse_blob_url("s3://roost/a/b/?endpoint=http://[::1]:8333&region=eu-west-1&grace_s=7")
     assert url == BlobUrl("roost", "a/b", "http://[::1]:8333", "eu-west-1", 7)
@@ -35,7 +35,7 @@ def test_all_parts_are_read():
         ("s3://[hunter2", "not a URL"),
     ],
 )
-def test_a_malformed_url_is_rejected_without_repeating_it(url, problem):
+def test_malformed_url_is_rejected_without_leaking_credentials(url, problem):
     """OBJ-002."""
     with pytest.raises(InvalidSettingError, match=problem) as raised:
         parse_blob_url(url)

@@ -9,8 +9,8 @@ from roost.chassis.errors import BrokerUnavailableError
 from tests.chassis.word_service import DEADLINE_S, ServiceHarness, Shout, Shouted
 
 
-def test_a_core_that_raises_sets_the_event_aside(harness: ServiceHarness) -> None:
-    """The event is kept for a person, acknowledged, and the next one is taken (WIRE-030)."""
+def test_event_that_raises_in_the_core_is_dead_lettered(harness: ServiceHarness) -> None:
+    """WIRE-030."""
     harness.start()
     harness.expect(("up", b"1"))
     harness.say(b"raise")
@@ -34,8 +34,8 @@ def test_refused_and_undecodable_messages_are_counted(harness: ServiceHarness) -
     assert value("roost_events_total", {"event": "message.refused", "reason": "malformed"}) == 1
 
 
-def test_an_effect_that_raises_is_tried_again_then_set_aside(harness: ServiceHarness) -> None:
-    """A passing failure is repaired; a lasting one does not loop, and is kept (WIRE-040)."""
+def test_failing_effect_is_retried_then_dead_lettered(harness: ServiceHarness) -> None:
+    """WIRE-040."""
     tries: dict[str, int] = {}
 
     def perform(shout: Shout) -> list[Any]:
@@ -60,11 +60,10 @@ def test_an_effect_that_raises_is_tried_again_then_set_aside(harness: ServiceHar
     harness.store.close()
 
 
-def test_an_effect_waits_for_the_broker_however_long(harness: ServiceHarness) -> None:
-    """It is no fault of the effect's, and nothing may be forgotten (WIRE-040).
-
-    Regression: what had to be cleared was given up when the broker was away for three minutes.
-    """
+def test_effect_is_retried_without_limit_while_the_broker_is_unavailable(
+    harness: ServiceHarness,
+) -> None:
+    """Regression: cleanup effects were abandoned after a three-minute broker outage (WIRE-040)."""
     tries = 0
 
     def perform(shout: Shout) -> list[Any]:
@@ -82,10 +81,10 @@ def test_an_effect_waits_for_the_broker_however_long(harness: ServiceHarness) ->
     assert harness.store.dead_letters() == []
 
 
-def test_a_publish_that_the_broker_refuses_is_set_aside(
+def test_publish_rejected_by_the_broker_is_dead_lettered(
     harness: ServiceHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is not tried again: the answer would be the same (WIRE-040)."""
+    """A retry would be rejected again (WIRE-040)."""
     harness.start()
     harness.expect(("up", b"1"))
     publish = harness.session.publish

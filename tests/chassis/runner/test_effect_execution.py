@@ -48,21 +48,21 @@ def done_with(
     return answers
 
 
-def test_waiting_for_the_broker_uses_up_no_tries(tmp_path: Path) -> None:
-    """A hiccup right after it came back is no reason to give up (WIRE-040)."""
+def test_broker_outage_does_not_consume_retries(tmp_path: Path) -> None:
+    """WIRE-040."""
     away: list[Exception] = [BrokerUnavailableError("no broker within 30 s")] * 9
     assert done_with(DiskHealth(tmp_path), [*away, OSError("hiccup")]) == [EffectResult(1)]
     (given_up,) = done_with(DiskHealth(tmp_path), [*away, *[OSError("planted")] * 5])
     assert given_up.problem == "Clear: OSError('planted')"
 
 
-def test_a_process_that_ends_gives_nothing_up(tmp_path: Path) -> None:
-    """It has no time for five tries; the next process has (WIRE-040)."""
+def test_failing_effect_is_not_abandoned_during_shutdown(tmp_path: Path) -> None:
+    """The next process retries the effect (WIRE-040)."""
     assert done_with(DiskHealth(tmp_path), [OSError("hiccup")] * 5, EffectPerformer.end) == []
 
 
-def test_a_broker_that_is_back_makes_no_room_on_the_disk(tmp_path: Path) -> None:
-    """What the runner cannot write is still to be told (WIRE-067)."""
+def test_broker_recovery_does_not_clear_a_disk_fault(tmp_path: Path) -> None:
+    """WIRE-067."""
     disk = DiskHealth(tmp_path)
     disk.failed(OSError("planted"))
     done_with(disk, [BrokerUnavailableError("no broker within 30 s")])

@@ -250,13 +250,10 @@ WORDS: Final = st.sampled_from([*GOOD, *GOOD, *SPOILED, *RAISED, *DEADLY])
 
 @examples(25)
 @given(words=st.lists(WORDS, max_size=40))
-def test_nothing_that_comes_ends_the_service_for_good(
+def test_valid_messages_apply_once_and_poison_messages_are_dead_lettered_once(
     words: list[str], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """Each good message counts once, each other one is set aside once, whole (WIRE-030, WIRE-048).
-
-    Of a message that ends the process it is known after a few deaths, whatever came beside it.
-    """
+    """A message that crashes the process is identified after a few crashes (WIRE-030, WIRE-048)."""
     harness = House(tmp_path_factory.mktemp("poison") / "state.sqlite")
     harness.send(words)
     harness.survive()
@@ -278,10 +275,10 @@ def test_nothing_that_comes_ends_the_service_for_good(
 
 
 @pytest.mark.parametrize("word", SPOILED)
-def test_what_cannot_be_written_changes_nothing(
+def test_unserializable_result_is_dead_lettered_without_a_state_change(
     harness: House, logged: list[Any], word: str
 ) -> None:
-    """Nor does it after a restart; what came before and after it counts (WIRE-048)."""
+    """WIRE-048."""
     harness.send(["a", word, "a"])
     harness.live()
     assert harness.counted() == {"a": 2}
@@ -302,8 +299,8 @@ def test_what_cannot_be_written_changes_nothing(
     assert len(harness.store.dead_letters()) == 1
 
 
-def test_what_is_set_aside_is_bounded(harness: House) -> None:
-    """So much of each, and the last thousand of them (WIRE-048)."""
+def test_dead_letters_are_bounded_in_count_and_size(harness: House) -> None:
+    """WIRE-048."""
     harness.send(["undecodable"] * 1100)
     harness.live()
     assert len(harness.store.dead_letters()) == 1000
@@ -313,8 +310,8 @@ def test_what_is_set_aside_is_bounded(harness: House) -> None:
     assert max(len(event) for _, event, _ in harness.store.dead_letters()) == 10_000
 
 
-def test_only_a_death_makes_a_service_careful(harness: House) -> None:
-    """Without one nothing is written down before a message is taken in (WIRE-049)."""
+def test_messages_are_tracked_only_after_a_crash(harness: House) -> None:
+    """WIRE-049."""
     for _ in range(2):
         harness.send("ab")
         harness.live()
@@ -330,8 +327,8 @@ def test_only_a_death_makes_a_service_careful(harness: House) -> None:
     assert len(harness.deaths()) == 3, "the process, and the group that it died amid"
 
 
-def test_who_came_with_a_deadly_message_is_not_blamed(harness: House) -> None:
-    """From the second death on each suspect goes alone (WIRE-049)."""
+def test_messages_batched_with_a_poison_message_are_still_processed(harness: House) -> None:
+    """After the second crash, each suspect message is processed alone (WIRE-049)."""
     harness.send(["a", "b", "crash", "c"])
     for life in range(1, 2 + MAX_CRASHES):
         with pytest.raises(Death):
@@ -345,8 +342,8 @@ def test_who_came_with_a_deadly_message_is_not_blamed(harness: House) -> None:
     assert why == f"the service crashed {MAX_CRASHES} times while processing this message"
 
 
-def test_a_deadly_message_that_comes_again_is_set_aside_again(harness: House) -> None:
-    """A retained one comes at each connect; it ends no process before one ends well (WIRE-049)."""
+def test_repeated_poison_message_is_dead_lettered_until_a_clean_shutdown(harness: House) -> None:
+    """A retained message is redelivered on every connect (WIRE-049)."""
     harness.send(["crash", "crash"])
     harness.survive()
     assert harness.lives == 2 + MAX_CRASHES
@@ -366,11 +363,8 @@ def test_a_deadly_message_that_comes_again_is_set_aside_again(harness: House) ->
         harness.live()
 
 
-def test_a_suspicion_ends(harness: House) -> None:
-    """With the first time that nothing happens, with the end of the care, or with a clean end.
-
-    So chance, which ends a process now here, now there, does not add up (WIRE-049).
-    """
+def test_crash_counts_are_cleared_on_success_or_after_the_watch_period(harness: House) -> None:
+    """Unrelated random crashes must not accumulate against a message (WIRE-049)."""
     harness.send(["crash", "a"])
     for _ in range(3):
         with pytest.raises(Death):
@@ -386,8 +380,8 @@ def test_a_suspicion_ends(harness: House) -> None:
     assert harness.deaths() == {PROCESS: 4}
 
 
-def test_a_full_disk_is_no_death(harness: House) -> None:
-    """What waits for room is tried again and again, and is begun once (WIRE-049, WIRE-067)."""
+def test_full_disk_retries_do_not_count_as_crashes(harness: House) -> None:
+    """WIRE-049, WIRE-067."""
     harness.live()
     harness.store.close()
     harness.full = 5 * MAX_CRASHES
@@ -400,8 +394,8 @@ def test_a_full_disk_is_no_death(harness: House) -> None:
     assert harness.store.dead_letters() == []
 
 
-def test_a_full_disk_and_then_a_death_are_one_death(harness: House) -> None:
-    """However often it was tried to take the message in (WIRE-049)."""
+def test_crash_after_full_disk_retries_counts_once(harness: House) -> None:
+    """WIRE-049."""
     harness.live()
     harness.store.close()
     harness.full = 2 * MAX_CRASHES
@@ -414,8 +408,8 @@ def test_a_full_disk_and_then_a_death_are_one_death(harness: House) -> None:
     assert harness.counted() == {"full": 1}
 
 
-def test_a_lack_of_memory_ends_the_process_and_blames_no_message(harness: House) -> None:
-    """It is the machine's: the message comes again (WIRE-049)."""
+def test_memory_error_exits_without_dead_lettering_the_message(harness: House) -> None:
+    """WIRE-049."""
     harness.send(["memory"])
     with pytest.raises(MemoryError):
         harness.live()
@@ -423,8 +417,7 @@ def test_a_lack_of_memory_ends_the_process_and_blames_no_message(harness: House)
     assert harness.store.dead_letters() == []
 
 
-def test_an_older_roosts_publish_that_cannot_be_sent_does_not_loop(harness: House) -> None:
-    """It is given up like one that the broker refuses, and its retained copy ends nobody."""
+def test_invalid_publish_stored_by_an_older_release_is_dead_lettered(harness: House) -> None:
     harness.live()
     with harness.store as store:
         store.add_to_outbox(Publish("fine"))

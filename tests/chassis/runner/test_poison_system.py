@@ -95,10 +95,10 @@ def await_answer(operator: Session, said: "queue.SimpleQueue[bytes]") -> None:
     pytest.fail("the service never answered")
 
 
-def test_a_service_outlives_the_message_that_kills_it(
+def test_service_dead_letters_poison_messages_and_continues(
     broker: Mosquitto, operator: Session, tmp_path: Path
 ) -> None:
-    """And one of which nothing can be stored; what came after both is taken in (WIRE-048, -049)."""
+    """WIRE-048."""
     said: queue.SimpleQueue[bytes] = queue.SimpleQueue()
 
     def take(received: ReceivedMessage, token: AckToken) -> None:

@@ -148,10 +148,10 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 @pytest.mark.parametrize("durable", [True, False])
 @pytest.mark.parametrize("problem", [None, "the broker refused it"])
-def test_a_publish_tells_when_it_is_answered(
+def test_requested_confirmation_arrives_only_after_the_broker_responds(
     shell: Shell, *, durable: bool, problem: str | None
 ) -> None:
-    """Not before, and whatever the answer is; only who asks is told (WIRE-046)."""
+    """WIRE-046."""
     shell.do(Publish("a", tell="one", durable=durable), Publish("b", durable=durable))
     assert shell.said == ()
     shell.session.answer(problem)
@@ -161,8 +161,8 @@ def test_a_publish_tells_when_it_is_answered(
     assert len(shell.store.dead_letters()) == (2 if durable and problem else 0)
 
 
-def test_an_answer_is_committed_with_its_publish(shell: Shell) -> None:
-    """A killed process loses both or none: the publish is made again, and tells (WIRE-046)."""
+def test_confirmation_is_committed_atomically_with_outbox_removal(shell: Shell) -> None:
+    """After a crash, the message is published and confirmed again (WIRE-046)."""
     shell.do(Publish("a", tell="one"))
     (entry,) = shell.store.outbox()
     assert entry.effect.tell == "one"
@@ -176,8 +176,8 @@ def test_an_answer_is_committed_with_its_publish(shell: Shell) -> None:
     assert (shell.said, shell.store.outbox()) == (("one: None",), [])
 
 
-def test_what_is_not_journalled_ends_with_the_process(shell: Shell) -> None:
-    """Its answer, too: who asked begins anew (WIRE-046)."""
+def test_non_durable_publish_is_neither_resent_nor_confirmed_after_a_crash(shell: Shell) -> None:
+    """WIRE-046."""
     shell.do(Publish("a", tell="one", durable=False))
     shell.kill()
     shell.start()
@@ -186,8 +186,8 @@ def test_what_is_not_journalled_ends_with_the_process(shell: Shell) -> None:
     assert (shell.said, len(shell.broker.published)) == ((), 1)
 
 
-def test_a_republished_topic_tells_nobody(shell: Shell) -> None:
-    """The copy of a retained topic is not the publish that asked (WIRE-008, WIRE-046)."""
+def test_republished_retained_message_is_not_confirmed_again(shell: Shell) -> None:
+    """WIRE-008, WIRE-046."""
     shell.do(Publish("a", b"1", retain=True, tell="one"))
     shell.session.answer()
     shell.settle()
@@ -200,9 +200,7 @@ def test_a_republished_topic_tells_nobody(shell: Shell) -> None:
     assert [message.topic for message in shell.broker.published] == ["a", "a"]
 
 
-def test_a_passing_timer_costs_no_commit(shell: Shell) -> None:
-    """Set, put off, cleared or fired; a restart forgets it."""
-
+def test_non_durable_timer_needs_no_commit_and_is_lost_on_restart(shell: Shell) -> None:
     def live() -> None:
         shell.do(*(SetTimer(key, 105.0, durable=False) for key in ("fires", "cleared", "late")))
         shell.do(SetTimer("late", 107.0, durable=False), ClearTimer("cleared"))
@@ -220,8 +218,8 @@ def test_a_passing_timer_costs_no_commit(shell: Shell) -> None:
     assert shell.store.timers() == {}
 
 
-def test_a_copy_that_is_on_its_way_is_not_queued_again() -> None:
-    """Thousands of them would be, each time that a broker comes back for a moment (WIRE-008)."""
+def test_in_flight_retained_copy_is_not_queued_again() -> None:
+    """Otherwise each brief reconnect would queue thousands of duplicates (WIRE-008)."""
     answers: list[Callable[[str | None], None]] = []
     session: Any = SimpleNamespace(publish=lambda _message, done: answers.append(done))
     nobody: Any = None

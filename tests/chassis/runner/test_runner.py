@@ -16,8 +16,7 @@ from roost.chassis.storage.store import Store
 from tests.chassis.word_service import DEADLINE_S, Count, ServiceHarness, Shout, Word, WordCore
 
 
-def test_event_to_effects_to_event(harness: ServiceHarness) -> None:
-    """A message changes a state, its effects are done, and their events come back."""
+def test_message_updates_state_and_effect_results_return_as_events(harness: ServiceHarness) -> None:
     harness.start()
     harness.expect(("up", b"1"))
     harness.say(b"hi")
@@ -27,7 +26,6 @@ def test_event_to_effects_to_event(harness: ServiceHarness) -> None:
 
 
 def test_states_survive_a_restart(harness: ServiceHarness) -> None:
-    """What was committed is there after the next start."""
     harness.start()
     harness.expect(("up", b"1"))
     harness.say(b"hi")
@@ -39,8 +37,7 @@ def test_states_survive_a_restart(harness: ServiceHarness) -> None:
     harness.expect(("count/hi", b"2"), ("loud/hi", b"HI"))
 
 
-def test_effects_left_by_a_crash_are_done_after_the_start(harness: ServiceHarness) -> None:
-    """What was committed and not done is carried out, for publishes and the service's effects."""
+def test_effects_pending_after_a_crash_run_on_startup(harness: ServiceHarness) -> None:
     with Store(harness.path, WordCore.kinds, WordCore.effects) as store:
         store.add_to_outbox(Publish("loud/left", b"\0\1", correlation=b"c"))
         store.add_to_outbox(Shout("left"))
@@ -77,10 +74,10 @@ def test_a_message_is_acknowledged_only_after_its_commit(
     harness.store.close()
 
 
-def test_what_decoding_wrote_is_durable_before_the_commit(
+def test_files_written_during_decoding_are_synced_before_the_commit(
     harness: ServiceHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Once for a group of messages; if it fails none of them is acknowledged (WIRE-016)."""
+    """The sync runs once per batch; if it fails, no message is acknowledged (WIRE-016)."""
     harness.build()
     happened: list[str] = []
     monkeypatch.setattr(harness.session, "ack", lambda _token: happened.append("acknowledged"))
@@ -115,8 +112,8 @@ def test_what_decoding_wrote_is_durable_before_the_commit(
     harness.store.close()
 
 
-def test_a_service_that_is_asked_to_end_leaves_what_waits(harness: ServiceHarness) -> None:
-    """Thousands of messages may wait; not acknowledged, they come again (WIRE-016)."""
+def test_stop_does_not_drain_the_queue(harness: ServiceHarness) -> None:
+    """The broker redelivers unacknowledged messages (WIRE-016)."""
     harness.build()
     for _ in range(1_000):
         harness.runner.post(Word(harness.clock(), "volatile"))
@@ -147,8 +144,8 @@ def test_timers_fire_once_and_survive_a_restart(harness: ServiceHarness) -> None
     harness.store.close()
 
 
-def test_what_one_timer_does_to_others_that_are_due_with_it_counts(harness: ServiceHarness) -> None:
-    """One that it cleared does not fire, one that it put off fires later (WIRE-033)."""
+def test_timer_can_clear_or_postpone_other_due_timers(harness: ServiceHarness) -> None:
+    """WIRE-033."""
     harness.build()
     harness.session.start()
     harness.runner.begin()
@@ -164,8 +161,8 @@ def test_what_one_timer_does_to_others_that_are_due_with_it_counts(harness: Serv
     harness.store.close()
 
 
-def test_what_came_while_the_disk_was_full_goes_before_timers(harness: ServiceHarness) -> None:
-    """A round had failed for want of what had come in time, and waited behind it (WIRE-067)."""
+def test_messages_received_while_the_disk_was_full_precede_timers(harness: ServiceHarness) -> None:
+    """Regression: a round timed out although its updates had arrived in time (WIRE-067)."""
     harness.build()
     harness.session.start()
     harness.runner.begin()
@@ -186,7 +183,7 @@ def test_what_came_while_the_disk_was_full_goes_before_timers(harness: ServiceHa
 
 
 def test_retained_topics_are_published_again_after_a_reconnect(harness: ServiceHarness) -> None:
-    """A broker that forgot everything gets the owner's retained topics back (WIRE-008)."""
+    """WIRE-008."""
     harness.start()
     harness.expect(("up", b"1"))
     harness.say(b"hi")
@@ -199,7 +196,6 @@ def test_retained_topics_are_published_again_after_a_reconnect(harness: ServiceH
 
 
 def test_volatile_states_are_not_stored(harness: ServiceHarness) -> None:
-    """Presence and the like live in memory only."""
     harness.start()
     harness.expect(("up", b"1"))
     harness.say(b"volatile")
@@ -208,8 +204,8 @@ def test_volatile_states_are_not_stored(harness: ServiceHarness) -> None:
     assert dict(harness.store.load_states()) == {("count", "hi"): Count(1)}
 
 
-def test_cold_states_are_looked_up_on_disk(harness: ServiceHarness) -> None:
-    """Within one turn, in later ones, and after a restart; none is kept in memory (WIRE-043)."""
+def test_cold_states_are_read_from_disk_and_not_cached(harness: ServiceHarness) -> None:
+    """WIRE-043."""
     harness.build()
     harness.session.start()
     for word in (b"once a", b"once b", b"once a"):
@@ -228,8 +224,8 @@ def test_cold_states_are_looked_up_on_disk(harness: ServiceHarness) -> None:
         harness.runner._states.all("once")
 
 
-def test_a_newer_state_is_refused(tmp_path: Path) -> None:
-    """A state written by a newer Roost is left alone, with the cure in the message (WIRE-041)."""
+def test_newer_state_schema_is_rejected_with_an_upgrade_hint(tmp_path: Path) -> None:
+    """WIRE-041."""
     store = Store(tmp_path / "s", {}, ())
     store._db.execute(f"PRAGMA user_version={SCHEMA_VERSION + 1}")
     store.close()
@@ -238,7 +234,7 @@ def test_a_newer_state_is_refused(tmp_path: Path) -> None:
 
 
 def test_retained_copies_expire(tmp_path: Path) -> None:
-    """An expired copy is not published again; a living one with the time that is left."""
+    """An unexpired copy is republished with its remaining lifetime."""
     store = Store(tmp_path / "s", {}, ())
     store.save_retained(Publish("short", b"1", retain=True, expiry_s=5), 100.0)
     store.save_retained(Publish("long", b"2", retain=True, expiry_s=50), 100.0)
@@ -252,8 +248,7 @@ def test_retained_copies_expire(tmp_path: Path) -> None:
     store.close()
 
 
-def test_lanes_keep_order(tmp_path: Path) -> None:
-    """Jobs of one lane run one after the other, also when one raises."""
+def test_jobs_in_a_lane_run_in_order_despite_exceptions(tmp_path: Path) -> None:
     from roost.chassis.runner.effect_execution import ThreadExecutor  # noqa: PLC0415
 
     executor = ThreadExecutor(4)

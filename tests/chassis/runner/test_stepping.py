@@ -117,8 +117,8 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     shell.store.close()
 
 
-def test_an_effect_that_nobody_carries_out_ends_the_process_at_once(shell: Shell) -> None:
-    """By its name, not on a worker thread that nobody hears (WIRE-047)."""
+def test_missing_effect_handler_raises_on_construction(shell: Shell) -> None:
+    """An error on a worker thread would go unnoticed (WIRE-047)."""
     with pytest.raises(MissingEffectHandlerError, match="no performer is registered for Ring"):
         Runner(
             BellCore(),
@@ -132,8 +132,7 @@ def test_an_effect_that_nobody_carries_out_ends_the_process_at_once(shell: Shell
         )
 
 
-def test_what_was_left_comes_before_what_the_start_says(shell: Shell) -> None:
-    """Order per topic outlives a restart: the start's publish is newer than the journal's."""
+def test_pending_outbox_messages_are_published_before_startup_messages(shell: Shell) -> None:
     with shell.store as store:
         store.add_to_outbox(Publish("bell", b"left"))
         store.add_to_outbox(Ring("left"))
@@ -153,10 +152,10 @@ def test_the_core_receives_the_unfinished_effects(
     assert events == [Started(shell.now, (Ring("left"),))]
 
 
-def test_nothing_that_was_left_is_done_before_the_start_is_written(
+def test_pending_effects_wait_for_the_startup_commit(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On a full disk the start waits, and so does what it may no longer want."""
+    """Startup may make the pending effects obsolete."""
     with shell.store as store:
         store.add_to_outbox(Publish("bell", b"left"))
 
@@ -172,8 +171,7 @@ def test_nothing_that_was_left_is_done_before_the_start_is_written(
     assert shell.said == [b"left", b"started"]
 
 
-def test_steps_do_one_thing_after_the_other(shell: Shell) -> None:
-    """Each step takes what waits, or what is due, or writes down what is done; then rests."""
+def test_each_step_processes_events_timers_or_completed_effects(shell: Shell) -> None:
     shell.runner.begin()
     assert shell.runner.waiting == 2, "connected, and the start's publish is acknowledged"
     assert shell.runner.step()
@@ -224,10 +222,10 @@ class LookingCore(BellCore):
 @pytest.mark.parametrize(
     ("letters", "ahead"), [("l", 1), ("ll", 2), ("lr", 1), ("r", 0), ("rl", 0), ("lrl", 1)]
 )
-def test_what_may_be_ahead_of_the_commit_is_and_keeps_its_lane(
+def test_pre_commit_effects_run_once_and_in_lane_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, letters: str, ahead: int
 ) -> None:
-    """A full disk delays the commit; nothing is done twice for that, nor out of order."""
+    """A full disk delays the commit in this test."""
     monkeypatch.setattr(f"{__name__}.BellCore", LookingCore)
     done: list[str] = []
     look = {Ring: lambda ring: done.append(ring.name), Look: lambda look: done.append(look.name)}

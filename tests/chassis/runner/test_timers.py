@@ -14,10 +14,10 @@ STEPS = st.one_of(
 
 
 @given(st.dictionaries(KEYS, TIMES), st.lists(STEPS, max_size=300))
-def test_timers_are_what_a_dictionary_would_be(
+def test_timers_match_a_dict_reference_model(
     begin: dict[str, float], steps: list[tuple[str, str, float]]
 ) -> None:
-    """Set, cleared and fired in any order: the earliest first, by key among equals."""
+    """Timers fire earliest first, with ties broken by key."""
     timers, plain = Timers(begin), dict(begin)
     for what, key, at in steps:
         if what == "set":
@@ -34,8 +34,7 @@ def test_timers_are_what_a_dictionary_would_be(
         assert timers.due_at == min(plain.values(), default=None)
 
 
-def test_a_timer_that_another_put_off_is_not_due() -> None:
-    """Whoever fires them asks for each, right before."""
+def test_postponed_or_cleared_timer_cannot_be_taken() -> None:
     timers = Timers({"a": 1.0, "b": 2.0, "c": 2.0})
     assert timers.due(3.0, 100) == [(1.0, "a"), (2.0, "b"), (2.0, "c")]
     timers.set("b", 9.0)
@@ -46,8 +45,7 @@ def test_a_timer_that_another_put_off_is_not_due() -> None:
     assert timers.due_at == 9.0
 
 
-def test_timers_that_move_leave_nothing_behind() -> None:
-    """What is kept is bounded by how many there are."""
+def test_rescheduling_keeps_the_heap_bounded() -> None:
     timers = Timers({})
     for number in range(10_000):
         timers.set("a", float(number))
@@ -55,8 +53,7 @@ def test_timers_that_move_leave_nothing_behind() -> None:
     assert timers.due(20_000.0, 100) == [(9_999.0, "a")]
 
 
-def test_of_many_that_are_due_the_first_come_first() -> None:
-    """The others stay due: a group of timers is no more than a group of messages."""
+def test_due_timers_are_returned_earliest_first_in_bounded_batches() -> None:
     timers = Timers({f"{number:03d}": float(number) for number in range(100)})
     seen = []
     while timers.due_at is not None:

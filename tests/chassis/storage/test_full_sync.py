@@ -52,7 +52,7 @@ def test_budget_charge_is_flushed(drive: Drive, tmp_path: Path) -> None:
 
 
 def test_used_masking_key_is_flushed(drive: Drive, tmp_path: Path) -> None:
-    """So is the directory entry of the new file."""
+    """The new file's directory entry is flushed too."""
     assert ReplayGuard(tmp_path / "once").claim("key", b"use")
     assert set(drive.flushed) == {tmp_path.stat().st_ino, (tmp_path / "once").stat().st_ino}
 

@@ -111,7 +111,7 @@ def test_a_site_uses_a_schema_that_an_administrator_created(postgresql):
         ("broker", "host:/state", 60, {"old", "new"}),
     ],
 )
-def test_only_a_server_replaces_a_silent_one_with_the_same_host_and_folder(
+def test_only_a_server_replaces_a_stale_server_with_the_same_host_and_folder(
     postgresql, role, place, silent_s, listed
 ):
     url = postgresql.new_database()
@@ -146,7 +146,7 @@ def test_required_channel_binding_refuses_a_login_without_it(postgresql):
 @pytest.mark.parametrize(
     "option", ["channel_binding=yes", "connect_timeout=soon", "target_session_attrs=standby"]
 )
-def test_an_invalid_value_is_named(option):
+def test_invalid_url_option_error_names_the_option_and_value(option):
     with pytest.raises(InvalidSettingError, match="{} must be .*{}".format(*option.split("="))):
         parse_store_url(f"postgresql://roost@localhost/roost?{option}")
 

@@ -85,8 +85,8 @@ def new(path: Path, *migrations: Migration) -> Store:
     return Store(path, {"thing": New, "other": Old}, (Act,), migrations)
 
 
-def test_older_states_become_present_ones(tmp_path: Path) -> None:
-    """Step by step, in their order; what no step names stays; once only (WIRE-045)."""
+def test_old_states_and_effects_are_migrated_once_in_order(tmp_path: Path) -> None:
+    """WIRE-045."""
     path = tmp_path / "state.sqlite"
     write_old(path)
     for _ in range(2):
@@ -101,8 +101,8 @@ def test_older_states_become_present_ones(tmp_path: Path) -> None:
         store.close()
 
 
-def test_only_the_missing_steps_are_taken(tmp_path: Path) -> None:
-    """A file of the version in between has taken the first step already (WIRE-045)."""
+def test_only_pending_migrations_are_applied(tmp_path: Path) -> None:
+    """WIRE-045."""
     path = tmp_path / "state.sqlite"
     write_old(path)
     Store(path, {"thing": Any, "other": Old}, (Act,), [RENAME]).close()  # type: ignore[dict-item]
@@ -111,8 +111,8 @@ def test_only_the_missing_steps_are_taken(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_new_file_needs_no_step(tmp_path: Path) -> None:
-    """It is of the present version from the start (WIRE-044)."""
+def test_new_state_file_needs_no_migration(tmp_path: Path) -> None:
+    """WIRE-044."""
     path = tmp_path / "state.sqlite"
     store = new(path, RENAME, MEASURE)
     with store:
@@ -124,8 +124,8 @@ def test_a_new_file_needs_no_step(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["state", "effect"])
-def test_a_step_that_fails_changes_nothing(tmp_path: Path, wrong: str) -> None:
-    """What it made is read before it is committed (WIRE-045)."""
+def test_failed_migration_is_rolled_back(tmp_path: Path, wrong: str) -> None:
+    """Migrated data is validated before the commit (WIRE-045)."""
     path = tmp_path / "state.sqlite"
     write_old(path)
     careless = {
@@ -184,10 +184,10 @@ def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 @examples(6, suppress_health_check=[HealthCheck.differing_executors])
 @given(above=st.integers(1, 2**31 - 1 - SCHEMA_VERSION), what=st.sampled_from(["tables", "states"]))
-def test_an_unknown_version_is_refused_and_left_alone(
+def test_newer_version_is_rejected_and_the_file_is_unchanged(
     template: Any, tmp_path_factory: pytest.TempPathFactory, above: int, what: str
 ) -> None:
-    """In words, with nothing changed, be it closed well or left by a kill (WIRE-041, WIRE-044)."""
+    """This holds after both a clean shutdown and a crash (WIRE-041, WIRE-044)."""
     folder = tmp_path_factory.mktemp("state")
     found = (SCHEMA_VERSION if what == "tables" else 1) + above
     statement = {

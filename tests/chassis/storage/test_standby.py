@@ -178,7 +178,7 @@ def test_partitioned_leader_exits_and_acknowledges_nothing(postgresql, start, cl
     assert standby.events("lease.revoked")
 
 
-def test_leader_with_a_full_disk_yields_only_to_a_standby_that_can_write(postgresql, start, client):
+def test_leader_with_a_full_disk_yields_only_to_a_writable_standby(postgresql, start, client):
     """STORE-017."""
     url = postgresql.new_store_url()
     leader, standby = start_pair(start, client, url, url)

@@ -34,8 +34,8 @@ def filled(path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["text", "torn", "overwritten"])
-def test_a_damaged_file_is_named(tmp_path: Path, damage: str) -> None:
-    """Before anything is read of it (WIRE-041)."""
+def test_corrupt_state_file_raises_on_open_with_a_restore_hint(tmp_path: Path, damage: str) -> None:
+    """WIRE-041."""
     path = tmp_path / "state.sqlite"
     filled(path)
     whole = path.read_bytes()
@@ -53,8 +53,8 @@ def test_a_damaged_file_is_named(tmp_path: Path, damage: str) -> None:
         opened(path)
 
 
-def test_a_state_that_no_longer_fits_is_named(tmp_path: Path) -> None:
-    """Another version of the service wrote it, or somebody by hand (WIRE-041)."""
+def test_invalid_stored_state_raises_corrupt_state_error(tmp_path: Path) -> None:
+    """WIRE-041."""
     path = tmp_path / "state.sqlite"
     with opened(path) as store:
         store.put(("count", "x"), Count(1))
@@ -64,8 +64,8 @@ def test_a_state_that_no_longer_fits_is_named(tmp_path: Path) -> None:
     store.close()
 
 
-def test_an_older_file_is_brought_up_to_date(tmp_path: Path) -> None:
-    """Once, and all that it holds stays, but for effects that are made anew anyway (WIRE-041)."""
+def test_older_schema_is_upgraded_and_keeps_its_data(tmp_path: Path) -> None:
+    """Only effects that are regenerated anyway are dropped (WIRE-041)."""
     path = tmp_path / "state.sqlite"
     with opened(path) as store:
         store.put(("count", "x"), Count(1))
@@ -85,8 +85,8 @@ def test_an_older_file_is_brought_up_to_date(tmp_path: Path) -> None:
         later.close()
 
 
-def test_an_effect_that_nobody_knows_is_named(tmp_path: Path) -> None:
-    """It must not be lost, and cannot be done (WIRE-041)."""
+def test_unknown_effect_type_raises_corrupt_state_error(tmp_path: Path) -> None:
+    """The effect can be neither executed nor discarded (WIRE-041)."""
     path = tmp_path / "state.sqlite"
     with Store(path, {}, (Count,)) as store:
         store.add_to_outbox(Count(1))
@@ -96,8 +96,8 @@ def test_an_effect_that_nobody_knows_is_named(tmp_path: Path) -> None:
     later.close()
 
 
-def test_a_service_with_a_damaged_state_does_not_start(tmp_path: Path) -> None:
-    """It ends with exit code 2 and one line, not with a traceback (WIRE-041)."""
+def test_service_with_corrupt_state_exits_with_code_2_and_no_traceback(tmp_path: Path) -> None:
+    """WIRE-041."""
     (tmp_path / "state.sqlite").write_bytes(b"this is no database" * 100)
     environment = {
         **os.environ,

@@ -41,8 +41,10 @@ def fetched(folder: BlobFolder, broker: MemoryBroker, manifest: Manifest, into: 
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_the_broker_is_not_asked(folder: BlobFolder, tmp_path: Path, size: int) -> None:
-    """It has no such blob, and the reader has it all the same (BLOB-015)."""
+def test_local_blob_is_read_without_the_broker(
+    folder: BlobFolder, tmp_path: Path, size: int
+) -> None:
+    """BLOB-015."""
     file, manifest = blob(tmp_path, size)
     folder.put(manifest, file)
     folder.put(manifest, file)  # as after a restart
@@ -54,10 +56,10 @@ def test_the_broker_is_not_asked(folder: BlobFolder, tmp_path: Path, size: int) 
 
 
 @pytest.mark.parametrize("harm", ["changed", "cut off", "longer", "empty"])
-def test_what_is_not_whole_comes_from_the_broker(
+def test_corrupt_local_blob_is_fetched_from_the_broker(
     folder: BlobFolder, tmp_path: Path, harm: str
 ) -> None:
-    """Whoever wrote the file may still write to it: the link leads to the same bytes (BLOB-015)."""
+    """The folder holds a link, so the original writer can still change the bytes (BLOB-015)."""
     file, manifest = blob(tmp_path, 2 * CHUNK_BYTES)
     whole, broker = file.read_bytes(), MemoryBroker()
     session = broker.session()
@@ -74,8 +76,8 @@ def test_what_is_not_whole_comes_from_the_broker(
     assert fetched(folder, broker, manifest, tmp_path / "copy") == whole
 
 
-def test_an_output_is_there_until_it_is_withdrawn(folder: BlobFolder, tmp_path: Path) -> None:
-    """It is offered by the number of its open file: its name may lead elsewhere by now."""
+def test_output_is_available_locally_until_withdrawn(folder: BlobFolder, tmp_path: Path) -> None:
+    """The file is offered by descriptor, because its path may have been replaced."""
     file = blob(tmp_path, INLINE_LIMIT + 1)[0]
     manifest = build_manifest("owner-1", file, chunk_bytes=folder.chunk_size(None))
     listed, transport = tmp_path / "offered", MemoryTransport()
@@ -92,8 +94,7 @@ def test_an_output_is_there_until_it_is_withdrawn(folder: BlobFolder, tmp_path: 
     assert not folder.copy(manifest, io.BytesIO())
 
 
-def test_without_a_folder_all_goes_through_the_broker(tmp_path: Path) -> None:
-    """So it is for devices, and where the folder cannot be used."""
+def test_missing_or_unusable_folder_provides_no_local_copy(tmp_path: Path) -> None:
     file, manifest = blob(tmp_path, 1)
     for folder in (BlobFolder(), BlobFolder(file / "no folder")):
         folder.put(manifest, file)
@@ -101,8 +102,8 @@ def test_without_a_folder_all_goes_through_the_broker(tmp_path: Path) -> None:
         folder.remove(manifest)
 
 
-def test_a_blob_is_linked_only_if_it_is_whole(folder: BlobFolder, tmp_path: Path) -> None:
-    """The link outlasts the blob; what is not the blob is left to the broker."""
+def test_blob_is_linked_only_if_intact(folder: BlobFolder, tmp_path: Path) -> None:
+    """The link survives removal of the blob."""
     source, manifest = blob(tmp_path, 1000)
     content, into = source.read_bytes(), tmp_path / "linked"
     assert not folder.link(manifest, into)

@@ -19,7 +19,7 @@ NEVER_S = 3600
 
 
 def test_only_the_first_message_of_a_topic_is_stored() -> None:
-    """Also once it was taken, so a flood holds no memory (BLOB-011)."""
+    """This also holds after the message is taken, so a flood uses no memory (BLOB-011)."""
     inbox = Inbox(["a", "b", "a"])
     for topic, payload in [("a", b"1"), ("a", b"2"), ("other", b"3")]:
         inbox.put(ReceivedMessage(topic, payload))
@@ -29,8 +29,7 @@ def test_only_the_first_message_of_a_topic_is_stored() -> None:
     assert inbox.take("a", 0) is None
 
 
-def test_a_reader_wakes_when_it_has_what_it_waits_for() -> None:
-    """One topic, while others are missing, or all of them."""
+def test_reader_wakes_when_its_awaited_topics_arrive() -> None:
     inbox = Inbox(["a", "b"])
 
     def put_once_waiting(topic: str) -> None:

@@ -48,8 +48,8 @@ def session() -> MemorySession:
     ("bytes_per_s", "expected"),
     [(25_000, MIN_WINDOW_BYTES + 50_000), (12_500_000, MAX_WINDOW_BYTES)],
 )
-def test_the_window_follows_the_link(bytes_per_s: int, expected: int) -> None:
-    """It holds two seconds of data, and shrinks when nothing arrives (BLOB-028)."""
+def test_window_size_adapts_to_link_throughput(bytes_per_s: int, expected: int) -> None:
+    """The window holds two seconds of data and shrinks when nothing arrives (BLOB-028)."""
     window = Window(0.0)
     for tick in range(100):
         window.record(bytes_per_s // 10, tick / 10)
@@ -90,10 +90,10 @@ def test_partial_files_are_bounded_in_bytes_and_age(tmp_path: Path) -> None:
     assert digits(tmp_path) == []
 
 
-def test_a_blob_that_does_not_fit_is_refused_at_once(
+def test_blob_larger_than_free_space_is_rejected_immediately(
     session: MemorySession, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Other downloads keep their files, as does this one (BLOB-026)."""
+    """All partial files are kept (BLOB-026)."""
     partials = PartialFiles(tmp_path)
     for digit in (1, 2):
         interrupt(partials, tmp_path, digit, 100)
@@ -167,7 +167,7 @@ def test_a_flooding_reader_neither_fills_memory_nor_starves_others(file: Path) -
     ],
 )
 def test_a_manifest_that_cannot_be_fetched_or_verified_is_rejected(fields: str) -> None:
-    """It needs a digest, and a source for its bytes (BLOB-018, BLOB-020)."""
+    """A manifest needs a digest and a source for its bytes (BLOB-018, BLOB-020)."""
     with pytest.raises(RejectedError, match="malformed"):
         Manifest.decode(f'{{"owner":"o",{fields}}}'.encode())
 
@@ -203,7 +203,7 @@ def test_a_pinned_blob_is_verified_with_sha256(
 def test_only_a_file_marked_as_trusted_is_not_hashed_again(
     session: MemorySession, file: Path, tmp_path: Path
 ) -> None:
-    """An owner's name does not mark it, and a reader gets a link only if it asks (BLOB-015)."""
+    """The owner's name implies no trust, and a reader gets a link only on request (BLOB-015)."""
     folder, into = BlobFolder(tmp_path / "blobs"), tmp_path / "copy"
     manifest = build_manifest("coordinator", file)
     file.write_bytes(bytes(manifest.size))

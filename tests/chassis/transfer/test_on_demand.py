@@ -140,8 +140,8 @@ def test_malformed_pieces_are_ignored(link: Link) -> None:
     link.fetch()
 
 
-def test_a_wrong_piece_leaves_no_file(link: Link) -> None:
-    """The digest is verified before the file is used (BLOB-018)."""
+def test_corrupt_piece_fails_verification_and_leaves_no_file(link: Link) -> None:
+    """BLOB-018."""
     link.source.write_bytes(bytes(1) + CONTENT[:-1])
     with pytest.raises(CorruptBlobError, match="does not match its digest"):
         link.fetch()
@@ -180,7 +180,7 @@ def test_missing_chunks_are_requested(link: Link) -> None:
 
 
 def test_concurrent_fetches_of_one_blob_do_not_interfere(link: Link, tmp_path: Path) -> None:
-    """They share a name, a session and a folder of partial files (BLOB-021)."""
+    """The fetches share a name, a session and a folder of partial files (BLOB-021)."""
     together, fetcher = threading.Barrier(3), link.fetcher()
 
     def fetch(name: str) -> bytes:
@@ -232,7 +232,7 @@ def test_a_prefix_needs_only_the_first_window(link: Link) -> None:
 
 
 def test_a_published_file_is_served_across_a_restart(link: Link, tmp_path: Path) -> None:
-    """It is served until the last list that names it is withdrawn (BLOB-027)."""
+    """The file is served until the last list that references it is withdrawn (BLOB-027)."""
     link.server.withdraw(link.manifest)
     transport, lists = MemoryTransport(), [tmp_path / "first", tmp_path / "second"]
     before = FilePublisher(transport, lambda: lists, server=link.server, on_demand_above=0)

@@ -87,7 +87,7 @@ def transfer(broker: Any, tmp_path: Path) -> Iterator[Transfer]:
 
 @pytest.mark.parametrize("on_demand", [True, False])
 def test_a_killed_reader_resumes(transfer: Transfer, *, on_demand: bool) -> None:
-    """Its successor downloads only the second half (BLOB-026)."""
+    """The restarted reader downloads only the second half (BLOB-026)."""
     manifest = transfer.manifest(on_demand=on_demand)
     transfer.serve(manifest)
     transfer.run_until_killed("reader")
@@ -95,7 +95,7 @@ def test_a_killed_reader_resumes(transfer: Transfer, *, on_demand: bool) -> None
     assert transfer.positions[0] >= SIZE // 2
 
 
-def test_a_reader_outlasts_a_killed_owner(transfer: Transfer) -> None:
+def test_download_survives_an_owner_restart(transfer: Transfer) -> None:
     """The owner's successor needs no state beyond the offer (BLOB-022, BLOB-024)."""
     manifest = transfer.manifest()
     with ThreadPoolExecutor(1) as pool:
@@ -105,7 +105,7 @@ def test_a_reader_outlasts_a_killed_owner(transfer: Transfer) -> None:
         fetch.result()
 
 
-def test_a_transfer_outlasts_a_killed_broker(transfer: Transfer, broker: Any) -> None:
+def test_download_survives_a_broker_restart(transfer: Transfer, broker: Any) -> None:
     """Both sides reconnect, and the reader requests the lost pieces again (BLOB-024)."""
     manifest, first = transfer.manifest(), broker.process
     transfer.serve(manifest)

@@ -192,7 +192,7 @@ def test_waiting_for_a_chunk_in_flight_can_be_cancelled(link: Downlink) -> None:
     assert link.session._filters == {}
 
 
-def test_a_large_piece_in_flight_outlasts_the_timeout(local_link: Downlink) -> None:
+def test_large_piece_in_flight_extends_the_timeout(local_link: Downlink) -> None:
     """A piece of 1 MiB takes 33 s at 256 kbit/s (BLOB-013)."""
     local_link.fetch()
     assert local_link.sent_bytes < 1.05 * len(CONTENT)
@@ -209,7 +209,7 @@ def test_a_silent_owner_gets_no_extra_time(local_link: Downlink, is_shared: bool
 
 
 def test_the_wait_for_a_large_piece_is_limited(local_link: Downlink) -> None:
-    """It gets one timeout for each chunk that it could hold (BLOB-013)."""
+    """The limit is one timeout for each chunk that the piece could hold (BLOB-013)."""
     local_link.slow_bytes_per_s = 1
     with pytest.raises(FetchTimeoutError, match="timed out"):
         local_link.fetch()

@@ -44,8 +44,8 @@ def blob(folder: Path, size: int) -> Path:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_blob_arrives_whole(memory: MemoryBroker, tmp_path: Path, size: int) -> None:
-    """A reader gets the owner's bytes, whatever their number (BLOB-003)."""
+def test_blob_of_any_size_arrives_intact(memory: MemoryBroker, tmp_path: Path, size: int) -> None:
+    """BLOB-003."""
     session = memory.session()
     session.start()
     path = blob(tmp_path, size)
@@ -72,8 +72,8 @@ def test_withdrawing_clears_every_topic(memory: MemoryBroker, tmp_path: Path) ->
     assert memory.retained == {}
 
 
-def test_a_wrong_chunk_is_found(memory: MemoryBroker, tmp_path: Path) -> None:
-    """A blob with a wrong chunk leaves no file, and the message names the blob (BLOB-005)."""
+def test_corrupt_chunk_raises_and_leaves_no_file(memory: MemoryBroker, tmp_path: Path) -> None:
+    """BLOB-005."""
     session = memory.session()
     session.start()
     path = blob(tmp_path, 2 * CHUNK_BYTES)
@@ -86,8 +86,8 @@ def test_a_wrong_chunk_is_found(memory: MemoryBroker, tmp_path: Path) -> None:
     assert [p.name for p in tmp_path.iterdir()] == ["blob"]
 
 
-def test_a_missing_chunk_is_named(memory: MemoryBroker, tmp_path: Path) -> None:
-    """A chunk that does not come ends the fetch with its number (BLOB-005)."""
+def test_missing_chunk_times_out_with_its_index(memory: MemoryBroker, tmp_path: Path) -> None:
+    """BLOB-005."""
     session = memory.session()
     session.start()
     path = blob(tmp_path, 2 * CHUNK_BYTES)
@@ -98,7 +98,9 @@ def test_a_missing_chunk_is_named(memory: MemoryBroker, tmp_path: Path) -> None:
         RetainedFetcher(session).fetch_blob(manifest, 0.05, tmp_path / "copy")
 
 
-def test_payloads_come_inline_or_as_a_blob(memory: MemoryBroker, tmp_path: Path) -> None:
+def test_fetch_payload_handles_inline_and_blob_payloads(
+    memory: MemoryBroker, tmp_path: Path
+) -> None:
     """A reader need not know how large a payload is (BLOB-002)."""
     session = memory.session()
     session.start()
@@ -121,8 +123,8 @@ def test_payloads_come_inline_or_as_a_blob(memory: MemoryBroker, tmp_path: Path)
         fetcher.fetch_topic("absent", 0.05)
 
 
-def test_the_newest_payload_is_fetched_once(memory: MemoryBroker, tmp_path: Path) -> None:
-    """Its chunks are gone, and it is there again, but for one that came before it (BLOB-017)."""
+def test_only_the_latest_payload_is_cached(memory: MemoryBroker, tmp_path: Path) -> None:
+    """BLOB-017."""
     session = memory.session()
     session.start()
     fetcher = RetainedFetcher(session)
@@ -152,8 +154,9 @@ def real(broker) -> Iterator[Session]:
     session.stop()
 
 
-def test_side_by_side_over_a_real_broker(real: Session, tmp_path: Path) -> None:
-    """Several readers of one session fetch the same blob at the same time."""
+def test_concurrent_fetches_of_a_blob_succeed_on_a_real_broker(
+    real: Session, tmp_path: Path
+) -> None:
     path = blob(tmp_path, 20 * CHUNK_BYTES + 7)
     manifest = build_manifest("owner-1", path)
     publish_all(real, blob_messages(manifest, path), DEADLINE_S)
@@ -172,16 +175,16 @@ def test_side_by_side_over_a_real_broker(real: Session, tmp_path: Path) -> None:
         assert (tmp_path / f"copy-{n}").read_bytes() == path.read_bytes()
 
 
-def test_what_is_larger_than_a_packet_is_refused_before_sending(real: Session) -> None:
-    """The broker's packet limit is known from its greeting; the connection stands (WIRE-019)."""
+def test_oversized_message_is_rejected_without_disconnecting(real: Session) -> None:
+    """The broker announces its packet limit in CONNACK (WIRE-019)."""
     with pytest.raises(BrokerRejectedError, match="the broker allows 4194304"):
         publish_all(real, [Publish("big", bytes(4_194_304))], DEADLINE_S)
     publish_all(real, [Publish("fits", bytes(4_194_304 - 1024))], DEADLINE_S)
     assert real.generation == 1
 
 
-def test_topics_that_hold_nothing_cost_one_wait_together(memory: MemoryBroker) -> None:
-    """And those that do hold something cost none."""
+def test_retained_topics_omits_topics_without_a_message(memory: MemoryBroker) -> None:
+    """All empty topics share a single timeout."""
     session = memory.session()
     session.start()
     memory.route(Publish("a", b"1", retain=True))
@@ -190,10 +193,10 @@ def test_topics_that_hold_nothing_cost_one_wait_together(memory: MemoryBroker) -
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_who_fetched_the_same_side_by_side_leaves_no_subscription(
+def test_concurrent_fetches_of_a_topic_leave_no_subscription(
     memory: MemoryBroker, first: int
 ) -> None:
-    """Regression: the broker sent a board its models again at each connect, until it restarted."""
+    """Regression: the broker resent a device's models on every connect."""
     session = memory.session()
     session.start()
     fetcher = RetainedFetcher(session)

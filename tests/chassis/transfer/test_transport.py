@@ -133,8 +133,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
         session.stop()
 
 
-def test_a_topic_is_fetched_into_a_file(site: Site, tmp_path: Path) -> None:
-    """What is there; what is not is said in time."""
+def test_topic_is_fetched_into_a_file_or_times_out(site: Site, tmp_path: Path) -> None:
     site.hold("given", b"payload")
     site.transport.fetch_topic("given", tmp_path / "into", WAIT_S)
     assert (tmp_path / "into").read_bytes() == b"payload"
@@ -143,8 +142,8 @@ def test_a_topic_is_fetched_into_a_file(site: Site, tmp_path: Path) -> None:
     assert not (tmp_path / "none").exists()
 
 
-def test_a_blob_is_fetched_unless_it_is_too_large(site: Site, tmp_path: Path) -> None:
-    """Its size is known before a byte of it comes (BLOB-009)."""
+def test_blob_is_fetched_only_within_the_size_limit(site: Site, tmp_path: Path) -> None:
+    """The size is checked before the download starts (BLOB-009)."""
     body = tmp_path / "body"
     body.write_bytes(b"x" * 300_000)
     sha256 = site.offer(body)
@@ -159,8 +158,8 @@ def test_a_blob_is_fetched_unless_it_is_too_large(site: Site, tmp_path: Path) ->
     assert into.read_bytes() == body.read_bytes()
 
 
-def test_a_fetch_in_vain_breaks_off(site: Site, tmp_path: Path) -> None:
-    """Whatever it is ready to wait, with a connection and without (TASK-079)."""
+def test_cancelled_fetch_stops_before_its_timeout(site: Site, tmp_path: Path) -> None:
+    """TASK-079."""
     into, transport = tmp_path / "into", site.transport.until(lambda: True)
     for leave in (site.leave, lambda: None):
         with pytest.raises(FetchTimeoutError):
@@ -171,8 +170,8 @@ def test_a_fetch_in_vain_breaks_off(site: Site, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
-def test_to_be_offline_is_not_to_miss_something(tmp_path: Path, *, comes_back: bool) -> None:
-    """The wait begins anew once there is a broker again, if that is not too late (TASK-081)."""
+def test_fetch_while_offline_waits_for_a_reconnect(tmp_path: Path, *, comes_back: bool) -> None:
+    """The timeout restarts if the broker returns within the reconnect window (TASK-081)."""
     broker = MemoryBroker()
     broker.route(Publish("given", b"payload", retain=True))
     session: Any = broker.session()
@@ -196,22 +195,21 @@ def test_to_be_offline_is_not_to_miss_something(tmp_path: Path, *, comes_back: b
     assert waited == [pytest.approx(RECONNECT_WINDOW_S, abs=60.0)]
 
 
-def test_what_was_sent_is_there(site: Site) -> None:
-    """In order, when ``send`` returns."""
+def test_send_publishes_all_messages_in_order_before_returning(site: Site) -> None:
     site.transport.send([Publish(f"out/{n}", b"x") for n in range(40)], WAIT_S)
     assert site.published() == [f"out/{n}" for n in range(40)]
 
 
-def test_what_is_too_large_is_refused(site: Site) -> None:
-    """Before it is sent: the broker would end the connection (WIRE-019)."""
+def test_oversized_message_is_rejected_before_sending(site: Site) -> None:
+    """The broker would close the connection (WIRE-019)."""
     with pytest.raises(PacketTooLargeError, match=rf"^out/1: .*\d+ bytes, .*{LIMIT}"):
         site.transport.send([Publish("out/1", b"x" * LIMIT), Publish("out/2")], WAIT_S)
     site.transport.send([Publish("out/3")], WAIT_S)
     assert site.published() == ["out/3"]
 
 
-def test_without_a_broker_nothing_is_handed_over(site: Site) -> None:
-    """It would wait in memory, once per try."""
+def test_send_consumes_no_messages_while_disconnected(site: Site) -> None:
+    """Otherwise each retry would queue another copy in memory."""
     taken = []
 
     def messages() -> Iterator[Publish]:
@@ -224,8 +222,7 @@ def test_without_a_broker_nothing_is_handed_over(site: Site) -> None:
     assert taken == []
 
 
-def test_the_prefix_counts() -> None:
-    """Regression: what was too large with it alone failed for another reason."""
+def test_topic_prefix_counts_toward_the_packet_limit() -> None:
     settings = BrokerSettings(broker="mqtt://127.0.0.1:1", topic_prefix="a/long/prefix/")
     session = Session(settings, "p1", rng=random.Random(1), clean=True)
     session.max_packet_bytes = packet_size("a/long/prefix/", Publish("to", b"x" * 10))
@@ -233,8 +230,8 @@ def test_the_prefix_counts() -> None:
     assert "the broker allows" in str(session.too_large(Publish("to", b"x" * 11)))
 
 
-def test_the_same_bytes_stay_while_another_list_names_them(tmp_path: Path) -> None:
-    """A blob goes with the last task that offers it, and only once (BLOB-006)."""
+def test_shared_blob_is_cleared_only_after_its_last_reference_is_withdrawn(tmp_path: Path) -> None:
+    """BLOB-006."""
     transport = MemoryTransport()
     source, lists = tmp_path / "file", [tmp_path / "one", tmp_path / "two"]
     source.write_bytes(b"x" * (INLINE_LIMIT + 1))
