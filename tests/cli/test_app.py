@@ -24,24 +24,22 @@ from tests.support.ports import free_port
 
 
 @pytest.mark.parametrize("command", [(), *((name,) for name in app._COMMANDS)])
-def test_every_command_explains_itself(
+def test_every_command_prints_help_and_exits_with_0(
     roost: Callable[..., CommandResult], command: tuple[str]
 ) -> None:
-    """`--help` works everywhere and ends with 0."""
     answer = roost(*command, "--help")
     assert answer.code == 0
     assert "Usage: roost" in answer.out
 
 
-def test_help_lists_what_each_command_says_of_itself(roost: Callable[..., CommandResult]) -> None:
-    """And the exit codes."""
+def test_top_level_help_lists_commands_and_exit_codes(roost: Callable[..., CommandResult]) -> None:
     out = roost("--help").out
     assert all(name in out for name in app._COMMANDS)
     assert "130 interrupted" in " ".join(out.split())
 
 
 def test_help_imports_neither_numpy_nor_pydantic() -> None:
-    """So that the command feels quick."""
+    """Heavy imports would slow down startup."""
     code = (
         "import sys; from roost.cli.app import main; main(['--help']);"
         "print([m for m in ('numpy','pydantic','paho','wasmtime') if m in sys.modules])"
@@ -75,10 +73,9 @@ def test_help_imports_neither_numpy_nor_pydantic() -> None:
         ("task", "launch", "blob:operator/x", "--deadline", "0"),
     ],
 )
-def test_usage_problems_end_with_2(
+def test_usage_errors_exit_with_2_and_print_only_to_stderr(
     roost: Callable[..., CommandResult], words: tuple[str, ...]
 ) -> None:
-    """And say what is wrong on stderr, nothing on stdout."""
     answer = roost(*words)
     assert answer.code == 2
     assert answer.err
@@ -94,27 +91,27 @@ def test_usage_problems_end_with_2(
         (("task", "launch", "blob:operator/x", "--memory-mb", "9"), '{"limits": 5}'),
     ],
 )
-def test_an_order_from_a_file_is_refused_in_words(
+def test_invalid_request_file_is_a_usage_error(
     roost: Callable[..., CommandResult], tmp_path: Path, words: tuple[str, ...], order: str
 ) -> None:
-    """Whatever its fields hold."""
     (tmp_path / "order.json").write_text(order)
     answer = roost(*words, "--file", "order.json")
     assert (answer.code, answer.out) == (2, "")
     assert answer.err.startswith("error: ")
 
 
-def test_a_folder_that_is_none_is_named_with_what_names_another(
+def test_missing_workload_folder_error_names_the_right_argument(
     roost: Callable[..., CommandResult],
 ) -> None:
-    """`roost workload check` has no --workloads, as `roost up` has."""
+    """Unlike `roost up`, `roost workload check` has no --workloads option."""
     assert roost("workload", "check", "nowhere").err.endswith("nowhere: specify one as FOLDER\n")
     answer = roost("up", "--workloads", "nowhere")
     assert answer.err.endswith("nowhere: specify one with --workloads\n")
 
 
-def test_no_broker_ends_with_3(roost: Callable[..., CommandResult]) -> None:
-    """For every command that needs one, with the cure."""
+def test_unreachable_broker_exits_with_3_and_suggests_roost_up(
+    roost: Callable[..., CommandResult],
+) -> None:
     broker = f"mqtt://127.0.0.1:{free_port()}"
     answer = roost("proplet", "list", "--broker", broker, "--json")
     assert answer.code == 3
@@ -122,11 +119,9 @@ def test_no_broker_ends_with_3(roost: Callable[..., CommandResult]) -> None:
     assert "roost up" in answer.json[0]["error"]
 
 
-def test_what_ctrl_c_says_can_be_pasted(
+def test_interrupt_prints_follow_up_commands_without_duplicate_options(
     roost: Callable[..., CommandResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With each option once."""
-
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
@@ -139,17 +134,15 @@ def test_what_ctrl_c_says_can_be_pasted(
     assert answer.err.strip().endswith("stop: roost proplet drain p --undo --state s")
 
 
-def test_usage_problems_in_json(roost: Callable[..., CommandResult]) -> None:
-    """Click's own as well."""
+def test_click_usage_errors_are_printed_as_json(roost: Callable[..., CommandResult]) -> None:
     answer = roost("round", "show", "--json")
     assert answer.code == 2
     assert answer.json == [{"error": "Missing argument 'ROUND_ID'.", "exit_code": 2}]
 
 
-def test_a_file_that_cannot_be_used_is_named(
+def test_file_error_is_reported_with_its_path_and_no_traceback(
     roost: Callable[..., CommandResult], tmp_path: Path
 ) -> None:
-    """Whichever command meets it, after what it has found so far; a traceback is for bugs."""
     (tmp_path / "state").write_text("no folder")
     answer = roost("doctor", "--state", "state")
     assert answer.code == 1
@@ -165,14 +158,13 @@ def test_a_file_that_cannot_be_used_is_named(
         ("ROOST_MDNS", "eth0", "problem"),
     ],
 )
-def test_the_doctor_looks_at_all_whatever_the_broker_s_settings(
+def test_doctor_reports_invalid_broker_settings_and_continues(
     roost: Callable[..., CommandResult],
     monkeypatch: pytest.MonkeyPatch,
     setting: str,
     value: str,
     level: str,
 ) -> None:
-    """Who asks it has something that is wrong: that is a finding, not the end."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setenv(setting, value)
     found = {finding["what"]: finding for finding in roost("doctor", "--json").json}
@@ -191,14 +183,12 @@ def test_the_doctor_looks_at_all_whatever_the_broker_s_settings(
         (BrokenPipeError(errno.EPIPE, "head has enough"), 0),
     ],
 )
-def test_how_a_command_ends_decides_the_exit_code(
+def test_exception_type_determines_the_exit_code(
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
     raised: BaseException,
     code: int,
 ) -> None:
-    """One table for all commands."""
-
     def fail(*_: object, **__: object) -> None:
         raise raised
 
@@ -209,14 +199,12 @@ def test_how_a_command_ends_decides_the_exit_code(
 
 
 @pytest.mark.parametrize("text", ["r-1", "a", "A.b_c-d", "e:0001", "x" * 64])
-def test_ids_that_the_wire_takes(text: str) -> None:
-    """Derived ones included."""
+def test_valid_ids_are_accepted(text: str) -> None:
     assert require_id("round", text) == text
 
 
 @pytest.mark.parametrize("text", ["", "-a", "a/b", "a b", "x" * 65, "a:", "+", "ä"])
-def test_ids_that_it_does_not_take(text: str) -> None:
-    """They are refused before anything is sent."""
+def test_invalid_ids_are_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="invalid round id"):
         require_id("round", text)
 
@@ -229,8 +217,8 @@ class Terminal(io.StringIO):
         return True
 
 
-def test_what_devices_say_gives_a_terminal_no_orders() -> None:
-    """A guest's own words reach a person, who has colours and lines, and no clipboard of theirs."""
+def test_terminal_control_sequences_are_escaped_except_colors() -> None:
+    """Guest output must not be able to clear the screen or write to the clipboard."""
     people, programs = io.StringIO(), io.StringIO()
     words = "\x1b[31mred\x1b[0m\ttab\n\x1b]52;c;b3duZWQ=\x07 \x1b[2J\r\x9b2J é"
     out = CommandOutput(out=people, err=programs)
@@ -245,8 +233,7 @@ def test_what_devices_say_gives_a_terminal_no_orders() -> None:
     assert not set("\x07\r\x9b") & set(shown)
 
 
-def test_notes_are_kept_with_json() -> None:
-    """On standard error, one object a line, so that results stay alone on standard output."""
+def test_json_mode_writes_notes_to_stderr_and_results_to_stdout() -> None:
     results, notes = io.StringIO(), io.StringIO()
     out = CommandOutput(as_json=True, out=results, err=notes)
     out.note("round r-1 was started before")
@@ -255,8 +242,7 @@ def test_notes_are_kept_with_json() -> None:
     assert json.loads(results.getvalue()) == {"round": "r-1"}
 
 
-def test_a_table_is_aligned_for_people_and_whole_for_programs() -> None:
-    """JSON has the columns that people are not shown."""
+def test_table_is_aligned_as_text_and_has_all_columns_as_json() -> None:
     rows: list[dict[str, object]] = [
         {"name": "a", "size": 1234, "none": None, "hidden": [1]},
         {"name": "long", "size": 0.123456, "none": ["b", "c"]},
@@ -268,8 +254,7 @@ def test_a_table_is_aligned_for_people_and_whole_for_programs() -> None:
     assert [json.loads(line) for line in programs.getvalue().splitlines()] == rows
 
 
-def test_a_long_message_is_cut_for_people() -> None:
-    """The line stays readable; programs get all of it."""
+def test_long_message_is_truncated_in_text_but_not_in_json() -> None:
     people, programs = io.StringIO(), io.StringIO()
     rows = [{"round": "r", "message": "x" * 300}]
     CommandOutput(out=people).table(("round", "message"), rows, empty="")
@@ -278,16 +263,14 @@ def test_a_long_message_is_cut_for_people() -> None:
     assert "x" * 300 in programs.getvalue()
 
 
-def test_an_empty_table_says_so_to_people_only() -> None:
-    """A program gets no line."""
+def test_empty_table_prints_a_notice_only_in_text_mode() -> None:
     people, programs = io.StringIO(), io.StringIO()
     CommandOutput(out=people).table(("name",), [], empty="nothing yet")
     CommandOutput(as_json=True, out=programs).table(("name",), [], empty="nothing yet")
     assert (people.getvalue(), programs.getvalue()) == ("nothing yet\n", "")
 
 
-def test_progress_is_rewritten_on_a_terminal_and_gone_before_the_answer() -> None:
-    """And never in the way of a pipe or of JSON."""
+def test_status_line_appears_only_on_a_terminal_and_is_cleared_before_output() -> None:
     err, out = Terminal(), io.StringIO()
     output = CommandOutput(out=out, err=err)
     output.status("waiting")

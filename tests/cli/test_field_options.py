@@ -56,8 +56,7 @@ def made(**given: Any) -> dict[str, Any]:
     return given
 
 
-def test_an_option_is_as_its_field() -> None:
-    """Its type, bounds and default come from there; a field without words has its description."""
+def test_option_takes_type_bounds_default_and_help_from_its_field() -> None:
     free, late, time, labels, tries = (each for each in made.params)
     context = click.Context(made)
     assert isinstance(free, click.Option)
@@ -74,19 +73,17 @@ def test_an_option_is_as_its_field() -> None:
 @pytest.mark.parametrize(
     "words", [["--free", "-1"], ["--time", "0"], ["--time", "61"], ["--on-time", "wait"]]
 )
-def test_what_the_field_refuses_is_refused(words: list[str]) -> None:
-    """Before anything is sent."""
+def test_option_rejects_values_that_violate_field_constraints(words: list[str]) -> None:
     with pytest.raises(click.BadParameter):
         made.main(words, standalone_mode=False)
 
 
-def test_an_option_that_is_left_out_says_nothing() -> None:
-    """So that a file or the service decides."""
+def test_omitted_options_have_no_value() -> None:
+    """This lets a request file or the service supply the value."""
     assert set(made.main([], standalone_mode=False).values()) == {None, ()}
 
 
-def test_an_option_changes_one_field_of_a_part() -> None:
-    """What a file says of the others stays."""
+def test_nested_option_overrides_only_its_own_field() -> None:
     said = {"health__interval_s": 60.0, "health__program": None, "env": {}, "priority": 0}
     file = {"health": {"interval_s": 5, "retries": 2}, "env": {"A": "1"}}
     assert merge_nested_options(said, file) == {
@@ -100,14 +97,12 @@ def test_an_option_changes_one_field_of_a_part() -> None:
 
 
 @pytest.mark.parametrize("group", [rounds.group, experiment.group], ids=["round", "experiment"])
-def test_each_field_of_a_rounds_policy_has_an_option(group: click.Group) -> None:
-    """Or it is listed why not."""
+def test_every_round_policy_field_has_an_option_or_an_exemption(group: click.Group) -> None:
     names = {each.name for each in group.commands["start"].params}
     assert set(RoundPolicy.model_fields) - names == set(FIELDS_WITHOUT_OPTION)
 
 
-def test_each_field_of_a_rounds_policy_can_be_said_in_python() -> None:
-    """Under the name that it has there."""
+def test_round_policy_fields_are_available_in_the_python_api() -> None:
     said: Any = dict.fromkeys(Policy.__annotations__, ())
     assert set(RoundPolicy.model_fields) - set(round_options_to_fields(said)) == {
         "max_samples",
@@ -116,14 +111,13 @@ def test_each_field_of_a_rounds_policy_can_be_said_in_python() -> None:
 
 
 def test_each_field_of_a_task_request_has_an_option() -> None:
-    """Or is said by others, or by arguments."""
+    """Fields that are set in another way are exempt."""
     names = {str(each.name).partition("__")[0] for each in task.group.commands["run"].params}
     by_others = {"selector": "--on", "v": "the message's version", "requested_by": "the manager"}
     assert set(TaskRequest.model_fields) - names == set(by_others)
 
 
-def test_options_that_say_the_same_are_hidden() -> None:
-    """They work as before."""
+def test_redundant_options_are_hidden() -> None:
     params = {each.name: each for each in task.group.commands["run"].params}
     hidden = [name for name, each in params.items() if getattr(each, "hidden", False)]
     assert hidden == ["proplet", "labels"]

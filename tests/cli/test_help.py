@@ -54,16 +54,14 @@ def problems(option: click.Option, context: click.Context) -> Iterator[str]:
 
 
 @every_command
-def test_each_option_says_what_it_does(name: str) -> None:
-    """In a sentence that names its subject, with the default where click puts it."""
+def test_every_option_has_a_help_sentence_and_shows_its_default(name: str) -> None:
     context = COMMANDS[name]
     found = {each.opts[0]: list(problems(each, context)) for each in options(context)}
     assert {option: wrong for option, wrong in found.items() if wrong} == {}
 
 
 @every_command
-def test_each_command_says_what_it_does(name: str) -> None:
-    """Its help begins with a sentence, which lists of commands show whole."""
+def test_every_command_help_starts_with_a_clear_sentence(name: str) -> None:
     text = COMMANDS[name].command.help or ""
     first = text.strip().partition("\n\n")[0]
     assert re.match(r"[A-Z]", first)
@@ -71,8 +69,7 @@ def test_each_command_says_what_it_does(name: str) -> None:
     assert not VAGUE.search(text)
 
 
-def test_a_hidden_default_is_found() -> None:
-    """The rules see what they are for: a default in the text, and a text without a verb's place."""
+def test_help_check_detects_bad_text_and_a_hidden_default() -> None:
     option = click.Option(["--port"], help="Of the broker; a free one")
     assert len(list(problems(option, ROOT))) == 2
     plain = click.Option(["--port"], default=1883, show_default=False, help="Port of the broker.")

@@ -64,7 +64,7 @@ def test_doctor_names_the_local_network_permission(is_mac):
     assert ("Local Network" in str(finding)) == is_mac
 
 
-def test_killing_a_group_of_zombies_is_no_error(monkeypatch):
+def test_killing_a_zombie_group_ignores_permission_error(monkeypatch):
     killpg = Mock(side_effect=PermissionError(errno.EPERM, os.strerror(errno.EPERM)))
     monkeypatch.setattr(os, "killpg", killpg)
     child = ChildProcess(ProcessSpec("manager", ()))
@@ -73,7 +73,7 @@ def test_killing_a_group_of_zombies_is_no_error(monkeypatch):
     killpg.assert_called_once_with(123, signal.SIGKILL)
 
 
-def test_signalling_a_zombie_is_no_error():
+def test_signalling_a_zombie_ignores_permission_error():
     child = ChildProcess(ProcessSpec("manager", ()))
     child.process = Mock(send_signal=Mock(side_effect=PermissionError))
     child.signal(signal.SIGTERM)

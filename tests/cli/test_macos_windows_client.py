@@ -71,8 +71,9 @@ def ends(ended: subprocess.CompletedProcess[str]) -> dict[str, int]:
 
 @pytest.mark.system
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_commands_talk_to_a_roost(system: str, running: RunningRoost, tmp_path: Path) -> None:
-    """Tasks, rounds, experiments, models and tables; the Roost itself runs on Linux."""
+def test_client_commands_work_against_a_linux_deployment(
+    system: str, running: RunningRoost, tmp_path: Path
+) -> None:
     app = wasm(tmp_path, GREETER.replace("CODE", "0")).read_bytes()
     (tmp_path / "fruit.csv").write_text("weight,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")
     lines = (
@@ -89,15 +90,17 @@ def test_commands_talk_to_a_roost(system: str, running: RunningRoost, tmp_path: 
 
 @pytest.mark.system
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_python_talks_to_a_roost(system: str, running: RunningRoost, tmp_path: Path) -> None:
-    """`roost.client`, and a script with `roost.train`, which trains there as by hand."""
+def test_python_client_and_training_script_work(
+    system: str, running: RunningRoost, tmp_path: Path
+) -> None:
     ended = play(system, FROM_PYTHON, tmp_path, ROOST_BROKER=broker_of(running))
     assert ended.returncode == 0, ended.stderr
 
 
 @pytest.mark.parametrize(("system", "way_on"), [("darwin", "in a container"), ("win32", "in WSL")])
-def test_what_needs_linux_says_so(system: str, way_on: str, tmp_path: Path) -> None:
-    """In one sentence, whatever else the line says."""
+def test_linux_only_commands_fail_with_a_platform_hint(
+    system: str, way_on: str, tmp_path: Path
+) -> None:
     lines = NOT_ON_WINDOWS if system == "win32" else NEED_LINUX
     ended = play(system, SEVERAL, tmp_path, lines)
     assert ends(ended) == dict.fromkeys(lines, 2), ended.stderr
@@ -108,8 +111,7 @@ def test_what_needs_linux_says_so(system: str, way_on: str, tmp_path: Path) -> N
         assert f"needs Linux: run it {way_on}" in told
 
 
-def test_data_for_a_device_goes_to_a_folder_first(tmp_path: Path) -> None:
-    """No proplet runs there that could have it."""
+def test_import_for_a_proplet_on_windows_suggests_the_data_option(tmp_path: Path) -> None:
     (tmp_path / "fruit.csv").write_text("weight,kind\n0.9,pear\n0.2,apple\n")
     line = "data import fruit.csv --label kind --proplet proplet-1"
     ended = play("win32", SEVERAL, tmp_path, [line])
@@ -117,8 +119,8 @@ def test_data_for_a_device_goes_to_a_folder_first(tmp_path: Path) -> None:
     assert "--data DIR" in ended.stderr
 
 
-def test_a_schedule_goes_by_no_wrong_zone(tmp_path: Path) -> None:
-    """Windows has names of its own for time zones; UTC would be hours away."""
+def test_undetectable_time_zone_on_windows_requires_the_zone_option(tmp_path: Path) -> None:
+    """Windows has its own zone names, and a fallback to UTC could be hours off."""
     program = (
         "from pathlib import Path\nfrom roost.client import time_zone as zone\n"
         "zone._LOCAL_TIME = zone._ZONE_NAME = Path('nowhere')\nprint(zone.local_time_zone())"

@@ -46,8 +46,7 @@ def away() -> PropletState:
     )  # fmt: skip
 
 
-def test_a_board_that_is_away_is_told_with_since_when_and_why() -> None:
-    """Regression: the list, the doctor and top said `offline`, and nowhere since when."""
+def test_offline_device_is_shown_with_time_and_reason_in_every_view() -> None:
     site = ReadModel()
     tell(site, PRESENCE, card(OFFLINE))
     tell(site, PROPLET_STATE, away())
@@ -67,8 +66,7 @@ def test_a_board_that_is_away_is_told_with_since_when_and_why() -> None:
     assert shown.model_dump()["since"] == BACK_S - (3 * 60 + 28) * 60
 
 
-def test_a_board_that_the_broker_forgot_stays_in_the_list() -> None:
-    """Regression: after the broker lost its store, a board that was away then was in no list."""
+def test_device_stays_listed_after_the_broker_loses_its_presence() -> None:
     site = ReadModel()
     tell(site, PROPLET_STATE, away())
     (row,) = proplet_rows(site)
@@ -82,8 +80,8 @@ def test_a_board_that_the_broker_forgot_stays_in_the_list() -> None:
     assert proplet_rows(site) == []
 
 
-def test_an_old_presence_does_not_hide_that_a_board_is_away() -> None:
-    """A broker that lost power keeps `online`; whoever shows life is there, whatever was known."""
+def test_stale_online_presence_is_ignored_until_telemetry_arrives() -> None:
+    """A broker that lost power still retains the `online` presence."""
     site = ReadModel()
     tell(site, PRESENCE, card())
     tell(site, PROPLET_STATE, away())
@@ -93,8 +91,7 @@ def test_an_old_presence_does_not_hide_that_a_board_is_away() -> None:
     assert (row["status"], row["since"]) == ("online", None)
 
 
-def test_a_board_that_is_back_says_for_a_day_why_it_went() -> None:
-    """Whoever comes in the morning sees what happened at night."""
+def test_last_outage_is_shown_for_a_day_after_reconnecting() -> None:
     site = ReadModel()
     tell(site, PRESENCE, card())
     state = PropletState(
@@ -114,7 +111,7 @@ def test_a_board_that_is_back_says_for_a_day_why_it_went() -> None:
 
 
 @pytest.mark.parametrize("left_at", [BACK, "2026-01-06T05:39:59+00:00"])
-def test_an_outage_without_length_is_not_reported(left_at):
+def test_zero_length_outage_is_not_reported(left_at):
     """After a server restart the last will and the presence arrive together."""
     site = ReadModel()
     tell(site, PRESENCE, card())
@@ -124,8 +121,7 @@ def test_an_outage_without_length_is_not_reported(left_at):
     assert format_last_outage(row, BACK_S) is None
 
 
-def test_two_boards_with_one_name_are_named() -> None:
-    """Regression: they took turns, and the list and the doctor said that all was well."""
+def test_duplicate_device_name_is_reported_in_list_doctor_and_dashboard() -> None:
     site = ReadModel()
     tell(site, PRESENCE, card())
     state = PropletState(proplet_id="roof", status=ONLINE, rivals_at=SINCE, card=card())

@@ -23,8 +23,7 @@ with StateDir.at(sys.argv[1]).locked():
 """
 
 
-def test_a_second_supervisor_is_told_who_runs(state: StateDir) -> None:
-    """With the pid and the ways out; afterwards the folder is free again."""
+def test_second_supervisor_is_rejected_with_the_running_pid(state: StateDir) -> None:
     argv = [sys.executable, "-c", HOLD, str(state.root)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
@@ -39,16 +38,14 @@ def test_a_second_supervisor_is_told_who_runs(state: StateDir) -> None:
         assert (state.root / "lock").read_text() == f"{os.getpid()}\n"
 
 
-def test_a_folder_that_cannot_be_written_is_a_usage_problem(tmp_path: Path) -> None:
-    """A file stands where the folder should be."""
+def test_unwritable_state_folder_is_a_usage_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     folder = StateDir.at(tmp_path / "file" / "state")
     with pytest.raises(UsageError, match="choose another with --state"), folder.locked():
         pass
 
 
-def test_an_instance_is_read_as_it_was_written(state: StateDir) -> None:
-    """What another version wrote, or nobody, is nothing."""
+def test_instance_file_round_trips_and_reads_as_none_if_missing_or_invalid(state: StateDir) -> None:
     assert state.read_instance() is None
     state.root.mkdir()
     instance = LocalInstance(7, "mqtt://127.0.0.1:1", "embedded", 1, 3)
@@ -60,15 +57,14 @@ def test_an_instance_is_read_as_it_was_written(state: StateDir) -> None:
     assert state.read_instance() is None
 
 
-def test_proplets_are_listed_by_number(state: StateDir) -> None:
-    """Ten comes after nine."""
+def test_proplet_names_are_sorted_numerically(state: StateDir) -> None:
     for name in ("proplet-10", "proplet-9", "camera", "proplet-1"):
         state.proplet(name).mkdir(parents=True)
     assert state.proplet_names() == ["camera", "proplet-1", "proplet-9", "proplet-10"]
 
 
-def test_what_was_not_said_comes_from_the_last_instance(state: StateDir, tmp_path: Path) -> None:
-    """So `roost up` after a demo finds the same port and proplets."""
+def test_omitted_options_default_to_the_last_instance(state: StateDir, tmp_path: Path) -> None:
+    """`roost up` after a demo reuses the same port and proplets."""
     fresh = LocalRoost.plan(state, workloads=str(tmp_path))
     assert (len(fresh.proplets), fresh.port) == (3, 1883)
     state.root.mkdir()
@@ -79,10 +75,9 @@ def test_what_was_not_said_comes_from_the_last_instance(state: StateDir, tmp_pat
     assert (told.proplets, told.port) == (("proplet-1",), 5555)
 
 
-def test_logs_are_moved_aside_when_they_grow(
+def test_logs_are_rotated_at_the_size_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A folder holds at most twice the limit."""
     monkeypatch.setattr("roost.supervisor.processes.log_sink._ROTATE_AT_BYTES", 50)
     sink = LogSink(tmp_path, None, ["s"])
     for n in range(20):
@@ -93,8 +88,7 @@ def test_logs_are_moved_aside_when_they_grow(
     assert kept.endswith("line 0019\n")
 
 
-def test_lines_are_shortened_for_the_console_only() -> None:
-    """Time of day, and the service's name is in the prefix already."""
+def test_console_lines_omit_the_date_and_service_name() -> None:
     line = "2026-11-22T08:46:22.294615Z [info     ] service.started broker=mqtt://h service=manager"
     short = shorten_log_line(line)
     assert short[8:] == " [info     ] service.started broker=mqtt://h"

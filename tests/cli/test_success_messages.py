@@ -60,8 +60,7 @@ from tests.support.success_messages import breaks, tried
 TELLING: Final = re.compile(r"\b(ok|completed|updated|succeeded|is well|all supported)\b")
 
 
-def test_each_has_a_test() -> None:
-    """Those without one are listed here."""
+def test_every_success_message_has_a_test() -> None:
     known = {
         name
         for module in (success_messages, doctor_messages, supervisor_messages)
@@ -88,8 +87,7 @@ def told_texts(source: str) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("package", ["cli", "doctor", "hierarchy", "simulation", "supervisor"])
-def test_they_stand_in_one_place(package) -> None:
-    """No other module of the commands says by itself that something is well."""
+def test_success_messages_are_defined_only_in_their_module(package) -> None:
     folder = Path(import_module(f"roost.{package}").__path__[0])
     strange = [
         f"{file.relative_to(folder)}: {text}"
@@ -123,9 +121,9 @@ def level(findings: Iterable[Finding], what: str) -> str | None:
 
 
 @breaks("PYTHON", "PLATFORM", "WHEEL", "GUEST")
-def test_what_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An old Python, another system, a missing package, a damaged guest."""
-
+def test_installation_check_flags_python_platform_packages_and_guest(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def damaged() -> str:
         raise GuestDamagedError("it was changed")
 
@@ -141,8 +139,7 @@ def test_what_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @breaks("MOSQUITTO", "MOSQUITTO_PUB")
-def test_brokers_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each is there, or is not."""
+def test_mqtt_tools_check_warns_if_mosquitto_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     tools = ("mosquitto", "mosquitto_pub")
     here = Path(sys.executable)
     monkeypatch.setattr(host_checks, "find_mosquitto", lambda: here)
@@ -155,8 +152,9 @@ def test_brokers_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @breaks("OPEN_FILES", "DISK", "MEMORY")
-def test_limits_of_this_machine(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Too little of each is named with what to do."""
+def test_resource_check_flags_low_file_limit_disk_and_memory(
+    call: CommandContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
     things = ("open files", "disk", "memory")
     monkeypatch.setattr(host_checks.resource, "getrlimit", lambda _which: (4096, 4096))
     monkeypatch.setattr(host_checks.shutil, "disk_usage", lambda _at: SimpleNamespace(free=10**10))
@@ -170,8 +168,9 @@ def test_limits_of_this_machine(call: CommandContext, monkeypatch: pytest.Monkey
 
 
 @breaks("PROGRAMS", "NO_PROGRAMS")
-def test_programs(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing shuts them in; a file of them cannot be read."""
+def test_programs_check_flags_a_missing_sandbox_and_an_invalid_file(
+    call: CommandContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert one(programs_and_mounts.check_programs(call), "programs") == passed_finding(
         "programs", doctor_messages.NO_PROGRAMS
     )
@@ -190,8 +189,9 @@ def test_programs(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @breaks("CERTIFICATE")
-def test_certificates(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that ends soon, one that has ended."""
+def test_certificate_check_flags_expiring_and_expired_certificates(
+    call: CommandContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
     found = []
     for days in (400, 3, -3):
         end = CertificateExpiry(
@@ -203,9 +203,9 @@ def test_certificates(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @breaks("LOCAL_NETWORK", "UPSTREAM", "PORT", "INSTANCE")
-def test_what_is_around(call: CommandContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A network that cannot be looked at, a site above that is away, a free port, no Roost."""
-
+def test_network_upstream_port_and_instance_checks_reflect_failures(
+    call: CommandContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def closed() -> list[object]:
         raise NoBroker("no network")
 
@@ -250,10 +250,10 @@ SERVICES: Final = {
 
 @pytest.mark.system
 @breaks("BROKER", "BROKER_FEATURES", "SERVICE", "PROPLETS", "LAST_REFUSAL")
-def test_who_answers(
+def test_doctor_reports_ok_only_for_components_that_respond(
     make_broker: Callable[[], Mosquitto], roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What a service or device told stays at the broker when it is gone: that proves nothing."""
+    """Retained state outlives its publisher, so it does not prove liveness."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setattr(service_health, "PING_TIMEOUT_S", 1.0)
     url = make_broker().url
@@ -298,8 +298,7 @@ def test_who_answers(
 
 
 @breaks("ROUND")
-def test_a_round() -> None:
-    """It fails, or learns nothing."""
+def test_round_message_reflects_failure_and_lack_of_progress() -> None:
     ended = {"round_id": "r", "base_model": "fl/models/m_v0", "participants": 1}
     good = RoundComplete(
         **ended, outcome=RoundStatus.COMPLETED, model_topic="fl/models/m_v1", updates=1, samples=9
@@ -315,9 +314,7 @@ def test_a_round() -> None:
 
 
 @breaks("EXPERIMENT")
-def test_an_experiment() -> None:
-    """It fails, or misses its goal."""
-
+def test_experiment_message_reflects_failure_and_a_missed_target() -> None:
     def told(state: ExperimentStatus, **more: Any) -> str:
         fields = {"experiment_id": "e", "rounds": 3, "rounds_completed": 3}
         return format_experiment(ExperimentState(**fields, state=state, **more))
@@ -351,8 +348,7 @@ def end_of(*states: TaskStatus) -> str:
 
 
 @breaks("TASK_ON_ALL", "TASK_ON_SOME", "TASK_ON_DEVICE")
-def test_a_task_on_several_devices() -> None:
-    """One of them fails."""
+def test_group_task_message_reflects_a_failed_device() -> None:
     good = end_of(TaskStatus.SUCCEEDED, TaskStatus.SUCCEEDED)
     assert success_messages.TASK_ON_ALL(task="t", where="all 2 proplets") in good
     assert f"b: {success_messages.TASK_ON_DEVICE()}" in good
@@ -362,9 +358,7 @@ def test_a_task_on_several_devices() -> None:
 
 
 @breaks("UPDATED")
-def test_an_update_of_a_service() -> None:
-    """A device was away, so it has the version before."""
-
+def test_rolling_update_message_reflects_offline_devices() -> None:
     def told(updated: int) -> str:
         state = UpdateState.COMPLETED
         return format_update_status(UpdateStatus(state=state, id="u", devices=3, updated=updated))
@@ -374,8 +368,7 @@ def test_an_update_of_a_service() -> None:
 
 
 @breaks("GUEST_RUN")
-def test_a_guest(roost: Roost, tmp_path: Path) -> None:
-    """It ends with an exit code."""
+def test_guest_run_reports_success_only_for_exit_code_0(roost: Roost, tmp_path: Path) -> None:
     ends = [
         roost("guest", "run", wasm(tmp_path, GREETER.replace("CODE", code))).err for code in "03"
     ]
@@ -383,8 +376,8 @@ def test_a_guest(roost: Roost, tmp_path: Path) -> None:
 
 
 @breaks("UP")
-def test_a_start_without_a_service() -> None:
-    """Regression: Roost was said to be up while its coordinator never answered."""
+def test_startup_message_lists_services_that_are_not_running() -> None:
+    """Regression: Roost was reported as up although the coordinator never responded."""
     state = StateDir.at(Path("s"))
     found = {"proplets": ["a"], "missing": []}
     assert format_startup_message(found, "mqtt://h:1", state) == supervisor_messages.UP(
@@ -398,9 +391,9 @@ def test_a_start_without_a_service() -> None:
 
 
 @breaks("KAFKA_TASK")
-def test_a_task_behind_kafka(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It says what is wrong with it."""
-
+def test_kafka_worker_prints_success_or_the_task_error(
+    roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def work(*_: object, on_done: Callable[[str, str | None], None]) -> None:
         on_done("t-1", None)
         on_done("t-2", "exit code 3")

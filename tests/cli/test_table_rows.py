@@ -24,8 +24,8 @@ def row(task: str, state: str = "succeeded") -> Row:
     return {"task": task, "state": state}
 
 
-def test_running_tasks_and_ones_own_are_the_newest() -> None:
-    """Then the time in an id, then its numbers as numbers."""
+def test_running_and_user_launched_tasks_sort_as_newest() -> None:
+    """Ties are ordered by the timestamp in the ID, then numerically."""
     names = ["t-1122-101500-aaaa", "e:0002:p-2", "t-1122-101400-ffff", "e:0010:p-10", "e:0010:p-9"]
     rows = [row("e:0001:p-1", "running"), *map(row, names)]
     assert [each["task"] for each in newest_tasks(rows, 5)] == [
@@ -37,8 +37,8 @@ def test_running_tasks_and_ones_own_are_the_newest() -> None:
     ]
 
 
-def test_tasks_are_listed_by_when_their_state_began() -> None:
-    """Regression: tasks with ids of people's own choice stood in the order of the alphabet."""
+def test_tasks_are_sorted_by_last_state_change() -> None:
+    """Regression: tasks with custom IDs were sorted alphabetically."""
     times = {"backup": "2026-01-06T02:00:00+00:00", "audit": "2026-01-07T02:00:00+00:00"}
     rows = [{**row(name), "since": since} for name, since in times.items()]
     assert [each["task"] for each in newest_tasks([*rows, row("old")], 5)] == [
@@ -48,8 +48,8 @@ def test_tasks_are_listed_by_when_their_state_began() -> None:
     ]
 
 
-def test_a_task_for_several_devices_says_where_it_is_unhealthy() -> None:
-    """Its parts are not listed, so they would hide it (TASK-191)."""
+def test_group_task_row_names_an_unhealthy_device() -> None:
+    """Per-device tasks are not listed, so the fault would otherwise be hidden (TASK-191)."""
     ill = ServiceStatus(restarts=1, health=Health.UNHEALTHY)
     states = [
         TaskState(
@@ -68,8 +68,7 @@ def test_a_task_for_several_devices_says_where_it_is_unhealthy() -> None:
     )
 
 
-def test_a_task_tells_what_it_ran_and_what_failed_before() -> None:
-    """Regression: its id and its end were all there was, and nobody remembers an id."""
+def test_task_details_show_image_timings_and_failed_attempts() -> None:
     earlier = FailedAttempt(attempt=1, proplet="pi-1", reason=FailureReason.EXIT_CODE, message="3")
     state = TaskState(
         task_id="t", state=TaskStatus.SUCCEEDED, image="program:disk", proplet="pi-2", attempt=2,
@@ -86,8 +85,7 @@ def test_a_task_tells_what_it_ran_and_what_failed_before() -> None:
     ]
 
 
-def test_a_running_task_counts_from_its_last_start() -> None:
-    """Regression: after a restart it had run for longer than since the time beside that."""
+def test_running_task_duration_counts_from_its_last_start() -> None:
     began = datetime(2026, 1, 6, 2, tzinfo=UTC)
     spent, now = Durations(running_s=9000), began.timestamp() + 60
     state = TaskState(
@@ -98,19 +96,17 @@ def test_a_running_task_counts_from_its_last_start() -> None:
     assert task_duration_s(ended, now) == 9000
 
 
-def test_nobody_knows_how_long_a_task_of_an_earlier_manager_has_run() -> None:
+def test_duration_is_unknown_for_a_task_from_an_older_manager() -> None:
     """Regression: a service that had been up for days was shown with 0 seconds."""
     assert task_duration_s(TaskState(task_id="display", state=TaskStatus.RUNNING), 9.0) is None
 
 
-def test_a_task_that_never_began_did_not_run() -> None:
-    """Regression: "ran 0.00 s" sounded as if its program had been started."""
+def test_task_that_never_started_shows_no_run_time() -> None:
     state = TaskState(task_id="t", state=TaskStatus.EXPIRED, proplet="pi-1", reason="expired")
     assert format_task(state) == "task t expired on pi-1 (expired)"
 
 
-def test_people_see_short_digests() -> None:
-    """A whole one would fill the line; programs get it."""
+def test_digests_are_shortened_for_display() -> None:
     assert format_for_display([{"image": f"blob:operator/{'ab' * 32}"}, {"image": None}]) == [
         {"image": "blob:operator/abababab…"},
         {"image": None},

@@ -48,15 +48,14 @@ TASKS = (task("a", 5), task("b", 1), task("c", 2))
         (round_(state=RoundStatus.COMPLETED), TASKS, None),
     ],
 )
-def test_a_round_lasts_until_enough_of_its_quickest_tasks_end(
+def test_round_estimate_uses_the_fastest_tasks_needed_for_quorum(
     state: TaskState | RoundState, tasks: tuple[TaskState, ...], left: TimeEstimate | None
 ) -> None:
-    """And never beyond its time, which is all that is known where they do not tell."""
+    """The timeout caps the estimate, and is used if tasks report no progress."""
     assert estimate_time_left(state, tasks) == left
 
 
-def test_page_and_command_line_say_the_same() -> None:
-    """Of a task, of its round, and of an experiment in the same words."""
+def test_dashboard_and_cli_show_the_same_time_left() -> None:
     site, said = ReadModel(), "about 40 seconds left"
     tell(site, ROUND_STATE, round_(), round_id="r")
     for each in TASKS:

@@ -27,14 +27,15 @@ from tests.support.cli import Roost
         ("schedule rm night", "Use `roost schedule remove`"),
     ],
 )
-def test_a_slip_is_answered_with_the_right_words(words: str, cure: str, roost: Roost) -> None:
-    """The command is shown as it should have been."""
+def test_common_mistake_is_rejected_with_the_correct_command(
+    words: str, cure: str, roost: Roost
+) -> None:
     answer = roost(*words.split(), "--broker", "mqtt://127.0.0.1:1")
     assert (answer.code, cure in answer.err) == (2, True), answer
 
 
-def test_a_goal_in_percent_is_no_share(roost: Roost) -> None:
-    """Regression: all rounds were run for an accuracy of 93, which nothing reaches."""
+def test_accuracy_target_above_1_is_rejected_with_a_suggestion(roost: Roost) -> None:
+    """Regression: all rounds ran toward an unreachable accuracy of 93."""
     start = ("experiment", "start", "--broker", "mqtt://127.0.0.1:1", "--until")
     answer = roost(*start, "accuracy=93")
     assert (answer.code, "use accuracy=0.93" in answer.err) == (2, True), answer
@@ -42,22 +43,19 @@ def test_a_goal_in_percent_is_no_share(roost: Roost) -> None:
     assert roost(*start, "accuracy=93", "--program", "own").code == 3, "which may measure so"
 
 
-def test_a_board_is_invited_before_any_can_come(roost: Roost, tmp_path: Path) -> None:
-    """Regression: the answer named a command for mosquitto's configuration, not `roost up`."""
+def test_invite_without_a_listener_suggests_roost_up_listen(roost: Roost, tmp_path: Path) -> None:
     answer = roost("proplet", "invite", "--name", "attic", "--state", tmp_path)
     assert (answer.code, "run `roost up --listen 0.0.0.0`" in answer.err) == (2, True), answer
 
 
-def test_a_table_that_is_not_there(roost: Roost) -> None:
-    """Regression: `roost model predict` said "cannot write -" of a mistyped table."""
+def test_predict_with_a_missing_table_reports_a_read_error(roost: Roost) -> None:
     answer = roost("model", "predict", "new rows.csv", "--broker", "mqtt://127.0.0.1:1")
     assert (answer.code, "cannot read new rows.csv: " in answer.err) == (2, True), answer
 
 
-def test_what_can_be_pasted_reaches_ones_own_broker(
+def test_printed_mosquitto_commands_include_credentials_and_quote_the_prefix(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: who pasted the commands was refused, or wrote to half of a topic with a space."""
     monkeypatch.setenv("ROOST_USERNAME", "anna")
     monkeypatch.setenv("ROOST_PASSWORD", "secret")
     monkeypatch.setenv("ROOST_CA_FILE", "ca.pem")

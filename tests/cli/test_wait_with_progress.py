@@ -51,8 +51,8 @@ def state(status: TaskStatus, message: str | None = None) -> TaskState:
 
 
 @pytest.mark.parametrize("detached", [True, False])
-def test_a_task_that_waits_says_why_at_once(*, detached: bool) -> None:
-    """Once, not at each change; it goes on waiting (TASK-015)."""
+def test_queued_task_reason_is_printed_immediately_and_once(*, detached: bool) -> None:
+    """TASK-015."""
     said = io.StringIO()
     out = CommandOutput(as_json=False, err=said)
     wire: Any = Wire(
@@ -68,8 +68,8 @@ def test_a_task_that_waits_says_why_at_once(*, detached: bool) -> None:
     assert said.getvalue() == f"task t is waiting for a proplet until its deadline: {LOST}\n"
 
 
-def test_a_task_that_hangs_on_its_device_says_why() -> None:
-    """Regression: where its image never came, the command was silent until the deadline."""
+def test_stalled_dispatched_task_reason_is_printed() -> None:
+    """Regression: if the image never arrived, nothing was printed until the deadline."""
     said, slow = io.StringIO(), "its image or inputs are still on their way to the device"
     states = [state(TaskStatus.DISPATCHED, slow), state(TaskStatus.EXPIRED, "too late")]
     wire: Any = Wire(states)
@@ -118,13 +118,11 @@ def end_of(wire: Any, **more: Any) -> ExperimentState:
 RUNS, ENDS = goes(ExperimentStatus.RUNNING), goes(ExperimentStatus.COMPLETED)
 
 
-def test_whoever_watches_is_not_ended_by_a_refused_order() -> None:
-    """The first order stands, and its experiment goes on; the other one was somebody's mistake."""
+def test_watcher_ignores_a_rejected_duplicate_request() -> None:
     assert end_of(Inbox(RUNS, refused("e-1"), ENDS)).state is ExperimentStatus.COMPLETED
 
 
-def test_whoever_ordered_hears_that_it_was_refused() -> None:
-    """Although an experiment of that id runs."""
+def test_requester_gets_the_rejection_even_if_the_id_is_running() -> None:
     with pytest.raises(CliError, match="another order"):
         end_of(Inbox(RUNS, refused("e-1"), ENDS), order=lambda: None)
 
@@ -138,8 +136,8 @@ def full(service: str) -> tuple[Topic, Message]:
     return replace(TROUBLE, template=TROUBLE.format(service=service)), told
 
 
-def test_a_full_disk_is_named_while_it_is_waited_for() -> None:
-    """Once for each service that has a part in it, and nothing of others (WIRE-074)."""
+def test_full_disk_is_reported_once_per_involved_service() -> None:
+    """WIRE-074."""
     order = {"participants": ["board-1"]}
     runs = (EXPERIMENT_STATE, RUNS[1].model_copy(update={"order": order}))
     boards = (full("board-1"), full("board-2"))
@@ -150,8 +148,8 @@ def test_a_full_disk_is_named_while_it_is_waited_for() -> None:
     assert all(FULL in each for each in said)
 
 
-def test_who_waits_in_vain_hears_of_the_full_disk() -> None:
-    """Not of a service that might be down (WIRE-074)."""
+def test_wait_timeout_names_the_full_disk() -> None:
+    """WIRE-074."""
     wire: Any = Inbox(full("manager"))
     with pytest.raises(
         WaitTimeoutError, match=r"no service answered.*manager on attic cannot write"
@@ -159,8 +157,8 @@ def test_who_waits_in_vain_hears_of_the_full_disk() -> None:
         next(experiment_changes(wire, "e-1", 0.01))
 
 
-def test_a_task_hears_of_the_full_disks_that_hold_it_up() -> None:
-    """Of the manager's and its device's, and of no service for learning (WIRE-074)."""
+def test_task_wait_reports_full_disks_of_only_the_manager_and_its_device() -> None:
+    """WIRE-074."""
     runs = state(TaskStatus.RUNNING).model_copy(update={"proplet": "board-1"})
     full_ones = [full(each) for each in ("coordinator", "manager", "board-1")]
     err = io.StringIO()
@@ -177,14 +175,12 @@ def test_a_task_hears_of_the_full_disks_that_hold_it_up() -> None:
 
 
 @pytest.mark.parametrize("other", ["e-10", "e-1.2", "the-e-1", "e-1-b"])
-def test_a_refusal_of_another_id_is_not_ours(other: str) -> None:
-    """One that begins or ends like it."""
+def test_rejection_of_a_similar_id_is_ignored(other: str) -> None:
     end = end_of(Inbox(refused(other), RUNS, ENDS), order=lambda: None)
     assert end.state is ExperimentStatus.COMPLETED
 
 
-def test_a_task_that_runs_is_not_ended_by_a_refused_launch() -> None:
-    """The same id launched again with other bytes is refused; the task does not mind."""
+def test_rejected_duplicate_launch_does_not_abort_waiting_for_the_task() -> None:
     said = "launch_reused (204): t was launched with other bytes."
     wire: Any = Inbox(
         (STATE, state(TaskStatus.RUNNING)),
@@ -196,8 +192,7 @@ def test_a_task_that_runs_is_not_ended_by_a_refused_launch() -> None:
 
 
 @pytest.mark.parametrize("command", [True, False])
-def test_what_a_distant_broker_keeps_is_waited_for(*, command: bool) -> None:
-    """Regression: over a slow line, or on a busy machine, nothing was known of what existed."""
+def test_slow_retained_state_is_not_reported_as_not_found(*, command: bool) -> None:
     wire: Any = Inbox()
     if command:
         with CommandContext(CommandOutput(), StateDir.at("x")).timeout_as_not_found(
@@ -211,7 +206,7 @@ def test_what_a_distant_broker_keeps_is_waited_for(*, command: bool) -> None:
         ]
 
 
-def test_a_round_is_told_once() -> None:
+def test_duplicate_round_outcome_is_yielded_once() -> None:
     """A broker that was restarted sends all retained outcomes again."""
     ended = RoundComplete(round_id="e-1:0001", outcome=RoundStatus.COMPLETED)
     wire: Any = Inbox(RUNS, (ROUND_COMPLETE, ended), (ROUND_COMPLETE, ended), ENDS)

@@ -40,7 +40,7 @@ def check(capsys: pytest.CaptureFixture[str]) -> tuple[set[str], str]:
     return {json.loads(line)["file"] for line in out.splitlines()}, err
 
 
-def test_own_bindings_are_added_to_the_built_in_ones(
+def test_user_bindings_are_added_to_the_built_in_bindings(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Both folders are printed (BIND-004)."""
@@ -49,7 +49,7 @@ def test_own_bindings_are_added_to_the_built_in_ones(
     assert f"{folder}, added to the built-in ones in {BUILT_IN}" in notes
 
 
-def test_the_environment_names_the_folder(
+def test_roost_workloads_variable_selects_the_folder(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The option takes precedence, and a named folder must exist."""
@@ -93,7 +93,7 @@ def test_the_doctor_warns_if_no_binding_starts_rounds() -> None:
 def test_check_reads_the_folder_of_the_running_instance(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It names the files in `./workloads` that this instance does not read."""
+    """The command lists files in `./workloads` that the instance does not load."""
     state, other = StateDir.at(".roost"), folder.with_name("other")
     state.root.mkdir()
     other.mkdir()
@@ -108,7 +108,7 @@ def test_check_reads_the_folder_of_the_running_instance(
 
 
 def test_broker_permissions_cover_both_folders(folder: Path) -> None:
-    """A folder that is named for a separately started manager is the only one."""
+    """With --workloads, for a separately started manager, only that folder is covered."""
     setup = ["broker", "setup", "--listen", "192.0.2.7", "--state"]
     assert main([*setup, "layered"]) == main([*setup, "alone", "--workloads", str(folder)]) == 0
     layered, alone = (Path(name, "broker/acl").read_text() for name in ("layered", "alone"))
@@ -117,10 +117,10 @@ def test_broker_permissions_cover_both_folders(folder: Path) -> None:
     assert "words/count" not in alone
 
 
-def test_an_installed_package_copies_its_own_into_the_state_folder(
+def test_packaged_bindings_are_copied_into_the_state_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """There people can add theirs; the package's folder itself belongs to the installer."""
+    """Users can add bindings there, whereas the installer owns the package folder."""
     monkeypatch.chdir(tmp_path)
     packaged = tmp_path / "site-packages" / "workloads"
     packaged.mkdir(parents=True)
@@ -133,8 +133,7 @@ def test_an_installed_package_copies_its_own_into_the_state_folder(
     assert (state.workloads / "a.toml").read_text() == "# a"
 
 
-def test_copies_follow_the_package_unless_a_person_changed_them(tmp_path: Path) -> None:
-    """What a person changed or removed stays so, and what they added is left alone."""
+def test_copied_bindings_are_upgraded_unless_the_user_changed_them(tmp_path: Path) -> None:
     packaged, folder = tmp_path / "packaged", tmp_path / "copies"
     packaged.mkdir()
     for name in ("kept", "changed", "removed"):
@@ -153,8 +152,8 @@ def test_copies_follow_the_package_unless_a_person_changed_them(tmp_path: Path) 
         }  # fmt: skip
 
 
-def test_a_copy_made_just_before_a_kill_follows_the_next_version(tmp_path: Path) -> None:
-    """Its digest was not recorded; the same bytes are no change by a person."""
+def test_identical_copy_without_a_recorded_digest_is_still_upgraded(tmp_path: Path) -> None:
+    """A kill can occur between copying the file and recording its digest."""
     packaged, folder = tmp_path / "packaged", tmp_path / "copies"
     packaged.mkdir()
     folder.mkdir()
@@ -166,10 +165,9 @@ def test_a_copy_made_just_before_a_kill_follows_the_next_version(tmp_path: Path)
     assert (folder / "a.toml").read_text() == "# 2"
 
 
-def test_a_check_of_a_wrong_binding_fails(
+def test_check_of_an_invalid_binding_fails_with_its_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It names the line, and scripts see it from the exit code."""
     (tmp_path / "a.toml").write_text("x = 1\n")
     assert main(["workload", "check", str(tmp_path)]) == 1
     assert "a.toml:1: unknown key 'x'" in capsys.readouterr().out

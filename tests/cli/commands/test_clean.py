@@ -62,8 +62,10 @@ def kept(url: str, topics: list[str]) -> set[str]:
 
 
 @pytest.mark.system
-def test_what_is_roosts_goes_and_the_rest_stays(full: BrokerLaunchPlan, roost: Roost) -> None:
-    """UPKEEP-010, UPKEEP-012: every row of the tables, exactly; a second time there is nothing."""
+def test_clean_removes_only_roost_topics_and_is_idempotent(
+    full: BrokerLaunchPlan, roost: Roost
+) -> None:
+    """UPKEEP-010, UPKEEP-012."""
     told = roost("clean", "--broker", full.url, "--yes", "--json")
     assert told.code == 0, told
     assert told.json[0]["removed"] == len(OURS)
@@ -79,10 +81,10 @@ def test_what_is_roosts_goes_and_the_rest_stays(full: BrokerLaunchPlan, roost: R
 
 @one_broker
 @pytest.mark.system
-def test_only_below_the_prefix(
+def test_clean_removes_only_topics_under_the_prefix(
     full: BrokerLaunchPlan, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """UPKEEP-010: with a prefix, the same topics without it are somebody else's."""
+    """UPKEEP-010."""
     monkeypatch.setenv("ROOST_TOPIC_PREFIX", "other/")
     told = roost("clean", "--broker", full.url, "--yes", "--json")
     assert told.json[0]["topics"] == {"fl/models/index": 1}
@@ -92,10 +94,10 @@ def test_only_below_the_prefix(
 
 @one_broker
 @pytest.mark.system
-def test_a_person_is_asked(
+def test_clean_requires_confirmation_or_yes(
     full: BrokerLaunchPlan, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """UPKEEP-011: without --yes nothing goes unless somebody says so, whoever cannot be asked."""
+    """UPKEEP-011."""
     refused = roost("clean", "--broker", full.url)
     assert refused.code == 2
     assert "confirm with --yes" in refused.err
@@ -152,16 +154,18 @@ def stubborn(
 
 @one_broker
 @pytest.mark.system
-def test_what_comes_back_is_said(stubborn: str, roost: Roost) -> None:
-    """UPKEEP-012: it looks again, because who publishes may not be one that answers."""
+def test_reappearing_topics_are_reported(stubborn: str, roost: Roost) -> None:
+    """A publisher may be running even if it does not respond to the service check (UPKEEP-012)."""
     told = roost("clean", "--broker", stubborn, "--yes")
     assert told.code == 1
     assert "reappeared, such as fl/coordinator/state" in told.err
 
 
 @pytest.mark.system
-def test_services_that_run_are_named(running: RunningRoost, roost: Roost) -> None:
-    """UPKEEP-011: each answers, wherever it runs, and nothing is removed without --force."""
+def test_clean_refuses_while_services_are_running_and_lists_them(
+    running: RunningRoost, roost: Roost
+) -> None:
+    """UPKEEP-011."""
     instance = running.state.read_instance()
     assert instance is not None
     refused = roost("clean", "--broker", instance.broker, "--yes", "--json")

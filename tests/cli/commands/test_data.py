@@ -28,8 +28,7 @@ def rows(samples: Split) -> list[bytes]:
     return sorted(x.tobytes() + y.tobytes() for x, y in zip(samples.x, samples.y, strict=True))
 
 
-def test_the_digits_are_the_set_that_scikit_learn_ships() -> None:
-    """1,797 images of 64 pixels in 0..1, the published numbers of each digit."""
+def test_digits_match_the_scikit_learn_dataset() -> None:
     file = Path(digits.__file__).with_name("digits.csv.gz")
     assert hashlib.sha256(file.read_bytes()).hexdigest() == SHIPPED
     assert DIGITS.x.shape == (1797, 64)
@@ -41,8 +40,7 @@ def test_the_digits_are_the_set_that_scikit_learn_ships() -> None:
 
 @given(seed=st.integers(0, 2**32))
 @examples(25)
-def test_a_fifth_is_kept_for_tests_and_nothing_is_lost(seed: int) -> None:
-    """Train and test are disjoint parts of the whole."""
+def test_test_split_holds_out_a_fifth_and_loses_no_samples(seed: int) -> None:
     train, test = split_off_test(DIGITS, seed)
     assert len(test) == 359
     both = Split(np.concatenate([train.x, test.x]), np.concatenate([train.y, test.y]))
@@ -56,10 +54,9 @@ def test_a_fifth_is_kept_for_tests_and_nothing_is_lost(seed: int) -> None:
     at_least=st.integers(0, 10),
 )
 @examples(40)
-def test_every_sample_is_dealt_to_exactly_one_part(
+def test_every_sample_is_assigned_to_exactly_one_partition(
     shares: int, seed: int, alpha: float, at_least: int
 ) -> None:
-    """Whatever the seed and the concentration."""
     parts = partition_non_iid(DIGITS, shares, seed, alpha=alpha, at_least=at_least)
     assert len(parts) == shares
     assert min(map(len, parts)) >= at_least
@@ -67,9 +64,7 @@ def test_every_sample_is_dealt_to_exactly_one_part(
     assert rows(together) == rows(DIGITS)
 
 
-def test_the_same_seed_deals_the_same_and_another_deals_otherwise() -> None:
-    """So that a demo can be repeated."""
-
+def test_partitioning_is_determined_by_the_seed() -> None:
     def sizes(seed: int) -> list[int]:
         return [len(p) for p in partition_non_iid(DIGITS, 5, seed, alpha=0.5, at_least=20)]
 
@@ -77,9 +72,7 @@ def test_the_same_seed_deals_the_same_and_another_deals_otherwise() -> None:
     assert sizes(3) != sizes(4)
 
 
-def test_a_small_concentration_makes_parts_differ_more() -> None:
-    """The largest share of one digit in a part, on average."""
-
+def test_smaller_alpha_increases_label_skew() -> None:
     def skew(alpha: float) -> float:
         parts = [
             p for s in range(5) for p in partition_non_iid(DIGITS, 5, s, alpha=alpha, at_least=20)
@@ -90,13 +83,13 @@ def test_a_small_concentration_makes_parts_differ_more() -> None:
 
 
 def test_too_many_proplets_are_refused() -> None:
-    """Rather than giving some of them nothing."""
     with pytest.raises(UsageError, match="among 100 proplets"):
         partition_non_iid(DIGITS, 100, 0, alpha=0.5, at_least=20)
 
 
-def test_roost_data_digits(roost: Callable[..., CommandResult], state: StateDir) -> None:
-    """Files in the proplets' folders; the test split in none of them."""
+def test_data_digits_writes_partitions_without_the_test_split(
+    roost: Callable[..., CommandResult], state: StateDir
+) -> None:
     answer = roost("data", "digits", "--proplets", 4, "--state", state.root, "--json")
     assert answer.code == 0
     assert sum(row["samples"] for row in answer.json) == 1797 - 359
@@ -125,10 +118,9 @@ def write(folder: Path, text: str | bytes) -> Path:
     return file
 
 
-def test_roost_data_import(
+def test_data_import_writes_rows_to_the_proplet_mount(
     roost: Callable[..., CommandResult], tmp_path: Path, state: StateDir
 ) -> None:
-    """The rows become one mount of one proplet."""
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     args = ["data", "import", file, "--label", "y", "--proplet", "proplet-2"]
     args += ["--state", state.root]
@@ -139,10 +131,9 @@ def test_roost_data_import(
     assert np.load(state.mount("proplet-2", "own") / "x.npy").tolist() == [[1, 2], [3, 4]]
 
 
-def test_data_is_replaced_only_on_request(
+def test_existing_data_is_overwritten_only_with_replace(
     roost: Callable[..., CommandResult], tmp_path: Path, state: StateDir
 ) -> None:
-    """Neither an import nor the digits overwrite what is there; both tell how."""
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     at = ["--state", state.root]
     args = ["data", "import", file, "--label", "y", "--proplet", "proplet-1", *at]
@@ -157,10 +148,10 @@ def test_data_is_replaced_only_on_request(
     assert len(np.load(state.mount("proplet-1", "train") / "y.npy")) > 2
 
 
-def test_data_for_a_roost_that_runs_elsewhere_is_told(
+def test_import_warns_if_roost_was_never_started_in_the_folder(
     roost: Callable[..., CommandResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Most commands find the broker from any folder, so nothing else tells that this is another."""
+    """Most commands work from any folder, so the mistake would go unnoticed."""
     monkeypatch.chdir(tmp_path)
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     answer = roost("data", "import", file, "--label", "y", "--proplet", "proplet-1")
@@ -182,8 +173,7 @@ def test_importing_for_an_unknown_proplet_fails_and_stores_nothing(
     assert [row["proplet"] for row in rows] == [f"proplet-{n}" for n in range(1, 6)]
 
 
-def test_a_missing_csv_is_a_usage_problem(roost: Callable[..., CommandResult]) -> None:
-    """Exit code 2, in JSON as well."""
+def test_missing_csv_is_a_usage_error(roost: Callable[..., CommandResult]) -> None:
     answer = roost("data", "import", "no.csv", "--label", "y", "--proplet", "proplet-1", "--json")
     assert answer.code == 2
     assert answer.json == [
@@ -191,10 +181,10 @@ def test_a_missing_csv_is_a_usage_problem(roost: Callable[..., CommandResult]) -
     ]
 
 
-def test_a_board_that_joined_gets_data_where_it_reads_it(
+def test_data_option_imports_into_an_enrolled_device_directory(
     roost: Callable[..., CommandResult], tmp_path: Path, state: StateDir
 ) -> None:
-    """Its data is in no state folder: what was imported there, no guest ever saw."""
+    """An enrolled device does not read data from the state folder."""
     file = tmp_path / "f.csv"
     file.write_text("x,y\n1,0\n2,1\n")
     args = ["data", "import", file, "--label", "y", "--state", state.root]

@@ -26,8 +26,10 @@ def ledgers(roost: Roost) -> PrivacyLedgerStore:
     return PrivacyLedgerStore(STATE)
 
 
-def test_a_budget_is_changed_in_its_place(roost: Roost, ledgers: PrivacyLedgerStore) -> None:
-    """What a person wrote stays, and so does what is spent (BUDGET-001)."""
+def test_budget_is_edited_in_place_keeping_comments_and_spent_epsilon(
+    roost: Roost, ledgers: PrivacyLedgerStore
+) -> None:
+    """BUDGET-001."""
     ledgers.charge(THREE, entry(1))
     before = RULES.read_text().replace("3.0", "3  # as the board decided").replace("\n", "\r\n")
     RULES.write_bytes(before.encode())
@@ -56,32 +58,32 @@ def test_a_budget_is_changed_in_its_place(roost: Roost, ledgers: PrivacyLedgerSt
         (("--epsilon", 0), "--epsilon"),
     ],
 )
-def test_what_would_not_hold_is_refused(
+def test_unenforceable_budget_options_are_rejected_without_changes(
     roost: Roost, ledgers: PrivacyLedgerStore, more: tuple[object, ...], why: str
 ) -> None:
-    """And the file stays as it was (BUDGET-002)."""
+    """BUDGET-002."""
     before = RULES.read_bytes()
     refused = roost(*ALLOW, *more)
     assert (refused.code, RULES.read_bytes()) == (2, before)
     assert why in refused.err
 
 
-def test_earlier_entries_are_held_to_it(roost: Roost) -> None:
-    """Their owner is told (BUDGET-002)."""
+def test_new_budget_warns_that_incompatible_rules_no_longer_apply(roost: Roost) -> None:
+    """BUDGET-002."""
     roost(*ALLOW, "--image", "any", "--reports", "--topic", "a")
     assert "no longer apply" in roost(*ALLOW, "--epsilon", 3).err
 
 
-def test_a_budget_in_another_form_is_left_to_its_owner(
+def test_inline_table_budget_must_be_edited_by_hand(
     roost: Roost, ledgers: PrivacyLedgerStore
 ) -> None:
-    """TOML has several ways to write a list of tables."""
     RULES.write_text('budget = [{mount = "m", epsilon = 3, delta = 1e-5}]\n')
     assert "edit the file by hand" in roost(*ALLOW, "--epsilon", 5).err
 
 
-def test_an_owner_sees_what_was_spent_by_whom(roost: Roost, ledgers: PrivacyLedgerStore) -> None:
-    """And what is left."""
+def test_budget_shows_spent_and_remaining_epsilon_by_program_and_task(
+    roost: Roost, ledgers: PrivacyLedgerStore
+) -> None:
     ledgers.charge(THREE, entry(1))
     ledgers.charge(THREE, entry(2).model_copy(update={"program": "a" * 64}))
     [row] = roost("data", "budget", "--file", RULES, "--json").json
@@ -96,16 +98,16 @@ def test_an_owner_sees_what_was_spent_by_whom(roost: Roost, ledgers: PrivacyLedg
     ]
 
 
-def test_without_a_local_budget_it_points_to_those_of_other_devices(roost: Roost) -> None:
+def test_without_a_local_budget_output_suggests_proplet_list(roost: Roost) -> None:
     assert roost(*ALLOW).code == 0
     shown = roost("data", "budget")
     assert "`roost proplet list` shows" in shown.out + shown.err
 
 
-def test_a_reset_asks(
+def test_budget_reset_requires_confirmation(
     roost: Roost, ledgers: PrivacyLedgerStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A proplet that runs sees it (BUDGET-022)."""
+    """The reset also applies to a running proplet (BUDGET-022)."""
     ledgers.charge(THREE, entry(1, 3))
     monkeypatch.setattr("sys.stdin", io.StringIO("n\ny\n"))
     refused = roost("data", "budget", "--reset")
@@ -118,10 +120,10 @@ def test_a_reset_asks(
 
 
 @pytest.mark.parametrize("before", [0, 1], ids=["unused", "used"])
-def test_a_restored_backup_gives_nothing_back(
+def test_restoring_a_backup_does_not_refund_spent_budget(
     roost: Roost, ledgers: PrivacyLedgerStore, before: int
 ) -> None:
-    """No task reads until the owner goes on, best with the ledger of before (BUDGET-021)."""
+    """Tasks are blocked until the owner resumes, ideally with the previous ledger (BUDGET-021)."""
     for name in range(before):
         ledgers.charge(THREE, entry(name))
     assert roost("backup", "b.tar", "--with-data").code == 0
@@ -140,7 +142,7 @@ def test_a_restored_backup_gives_nothing_back(
         PrivacyLedgerStore(STATE).charge(THREE, entry("new"))
 
 
-def test_going_on_with_a_damaged_ledger_asks(
+def test_resuming_with_a_damaged_ledger_requires_confirmation(
     roost: Roost, ledgers: PrivacyLedgerStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Lines that can be read still count (BUDGET-021)."""

@@ -16,7 +16,7 @@ def test_without_a_label_the_command_suggests_one(roost, tmp_path):
     assert (result.code, "needs --label" in result.err) == (2, True)
 
 
-def test_people_and_columns_for_analysis_are_reported(roost, tmp_path):
+def test_summary_reports_people_count_and_analysis_only_columns(roost, tmp_path):
     args = import_args(tmp_path, "--label", "died", "--id", "patient", "--analysis-only", "days")
     [summary] = roost(*args, "--json").json
     assert (summary["samples"], summary["analysis_rows"], summary["people"]) == (2, 3, 2)

@@ -130,7 +130,7 @@ def test_prose_with_full_width_punctuation_is_decoded(run, stored, encoding, tex
     assert decode(stored()) == [text]
 
 
-def test_an_unknown_encoding_is_asked_for(run):
+def test_undetectable_encoding_fails_and_suggests_the_encoding_option(run):
     result = run("a.txt", ("Thirty packets were shipped yesterday. " * 20).encode("cp037"))
     assert (result.code, "--encoding" in result.err) == (2, True)
 
@@ -197,12 +197,12 @@ def test_a_full_disk_names_the_folder(run, tmp_path, monkeypatch, name, content)
 
 
 @pytest.mark.parametrize("text", ["วันนี้อากาศดีมากเราไปทะเลกัน", "ມື້ນີ້ອາກາດດີຫຼາຍພວກເຮົາໄປ"])
-def test_scripts_without_spaces_recommend_bytes(run, text):
+def test_writing_systems_without_spaces_suggest_the_bytes_tokenizer(run, text):
     assert "--tokenizer bytes" in run("a.txt", f"{text} {text}", "--tokenizer", "hash:99").err
     assert "--tokenizer bytes" not in run("a.txt").err
 
 
-def test_a_named_source_is_no_input_and_is_not_filled_across(run, stored):
+def test_source_column_is_not_a_feature_and_filling_does_not_cross_sources(run, stored):
     table = "k,v\n1,1\n1,2\n2,\n2,5\n2,6"
     run("s.csv", table, "--window", "2", "--holdout", "0", "--fill", "1", "--source", "K")
     assert stored().tolist() == [[[1], [2]], [[5], [6]]]

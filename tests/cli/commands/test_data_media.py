@@ -37,7 +37,7 @@ def files(tmp_path):
         ("tabs.txt", "2 rows"),
     ],
 )  # fmt: skip
-def test_the_kind_is_detected_and_listed(roost, files, options, contents):
+def test_data_kind_is_detected_and_listed(roost, files, options, contents):
     answer = roost("data", "import", *options.split(), "--data", "data")
     assert answer.code == 0, answer.err
     (row,) = roost("data", "list", "--data", "data", "--json").json
@@ -58,7 +58,7 @@ def test_the_kind_is_detected_and_listed(roost, files, options, contents):
         ("absent", "cannot read absent"),
     ],
 )
-def test_mistakes_are_named(roost, files, options, words):
+def test_invalid_import_options_fail_and_store_nothing(roost, files, options, words):
     answer = roost("data", "import", *options.split(), "--data", "data")
     assert answer.code == 2
     assert words in answer.err
@@ -66,7 +66,7 @@ def test_mistakes_are_named(roost, files, options, words):
 
 
 @pytest.mark.system
-def test_a_board_imports_without_numpy(files, tmp_path):
+def test_device_imports_data_without_numpy(files, tmp_path):
     script = """
 import sys
 sys.modules["numpy"] = None

@@ -31,10 +31,10 @@ def place(state: StateDir) -> Path:
     return state.mount_rules("p1")
 
 
-def test_what_is_allowed_is_what_a_proplet_reads(
+def test_allow_writes_a_valid_grant_and_is_idempotent(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
-    """Digest of the reference, filters as they are; the same again changes nothing (GUEST-041)."""
+    """GUEST-041."""
     args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
     image = ["--image", f"blob:operator/{A}", "--topic", "out/+/p1", "--topic", 'say "hi"/#']
     first = roost(*args, *image, "--json")
@@ -49,8 +49,8 @@ def test_what_is_allowed_is_what_a_proplet_reads(
     assert more[1] == DataAccessGrant("fruit", frozenset({guest_digest()}), ("t",), reports=True)
 
 
-def test_an_owner_lets_out_nothing_but_sums(roost: Roost, state: StateDir, place: Path) -> None:
-    """In the file, and in a sentence; not beside an entry for any program (SUM-030)."""
+def test_sum_of_restricts_output_to_secure_sums(roost: Roost, state: StateDir, place: Path) -> None:
+    """A rule for arbitrary programs on the same mount is rejected (SUM-030)."""
     args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
     only = "leaves the device only in a secure sum of at least 5 devices"
     done = roost(*args, "--image", "program:count", "--sum-of", 5, "--numbers", 1)
@@ -72,10 +72,10 @@ def test_an_owner_lets_out_nothing_but_sums(roost: Roost, state: StateDir, place
     assert read_grants("m", place.read_bytes()) == (grant,)
 
 
-def test_who_opens_data_that_left_only_in_sums_is_told(
+def test_unrestricted_rule_on_a_sum_only_mount_warns_with_a_fix(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
-    """By the command, with what closes it again, and by the policy from then on (SUM-030)."""
+    """SUM-030."""
     at = ["--state", state.root]
     args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", *at]
     for topic in ("a", "b"):
@@ -101,10 +101,10 @@ def test_who_opens_data_that_left_only_in_sums_is_told(
     assert "program output leaves the device only" in roost("data", "policy", *at).err
 
 
-def test_who_asks_for_sums_beside_an_open_program_is_told(
+def test_sum_only_rule_warns_about_an_existing_unrestricted_program(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
-    """An entry of earlier stays open (SUM-030)."""
+    """SUM-030."""
     args = ["data", "allow", "--file", place, "--mount", "fruit", "--state", state.root]
     assert (
         "restricted to secure sums"
@@ -114,8 +114,9 @@ def test_who_asks_for_sums_beside_an_open_program_is_told(
     assert "program:leak is not restricted to secure sums" in told
 
 
-def test_what_a_person_wrote_stays(roost: Roost, state: StateDir, place: Path) -> None:
-    """Comments, order, and who may read the file."""
+def test_allow_preserves_comments_order_and_file_mode(
+    roost: Roost, state: StateDir, place: Path
+) -> None:
     place.write_text("# mine, all mine\n[[allow]]\nmount = 'x'\nimages = []\ntopics = []")
     place.chmod(0o640)
     args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
@@ -128,7 +129,6 @@ def test_what_a_person_wrote_stays(roost: Roost, state: StateDir, place: Path) -
 
 
 def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, place: Path) -> None:
-    """Of every proplet here, with data or without."""
     assert "no local proplet has data" in roost("data", "policy", "--state", "none").out
     rows = roost("data", "policy", "--json", "--state", state.root).json
     assert rows == [
@@ -160,26 +160,28 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
         (["--mount", "m", "--proplet", "p1", "--image", "no.wasm"], "cannot read no.wasm"),
     ],
 )
-def test_what_would_be_no_entry_is_refused(
+def test_invalid_allow_options_fail_and_write_nothing(
     roost: Roost, state: StateDir, place: Path, args: list[str], said: str
 ) -> None:
-    """Exit code 2, and nothing is written; a tag names no program (GUEST-041, GUEST-042)."""
+    """GUEST-041, GUEST-042."""
     answer = roost("data", "allow", *args, "--state", state.root)
     assert answer.code == 2
     assert said in answer.err
     assert not place.exists()
 
 
-def test_a_filter_that_is_no_text_is_refused(roost: Roost, state: StateDir, place: Path) -> None:
-    """A shell passes any bytes on; a file of rules, and MQTT, hold text (GUEST-041)."""
+def test_non_utf8_topic_filter_is_rejected(roost: Roost, state: StateDir, place: Path) -> None:
+    """GUEST-041."""
     args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
     answer = roost(*args, "--topic", os.fsdecode(b"out/\xff"))
     assert (answer.code, "is not valid UTF-8" in answer.err) == (2, True), answer
     assert not place.exists()
 
 
-def test_a_bad_file_is_not_made_longer(roost: Roost, state: StateDir, place: Path) -> None:
-    """File and line, by both commands (GUEST-041)."""
+def test_invalid_rules_file_is_reported_with_its_line_and_left_unchanged(
+    roost: Roost, state: StateDir, place: Path
+) -> None:
+    """GUEST-041."""
     place.write_text("[[allow]]\nmount = 7\n")
     for args in (["allow", "--mount", "fruit"], ["policy"]):
         answer = roost("data", *args, "--proplet", "p1", "--state", state.root)
@@ -188,14 +190,13 @@ def test_a_bad_file_is_not_made_longer(roost: Roost, state: StateDir, place: Pat
     assert place.read_text() == "[[allow]]\nmount = 7\n"
 
 
-def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
+def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
     roost: Roost,
     state: StateDir,
     place: Path,
     make_broker: MakeBroker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """After an update its owner allows the present one by the command that doctor prints."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     url = make_broker().url
     *_, released = released_guests()
@@ -222,7 +223,7 @@ def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
     "terms", [("--topic", "a/#", "--reports"), ("--sum-of", 5, "--numbers", 7), ("--epsilon", 2)]
 )
 def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
-    """A new guest gets no more than the earlier one, and nothing of other programs' terms."""
+    """The new guest gets exactly the earlier guest's terms, not another program's."""
     allow = ["data", "allow", "--state", state.root, "--proplet", "p1", "--mount", "fruit"]
     assert roost(*allow, "--image", "program:other", "--topic", "other/#").code == 0
     refused = roost(*allow, "--renew")
@@ -236,8 +237,8 @@ def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
     assert "copying samples into its update" in roost(*allow, "--renew").err
 
 
-def test_an_owner_reads_what_left(roost: Roost, state: StateDir) -> None:
-    """By device and time, with the sum that hides it, and with gaps (SUM-034)."""
+def test_data_sent_lists_egress_records_sums_and_log_gaps(roost: Roost, state: StateDir) -> None:
+    """SUM-034."""
     ask = ["data", "sent", "--state", state.root]
     folder = state.proplet("p1") / "state"
     folder.mkdir(parents=True)

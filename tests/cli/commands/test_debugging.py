@@ -53,7 +53,7 @@ def read_env_file(file: Path) -> dict[str, str]:
 
 @pytest.mark.system
 def test_breakpoint_sees_the_rounds_model_shard_and_settings(tmp_path: Path) -> None:
-    """PROG-082, PROG-083: an IDE then repeats the task from the same device-local tensors."""
+    """An IDE can then repeat the task from the same device-local tensors (PROG-082, PROG-083)."""
     (tmp_path / "train.py").write_text(SCRIPT)
     options = ("--devices", 3, "--hyperparams", '{"stop": true, "lr": 0.5}')
     target = ("--debug-round", 3, "--debug-device", 2)
@@ -87,10 +87,9 @@ def test_an_earlier_failure_is_debugged_post_mortem(tmp_path: Path) -> None:
         (("--devices", 900, "--per-round", 1, "--debug-device", 5), "device 5 is not sampled"),
     ],
 )
-def test_impossible_target_is_rejected(
+def test_out_of_range_debug_target_is_rejected(
     roost: Callable[..., CommandResult], tmp_path: Path, options: tuple[object, ...], message: str
 ) -> None:
-    """No simulation starts."""
     (tmp_path / "train.py").write_text(SCRIPT)
     done = roost("try", tmp_path / "train.py", *options, "--state", tmp_path / "state")
     assert done.code == 2
@@ -102,7 +101,7 @@ def test_impossible_target_is_rejected(
 def test_owner_replays_a_failed_task(
     roost: Callable[..., CommandResult], state: StateDir, tmp_path: Path
 ) -> None:
-    """PROG-080, PROG-081: the replay needs no site, and follows the owner's current programs."""
+    """The replay needs no site and uses the currently allowed programs (PROG-080, PROG-081)."""
     (script := tmp_path / "train.py").write_text(SCRIPT)
     at = ("--state", state.root)
     assert "no failed task is stored" in roost("task", "replay", *at).err

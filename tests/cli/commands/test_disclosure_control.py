@@ -99,8 +99,8 @@ def test_invalid_terms_change_nothing(
     assert message in refused.err
 
 
-def test_the_owner_is_told_that_a_budget_turns_off_the_thresholds(allow: Roost, run: Roost) -> None:
-    """STAT-053: also when the budget is set later, for another program."""
+def test_owner_is_warned_that_a_budget_disables_thresholds(allow: Roost, run: Roost) -> None:
+    """The warning also appears if the budget is set later for another program (STAT-053)."""
     assert "turns off" not in allow("--min-cell", 10).err
     warning = "turns off min_subset and min_cell"
     assert warning in run("data", "allow", "--mount", "patients", "--epsilon", 2).err
@@ -124,7 +124,7 @@ def test_a_partner_implies_sums_and_survives_renewal(run: Roost, rules: Path) ->
     assert [grant.partners for grant in grants(rules)] == [(NEW_P2,)] * 2
 
 
-def test_a_program_that_escapes_the_partners_is_pointed_out(allow: Roost, run: Roost) -> None:
+def test_program_without_partners_gets_a_warning(allow: Roost, run: Roost) -> None:
     """An entry from before the partners were named would otherwise bypass them (SUM-070)."""
     warning = "program:x has no partners"
     command = ("data", "allow", "--mount", "patients", "--image", "program:x")
@@ -137,14 +137,14 @@ def test_a_program_that_escapes_the_partners_is_pointed_out(allow: Roost, run: R
     assert "has no partners" not in run("data", "policy").err
 
 
-def test_the_fingerprint_is_that_of_the_signing_key(run: Roost, state: StateDir) -> None:
+def test_fingerprint_matches_the_signing_key(run: Roost, state: StateDir) -> None:
     """SUM-070."""
     assert "p1 has no key yet" in run("data", "fingerprint").err
     key = SumKeys(state.proplet("p1") / "state/sums").public.sign
     assert run("data", "fingerprint").out.strip() == format_partner("p1", key)
 
 
-def test_the_log_names_people_partners_and_refusals(run: Roost, state: StateDir) -> None:
+def test_egress_log_shows_requesters_partners_and_refusals(run: Roost, state: StateDir) -> None:
     """SUM-034."""
     folder = state.proplet("p1") / "state"
     folder.mkdir()

@@ -41,13 +41,13 @@ def task(task_id: str = "t", state: str = "succeeded", **more: Any) -> TaskState
         (task(tally={"proplets": 2}), Energy()),
     ],
 )
-def test_a_task_counts_by_the_best_that_is_known(state: TaskState, energy: Energy) -> None:
-    """One for several proplets is not counted beside its parts."""
+def test_task_energy_uses_the_best_available_measurement(state: TaskState, energy: Energy) -> None:
+    """A group task is not counted in addition to its per-device tasks."""
     assert task_energy(state, watts=2) == energy
 
 
-def test_an_estimate_is_called_so_in_each_sum() -> None:
-    """And an experiment whose name begins like another one's is apart."""
+def test_totals_distinguish_estimated_from_measured_energy() -> None:
+    """Experiments whose names share a prefix are totaled separately."""
     tasks = [
         task("e:0001:a", usage={"joules": 1200}),
         task("e:0001:b", usage={"cpu_s": 60}),
@@ -69,8 +69,9 @@ def test_an_estimate_is_called_so_in_each_sum() -> None:
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_the_page_as_printed(roost: Roost, running: RunningRoost) -> None:
-    """The sum is that of the tasks' own processor seconds, or of what they measured."""
+def test_documented_energy_commands_run_and_total_the_task_usage(
+    roost: Roost, running: RunningRoost
+) -> None:
     at = ("--state", running.state.root)
     [block] = re.findall(r"<!-- run: energy -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     answers = [roost(*shlex.split(line)[1:], *at) for line in block.splitlines()]

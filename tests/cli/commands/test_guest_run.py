@@ -46,7 +46,6 @@ def training(tmp_path: Path) -> list[object]:
 def test_the_training_guest_runs_without_a_broker(
     roost: Roost, training: list[object], tmp_path: Path
 ) -> None:
-    """Its progress is printed, its update is kept with --out."""
     answer = roost("guest", "run", *training, "--out", "kept")
     assert answer.code == 0, answer
     events = [json.loads(line) for line in answer.out.splitlines()]
@@ -56,18 +55,17 @@ def test_the_training_guest_runs_without_a_broker(
     assert f"/out/update: {(tmp_path / 'kept' / 'update').stat().st_size} bytes" in answer.err
 
 
-def test_a_folder_to_keep_is_the_guests(
+def test_keep_option_persists_guest_files(
     roost: Roost, training: list[object], tmp_path: Path
 ) -> None:
-    """As on a proplet (GUEST-060): it is there for the next run."""
+    """GUEST-060."""
     more = ["--env", "UPDATE_TYPE=topk:0.1", "--keep", "new/kept"]
     answer = roost("guest", "run", *training, *more)
     assert answer.code == 0, answer
     assert [path.name for path in (tmp_path / "new/kept").iterdir()] == ["global_model.rest"]
 
 
-def test_the_outcome_in_json(roost: Roost, training: list[object]) -> None:
-    """Everything in one object."""
+def test_json_output_reports_outcome_files_and_usage(roost: Roost, training: list[object]) -> None:
     answer = roost("guest", "run", *training, "--json")
     assert answer.code == 0
     (found,) = answer.json
@@ -77,8 +75,8 @@ def test_the_outcome_in_json(roost: Roost, training: list[object]) -> None:
     assert '"epoch_finished"' in found["stdout"]
 
 
-def test_a_link_brings_nothing_that_is_not_the_guests(roost: Roost, tmp_path: Path) -> None:
-    """As on a proplet (GUEST-021): --out would get the user's own files by it, or fill the disk."""
+def test_symlinks_in_guest_output_are_not_copied(roost: Roost, tmp_path: Path) -> None:
+    """Following a link could expose the user's files or fill the disk (GUEST-021)."""
     own = tmp_path / "own"
     own.write_text("private")
     (tmp_path / "app.wasm").write_bytes(guests.links(f"{'../' * 20}{own}", "key"))
@@ -87,8 +85,9 @@ def test_a_link_brings_nothing_that_is_not_the_guests(roost: Roost, tmp_path: Pa
     assert list((tmp_path / "kept").iterdir()) == []
 
 
-def test_a_missing_input_is_the_guests_own_failure(roost: Roost, training: list[object]) -> None:
-    """With the guest's own words."""
+def test_missing_input_fails_with_the_guest_error_message(
+    roost: Roost, training: list[object]
+) -> None:
     answer = roost("guest", "run", *training[:1], *training[3:], "--json")
     assert answer.code == 1
     assert answer.json[0]["reason"] == "exit_code"
@@ -98,18 +97,16 @@ def test_a_missing_input_is_the_guests_own_failure(roost: Roost, training: list[
 @pytest.mark.parametrize(
     ("text", "options", "reason"), [(LOOP, ["--wall-s", "0.2"], "time_limit"), (TRAP, [], "trap")]
 )
-def test_limits_are_those_of_a_proplet(
+def test_timeout_and_trap_report_the_same_reasons_as_a_proplet(
     roost: Roost, tmp_path: Path, text: str, options: list[str], reason: str
 ) -> None:
-    """Each failure has its name."""
     (tmp_path / "app.wasm").write_bytes(wasmtime.wat2wasm(text))
     answer = roost("guest", "run", "app.wasm", *options, "--json")
     assert answer.code == 1
     assert answer.json[0]["reason"] == reason
 
 
-def test_a_source_file_is_no_guest(roost: Roost, tmp_path: Path) -> None:
-    """Said in words, with what to do."""
+def test_source_file_is_rejected_with_a_compile_hint(roost: Roost, tmp_path: Path) -> None:
     (tmp_path / "guest.c").write_text("int main(){}")
     answer = roost("guest", "run", "guest.c")
     assert answer.code == 2
@@ -129,20 +126,16 @@ def test_a_source_file_is_no_guest(roost: Roost, tmp_path: Path) -> None:
         (["--memory-mb", "0"], "--memory-mb"),
     ],
 )
-def test_what_cannot_be_given_is_a_usage_problem(
+def test_invalid_options_are_usage_errors(
     roost: Roost, tmp_path: Path, options: list[str], said: str
 ) -> None:
-    """Before anything runs."""
     (tmp_path / "app.wasm").write_bytes(wasmtime.wat2wasm(TRAP))
     answer = roost("guest", "run", "app.wasm", *options)
     assert answer.code == 2
     assert said in answer.err
 
 
-def test_a_command_that_is_told_to_end_leaves_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As `timeout` does in a script: its temporary files go, as after Ctrl-C."""
+def test_sigterm_removes_temporary_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     app = wasm(tmp_path, GREETER.replace("(call $exit (i32.const CODE))", "(loop br 0)"))
     temporary = tmp_path / "tmp"
     temporary.mkdir()

@@ -120,10 +120,9 @@ def app(tmp_path: Path) -> Path:
     return file
 
 
-def test_an_image_is_pushed_blobs_first(
+def test_push_uploads_blobs_and_prints_the_manifest_digest(
     registry: tuple[str, Store], roost: Callable[..., CommandResult], app: Path
 ) -> None:
-    """The reference that is printed names the manifest by its digest."""
     host, store = registry
     answer = roost("image", "push", app, f"oci://{host}/tools/counter:v1")
     assert answer.code == 0, answer
@@ -137,10 +136,9 @@ def test_an_image_is_pushed_blobs_first(
     assert config["layerDigests"] == [digest(WASM)]
 
 
-def test_pushing_again_uploads_nothing_and_names_the_same(
+def test_repeated_push_uploads_no_blobs_and_prints_the_same_reference(
     registry: tuple[str, Store], roost: Callable[..., CommandResult], app: Path
 ) -> None:
-    """The same file is the same image."""
     host, store = registry
     first = roost("image", "push", app, f"oci://{host}/counter")
     store.asked.clear()
@@ -149,10 +147,9 @@ def test_pushing_again_uploads_nothing_and_names_the_same(
     assert list(store.manifests) == ["latest"]
 
 
-def test_a_registry_that_refuses_is_a_failure_with_its_words(
+def test_rejecting_or_unreachable_registry_exits_with_code_1(
     registry: tuple[str, Store], roost: Callable[..., CommandResult], app: Path
 ) -> None:
-    """Exit code 1; one that is not there as well."""
     host, store = registry
     store.blobs = Forgetful()
     refused = roost("image", "push", app, f"oci://{host}/counter:v1")
@@ -179,10 +176,9 @@ class Forgetful(dict[str, bytes]):
         ("oci://h/n@sha256:" + "0" * 64, "push to a tag"),
     ],
 )
-def test_a_target_that_is_none_is_refused(
+def test_invalid_push_target_is_rejected(
     roost: Callable[..., CommandResult], app: Path, target: str, said: str
 ) -> None:
-    """With the form that is wanted; a digest follows from the content."""
     answer = roost("image", "push", app, target)
     assert answer.code == 2
     assert said in answer.err
@@ -196,10 +192,9 @@ def test_a_target_that_is_none_is_refused(
         (b"", "is not a Wasm module"),
     ],
 )
-def test_what_cannot_be_a_guest_is_not_offered(
+def test_invalid_wasm_file_is_rejected_before_pushing(
     roost: Callable[..., CommandResult], tmp_path: Path, content: bytes, said: str
 ) -> None:
-    """Before any broker or registry is asked."""
     (tmp_path / "x.wasm").write_bytes(content)
     answer = roost("image", "push", "x.wasm")
     assert answer.code == 2
@@ -218,10 +213,10 @@ def docker(tmp_path: Path) -> Iterator[str]:
 
 @pytest.mark.system
 @breaks("SIGNED")
-def test_an_image_from_the_first_push_to_the_last_look(
+def test_push_list_inspect_sign_verify_and_pull_work_on_a_real_registry(
     roost: Callable[..., CommandResult], docker: str, tmp_path: Path
 ) -> None:
-    """Pushed, listed, looked into, signed, verified and pulled, at a real registry (IMAGE-031)."""
+    """IMAGE-031."""
     program = EXAMPLES / "word-count/word-count.wasm"
     tag = f"oci://{docker}/tools/count:v1"
     login = ("--auth", "logins.json")
@@ -270,7 +265,7 @@ def test_an_image_from_the_first_push_to_the_last_look(
 def test_a_blob_is_listed_signed_and_pulled(
     roost: Callable[..., CommandResult], broker: BrokerLaunchPlan, tmp_path: Path
 ) -> None:
-    """With either broker; what is signed stays so when it is offered again (IMAGE-032)."""
+    """Pushing a signed blob again keeps its signature (IMAGE-032)."""
     at = ("--broker", broker.url)
     program = EXAMPLES / "word-count/word-count.wasm"
     assert "no images yet" in roost("image", "list", *at).out
@@ -295,7 +290,7 @@ def test_a_blob_is_listed_signed_and_pulled(
 
 
 @pytest.mark.system
-def test_an_image_that_is_gone_is_listed_as_ever(
+def test_removed_image_is_listed_with_the_original_wording(
     roost: Callable[..., CommandResult], broker: BrokerLaunchPlan
 ) -> None:
     """Scripts compare these words, so they stay as the first release had them."""
@@ -308,10 +303,10 @@ def test_an_image_that_is_gone_is_listed_as_ever(
 
 
 @pytest.mark.system
-def test_what_cosign_3_signed_is_verified_and_listed(
+def test_cosign_3_signature_is_verified_and_listed(
     roost: Callable[..., CommandResult], tmp_path: Path, app: Path
 ) -> None:
-    """With the same key, and without a row for what holds the signature (IMAGE-035)."""
+    """The signature artifact gets no row of its own (IMAGE-035)."""
     roost("image", "keygen", "ours")
     with docker_registry(tmp_path / "registry") as host:
         image = roost("image", "push", app, f"oci://{host}/app:v1").out.strip()
@@ -338,10 +333,9 @@ def assert_size_is_limited(roost: Callable[..., CommandResult], image: str, *opt
 
 
 @pytest.mark.system
-def test_a_strangers_garbage_hides_no_image(
+def test_malformed_signatures_of_another_publisher_do_not_break_the_list(
     roost: Callable[..., CommandResult], broker: BrokerLaunchPlan, app: Path
 ) -> None:
-    """Whoever may write beside blobs of its own spoils nobody the list of all."""
     at = ("--broker", broker.url)
     image = roost("image", "push", app, *at).out.strip()
     with BrokerConnection.connect_as(BrokerSettings(broker=broker.url)) as wire:
@@ -352,8 +346,10 @@ def test_a_strangers_garbage_hides_no_image(
     assert [row["image"] for row in listed.json] == [image]
 
 
-def test_a_file_is_signed_beside_it(roost: Callable[..., CommandResult], app: Path) -> None:
-    """In base64, as cosign sign-blob writes it; a changed file is not signed (IMAGE-032)."""
+def test_signing_a_file_writes_a_detached_base64_signature(
+    roost: Callable[..., CommandResult], app: Path
+) -> None:
+    """The format matches `cosign sign-blob` (IMAGE-032)."""
     roost("image", "keygen", "ours")
     assert roost("image", "sign", app, "--key", "ours.key").code == 0
     beside = app.with_name("app.wasm.sig")
@@ -370,10 +366,10 @@ def test_a_file_is_signed_beside_it(roost: Callable[..., CommandResult], app: Pa
 
 
 @pytest.mark.parametrize("password", ["", "geheim"])
-def test_keys_are_made_and_read(
+def test_keygen_creates_a_private_key_with_an_optional_password(
     roost: Callable[..., CommandResult], app: Path, monkeypatch: pytest.MonkeyPatch, password: str
 ) -> None:
-    """With a password or without; nobody else may read the private one."""
+    """Only the file's owner can read the private key."""
     monkeypatch.setenv("COSIGN_PASSWORD", password)
     made = roost("image", "keygen", "ours")
     assert "ROOST_IMAGE_KEYS" in made.out
@@ -387,10 +383,9 @@ def test_keys_are_made_and_read(
     assert ("the password is wrong" in wrong.err) == bool(password)
 
 
-def test_a_full_disk_leaves_no_half_of_a_key_pair(
+def test_full_disk_leaves_no_partial_key_pair(
     roost: Callable[..., CommandResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """So the same command works when there is room; a lone key is told of."""
     with monkeypatch.context() as patch:
         fill_the_disk(patch, after=1)
         failed = roost("image", "keygen", "ours")
@@ -429,8 +424,8 @@ def b64(content: bytes) -> str:
     return base64.b64encode(content).decode()
 
 
-def test_a_key_that_cosign_encrypted_is_read(tmp_path: Path) -> None:
-    """With its password alone; what it asks for is bounded (IMAGE-031)."""
+def test_cosign_encrypted_key_is_loaded_with_bounded_scrypt_parameters(tmp_path: Path) -> None:
+    """IMAGE-031."""
     key, pem = cosign_key(b"geheim")
     file = tmp_path / "cosign.key"
     file.write_bytes(pem)
@@ -463,10 +458,9 @@ def test_a_key_that_cosign_encrypted_is_read(tmp_path: Path) -> None:
         ("-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----\n", "not a PEM private key"),
     ],
 )
-def test_a_private_key_that_is_none_is_named(
+def test_invalid_private_key_is_a_usage_error(
     roost: Callable[..., CommandResult], app: Path, content: str | None, said: str
 ) -> None:
-    """Exit code 2: it is the command line that must change."""
     if content is not None:
         app.with_name("x.key").write_text(content)
     answer = roost("image", "sign", app, "--key", "x.key")
@@ -482,17 +476,17 @@ def test_a_private_key_that_is_none_is_named(
         ("oci://h/X", "write oci://host/name:tag"),
     ],
 )
-def test_a_name_of_no_image_is_refused(
+def test_invalid_image_reference_is_rejected_with_the_expected_form(
     roost: Callable[..., CommandResult], image: str, said: str
 ) -> None:
-    """With the forms that there are."""
     answer = roost("image", "inspect", image)
     assert answer.code == 2
     assert said in answer.err
 
 
-def test_what_a_file_is_is_shown(roost: Callable[..., CommandResult], app: Path) -> None:
-    """A library is told apart from a command; a damaged file is an error."""
+def test_inspect_identifies_a_library_and_rejects_a_corrupt_module(
+    roost: Callable[..., CommandResult], app: Path
+) -> None:
     app.write_bytes(bytes(wasmtime.wat2wasm('(module (func (export "add")))')))
     shown = roost("image", "inspect", app)
     assert "wasi_command: no" in shown.out
@@ -503,10 +497,9 @@ def test_what_a_file_is_is_shown(roost: Callable[..., CommandResult], app: Path)
     assert "corrupt Wasm module" in roost("image", "inspect", app).err
 
 
-def test_dockers_own_file_is_used_where_it_can_be(
+def test_docker_config_is_used_unless_it_has_a_credential_helper(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Unless it leaves logins to a helper program."""
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     assert docker_credentials_file() is None
     file = tmp_path / "config.json"
@@ -516,10 +509,10 @@ def test_dockers_own_file_is_used_where_it_can_be(
     assert docker_credentials_file() is None
 
 
-def test_what_is_pulled_goes_into_what_is_there(
+def test_pull_writes_through_symlinks_and_pipes_and_to_stdout(
     roost: Callable[..., CommandResult], tmp_path: Path
 ) -> None:
-    """A link stays one, and so does a pipe: root would lose /dev/null. A `-` is no file."""
+    """Replacing the target instead would let root overwrite /dev/null."""
     (tmp_path / "app.wasm").write_bytes(WASM)
     (tmp_path / "old").write_bytes(b"old")
     (tmp_path / "link").symlink_to("old")

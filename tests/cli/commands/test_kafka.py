@@ -21,10 +21,9 @@ class There:
         """Find nothing wrong."""
 
 
-def test_kafka_may_be_away_for_a_while(
+def test_unavailable_kafka_is_retried_but_a_rejection_is_fatal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
-    """What runs until Ctrl-C tries again; what Kafka refuses ends it."""
     monkeypatch.setattr(kafka, "_RETRY_S", 0.0)
     ends = iter([LogUnavailableError("Kafka does not answer"), LogRejectedError("Invalid topic")])
 
@@ -45,9 +44,8 @@ def test_kafka_may_be_away_for_a_while(
         (["work", "--node", "n", "--", "pyton", "train.py"], "command not found: 'pyton'"),
     ],
 )
-def test_what_cannot_work_is_said_at_once(
+def test_invalid_arguments_are_rejected_immediately(
     capsys: pytest.CaptureFixture[str], said: list[str], problem: str
 ) -> None:
-    """Before anybody waits for messages or tasks."""
     assert main(["kafka", said[0], "--servers", "127.0.0.1:9", *said[1:]]) == 2
     assert problem in capsys.readouterr().err

@@ -17,8 +17,10 @@ PATIENT = ("--timeout", 60)
 
 @pytest.mark.system
 @pytest.mark.parametrize("service", SERVICES)
-def test_every_service_obeys(running: RunningRoost, roost: Roost, service: str) -> None:
-    """It answers what it logs from now on, for how long, and where (WIRE-070, WIRE-072)."""
+def test_every_service_applies_and_confirms_a_level_change(
+    running: RunningRoost, roost: Roost, service: str
+) -> None:
+    """WIRE-070, WIRE-072."""
     answer = roost(
         "log", "level", service, "debug", "--for", "1.5m", "--json", *PATIENT, *running.at
     )
@@ -31,8 +33,8 @@ def test_every_service_obeys(running: RunningRoost, roost: Roost, service: str) 
 
 
 @pytest.mark.system
-def test_it_goes_back_by_itself(running: RunningRoost, roost: Roost) -> None:
-    """After its time the service logs as before, and says so (WIRE-070, WIRE-072)."""
+def test_level_reverts_after_the_duration(running: RunningRoost, roost: Roost) -> None:
+    """WIRE-070, WIRE-072."""
     topic = LOG_LEVEL_NOW.format(service="proplet-1")
     instance = running.state.read_instance()
     assert instance is not None
@@ -49,23 +51,20 @@ def test_it_goes_back_by_itself(running: RunningRoost, roost: Roost) -> None:
 
 
 @pytest.mark.system
-def test_nobody_of_that_name(running: RunningRoost, roost: Roost) -> None:
-    """Who does not run cannot answer: exit code 4, and where to look."""
+def test_unknown_service_times_out_and_suggests_doctor(running: RunningRoost, roost: Roost) -> None:
     answer = roost("log", "level", "nobody", "debug", "--timeout", "0.2", *running.at)
     assert answer.code == 4
     assert "'nobody' did not respond; run `roost doctor`" in answer.err
 
 
 @pytest.mark.parametrize("duration", ["2d", "0", "-1m", "169h", "soon"])
-def test_a_time_that_is_none(roost: Roost, duration: str) -> None:
-    """The message shows how to write one; nothing is sent."""
+def test_invalid_duration_is_rejected_with_examples(roost: Roost, duration: str) -> None:
     answer = roost("log", "level", "manager", "debug", "--for", duration)
     assert answer.code == 2
     assert "a duration such as 90s, 10m or 2h" in answer.err
 
 
-def test_a_level_that_is_none(roost: Roost) -> None:
-    """The message names those that there are."""
+def test_invalid_level_is_rejected_with_the_valid_levels(roost: Roost) -> None:
     answer = roost("log", "level", "manager", "loud")
     assert answer.code == 2
     assert "'debug', 'info', 'warning', 'error', 'usual'" in answer.err

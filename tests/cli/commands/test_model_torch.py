@@ -14,7 +14,7 @@ COMPLETE = ("--torch", "net.py:Net", "--example", "x.npy", "--loss", "mse")
         ((*COMPLETE, "--type", "F16"), "omit --type"),
     ],
 )
-def test_incomplete_or_conflicting_options_are_named(roost, options, words):
+def test_incomplete_or_conflicting_options_are_rejected(roost, options, words):
     answer = roost("model", "init", *options)
     assert answer.code == 2
     assert words in answer.err

@@ -38,7 +38,6 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_a_program_is_allowed_listed_and_forbidden(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As it would run in a shell there, with the packages of its Python."""
     assert main(["program", "list"]) == 0
     assert "no programs are allowed" in capsys.readouterr().out
     allow = ["program", "allow", "digits", "--gpu", "--stay", "--json"]
@@ -67,8 +66,8 @@ def test_a_program_is_allowed_listed_and_forbidden(
     assert "allowed: none" in capsys.readouterr().err
 
 
-def test_a_script_that_lies_elsewhere_can_be_read(tmp_path: Path) -> None:
-    """Its whole path is in the command, so the owner means it; nothing beside it is shown."""
+def test_script_outside_the_working_folder_is_made_readable(tmp_path: Path) -> None:
+    """Only the script becomes readable, not its folder."""
     script, folder = tmp_path / "scripts/train.py", tmp_path / "here"
     for each in (script.parent, folder):
         each.mkdir()
@@ -80,8 +79,10 @@ def test_a_script_that_lies_elsewhere_can_be_read(tmp_path: Path) -> None:
     assert allowed_programs.build_program_entry((str(script),), folder).read == (str(script),)
 
 
-def test_a_board_that_joined_has_its_own_file(place: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beside that of `roost up`, where both run on one machine."""
+def test_allow_writes_to_the_enrolled_device_programs_file(
+    place: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If `roost up` runs on the same machine, its file is updated too."""
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     board = place / ".roost/board"
     board.mkdir(parents=True)
@@ -95,10 +96,10 @@ def test_a_board_that_joined_has_its_own_file(place: Path, monkeypatch: pytest.M
     assert list(allowed_programs.read_programs(place / ".roost/programs.toml")) == ["y"]
 
 
-def test_a_file_that_no_proplet_reads_is_told(
+def test_allow_warns_if_no_proplet_reads_the_file(
     place: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Such as by a user whose board joined with sudo: nothing would ever run."""
+    """This happens when the device was enrolled with sudo."""
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     allow = ["program", "allow", "x", "--", "true"]
     assert main(allow) == 0
@@ -108,10 +109,9 @@ def test_a_file_that_no_proplet_reads_is_told(
     assert "No proplet" not in capsys.readouterr().err
 
 
-def test_a_proplet_that_is_not_here_is_told(
+def test_allow_warns_about_an_unknown_proplet(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Regression: a file for nobody was written without a word."""
     (place / ".roost/proplets/proplet-1").mkdir(parents=True)
     assert main(["program", "allow", "x", "--proplet", "proplet-1", "--", "true"]) == 0
     assert "proplet-1" not in capsys.readouterr().err
@@ -122,10 +122,10 @@ def test_a_proplet_that_is_not_here_is_told(
     assert "`roost up` here has no proplet attic, only proplet-1, proplet-2" in told
 
 
-def test_a_boards_service_may_write_what_its_programs_may(
+def test_writable_paths_are_added_to_the_systemd_unit(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Else systemd forbids it, whatever the owner said; and its owner hears when it counts."""
+    """Otherwise systemd would block writes that the owner allowed."""
     board = DeviceFolder(place)
     board.unit.write_text(render_systemd_unit(board, "/bin/python3", "root"))
     before = board.unit.read_text()
@@ -145,8 +145,7 @@ def test_a_boards_service_may_write_what_its_programs_may(
     assert add_writable_paths(place / "none", odd) == []
 
 
-def test_what_a_person_wrote_stays(tmp_path: Path) -> None:
-    """Other programs, their comments, and the order."""
+def test_editing_preserves_other_programs_comments_and_order(tmp_path: Path) -> None:
     file = tmp_path / "programs.toml"
     head = "# ours\n[program.a]\ncommand = [\n  '/bin/true', # this\n]\nfolder = '/'\n\n"
     tail = '[program."b.c"]\ncommand = ["/bin/false"]\nfolder = "/"\n'
@@ -164,8 +163,7 @@ def test_what_a_person_wrote_stays(tmp_path: Path) -> None:
     assert not allowed_programs.forbid_program(file, "b.c")
 
 
-def test_what_only_a_person_can_change_is_left(tmp_path: Path) -> None:
-    """Rather than to lose or to keep too much."""
+def test_inline_or_invalid_toml_must_be_edited_by_hand(tmp_path: Path) -> None:
     file = tmp_path / "programs.toml"
     text = "program.x = { command = ['/bin/true'], folder = '/' }\n"
     file.write_text(text)
@@ -185,15 +183,16 @@ def test_what_only_a_person_can_change_is_left(tmp_path: Path) -> None:
         ("true", {"memory_mb": 0}, "memory_mb"),
     ],
 )
-def test_a_slip_is_named(tmp_path: Path, command: str, more: dict[str, object], said: str) -> None:
-    """Before anything is written."""
+def test_invalid_command_or_option_is_a_usage_error(
+    tmp_path: Path, command: str, more: dict[str, object], said: str
+) -> None:
     with pytest.raises(UsageError, match=said):
         allowed_programs.build_program_entry([command], tmp_path, **more)
 
 
 @pytest.mark.system
-def test_whoever_allows_a_program_waits_for_the_proplets(broker: BrokerLaunchPlan) -> None:
-    """Regression: on a slow machine a task that followed failed, as nobody had heard of it."""
+def test_allow_waits_until_online_proplets_advertise_the_program(broker: BrokerLaunchPlan) -> None:
+    """Regression: on a slow machine, a task launched right afterward failed."""
 
     def say(wire: BrokerConnection, name: str, *programs: str, status: str = "online") -> None:
         card = Presence(
@@ -216,7 +215,6 @@ def test_whoever_allows_a_program_waits_for_the_proplets(broker: BrokerLaunchPla
 def test_a_program_runs_as_soon_as_it_is_allowed(
     running: RunningRoost, roost: Roost, place: Path
 ) -> None:
-    """From the owner's command to the output, and from a script's error to its reader."""
     place.chmod(0o755)
     state = ["--state", running.state.root]
     (place / "double.py").write_text(
@@ -248,10 +246,10 @@ def test_a_program_runs_as_soon_as_it_is_allowed(
 
 
 @pytest.mark.system
-def test_a_round_waits_for_a_program_that_was_allowed_just_now(
+def test_round_waits_for_a_newly_allowed_program(
     running: RunningRoost, place: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All proplets look for it once a second; no other device is asked to run it meanwhile."""
+    """Proplets check for newly allowed programs once per second."""
     instance = running.state.read_instance()
     assert instance is not None
     order = {"task_wasm_image": "program:late", "model_uri": "fl/models/any/0"}
@@ -270,8 +268,8 @@ def test_a_round_waits_for_a_program_that_was_allowed_just_now(
         allowed_programs.forbid_program(running.state.programs, "late")
 
 
-def test_a_boards_unit_is_copied_to_where_systemd_finds_it(tmp_path: Path) -> None:
-    """Regression: a link into /var is dead while that is not mounted. An earlier link makes way."""
+def test_unit_is_installed_as_a_copy_replacing_an_earlier_symlink(tmp_path: Path) -> None:
+    """Regression: a symlink into /var is broken until /var is mounted."""
     board = DeviceFolder(tmp_path / "the board")
     board.root.mkdir()
     board.unit.write_text("new")
@@ -289,8 +287,8 @@ def test_a_boards_unit_is_copied_to_where_systemd_finds_it(tmp_path: Path) -> No
         assert not (system / UNIT).is_symlink()
 
 
-def test_systemd_reads_a_boards_unit_in_any_folder(tmp_path: Path) -> None:
-    """A percent sign begins a specifier there."""
+def test_systemd_unit_is_valid_for_paths_with_special_characters(tmp_path: Path) -> None:
+    """A percent sign starts a specifier in a unit file."""
     analyze = shutil.which("systemd-analyze")
     if analyze is None:
         pytest.skip("SKIPPED LOUDLY: systemd-analyze is not installed")
@@ -307,10 +305,10 @@ def test_systemd_reads_a_boards_unit_in_any_folder(tmp_path: Path) -> None:
     assert (told.returncode, told.stdout + told.stderr) == (0, "")
 
 
-def test_devices_of_one_machine_do_not_mix_what_scripts_save(
+def test_shared_training_scripts_get_a_write_overlay_per_device(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Regression: three proplets overwrote one checkpoint. Other programs write where they may."""
+    """Regression: three proplets overwrote the same checkpoint."""
     (place / "train.py").write_text("import roost.train as fl")
     (place / "job.py").write_text("print(1)")
     for words, field in (
@@ -348,7 +346,7 @@ def test_devices_of_one_machine_do_not_mix_what_scripts_save(
 
 
 @pytest.mark.parametrize(("number", "shards"), [(3, ["1/3", "2/3", "3/3"]), (1, [None])])
-def test_the_devices_of_one_machine_share_its_data(
+def test_local_proplets_get_distinct_shards(
     tmp_path: Path, number: int, shards: list[str | None]
 ) -> None:
     """Regression: `fl.shard` gave each proplet of `roost up` all data (PROG-038)."""

@@ -97,7 +97,7 @@ def test_check_names_the_files_that_it_skips(roost, tmp_path, name):
     "text",
     [schedule("night run"), '[[service]]\nname = "a:b"\n[service.task]\nimage = "program:x"\n'],
 )
-def test_an_invalid_name_is_reported_under_the_key_that_was_written(roost, tmp_path, text):
+def test_invalid_name_error_uses_the_toml_key(roost, tmp_path, text):
     (tmp_path / "a.toml").write_text(text)
     result = roost("workload", "check", tmp_path)
     assert result.code == 1

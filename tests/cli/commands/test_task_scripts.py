@@ -9,8 +9,10 @@ from roost.site.signing.site_signatures import signed_script_inputs
 from tests.support.cli import Roost
 
 
-def test_a_script_is_sent_with_the_signature_at_hand(tmp_path: Path, roost: Roost) -> None:
-    """That of the site's authority on the broker's machine, else the one beside it (PROG-051)."""
+def test_script_is_sent_with_its_detached_signature_or_signed_by_the_site_ca(
+    tmp_path: Path, roost: Roost
+) -> None:
+    """PROG-051."""
     (tmp_path / "check.sh").write_text("df")
     folder = tmp_path / "broker"
     (plain,) = signed_script_inputs("check.sh", folder)
@@ -28,16 +30,17 @@ def test_a_script_is_sent_with_the_signature_at_hand(tmp_path: Path, roost: Roos
     assert base64.b64decode(signature["base64"]) == (tmp_path / "check.sh.sig").read_bytes().strip()
 
 
-def test_a_guest_and_an_image_are_no_scripts(tmp_path: Path, roost: Roost) -> None:
-    """The one is pushed first, the other is a reference."""
+def test_wasm_files_and_image_references_are_not_treated_as_scripts(
+    tmp_path: Path, roost: Roost
+) -> None:
     (tmp_path / "app.wasm").write_bytes(b"\0asm\x01\0\0\0")
     assert signed_script_inputs("app.wasm", tmp_path) == []
     assert signed_script_inputs("program:check", tmp_path) == []
     assert "roost image push app.wasm" in roost("task", "run", "app.wasm").err
 
 
-def test_line_endings_of_windows_are_left_out(tmp_path: Path) -> None:
-    """Regression: no shell could read such a script. What somebody has signed stays as it is."""
+def test_crlf_is_converted_unless_the_script_is_signed(tmp_path: Path) -> None:
+    """Regression: shells could not run scripts with Windows line endings."""
     script, signature = tmp_path / "check.sh", tmp_path / "check.sh.sig"
     for written, sent in (
         (b"#!/bin/sh\r\ncd /\r\n", b"#!/bin/sh\ncd /\n"),

@@ -37,10 +37,10 @@ def ended(process: subprocess.Popen[str]) -> str:
 
 
 @pytest.mark.slow
-def test_a_drained_proplet_finishes_and_gets_nothing_new(
+def test_drained_proplet_finishes_tasks_and_accepts_none_until_undone(
     roost: Roost, running: RunningRoost, tmp_path: Any
 ) -> None:
-    """Whatever is killed meanwhile; then it takes tasks again (TASK-090 to TASK-094)."""
+    """The drain survives process restarts (TASK-090, TASK-094)."""
     image = f"{roost('image', 'push', wasm(tmp_path, SLEEPER), *running.at).out.strip()}"
     on_it = ["--proplet", "proplet-2", "--detach", *running.at]
     assert roost("task", "launch", image, "--id", "drain-old", *on_it).code == 0
@@ -72,8 +72,8 @@ def test_a_drained_proplet_finishes_and_gets_nothing_new(
         assert roost("task", "cancel", task, *running.at).code == 0
 
 
-def test_it_says_what_is_left() -> None:
-    """By name, and services apart: they need not end (TASK-092)."""
+def test_drain_status_lists_remaining_tasks_and_counts_services_separately() -> None:
+    """TASK-092."""
 
     def told(*running: RunningTask) -> str:
         card = Presence(
@@ -92,8 +92,7 @@ def test_it_says_what_is_left() -> None:
     assert "nothing runs on it" in told()
 
 
-def test_an_order_waits_for_who_is_offline() -> None:
-    """Regression: "try again" hid that the board would take no tasks once it was back."""
+def test_drain_timeout_for_an_offline_device_notes_that_the_request_is_queued() -> None:
     off = Presence(proplet_id="attic", status=PresenceStatus.OFFLINE, boot_id="b")
     came = [ReceivedMessage(topics.PRESENCE.format(proplet_id="attic"), off.encode())]
     wire: Any = SimpleNamespace(
@@ -105,11 +104,8 @@ def test_an_order_waits_for_who_is_offline() -> None:
         draining.request_drain(wire, "attic", 0.05, drain=True)
 
 
-def test_nobody_answers_for_a_stranger(roost: Roost, running: RunningRoost) -> None:
-    """The message says what to look at, and the exit code that time was up (TASK-090).
-
-    Regression: it took half a minute to tell of a misspelt name.
-    """
+def test_draining_an_unknown_proplet_fails_quickly(roost: Roost, running: RunningRoost) -> None:
+    """Regression: reporting a misspelled name took 30 seconds (TASK-090)."""
     begun = time.monotonic()
     answer = roost("proplet", "drain", "nobody", *running.at)
     assert answer.code == 4

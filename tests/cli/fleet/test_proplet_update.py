@@ -21,18 +21,16 @@ ROOT = Path(__file__).parents[3]
 KIND = "python-3.11 x86_64"
 
 
-def test_a_board_gets_what_its_own_installation_has() -> None:
-    """The list is the one by which pip installs Roost on a board (RELEASE-003)."""
+def test_release_dependencies_match_the_board_distribution() -> None:
+    """RELEASE-003."""
     said = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     wanted = {re.split("[<>=]", each)[0] for each in said["project"]["dependencies"]}
     assert set(DEVICE_DEPENDENCIES) == wanted
 
 
 @pytest.mark.slow
-def test_the_same_roost_is_the_same_version(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """So a board fetches nothing that it has (RELEASE-003)."""
+def test_release_build_is_reproducible(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A device therefore skips files that it already has (RELEASE-003)."""
     monkeypatch.setenv("PATH", str(Path(find_uv()).parent), prepend=":")
     first, again = (build_release(tmp_path / name, [KIND]) for name in ("first", "again"))
     assert first == again
@@ -45,16 +43,18 @@ def test_the_same_roost_is_the_same_version(
     assert {each.sha256 for each in other["python-3.13 aarch64"]} & own, "what is plain Python"
 
 
-def test_a_board_tells_what_it_is() -> None:
-    """By the name under which its packages are; an older one tells no Python."""
+def test_build_key_is_derived_from_python_version_and_architecture() -> None:
+    """Older devices do not report their Python version."""
     assert platform_build_key(["wasm", "python-3.11"], "x86_64") == KIND
     assert platform_build_key(["wasm"], "x86_64") is None
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("broker", ["embedded"], indirect=True)
-def test_it_says_why_a_board_takes_no_version(broker: BrokerLaunchPlan, roost: Roost) -> None:
-    """And what to do about it; the key is looked for first (RELEASE-001)."""
+def test_update_explains_why_a_device_cannot_be_upgraded(
+    broker: BrokerLaunchPlan, roost: Roost
+) -> None:
+    """The signing key is checked first (RELEASE-001)."""
     where = ["--broker", broker.url, "--timeout", 10]
     answer = roost("proplet", "update", *where)
     assert (answer.code, "run this on the broker's machine" in answer.err) == (2, True)

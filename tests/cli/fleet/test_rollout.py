@@ -33,7 +33,7 @@ def open_store(folder):
 def test_a_restored_manager_sends_no_release_to_devices(
     roost, state, tmp_path, world, folder, is_finished
 ):
-    """RELEASE-012: neither the release of a finished rollout, nor the rest of a running one."""
+    """This applies to both finished and running rollouts (RELEASE-012)."""
     world.launch(f"{UPDATE}s", proplet="a")
     if not is_finished:
         pass_canary(world)
@@ -103,7 +103,7 @@ def update(broker, roost, monkeypatch):
 @pytest.mark.system
 @pytest.mark.parametrize("broker", ["embedded"], indirect=True)
 def test_devices_that_cannot_be_updated_are_listed(update):
-    """RELEASE-011: one too old to report its release, and one whose owner opted out."""
+    """One device is too old to report its release, and another has opted out (RELEASE-011)."""
     answer = update()
     assert answer.code == 0
     assert "not updated: ancient, opted-out." in answer.err

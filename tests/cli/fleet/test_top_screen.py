@@ -40,8 +40,8 @@ def task(site: ReadModel, name: str, state: TaskStatus, **more: Any) -> None:
     tell(site, STATE, told, task_id=name)
 
 
-def test_what_runs_and_who_is_in_trouble_comes_first() -> None:
-    """And time goes on while nothing is told."""
+def test_running_tasks_and_faulty_devices_are_listed_first() -> None:
+    """Elapsed times advance even without new messages."""
     site = ReadModel()
     device(site, "calm")
     device(site, "gone", online=False, battery=3.0)
@@ -76,8 +76,8 @@ def test_what_runs_and_who_is_in_trouble_comes_first() -> None:
     assert "2 of 2 devices" in next(render_screen(site, 99, START + 15))
 
 
-def test_a_task_on_a_device_that_is_away_does_not_count_as_running() -> None:
-    """Regression: it said so when it was heard last, which may be weeks ago."""
+def test_task_on_an_offline_device_is_not_counted_as_running() -> None:
+    """The device's last report may be weeks old."""
     site = ReadModel()
     device(site, "calm")
     device(site, "gone", online=False)
@@ -93,16 +93,14 @@ def test_a_task_on_a_device_that_is_away_does_not_count_as_running() -> None:
     assert [row["state"] for row in task_rows(site, START + 15)] == ["running", "running"]
 
 
-def test_a_device_stays_when_it_stops_telling_how_it_feels() -> None:
-    """Regression: its telemetry was cleared, and the device was gone."""
+def test_device_stays_listed_after_its_telemetry_is_cleared() -> None:
     site = ReadModel()
     device(site, "calm")
     tell(site, TELEMETRY, None, proplet_id="calm")
     assert next(render_screen(site, 99, START + 10)).startswith("1 of 1 devices")
 
 
-def test_it_fits_the_terminal() -> None:
-    """What does not is counted."""
+def test_screen_fits_the_terminal_and_counts_omitted_rows() -> None:
     site = ReadModel()
     for number in range(50):
         device(site, f"d{number:02}")
@@ -112,8 +110,7 @@ def test_it_fits_the_terminal() -> None:
     assert [line for line in shown if line.startswith("…")] == ["… 44 more", "… 43 more"]
 
 
-def test_words_of_others_give_the_terminal_no_orders() -> None:
-    """Such as one that clears it."""
+def test_escape_sequences_from_devices_are_not_printed() -> None:
     site = ReadModel()
     device(site, "d", trouble="\x1b[2J")
     assert "\x1b[2J" not in "\n".join(render_screen(site, 9, START + 10))

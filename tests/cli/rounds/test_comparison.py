@@ -27,8 +27,8 @@ def curve(name: str, *numbers: float | None) -> list[CurveRow]:
     ]
 
 
-def test_only_what_differs_has_a_column() -> None:
-    """What an order left out has its default there."""
+def test_only_differing_settings_get_a_column() -> None:
+    """An omitted field is compared by its default value."""
     first = ended("mean", hyperparams={"lr": 0.1}, participants=["b", "a"], timeout_s=300.0)
     second = ended("adam", hyperparams={"lr": 0.1, "epochs": 2}, strategy="fedadam",
                    strategy_settings={"lr": 0.02})  # fmt: skip
@@ -41,8 +41,7 @@ def test_only_what_differs_has_a_column() -> None:
     ]  # fmt: skip
 
 
-def test_what_was_measured_decides() -> None:
-    """Of a loss the least is the best; without a number there is none."""
+def test_best_loss_is_the_minimum_and_omitted_without_an_evaluation() -> None:
     found = [(ended("a"), curve("loss", 0.5, 0.25)), (ended("b"), curve("", None))]
     first, second = comparison_rows(found)
     assert (first["best loss"], first["in round"]) == (0.25, 2)

@@ -52,7 +52,7 @@ def scored(accuracy):
         version(1, "a-round", evaluation=scored(0.9)),
     ],
 )
-def test_the_best_version_is_one_of_this_experiment(summary, earlier):
+def test_best_version_is_chosen_from_this_experiment_only(summary, earlier):
     own = [version(n, f"e:000{n}", evaluation=scored(score)) for n, score in ((2, 0.7), (3, 0.6))]
     text = summary([version(0, "initial", evaluation=scored(0.8)), earlier, *own])
     assert "best version: fl/models/m_v2, accuracy 0.7" in text
@@ -74,7 +74,7 @@ def test_metrics_with_noise_are_marked(summary):
     assert marked == [True, True, True, False]
 
 
-def test_an_unmeasured_experiment_has_no_best_version(summary):
+def test_unevaluated_experiment_has_no_best_version(summary):
     versions = [version(1, "old:0001", evaluation=scored(0.9)), version(2, "e:0001")]
     assert "best" not in summary(versions)
 
@@ -102,7 +102,7 @@ def test_epsilon_beyond_the_last_version_is_itemized(summary, failed, measured_b
     ("classes", "devices"),
     [(2, [[0] * 9 + [1], [1] * 30]), (4, [[0] * 9 + [1], [2] * 12 + [3] * 8, [0] * 10])],
 )
-def test_the_baseline_is_that_of_the_pooled_labels(classes, devices):
+def test_majority_baseline_uses_the_pooled_labels(classes, devices):
     """Each device has a different majority class."""
     mean = mean_evaluation(
         {"accuracy": 0.5, "num_samples": len(labels), **class_shares(labels, classes=classes)}

@@ -38,8 +38,8 @@ def complete(**more: object) -> RoundComplete:
         ORDER,
     ],
 )
-def test_the_same_order_may_come_again(given: dict[str, object]) -> None:
-    """What was left out counts as equal, and so does a default that is written down."""
+def test_repeated_identical_request_is_accepted(given: dict[str, object]) -> None:
+    """Omitted fields and explicit defaults count as equal."""
     reject_conflicting_request("round", "r", given, original_request_fields(complete(order=ORDER)))
 
 
@@ -52,8 +52,9 @@ def test_the_same_order_may_come_again(given: dict[str, object]) -> None:
         ({"timeout_s": 10.0}, "timeout_s was 300.0 and is now 10.0"),
     ],
 )
-def test_another_order_is_refused(given: dict[str, object], said: str) -> None:
-    """The message names each field that differs, with both values."""
+def test_conflicting_request_is_rejected_with_the_differing_fields(
+    given: dict[str, object], said: str
+) -> None:
     with pytest.raises(CliError, match="started by a different request") as refused:
         reject_conflicting_request(
             "round", "r", given, original_request_fields(complete(order=ORDER))
@@ -62,8 +63,8 @@ def test_another_order_is_refused(given: dict[str, object], said: str) -> None:
     assert refused.value.details["differs"].keys() == given.keys()  # type: ignore[attr-defined]
 
 
-def test_an_outcome_without_its_order_is_compared_as_far_as_it_goes() -> None:
-    """An older coordinator tells the base model and the participants."""
+def test_outcome_without_a_stored_request_is_compared_on_known_fields() -> None:
+    """An older coordinator reports only the base model and the participants."""
     known = original_request_fields(complete(verdicts={"a": "accepted", "(uninvited)": "3"}))
     reject_conflicting_request("round", "r", {"participants": ["a"], "k_of_n": 5}, known)
     with pytest.raises(CliError, match="participants"):
@@ -76,11 +77,8 @@ def test_an_outcome_without_its_order_is_compared_as_far_as_it_goes() -> None:
 
 
 @pytest.mark.parametrize("now", [{}, {"hyperparams": {"lr": 0.1}}])
-def test_the_same_data_is_no_difference(now: dict[str, object]) -> None:
-    """`--data` is a hyperparameter of the first order; its name is compared alone or with others.
-
-    Regression: repeated with `--hyperparams`, the order differed by the dataset.
-    """
+def test_repeating_the_same_data_option_is_not_a_conflict(now: dict[str, object]) -> None:
+    """`--data` is stored as a hyperparameter of the original request."""
     first = original_request_fields(experiment(hyperparams={"dataset": "pumps", "lr": 0.1}))
     reject_conflicting_request("experiment", "e", normalize_request("pumps", now, first), first)
     reject_conflicting_request("experiment", "e", normalize_request(None, {}, first), first)
@@ -96,10 +94,10 @@ def test_the_same_data_is_no_difference(now: dict[str, object]) -> None:
         ({"strategy_settings": None}, {"until": {"accuracy": 0.9}}),
     ],
 )
-def test_what_was_filled_in_is_no_difference(
+def test_values_resolved_from_the_same_request_are_not_a_conflict(
     given: dict[str, object], other: dict[str, object]
 ) -> None:
-    """Such as a share of the participants; and what the first order left out is one."""
+    """An example is a participant fraction that was resolved to a count."""
     model = {"model_uri": "fl/models/I8/pumps_v3", "update_type": "I8"}
     first = original_request_fields(
         experiment(participants_per_round=2, participants=["a", "b", "c"], **model)
@@ -109,8 +107,7 @@ def test_what_was_filled_in_is_no_difference(
         reject_conflicting_request("experiment", "e", other, first)
 
 
-def test_to_begin_anew_is_a_difference() -> None:
-    """Unless the first order did, too."""
+def test_fresh_conflicts_unless_the_original_started_at_version_0() -> None:
     for version in (0, 4):
         first = original_request_fields(experiment(model_uri=f"fl/models/pumps_v{version}"))
         for given in ({"fresh": True}, {"fresh": True, "model_uri": "pumps"}):
@@ -128,8 +125,7 @@ def experiment(**order: object) -> ExperimentState:
     return ExperimentState.model_validate({**told, "rounds": 5, "rounds_completed": 5})
 
 
-def test_a_long_value_is_cut() -> None:
-    """A message stays readable, whatever the hyperparameters hold."""
+def test_long_value_is_truncated_in_the_conflict_message() -> None:
     with pytest.raises(CliError) as refused:
         reject_conflicting_request(
             "round",

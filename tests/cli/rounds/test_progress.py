@@ -24,8 +24,8 @@ from roost.protocol.round.messages import (
 from tests.support.model_versions import version
 
 
-def test_a_large_rounds_line_counts_all_and_names_a_few() -> None:
-    """Its state names the first 50 who are missing or failed, and counts the others (ROUND-030)."""
+def test_large_round_status_names_three_devices_and_counts_the_rest() -> None:
+    """The round state lists only the first 50 missing or failed devices (ROUND-030)."""
     names = tuple(f"p{number:05d}" for number in range(50))
     state = RoundState(
         round_id="r",
@@ -44,8 +44,7 @@ def test_a_large_rounds_line_counts_all_and_names_a_few() -> None:
     )
 
 
-def test_a_small_rounds_line_names_everyone() -> None:
-    """Up to three."""
+def test_small_round_status_names_every_device() -> None:
     state = RoundState(
         round_id="r",
         state=RoundStatus.OPEN,
@@ -69,13 +68,14 @@ def test_a_small_rounds_line_names_everyone() -> None:
         ({"a": 2}, 1, " (2 rounds late)"),
     ],
 )
-def test_how_late_updates_were(staleness: dict[str, int], updates: int, said: str) -> None:
-    """In an asynchronous experiment."""
+def test_staleness_note_reports_count_and_age_of_stale_updates(
+    staleness: dict[str, int], updates: int, said: str
+) -> None:
     assert format_staleness(staleness, updates) == said
 
 
-def test_who_still_trains_is_not_missing() -> None:
-    """Its update may count in a later round."""
+def test_device_still_training_is_not_reported_as_missing() -> None:
+    """The device's update may count in a later round."""
     complete = RoundComplete(
         round_id="e:0001",
         outcome=RoundStatus.COMPLETED,
@@ -99,8 +99,8 @@ def test_who_still_trains_is_not_missing() -> None:
         (1_234_567_890, "in 1.5 s, 1234.57 MB"),
     ],
 )
-def test_an_outcome_says_how_much_travelled(traffic: int, said: str) -> None:
-    """For whom lines are slow or cost money; coordinators of before do not tell."""
+def test_outcome_shows_traffic_if_reported(traffic: int, said: str) -> None:
+    """Older coordinators do not report traffic."""
     complete = RoundComplete(
         round_id="r",
         outcome=RoundStatus.COMPLETED,
@@ -121,10 +121,10 @@ def test_an_outcome_says_how_much_travelled(traffic: int, said: str) -> None:
         (None, 1, "best version: fl/models/m_v1, "),
     ],
 )
-def test_the_best_of_few_measured_versions_is_called_that(
+def test_best_version_is_qualified_if_some_versions_were_not_evaluated(
     late: int | None, measured: int, said: str
 ) -> None:
-    """Regression: after rounds with late updates, the untrained model was "the best version"."""
+    """Regression: after asynchronous rounds, the untrained model was called the best."""
     line = ModelLine(
         latest=4,
         versions=tuple(
@@ -149,8 +149,7 @@ def test_the_best_of_few_measured_versions_is_called_that(
     assert re.match(said, format_best_version(line.best, line, end))
 
 
-def test_rounds_are_told_as_the_manual_shows_them(capsys: pytest.CaptureFixture[str]) -> None:
-    """By `roost demo` and by `roost try`, which once had lines of their own."""
+def test_round_lines_match_the_manual(capsys: pytest.CaptureFixture[str]) -> None:
     pages = (Path(__file__).parents[3] / "docs/getting-started").glob("*.md")
     manual = "\n".join(page.read_text() for page in pages)
     shown = re.findall(r"^round .*$", manual, re.MULTILINE)

@@ -54,13 +54,15 @@ def placed(request: TaskRequest) -> tuple[TaskRequest, str]:
     ("mounts", "needed"),
     [(["patients"], 5), (["patients?"], 5), (["wards"], 4), (["wards", "patients"], 5), ([], None)],
 )
-def test_the_strictest_owner_counts(mounts: list[str], needed: int | None) -> None:
-    """Of all the devices and mounts (SUM-036)."""
+def test_required_sum_size_is_the_maximum_over_devices_and_mounts(
+    mounts: list[str], needed: int | None
+) -> None:
+    """SUM-036."""
     assert required_secure_sum_devices(CARDS, mounts) == needed
 
 
-def test_an_order_becomes_a_private_one_and_says_so() -> None:
-    """With what is printed, or with the output that it has (SUM-036)."""
+def test_task_request_is_upgraded_to_a_secure_sum_with_a_note() -> None:
+    """SUM-036."""
     request, told = placed(order())
     [output] = request.outputs
     assert (output.topic, output.sum and output.sum.at_least) == ("outputs/sum-server/t", 5)
@@ -86,8 +88,9 @@ def test_an_order_becomes_a_private_one_and_says_so() -> None:
         {"restart": "always"},
     ],
 )
-def test_other_orders_stay_as_they_are(fields: dict[str, object]) -> None:
-    """They need no sum, ask for a larger one, or cannot be one: then the devices refuse them."""
+def test_task_request_is_unchanged_if_an_upgrade_is_unneeded_or_impossible(
+    fields: dict[str, object],
+) -> None:
     request = order(**fields)
     assert placed(request) == (request, "")
 
@@ -109,8 +112,10 @@ SUMMED = {**ALL, "update_type": "sum", "sum_of": 5}
          {**SUMMED, "hyperparams": {"dataset": "fruit"}, "sum_of": 4}),
     ],
 )  # fmt: skip
-def test_a_round_becomes_a_private_one(given: RequestFields, becomes: RequestFields) -> None:
-    """Of the devices that it invites, and of the data that it learns from (SUM-036)."""
+def test_round_is_upgraded_to_secure_aggregation_if_devices_require_it(
+    given: RequestFields, becomes: RequestFields
+) -> None:
+    """SUM-036."""
     assert apply_secure_aggregation_policies(TRAINED, given) == becomes
 
 
@@ -125,19 +130,19 @@ def test_a_round_becomes_a_private_one(given: RequestFields, becomes: RequestFie
         {**SUMMED, "sum_of": "many"},
     ],
 )
-def test_other_rounds_stay_as_they_are(given: RequestFields) -> None:
-    """They need no sum, cannot be one, or are refused for their form (SUM-036)."""
+def test_round_is_unchanged_if_an_upgrade_is_unneeded_or_impossible(given: RequestFields) -> None:
+    """SUM-036."""
     assert apply_secure_aggregation_policies(TRAINED, given) == given
 
 
-def test_a_sum_has_its_own_form_of_updates() -> None:
-    """Else `--sum-of` would be ignored, and what one device learnt would be read."""
+def test_sum_of_conflicts_with_another_update_type() -> None:
+    """Otherwise `--sum-of` would be ignored and individual updates would be readable."""
     with pytest.raises(UsageError, match="conflicts with update_type F16"):
         apply_secure_aggregation_policies(TRAINED, {**ALL, "update_type": "F16", "sum_of": 5})
 
 
-def test_who_orders_a_round_hears_that_it_became_a_private_one() -> None:
-    """With the options that say the same (SUM-036)."""
+def test_upgrade_to_secure_aggregation_is_reported_with_equivalent_options() -> None:
+    """SUM-036."""
     rest = {"round_id": "r", "model_uri": "fl/models/m_v1", "k_of_n": 3}
     rest["task_wasm_image"] = "program:x"
     order = RoundStart.model_validate({**SUMMED, **rest}, strict=False)
@@ -148,8 +153,8 @@ def test_who_orders_a_round_hears_that_it_became_a_private_one() -> None:
 
 
 @pytest.mark.parametrize("where", [{"proplets": None}, {"proplets": ["a", "b"]}, {"proplets": 4}])
-def test_a_sum_of_too_few_is_refused_at_once(where: dict[str, object]) -> None:
-    """Nobody would answer: the manager launches nothing (SUM-002)."""
+def test_secure_sum_with_too_few_devices_is_rejected_immediately(where: dict[str, object]) -> None:
+    """The manager would launch nothing, so the command would get no response (SUM-002)."""
     request, _ = placed(order(**where))
     with pytest.raises(UsageError, match=r"at least 5 devices, but the task runs on [124]: use"):
         require_enough_devices(request)

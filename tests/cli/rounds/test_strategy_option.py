@@ -11,8 +11,8 @@ from roost.coordinator.core import strategies
 from roost.protocol.round.messages import RoundComplete, RoundStatus
 
 
-def test_a_strategy_is_one_word_and_its_settings() -> None:
-    """As the order has them; it replaces the settings of a file as well."""
+def test_strategy_option_is_parsed_into_name_and_settings() -> None:
+    """The option also replaces strategy settings from a request file."""
     assert merge_request_fields(None, {"strategy": "median"}) == {
         "strategy": "median",
         "strategy_settings": None,
@@ -24,14 +24,12 @@ def test_a_strategy_is_one_word_and_its_settings() -> None:
 
 
 @pytest.mark.parametrize("text", ["fedadam:", "fedadam:lr", "fedadam:lr=fast", "fedadam:lr=1,"])
-def test_settings_that_are_written_otherwise_are_refused(text: str) -> None:
-    """The message shows how to write them."""
+def test_malformed_strategy_settings_are_rejected_with_an_example(text: str) -> None:
     with pytest.raises(UsageError, match="such as fedadam:lr="):
         merge_request_fields(None, {"strategy": text})
 
 
-def test_the_outcome_shows_how_updates_were_averaged() -> None:
-    """And whether the strategy began anew."""
+def test_outcome_shows_the_strategy_its_settings_and_a_state_reset() -> None:
     fields = {"round_id": "r", "outcome": RoundStatus.COMPLETED, "model_topic": "fl/models/m_v1"}
     complete = RoundComplete.model_validate(
         {**fields, "strategy": "fedavgm", "strategy_settings": {"lr": 1.0, "momentum": 0.9}}
@@ -43,10 +41,9 @@ def test_the_outcome_shows_how_updates_were_averaged() -> None:
     assert format_round_outcome(complete).endswith("aggregated with own, with its state reset")
 
 
-def test_a_round_by_an_unknown_strategy_cannot_be_verified(
+def test_verifying_with_an_unknown_strategy_suggests_roost_strategies(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """The message says where the coordinator has it from."""
     monkeypatch.setattr(strategies, "__path__", [*strategies.__path__])
     outcome = RoundComplete(round_id="r", outcome=RoundStatus.COMPLETED, strategy="verified")
     with pytest.raises(CliError, match=r"unknown strategy 'verified'.* set ROOST_STRATEGIES"):

@@ -21,16 +21,17 @@ def written(state: StateDir, *migrations: Migration) -> Path:
     return file
 
 
-def test_a_state_of_todays_form_is_read(state: StateDir, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: the first migration would have made each state a newer Roost's."""
+def test_state_at_the_current_migration_version_is_readable(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: the first migration would have made every state appear too new."""
     monkeypatch.setattr(CoordinatorCore, "migrations", (OLDER,), raising=False)
     written(state, OLDER)
     with pytest.raises(CliError, match="updates of round r are no longer stored"):
         load_stored_updates(state, "r", state.root)
 
 
-def test_a_newer_state_is_refused_in_words(state: StateDir) -> None:
-    """It names the coordinator's file, not the copy that was read."""
+def test_newer_state_is_rejected_with_the_original_file_path(state: StateDir) -> None:
     file = written(state, OLDER)
     with pytest.raises(CliError, match=f"^{file} was written by a newer Roost"):
         load_stored_updates(state, "r", state.root)

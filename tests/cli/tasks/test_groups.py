@@ -50,8 +50,9 @@ def request_of(*options: str) -> TaskRequest:
         (["--count", "3"], {"proplets": 3}),
     ],
 )
-def test_where_a_task_runs(options: list[str], wanted: dict[str, Any]) -> None:
-    """`--on` takes names and labels."""
+def test_placement_options_select_devices_by_name_or_label(
+    options: list[str], wanted: dict[str, Any]
+) -> None:
     request = request_of(*options)
     assert {name: getattr(request, name) for name in wanted} == wanted
 
@@ -65,8 +66,7 @@ def test_where_a_task_runs(options: list[str], wanted: dict[str, Any]) -> None:
         ["--on", "two words"],
     ],
 )
-def test_a_place_that_means_two_things_is_refused(options: list[str]) -> None:
-    """Before anything is sent."""
+def test_conflicting_or_invalid_placement_options_are_rejected(options: list[str]) -> None:
     with pytest.raises(UsageError):
         request_of(*options)
 
@@ -74,15 +74,13 @@ def test_a_place_that_means_two_things_is_refused(options: list[str]) -> None:
 @pytest.mark.parametrize(
     ("devices", "why"), [("2", "a secure sum needs at least 3"), ("2001", "not in the range")]
 )
-def test_a_sum_of_two_is_refused_with_the_reason(devices: str, why: str) -> None:
-    """Regression: it only said that 2 is not in the range."""
+def test_out_of_range_sum_of_is_rejected_with_the_reason(devices: str, why: str) -> None:
     with pytest.raises(click.BadParameter, match=why):
         request_of("--all", "--sum-of", devices)
 
 
 @pytest.mark.parametrize("option", ["--share", "--json-lines"])
-def test_options_of_a_stream_need_one(option: str) -> None:
-    """Regression: without --read they were passed over, and the program read nothing."""
+def test_stream_options_require_read_and_publish(option: str) -> None:
     with pytest.raises(UsageError, match="needs both --read and --publish"):
         request_of(option)
 
@@ -111,8 +109,8 @@ def follow(news: Iterable[ReceivedMessage], **more: Any) -> tuple[int, str, str]
     return code, out.getvalue(), err.getvalue()
 
 
-def test_each_device_is_shown_as_it_ends_and_failures_once_more() -> None:
-    """News may come in any order, and others' tasks are not ours."""
+def test_device_results_are_printed_on_completion_and_failures_summarized() -> None:
+    """Events may arrive in any order, and unrelated tasks are ignored."""
     other = TaskState(task_id="t:x", state=TaskStatus.FAILED)
     code, out, err = follow(
         [
@@ -134,8 +132,8 @@ def test_each_device_is_shown_as_it_ends_and_failures_once_more() -> None:
     assert err == "c is waiting: it is not online\n"
 
 
-def test_a_cause_is_told_once_and_whole() -> None:
-    """A failure's message may have the last line already, and a table cuts long ones."""
+def test_failure_cause_is_printed_once_and_in_full() -> None:
+    """The message may already contain the last stderr line, and tables truncate it."""
     said = f"exit code 1: {'x' * MAX_MESSAGE_LENGTH}: no such file"
     rows = [{"proplet": "a", "message": None}, {"proplet": "b", "message": said}]
     assert first_long_error_in_full(rows) == f"b: {said}"
@@ -145,47 +143,43 @@ def test_a_cause_is_told_once_and_whole() -> None:
     assert out.splitlines()[0] == "b failed: exit code 1: busy (wait)"
 
 
-def test_complaints_of_what_succeeded_are_shown() -> None:
-    """Regression: a script whose first command failed looked as if that had never been there."""
+def test_stderr_of_a_successful_task_is_shown() -> None:
+    """Regression: a failed first command in a script went unnoticed."""
     ended = member("a", "succeeded", stdout_tail="hi", stderr_tail="uname: extra operand")
     _, out, _ = follow([ended, whole("succeeded", 1, 1, 0)])
     assert out.splitlines()[:3] == ["a:", "  hi", "  uname: extra operand"]
 
 
-def test_success_everywhere() -> None:
-    """The last news of a device may be lost with the connection: the whole counts."""
+def test_group_success_is_reported_even_if_a_device_event_is_lost() -> None:
     assert follow([member("a", "succeeded"), whole("succeeded", 2, 2, 0)]) == (
         0, "a: done\ntask t succeeded on all 2 proplets\n", "",
     )  # fmt: skip
 
 
-def test_success_on_the_only_one() -> None:
-    """Regression: it was "all 1 proplets"."""
+def test_success_on_a_single_proplet_uses_the_singular() -> None:
     _, out, _ = follow([member("a", "succeeded"), whole("succeeded", 1, 1, 0)])
     assert out.endswith("\ntask t succeeded on 1 proplet\n")
 
 
-def test_no_device_matches() -> None:
-    """The reason is told, and the command fails."""
+def test_no_matching_device_fails_with_the_reason() -> None:
     code, out, _ = follow([whole("failed", message="no proplet has it")])
     assert (code, out) == (1, "task t failed: no proplet has it\n")
 
 
-def test_detached() -> None:
-    """The first state is enough."""
+def test_detached_launch_returns_after_the_first_state() -> None:
     assert follow([whole("running", 2, 0, 0)], accepted_only=True)[:2] == (0, "task t running\n")
 
 
-def test_a_refused_launch_ends_the_wait() -> None:
-    """The manager says so where everybody can read it."""
+def test_rejected_launch_raises_instead_of_waiting() -> None:
     state = WorkloadsState(last_refusal="launch_task (202): 't': no")
     with pytest.raises(CliError, match="launch_task"):
         follow([ReceivedMessage("workloads/state", state.encode())])
 
 
 @pytest.mark.system
-def test_a_command_on_all_devices(running: RunningRoost, roost: Roost) -> None:
-    """One line in place of a loop over ssh: outputs come back, and a failure is an exit code."""
+def test_run_on_all_devices_prints_outputs_and_fails_if_any_device_fails(
+    running: RunningRoost, roost: Roost
+) -> None:
     script = 'case "$(cat "$ROOST_TASK")" in *proplet-2*) exit 3;; *) echo hello;; esac'
     allow = ["program", "allow", "where", *running.at, "--", "/bin/sh", "-c", script]
     assert roost(*allow).code == 0

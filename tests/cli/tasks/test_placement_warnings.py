@@ -32,8 +32,8 @@ def order(**fields: object) -> TaskRequest:
     return TaskRequest.model_validate({"task_id": "t", "image": "program:disk", **fields})
 
 
-def test_all_names_those_that_lack_the_program() -> None:
-    """Regression: "succeeded on all" left out boards, and nobody knew."""
+def test_all_warns_about_devices_that_lack_the_program() -> None:
+    """Regression: "succeeded on all" silently omitted devices."""
     told = skipped_devices_warning(CARDS, order(proplets="all")) or ""
     assert told.startswith("skipped: pi-2, pi-3 cannot run program:disk")
     told = skipped_devices_warning(CARDS, order(proplets="all", selector={"room": "attic"})) or ""
@@ -49,8 +49,7 @@ def test_all_names_those_that_lack_the_program() -> None:
         {"image": "program:nothing", "proplets": "all"},
     ],
 )
-def test_nobody_is_left_out_without_need(where: dict[str, object]) -> None:
-    """All can, or one is enough, or the manager says more."""
+def test_no_skip_warning_unless_some_targets_are_silently_omitted(where: dict[str, object]) -> None:
     assert skipped_devices_warning(CARDS, order(**where)) is None
 
 
@@ -64,16 +63,16 @@ def test_nobody_is_left_out_without_need(where: dict[str, object]) -> None:
         ({}, None),
     ],
 )
-def test_a_slip_in_a_plan_is_told_when_it_is_made(
+def test_scheduled_task_without_an_eligible_device_gets_an_explanation(
     where: dict[str, object], said: str | None
 ) -> None:
-    """Regression: a misspelt program was planned, and failed at three in the morning."""
+    """Regression: a misspelled program was scheduled and failed only when it was due."""
     told = explain_no_eligible_device(CARDS, order(**where))
     assert told is None if said is None else said in (told or "")
 
 
-def test_a_slip_in_a_name_is_told_at_once() -> None:
-    """Regression: a task for a device that nobody knows waited 300 s without a word."""
+def test_unknown_device_warning_lists_known_devices() -> None:
+    """Regression: a task for an unknown device waited silently for 300 s."""
     assert (
         unknown_devices_warning(CARDS, order(proplet="pi-11"))
         == "pi-11 was never seen; known: pi-1, pi-2, pi-3"

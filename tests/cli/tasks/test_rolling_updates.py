@@ -25,8 +25,8 @@ from .test_groups import request_of
 REQUEST = request_of("--id", "s", "--on", "a", "--on", "b", "--update", "--at-once", "2")
 
 
-def test_options_ask_for_an_update() -> None:
-    """Each command is an update of its own, so the same can be tried again (TASK-205)."""
+def test_update_options_create_a_policy_with_an_id() -> None:
+    """Each command gets a new update ID, so the same update can be retried (TASK-205)."""
     policy = REQUEST.update
     assert policy is not None
     assert (policy.at_once, REQUEST.restart) == (2, Restart.ALWAYS)
@@ -68,8 +68,8 @@ def follow_all(news: list[ReceivedMessage], *, detach: bool) -> tuple[int, str]:
     return follow_rolling_update(call, wire, REQUEST, detach=detach), out.getvalue()
 
 
-def test_it_is_followed_to_its_end() -> None:
-    """An earlier update's end is not ours (TASK-204)."""
+def test_update_is_followed_until_completed_rolled_back_or_cancelled() -> None:
+    """The outcome of an earlier update is ignored (TASK-204)."""
     earlier, going = state(UpdateState.COMPLETED, ours=False), state(UpdateState.UPDATING)
     done = follow(earlier, going, state(UpdateState.COMPLETED))
     assert done[0] == 0
@@ -83,8 +83,8 @@ def test_it_is_followed_to_its_end() -> None:
     assert follow(cancelled) == (1, "s ended before it was updated\n")
 
 
-def test_a_refused_update_is_told() -> None:
-    """Regression: the state from before counted as an answer, and the command waited for ever."""
+def test_rejected_update_raises_with_the_reason() -> None:
+    """Regression: the old state counted as a response and the command waited forever."""
     why = "tasks/launch: launch_task (202): an update of 's' keeps its devices"
     news = [
         ReceivedMessage(
@@ -96,8 +96,8 @@ def test_a_refused_update_is_told() -> None:
         follow_all(news, detach=False)
 
 
-def test_from_python() -> None:
-    """An update gets an id of its own, and its first state is returned (TASK-205)."""
+def test_python_client_assigns_an_update_id_and_returns_its_first_state() -> None:
+    """TASK-205."""
     sent: list[Any] = []
 
     def news(_timeout_s: float | None) -> ReceivedMessage:
@@ -120,7 +120,6 @@ def test_from_python() -> None:
     assert sent[0].update.at_once == 3
 
 
-def test_lists_tell_of_an_update_that_matters() -> None:
-    """One that is over and done is no news."""
+def test_list_note_is_shown_for_running_but_not_completed_updates() -> None:
     assert format_rolling_update_note(state(UpdateState.UPDATING)) is not None
     assert format_rolling_update_note(state(UpdateState.COMPLETED)) is None

@@ -58,15 +58,16 @@ def follow(
     return code, out.getvalue().splitlines(), err.getvalue().splitlines()
 
 
-def test_no_total_is_awaited_of_what_ran_nowhere(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: after the failure it waited half a minute, and ended as if that were news."""
+def test_task_that_never_ran_fails_without_waiting_for_a_total(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     failed = TaskState(task_id="warm", state=TaskStatus.FAILED, message="there is program:warm")
     code, out, _ = follow(monkeypatch, None, failed)
     assert (code, out) == (1, ["task warm failed: there is program:warm"])
 
 
-def test_a_total_that_the_broker_lost_is_asked_for() -> None:
-    """It goes out before the news that there is one (SUM-051)."""
+def test_lost_total_is_requested_again() -> None:
+    """The total is published before the state that announces it (SUM-051)."""
     said: list[Any] = []
     call: Any = SimpleNamespace(
         timeout_s=1.0, out=SimpleNamespace(result=lambda *text: said.append(text), note=said.append)
@@ -77,8 +78,7 @@ def test_a_total_that_the_broker_lost_is_asked_for() -> None:
     assert "sum of 4 devices: 84 (mean 21)" in str(said)
 
 
-def test_who_is_not_in_the_total_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: all had succeeded, and the sum was that of one device less."""
+def test_devices_missing_from_the_total_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     wire = LossyWire(missing=("b",), message="b handed in more")
     tally = Tally(proplets=5, succeeded=5, failed=0)
     ended = TaskState(task_id="warm", state=TaskStatus.SUCCEEDED, tally=tally)
@@ -88,7 +88,6 @@ def test_who_is_not_in_the_total_is_told(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_total_without_some_devices_is_a_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: "failed", then a total, and exit code 0, against what the help said."""
     tally = Tally(proplets=5, succeeded=4, failed=1)
     ended = TaskState(task_id="warm", state=TaskStatus.FAILED, tally=tally)
     code, out, err = follow(monkeypatch, LossyWire(missing=("b",)), ended)
@@ -99,8 +98,9 @@ def test_a_total_without_some_devices_is_a_success(monkeypatch: pytest.MonkeyPat
     assert err[0] == "not included: b"
 
 
-def test_no_total_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whatever the devices did."""
+def test_failed_sum_exits_with_code_1_even_if_all_devices_succeeded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     wire = LossyWire()
     state = SumState(state=SumStatus.FAILED, devices=3, topic=TOTAL, message="too few")
     wire.coming = [ReceivedMessage(STATE, state.encode())]
@@ -110,8 +110,7 @@ def test_no_total_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (code, out[-1]) == (1, "no sum: too few")
 
 
-def test_the_total_is_the_whole_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As the page on private sums shows it: no line for each device that is done."""
+def test_successful_sum_prints_only_the_total(monkeypatch: pytest.MonkeyPatch) -> None:
     done = TaskState(task_id="warm:a", group="warm", proplet="a", state=TaskStatus.SUCCEEDED)
     tally = Tally(proplets=4, succeeded=4, failed=0)
     ended = TaskState(task_id="warm", state=TaskStatus.SUCCEEDED, tally=tally)
