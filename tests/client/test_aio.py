@@ -45,8 +45,7 @@ needs_mosquitto = pytest.mark.skipif(mosquitto_path() is None, reason="SKIPPED L
     "plain",
     [tasks.Tasks, rounds.Rounds, model_api.Models, experiments.Experiments, experiments.Experiment],
 )
-def test_it_has_the_same_names(plain: type) -> None:
-    """A method that `roost.client` gets wants its line in `roost.client.aio`."""
+def test_async_client_mirrors_every_sync_method(plain: type) -> None:
     for name, method in inspect.getmembers(plain, inspect.isfunction):
         if name == "__call__" or not name.startswith("_"):
             same = vars(getattr(aio, plain.__name__))[name]
@@ -59,16 +58,15 @@ def test_it_has_the_same_names(plain: type) -> None:
     }
 
 
-def test_without_a_broker_it_says_so() -> None:
-    """As `roost.client` does."""
+def test_connect_without_a_broker_raises_no_broker() -> None:
     with pytest.raises(NoBroker, match="is Roost running"):
         asyncio.run(aio.connect(f"mqtt://127.0.0.1:{free_port()}"))
 
 
 @pytest.mark.system
-def test_calls_go_side_by_side_and_leave_nothing_when_cancelled(running: RunningRoost) -> None:
-    """A task for a device that never comes is watched, while a round is run and its model taken."""
-
+def test_calls_run_concurrently_and_cancellation_leaks_no_threads_or_tasks(
+    running: RunningRoost,
+) -> None:
     async def main() -> None:
         roost = await aio.connect(state=running.state.root)
         task = await roost.tasks.launch(running.ready["image"], proplet="never-comes")
@@ -100,8 +98,10 @@ def test_calls_go_side_by_side_and_leave_nothing_when_cancelled(running: Running
 
 
 @pytest.mark.system
-def test_many_calls_log_nothing(running: RunningRoost, caplog: pytest.LogCaptureFixture) -> None:
-    """Each closes its connection while answers of the broker are on their way."""
+def test_concurrent_calls_log_nothing(
+    running: RunningRoost, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Each call closes its connection while broker responses are in flight."""
 
     async def main() -> None:
         roost = await aio.connect(state=running.state.root)
@@ -112,8 +112,8 @@ def test_many_calls_log_nothing(running: RunningRoost, caplog: pytest.LogCapture
 
 
 @pytest.mark.system
-def test_a_program_ends_while_it_watches(running: RunningRoost) -> None:
-    """As a notebook's kernel does, whose loop nobody asks to cancel its tasks."""
+def test_interpreter_exits_while_a_watch_is_active(running: RunningRoost) -> None:
+    """A notebook kernel exits without cancelling its asyncio tasks."""
     words = (str(running.state.root), running.ready["image"])
     subprocess.run([sys.executable, "-c", LEAVES, *words], check=True, timeout=DEADLINE_S)
 
@@ -127,10 +127,10 @@ async def _published(session: AsyncioSession, message: Publish) -> str | None:
 
 @pytest.mark.system
 @needs_mosquitto
-def test_the_connection_tells_refusals_and_outlives_its_broker(
+def test_session_reports_rejections_and_reconnects_after_a_broker_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By itself aiomqtt takes a refusal for an acknowledgement, and does not come back."""
+    """Plain aiomqtt treats a rejection as an acknowledgement and never reconnects."""
     (tmp_path / "acl").write_text("topic readwrite site/open/#\n")
     stricter = f"user {getpass.getuser()}\nacl_file {tmp_path / 'acl'}\nmax_packet_size 1000\n"
     monkeypatch.setattr(conftest, "CONFIG", conftest.CONFIG + stricter)
@@ -164,10 +164,7 @@ def test_the_connection_tells_refusals_and_outlives_its_broker(
 @pytest.mark.slow
 @pytest.mark.extra
 def test_the_notebook_draws_the_curve(running: RunningRoost) -> None:
-    """With four rounds instead of the demo's fifteen, and a fixed seed.
-
-    By default, the seed follows from the generated experiment ID, and 1 in 150 misses 80 %.
-    """
+    """The seed is fixed because 1 in 150 random seeds misses 80% in four rounds."""
     nbclient, nbformat = pytest.importorskip("nbclient"), pytest.importorskip("nbformat")
     notebook = nbformat.read(NOTEBOOK, as_version=4)
     ours = next(cell for cell in notebook.cells if "parameters" in cell.metadata.get("tags", ()))

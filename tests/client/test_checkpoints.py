@@ -181,13 +181,13 @@ def test_damaged_checkpoint_is_explained(
 
 
 def test_single_shard_is_rejected(folder: Path) -> None:
-    """It would be a valid model that lacks most tensors."""
+    """A single shard would be a valid model that lacks most tensors."""
     with pytest.raises(UsageError, match="push its directory instead"):
         read(folder / SHARDS[0])
 
 
 def test_large_tokenizer_is_stored_once_outside_the_model(folder: Path, tmp_path: Path) -> None:
-    """MODEL-081: devices do not download it in every round."""
+    """Devices do not download the tokenizer in every round (MODEL-081)."""
     tokenizer = np.random.default_rng(0).bytes(200_000)
     (folder / "tokenizer.model").write_bytes(tokenizer)
     checkpoint = read(folder)
@@ -236,7 +236,7 @@ def test_configuration_that_refers_to_code_causes_a_warning(config: str, key: st
 
 
 def test_number_of_text_attachments_is_limited() -> None:
-    """Each would become a file."""
+    """Each attachment would become a file."""
     metadata = {f"roost.file.{n}.model": "" for n in range(attachments.MAX_FILES + 1)}
     with pytest.raises(RoostError, match="limit of 64 files"):
         read_attachments(metadata, {}.get, pytest.fail)
@@ -278,8 +278,10 @@ def test_download_leaves_other_hidden_directories_alone(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.rglob("*")] == [".download", "photos"]
 
 
-def test_oversized_attachments_are_rejected(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """MODEL-081: in both directions."""
+def test_oversized_attachments_are_rejected_on_push_and_pull(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """MODEL-081."""
     monkeypatch.setattr(attachments, "MAX_BYTES", 1000)
     (folder / "vocab.txt").write_bytes(bytes(1001))
     with pytest.raises(UsageError, match=r"the limit is 1\.0 KB"):
@@ -339,7 +341,9 @@ def add_files(folder: Path, *names: str) -> None:
         ([f"{number}.json" for number in range(10)], "6.json, 7.json and 2 more"),
     ],
 )
-def test_omitted_configuration_is_named(folder: Path, added: list[str], named: str) -> None:
+def test_omitted_configuration_files_cause_a_warning(
+    folder: Path, added: list[str], named: str
+) -> None:
     """MODEL-082: the pulled directory may load differently, such as with default pooling."""
     add_files(folder, *added)
     warnings: list[str] = []
@@ -348,7 +352,7 @@ def test_omitted_configuration_is_named(folder: Path, added: list[str], named: s
 
 
 def test_files_that_do_not_affect_loading_cause_no_warning(folder: Path) -> None:
-    """MODEL-082: documentation, hidden files, other weights and training records."""
+    """Examples are documentation, hidden files, other weights and training records (MODEL-082)."""
     add_files(folder, "README.md", "LICENSE", "LICENSE-MODEL.txt", "assets/logo.png")
     add_files(folder, ".gitattributes", ".cache/state.json", ".eval.yaml", "requirements.txt")
     add_files(folder, "pytorch_model.bin", "pytorch_model.bin.index.json", "tf_model.h5")
@@ -395,7 +399,7 @@ def test_a_file_that_would_shadow_a_pulled_model_is_renamed(
         ("prompt_encoder.default.embedding.weight", "prompt_embeddings"),
     ],
 )
-def test_an_adapter_without_recorded_names_gets_those_of_peft(stored: str, expected: str) -> None:
+def test_adapter_without_recorded_names_gets_peft_names(stored: str, expected: str) -> None:
     """MODEL-090: earlier releases stored such models."""
     assert plan_adapter_file([stored], {}) == {expected: stored}
 

@@ -41,8 +41,7 @@ def read_events(folder: Path) -> set[tuple[str, int, float]]:
     return points
 
 
-def test_a_table_has_all_columns() -> None:
-    """What one of its rounds lacks is empty there."""
+def test_csv_has_all_columns_with_missing_values_empty() -> None:
     out = io.BytesIO()
     write_csv(ROWS, out)
     first, second = csv.DictReader(io.StringIO(out.getvalue().decode()))
@@ -50,16 +49,15 @@ def test_a_table_has_all_columns() -> None:
     assert (second["accuracy"], second["training loss"]) == ("", "0.125")
 
 
-def test_tensorboard_gets_a_point_for_each_number(tmp_path: Path) -> None:
-    """Names may have any characters, of which it writes some as underscores."""
+def test_tensorboard_export_has_a_point_for_each_metric_value(tmp_path: Path) -> None:
+    """TensorBoard replaces some characters in names with underscores."""
     export_to_tensorboard(ROWS, tmp_path)
     found = read_events(tmp_path)
     assert found == {(re.sub(r"\W", "_", name), step, value) for name, step, value in POINTS}
 
 
 @pytest.mark.parametrize("form", ["sqlite:///{}/mlflow.db", "{}", "file://{}"])
-def test_mlflow_gets_a_run(tmp_path: Path, form: str) -> None:
-    """With its hyperparameters, also in a folder."""
+def test_mlflow_export_creates_a_run_with_params_and_metrics(tmp_path: Path, form: str) -> None:
     mlflow = pytest.importorskip("mlflow", reason="SKIPPED LOUDLY: mlflow is not installed")
     where = form.format(tmp_path)
     name = export_to_mlflow(ROWS, "digits-1", {"lr": 0.1}, where, 1.0)

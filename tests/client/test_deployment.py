@@ -38,10 +38,9 @@ PAGE = Path(__file__).parents[2] / "docs/guides/python-client.md"
 BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
 
 
-def test_the_page_does_what_it_says(
+def test_documented_python_examples_run(
     running: RunningRoost, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each block, one after the other, in the folder where `roost up` was started."""
     folder = running.state.root.parent
     monkeypatch.chdir(folder)
     monkeypatch.delenv("ROOST_BROKER", raising=False)
@@ -65,8 +64,7 @@ def test_the_page_does_what_it_says(
     assert f"{PROPLETS[0]} online" in said
 
 
-def test_what_cannot_be_done_is_said_at_once(running: RunningRoost) -> None:
-    """With the name of what is wrong; nothing that was misspelt counts as left out."""
+def test_unknown_ids_and_options_raise_descriptive_errors(running: RunningRoost) -> None:
     roost = connect(state=running.state.root)
     with pytest.raises(RoostError, match="unknown round 'nobody'"):
         next(roost.rounds.watch("nobody"))
@@ -84,10 +82,9 @@ def test_what_cannot_be_done_is_said_at_once(running: RunningRoost) -> None:
         roost.rounds.start(strategy="mean")
 
 
-def test_who_finds_no_roost_is_told_how(
+def test_connect_finds_the_state_folder_or_explains_how_to_specify_it(
     running: RunningRoost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In a notebook of another folder; the folder that has the state folder will do."""
     monkeypatch.delenv("ROOST_BROKER", raising=False)
     monkeypatch.setattr(broker_discovery, "DEFAULT_BROKER", f"mqtt://127.0.0.1:{free_port()}")
     monkeypatch.chdir(tmp_path)
@@ -101,8 +98,8 @@ def test_who_finds_no_roost_is_told_how(
     assert connect(state=tmp_path).broker == connect().broker == instance.broker
 
 
-def test_an_id_is_used_once(running: RunningRoost) -> None:
-    """The outcome of the first round is not taken for that of the second; numbers are NumPy's."""
+def test_round_id_cannot_be_reused(running: RunningRoost) -> None:
+    """NumPy scalars are also accepted as hyperparameters."""
     roost = connect(state=running.state.root)
     settings = {"epochs": np.int64(1), "lr": np.float32(0.5)}
     assert roost.rounds.start("once", participants=PROPLETS[0], hyperparams=settings) == "once"
@@ -115,8 +112,9 @@ def test_an_id_is_used_once(running: RunningRoost) -> None:
         roost.rounds.start("once")
 
 
-def test_a_model_answers_for_a_table(running: RunningRoost, roost: Roost) -> None:
-    """For a file and for a DataFrame as the command does."""
+def test_predict_on_a_file_or_dataframe_matches_the_cli(
+    running: RunningRoost, roost: Roost
+) -> None:
     file = Path("berries.csv")
     file.write_text(
         "weight;redness;kind\n0,9;0,1;pear\n1,1;0,2;pear\n0,2;0,9;apple\n0,3;0,8;apple\n"
@@ -135,7 +133,7 @@ def test_a_model_answers_for_a_table(running: RunningRoost, roost: Roost) -> Non
     assert models.predict(frame, name="berries") == answers
 
 
-def test_no_round_of_a_long_experiment_lacks(broker: BrokerLaunchPlan, roost: Roost) -> None:
+def test_long_experiment_curve_includes_every_round(broker: BrokerLaunchPlan, roost: Roost) -> None:
     """Some brokers cap a wildcard's retained messages."""
     number = 130
     with BrokerConnection.connect(broker.url) as wire:
@@ -160,11 +158,10 @@ def test_no_round_of_a_long_experiment_lacks(broker: BrokerLaunchPlan, roost: Ro
     assert [float(row["training loss"]) for row in rows] == list(range(1, number + 1))
 
 
-def test_a_curve_is_whole_or_an_error(broker: BrokerLaunchPlan, roost: Roost) -> None:
-    """Rounds that are forgotten have left their numbers, or the command says why there are none.
-
-    Regression: `export` wrote a header, and its exit code was 0.
-    """
+def test_curve_export_is_complete_or_fails_with_the_reason(
+    broker: BrokerLaunchPlan, roost: Roost
+) -> None:
+    """Regression: `export` wrote only a header and exited with 0."""
     table = ("--csv", "-", "--broker", broker.url)
     with BrokerConnection.connect(broker.url) as wire:
         for name, done in (("kept", 60), ("gone", 60), ("new", 0)):
@@ -202,7 +199,7 @@ def test_a_curve_is_whole_or_an_error(broker: BrokerLaunchPlan, roost: Roost) ->
         assert connect(broker.url).experiments("gone").rows() == []
 
 
-def test_the_test_set_counts_also_for_versions_that_are_gone(broker: BrokerLaunchPlan) -> None:
+def test_curve_keeps_test_metrics_of_deleted_versions(broker: BrokerLaunchPlan) -> None:
     """Regression: the curve of a test set lacked all but the newest fifty versions."""
     topics = [f"fl/models/gone_v{number}" for number in (1, 2)]
     with BrokerConnection.connect(broker.url) as wire:
@@ -234,17 +231,16 @@ def test_the_test_set_counts_also_for_versions_that_are_gone(broker: BrokerLaunc
     assert [row.get("accuracy") for row in rows] == [None, None]
 
 
-def test_without_pandas_the_cure_is_named(
+def test_frame_without_pandas_suggests_installing_pandas(
     running: RunningRoost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Everything else works without it."""
     monkeypatch.setitem(sys.modules, "pandas", None)
     with pytest.raises(UsageError, match="pip install pandas"):
         connect(state=running.state.root).experiments("any").frame()
 
 
-def test_labels_choose_who_takes_part(broker: BrokerLaunchPlan) -> None:
-    """All that are online, have each of them and can run the image."""
+def test_labels_select_participants(broker: BrokerLaunchPlan) -> None:
+    """A participant must be online, have every label and be able to run the image."""
     rooms = {"a": {"room": "lab", "power": "mains"}, "b": {"room": "lab"}, "c": {"room": "attic"}}
     with BrokerConnection.connect(broker.url) as wire:
         for name, labels in rooms.items():
@@ -264,10 +260,10 @@ def test_labels_choose_who_takes_part(broker: BrokerLaunchPlan) -> None:
             resolve_labels(wire, {"labels": {"room": "lab"}, "participants": ["a"]})
 
 
-def test_a_round_asks_for_a_sum_where_devices_let_out_nothing_else(
+def test_round_defaults_to_secure_aggregation_if_devices_require_it(
     broker: BrokerLaunchPlan,
 ) -> None:
-    """Whoever orders it, and whoever names no update type (SUM-036)."""
+    """SUM-036."""
     with BrokerConnection.connect(broker.url) as wire:
         for name in ("a", "b", "c"):
             card = Presence(
@@ -284,8 +280,10 @@ def test_a_round_asks_for_a_sum_where_devices_let_out_nothing_else(
         assert (filled["update_type"], filled["sum_of"]) == ("sum", 3)
 
 
-def test_a_device_with_the_test_set_does_not_train_on_it(broker: BrokerLaunchPlan) -> None:
-    """Regression: with a program it did, and the model looked better than it was."""
+def test_device_holding_the_test_set_is_excluded_from_default_participants(
+    broker: BrokerLaunchPlan,
+) -> None:
+    """Regression: programs trained on the test set, which inflated the metrics."""
     with BrokerConnection.connect(broker.url) as wire:
         for name in ("a", "b", "c"):
             card = Presence(

@@ -26,8 +26,8 @@ def ended(round_id: str, staleness: dict[str, int] | None = None, **verdicts: st
     )
 
 
-def test_numbers_come_from_the_tasks_whose_updates_counted() -> None:
-    """Not from those that said nothing, had no samples, or were too late."""
+def test_metrics_come_only_from_accepted_updates() -> None:
+    """Tasks without metrics or samples are omitted too."""
     tasks = (
         done("r:a", event="epoch_finished", epoch=2, epochs=2, loss=0.5, num_samples=7),
         done("r:b", printed="all is well"),
@@ -40,15 +40,15 @@ def test_numbers_come_from_the_tasks_whose_updates_counted() -> None:
     assert found == {"a": {"loss": 0.5, "num_samples": 7}}
 
 
-def test_a_late_update_was_trained_in_an_earlier_round() -> None:
-    """Its task has that round's name (EXP-011)."""
+def test_stale_update_uses_metrics_from_its_original_round() -> None:
+    """EXP-011."""
     tasks = (done("e:0009:a", loss=0.9), done("e:0012:b", loss=0.2), done("e:0012:a", loss=7))
     complete = ended("e:0012", {"a": 3}, a="accepted", b="accepted")
     found = read_device_metrics(cast("BrokerConnection", Kept(*tasks)), complete)
     assert found == {"a": {"loss": 0.9}, "b": {"loss": 0.2}}
 
 
-def test_many_devices_are_asked_for_some_at_a_time() -> None:
+def test_task_states_are_fetched_in_batches_of_at_most_100() -> None:
     """Some brokers drop the retained messages beyond 100."""
     names = [f"p{number}" for number in range(120)]
     asked = []
@@ -66,8 +66,7 @@ def test_many_devices_are_asked_for_some_at_a_time() -> None:
     assert max(asked) <= 100
 
 
-def test_people_see_first_for_whom_the_model_is_worst() -> None:
-    """By accuracy, or by loss where there is none."""
+def test_devices_are_listed_worst_first_by_accuracy_or_loss() -> None:
     complete = ended("r")
     accuracies = {"a": {"accuracy": 0.9, "num_samples": 5}, "b": {"accuracy": 0.1, "loss": 3}}
     measured = complete.model_copy(update={"measure_on": MeasureOn.HELD_OUT})

@@ -25,10 +25,9 @@ MNIST = dp_calibration.PrivacyTarget(
         (dp_calibration.PrivacyTarget(1.0, delta=1e-8, rounds=100_000), 1, 100_000),
     ],
 )
-def test_a_plan_uses_its_epsilon_and_no_more(
+def test_calibration_spends_nearly_all_of_epsilon_and_never_more(
     wish: dp_calibration.PrivacyTarget, rows: float, rounds: int
 ) -> None:
-    """As the coordinator will count it (DP-010)."""
     dp_sgd = dp_sgd_of(dp_calibration.calibrate(wish, rows).hyperparams)
     assert dp_sgd is not None
     counted = compose_spend((*wish.before, *dp_sgd.mechanisms(rounds)), dp_sgd.delta)
@@ -36,8 +35,8 @@ def test_a_plan_uses_its_epsilon_and_no_more(
 
 
 @pytest.mark.extra
-def test_another_accountant_agrees() -> None:
-    """Within 3 % of its Renyi count, and never below its tightest one."""
+def test_epsilon_agrees_with_the_dp_accounting_library() -> None:
+    """The result is within 3% of the RDP accountant and above the PLD accountant."""
     theirs = pytest.importorskip("dp_accounting")
     sums = dp_calibration.calibrate(MNIST, 12_000).dp_sgd.mechanisms(41)
     renyi, tightest = theirs.rdp.RdpAccountant(), theirs.pld.PLDAccountant()
@@ -49,7 +48,7 @@ def test_another_accountant_agrees() -> None:
     assert tightest.get_epsilon(1e-5) < ours == pytest.approx(renyi.get_epsilon(1e-5), rel=0.03)
 
 
-def test_few_rows_get_a_warning_and_many_do_not() -> None:
+def test_small_dataset_is_flagged_as_too_noisy() -> None:
     """More devices and a larger epsilon help."""
     assert not dp_calibration.calibrate(MNIST, 12_000).is_too_noisy
     few = dp_calibration.calibrate(MNIST, 300)
@@ -58,8 +57,8 @@ def test_few_rows_get_a_warning_and_many_do_not() -> None:
         assert dp_calibration.calibrate(better, 300).accuracy_points_lost < few.accuracy_points_lost
 
 
-def test_what_an_order_says_stands() -> None:
-    """And a script keeps its learning rate."""
+def test_calibration_keeps_explicit_hyperparameters() -> None:
+    """A script keeps its own learning rate."""
     said = {"batch_size": 600, "epochs": 2, "lr": 0.5, "dp_sgd": {"clip": 2}, "dataset": "x"}
     plan = dp_calibration.calibrate(replace(MNIST, hyperparams=said), 12_000)
     assert (plan.dp_sgd.rate, plan.dp_sgd.steps, plan.dp_sgd.clip) == (0.05, 40, 2)
@@ -81,14 +80,15 @@ def test_what_an_order_says_stands() -> None:
         ({"hyperparams": {"batch_size": 0}}, "batch_size must be a number"),
     ],
 )
-def test_what_leaves_no_choice_is_refused(order: dict[str, Any], words: str) -> None:
-    """Before any device is asked (DP-008)."""
+def test_invalid_or_conflicting_epsilon_request_is_rejected(
+    order: dict[str, Any], words: str
+) -> None:
     with pytest.raises(UsageError, match=words):
         check_epsilon({"epsilon": 3, **order})
 
 
 def test_adamw_keeps_its_own_default_learning_rate() -> None:
-    """The rate that suits clipped SGD is about a thousand times too high for it."""
+    """The rate for clipped SGD is about a thousand times too high for AdamW."""
     adamw = replace(MNIST, hyperparams={"optimizer": "adamw"})
     assert "lr" in dp_calibration.calibrate(MNIST, 12_000).hyperparams
     assert "lr" not in dp_calibration.calibrate(adamw, 12_000).hyperparams

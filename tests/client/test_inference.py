@@ -26,8 +26,10 @@ CASES = json.loads(VECTORS.read_text(encoding="utf-8"))
 
 @pytest.mark.parametrize("case", CASES["models"], ids=[each["name"] for each in CASES["models"]])
 @pytest.mark.parametrize("decimal", [".", ","])
-def test_answers_for_rows(tmp_path: Path, case: dict[str, Any], decimal: str) -> None:
-    """A class with its certainty, or a number as people write it, with the file's own signs."""
+def test_table_predictions_match_the_shared_vectors(
+    tmp_path: Path, case: dict[str, Any], decimal: str
+) -> None:
+    """The output uses the input file's separator and decimal mark."""
     separator = {".": ",", ",": ";"}[decimal]
     file, out = tmp_path / "new.csv", io.BytesIO()
     rows = [[cell.replace(".", decimal) for cell in row] for row in CASES["rows"]]
@@ -41,8 +43,8 @@ def test_answers_for_rows(tmp_path: Path, case: dict[str, Any], decimal: str) ->
     assert answers == [[cell.replace(".", decimal) for cell in row] for row in case["answers"]]
 
 
-def test_a_spreadsheet_reads_the_answers(tmp_path: Path) -> None:
-    """Whose file was not plain UTF-8 needs a mark to see that the answers are."""
+def test_output_has_a_bom_unless_the_input_is_plain_utf8(tmp_path: Path) -> None:
+    """Spreadsheets need the byte order mark to detect UTF-8."""
     model = parse_model(base64.b64decode(CASES["models"][0]["model"]))
     text = ",".join([*CASES["columns"], "größe\n"]) + ",".join([*CASES["rows"][0], "1\n"])
     for encoding, mark in (
@@ -58,8 +60,7 @@ def test_a_spreadsheet_reads_the_answers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("case", CASES["models"], ids=[each["name"] for each in CASES["models"]])
-def test_answers_for_single_rows(case: dict[str, Any]) -> None:
-    """The same as for a table, with types as JSON says them."""
+def test_single_record_predictions_match_the_shared_vectors(case: dict[str, Any]) -> None:
     model = parse_model(base64.b64decode(case["model"]))
     for row, (value, *certainty) in zip(CASES["rows"], case["answers"], strict=True):
         record = dict(zip(CASES["columns"], row, strict=True))
@@ -70,8 +71,7 @@ def test_answers_for_single_rows(case: dict[str, Any]) -> None:
         assert said == record
 
 
-def test_a_row_that_the_model_cannot_read() -> None:
-    """The column is named."""
+def test_invalid_record_error_names_the_column() -> None:
     model = parse_model(base64.b64decode(CASES["models"][0]["model"]))
     row = dict(zip(CASES["columns"], CASES["rows"][0], strict=True))
     number = next(each.name for each in require_schema(model).inputs if each.kind == "number")
@@ -84,10 +84,9 @@ def test_a_row_that_the_model_cannot_read() -> None:
 
 
 @pytest.mark.system
-def test_rows_on_standard_input(
+def test_stdin_inference_follows_the_latest_version_and_survives_bad_rows(
     running: RunningRoost, roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The newest version answers, also one that comes meanwhile; a bad row ends nothing."""
     instance, model = running.state.read_instance(), base64.b64decode(CASES["models"][0]["model"])
     assert instance is not None
     (tmp_path / "m.safetensors").write_bytes(model)

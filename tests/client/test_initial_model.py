@@ -46,8 +46,7 @@ class Answering:
         assert is_over(ReceivedMessage(f"tasks/{task_id}/state", state.encode()))
 
 
-def test_a_program_that_hands_in_no_model_tells_why() -> None:
-    """It ended well, so that its own words are all that helps its writer."""
+def test_missing_model_error_includes_the_program_stderr() -> None:
     wire = cast(
         "BrokerConnection", Answering(b"{}", "the script ended without handing anything in\n")
     )
@@ -57,8 +56,7 @@ def test_a_program_that_hands_in_no_model_tells_why() -> None:
         create_initial_model(wire, "m", "program:m", ["board"], hyperparams={}, timeout_s=1)
 
 
-def test_a_script_without_the_two_lines_is_told_them_first() -> None:
-    """Not how what it printed differs from a model (regression)."""
+def test_missing_model_error_starts_with_the_cause_and_omits_progress_bars() -> None:
     printed = b'{"printed": "epoch 1"}\n{"printed": "epoch 2"}\n'
     bar = "\r100%|███| 20/20 [04:00<00:00, 12.1s/it]\n"
     for said in ("roost.train: the script ended without handing anything in\n", ""):

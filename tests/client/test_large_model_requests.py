@@ -42,7 +42,7 @@ def wire(broker: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
         yield connection
 
 
-def test_only_a_missing_timeout_follows_from_the_size(wire: BrokerConnection) -> None:
+def test_timeout_scales_with_model_size_only_if_omitted(wire: BrokerConnection) -> None:
     """A small model's request is the same as in earlier releases (ROUND-120)."""
 
     def timeouts(fields: dict[str, Any]) -> tuple[float | None, float | None]:

@@ -55,7 +55,7 @@ def test_an_ordered_broker_needs_one_marker_and_no_wait(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("interference", [b"", b"another command's"], ids=["clears", "replaces"])
-def test_another_command_of_the_user_changes_the_marker(
+def test_listing_survives_another_command_changing_the_marker(
     interference: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A cleared marker is published again, and a foreign one serves as well."""
@@ -83,7 +83,9 @@ def test_a_foreign_marker_does_not_end_a_listing_that_includes_it(make_broker: M
         assert len(connection.collect("replies/#", FILTER)) == 3
 
 
-def test_a_marker_that_may_not_be_retained(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listing_completes_if_retaining_the_marker_is_denied(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The listing ends when the broker is quiet, and later ones do not retry."""
     monkeypatch.setattr(retained_marker, "RETRY_DELAYS_S", (0.0, 0.0, 0.0))
     connection = in_memory(MemoryBroker())
@@ -118,7 +120,9 @@ def test_anonymous_clients_share_a_few_marker_topics(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.system
 @pytest.mark.parametrize("delay_s", [0.03, 0.4], ids=["before a retry", "after a retry"])
-def test_late_retained_messages(delay_s: float, make_broker: MakeBroker) -> None:
+def test_listing_includes_delayed_retained_messages(
+    delay_s: float, make_broker: MakeBroker
+) -> None:
     """Regression: lists were empty. A late marker does not end the next listing early."""
     retain(broker := make_broker(), 30)
     with (
@@ -134,7 +138,7 @@ def test_late_retained_messages(delay_s: float, make_broker: MakeBroker) -> None
 
 @pytest.mark.system
 def test_commands_of_one_user_list_concurrently(make_broker: MakeBroker) -> None:
-    """They share the marker's topic."""
+    """The commands share the marker topic."""
     retain(broker := make_broker(), 5)
 
     def count(url: str) -> set[int]:

@@ -70,8 +70,7 @@ def wire_to(kept: CoordinatorState, coming: Iterable[ReceivedMessage]) -> Any:
     return Broker(kept, *coming)
 
 
-def test_a_round_s_version_is_no_rollback_s() -> None:
-    """A round that ends meanwhile makes a version as well; it has not the old content."""
+def test_rollback_ignores_a_version_created_by_a_concurrent_round() -> None:
     wire = wire_to(CoordinatorState(), [])
     wire.publish = lambda _topic, order: _answer(wire, order)
 
@@ -84,8 +83,7 @@ def test_a_round_s_version_is_no_rollback_s() -> None:
     assert roll_back(wire, version(1, "r-0"), "m", 5.0).version == 4
 
 
-def test_a_rollback_that_is_refused_says_why_at_once() -> None:
-    """The coordinator knows the model no more: waiting for a version would be no use."""
+def test_rejected_rollback_raises_immediately_with_the_reason() -> None:
     state = CoordinatorState(refusals={UNKNOWN_LINEAGE.name: 1}, last_refusal=FOREIGN)
     wire = wire_to(CoordinatorState(), [told(state)])
     with pytest.raises(CliError, match="made elsewhere") as refused:
@@ -93,7 +91,7 @@ def test_a_rollback_that_is_refused_says_why_at_once() -> None:
     assert refused.value.details == {"code": UNKNOWN_LINEAGE.code}
 
 
-def test_an_adoption_is_not_blamed_for_an_earlier_refusal() -> None:
+def test_adoption_ignores_an_earlier_rejection() -> None:
     """The last refusal stays on the coordinator's state, and comes again with each change."""
     before = CoordinatorState(
         unadopted=("m",), refusals={UNKNOWN_VERSION.name: 1}, last_refusal=WRONG

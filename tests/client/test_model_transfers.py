@@ -189,7 +189,7 @@ def test_archive_is_deleted_with_the_last_model_that_uses_it(
 def test_preflight_check_reads_only_the_header(
     running: RunningRoost, pushed: ModelVersion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MODEL-087, with a header that is longer than the first request."""
+    """The header is longer than the first requested range (MODEL-087)."""
     monkeypatch.setattr(model_download, "_MAX_VERIFIED_FOR_HEADER", 0)
     monkeypatch.setattr(model_download, "_USUAL_HEADER_BYTES", 16)
     monkeypatch.delattr(connection.BrokerConnection, "resolve_payload")

@@ -16,10 +16,9 @@ LAYERS = st.lists(st.integers(1, 20), min_size=2, max_size=5)
 
 
 @given(layers=LAYERS, seed=st.integers(0, 2**32))
-def test_a_fresh_mlp_has_its_layers_and_the_same_bytes_for_the_same_seed(
+def test_mlp_init_is_seeded_with_glorot_weights_and_zero_biases(
     layers: list[int], seed: int
 ) -> None:
-    """Weights (out, in) within Glorot's bound, biases zero, all float32."""
     tensors = init_mlp(layers, seed)
     assert digest(tensors) == digest(init_mlp(layers, seed))
     for n, (inputs, outputs) in enumerate(pairwise(layers)):
@@ -32,8 +31,7 @@ def test_a_fresh_mlp_has_its_layers_and_the_same_bytes_for_the_same_seed(
 
 
 @given(layers=LAYERS)
-def test_an_mlp_is_computed_layer_by_layer(layers: list[int]) -> None:
-    """Against a loop over samples and outputs, written out."""
+def test_mlp_classification_matches_a_naive_forward_pass(layers: list[int]) -> None:
     tensors = init_mlp(layers, 1)
     x = np.random.default_rng(2).standard_normal((4, layers[0])).astype(np.float32)
     for row, found in zip(x, classify(tensors, x), strict=True):
@@ -52,8 +50,7 @@ def test_an_mlp_is_computed_layer_by_layer(layers: list[int]) -> None:
             assert found == (values[0] > 0)
 
 
-def test_a_linear_model_classifies() -> None:
-    """Several outputs, and one."""
+def test_linear_model_handles_multiclass_and_binary_classification() -> None:
     x = np.array([[1, 0], [0, 1]], dtype=np.float32)
     several = {"w": np.array([[1.0, 0.0], [0.0, 1.0], [-1.0, -1.0]]), "b": np.zeros(3)}
     assert classify(several, x).tolist() == [0, 1]
@@ -62,14 +59,12 @@ def test_a_linear_model_classifies() -> None:
     assert accuracy(one, x, np.array([1, 1])) == 0.5
 
 
-def test_fresh_linear_models_have_the_shapes_of_their_form() -> None:
-    """A list and a number for a single output."""
+def test_linear_init_shapes_depend_on_the_output_count() -> None:
     assert [a.shape for a in init_linear(3, 1).values()] == [(3,), ()]
     assert [a.shape for a in init_linear(3, 4).values()] == [(4, 3), (4,)]
 
 
-def test_a_fresh_model_is_written_in_the_form_of_its_kind() -> None:
-    """JSON for people, safetensors for machines; both are read back the same."""
+def test_linear_model_is_encoded_as_json_and_mlp_as_safetensors() -> None:
     linear = create_model("linear", [3, 1], 0)
     assert encode_model(linear) == b'{"w":[0.0,0.0,0.0],"b":0.0}'
     mlp = create_model("mlp", [4, 3, 2], 0)

@@ -48,7 +48,6 @@ def outcome(**verdicts: str) -> RoundComplete:
 
 
 def test_a_bare_reason_gets_the_last_line_of_stderr() -> None:
-    """And the way to all the others."""
     state = failed("a", reason="exit_code", message="it ended with 2", stderr_tail="x\nno data\n")
     assert lines(outcome(a="exit_code", b="accepted", c="missing"), state) == [
         "  a: exit_code",
@@ -57,8 +56,7 @@ def test_a_bare_reason_gets_the_last_line_of_stderr() -> None:
     ]
 
 
-def test_what_the_coordinator_says_is_not_repeated() -> None:
-    """Nor is a reason that several share."""
+def test_shared_or_already_reported_reasons_are_not_repeated() -> None:
     states = [failed(who, reason="exit_code", stderr_tail="no data\n") for who in "ab"]
     said = lines(outcome(a="exit_code: no data", b="exit_code: no data"), *states)
     assert said[0] == "  a, b: exit_code: no data"
@@ -70,14 +68,12 @@ def test_what_the_coordinator_says_is_not_repeated() -> None:
     assert len(said) == 2
 
 
-def test_a_trap_is_told_by_its_message() -> None:
-    """Beside whatever the program wrote."""
+def test_trap_shows_its_message_and_stderr() -> None:
     state = failed("a", reason="trap", message="unreachable", stderr_tail="hello\n")
     assert lines(outcome(a="trap"), state)[1:3] == ["    unreachable", "    hello"]
 
 
-def test_the_end_of_what_a_person_reads_is_the_cause() -> None:
-    """Whatever the program wrote after it."""
+def test_failure_description_ends_with_the_cause_despite_later_output() -> None:
     trace = "Traceback (most recent call last):\n  File x\nValueError: no data"
     state = failed(
         "a", reason="exit_code", message="it ended with exit code 1: ValueError: no data"
@@ -88,8 +84,8 @@ def test_the_end_of_what_a_person_reads_is_the_cause() -> None:
         assert said.endswith("\nValueError: no data")
 
 
-def test_what_may_hang_is_told_with_its_last_words() -> None:
-    """Regression: an endless loop got "give more time" alone."""
+def test_possible_hang_is_reported_with_the_last_output() -> None:
+    """Regression: an infinite loop only got the advice to allow more time."""
 
     def said(state: TaskStatus, reason: str | None, **progress: str) -> str | None:
         return describe_hang(
@@ -117,7 +113,7 @@ def test_what_may_hang_is_told_with_its_last_words() -> None:
         ({}, "", False),
     ],
 )
-def test_a_private_guest_failure_without_details_gets_its_usual_cause(
+def test_withheld_guest_failure_suggests_the_leave_out_option(
     fields: dict[str, Any], stderr: str, has_hint: bool
 ) -> None:
     """A device with a data policy cannot report that its table lacks a column of the model."""

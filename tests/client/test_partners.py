@@ -61,7 +61,9 @@ def test_mutual_partners_pass() -> None:
         (presence(1, 0, programs=["x"]), {"task_wasm_image": f"program:x {IMAGE}"}, "different"),
     ],
 )
-def test_a_doomed_experiment_is_rejected(second: Presence, fields: Any, message: str) -> None:
+def test_experiment_that_violates_a_partner_policy_is_rejected(
+    second: Presence, fields: Any, message: str
+) -> None:
     with pytest.raises(RoostError, match=message):
         partners.check_training_partners(None, experiment(**fields), [PAIR[0], second], "train")
 
@@ -70,7 +72,7 @@ def test_a_doomed_experiment_is_rejected(second: Presence, fields: Any, message:
 @pytest.mark.parametrize(
     ("fields", "state"), [({"status": "offline"}, "offline"), ({"draining": True}, "draining")]
 )
-def test_an_unavailable_partner_is_reported_as_such(fields: Any, state: str) -> None:
+def test_unavailable_partner_is_reported_as_offline_or_draining(fields: Any, state: str) -> None:
     presences = [PAIR[0], presence(1, 0, 1, **fields), *PAIR[2:]]
     request = experiment(participants=[name(n) for n in (0, 2, 3)])
     with pytest.raises(RoostError, match=f"device-1 is {state}, and the owner of device-0"):

@@ -19,7 +19,9 @@ SUM = {"update_type": "sum"}
         ({**SUM, "task_wasm_image": "program:mine"}, False),
     ],
 )
-def test_held_out_metrics_may_cover_one_device(fields: dict[str, Any], is_disclosed: bool) -> None:
+def test_notice_warns_if_held_out_metrics_may_come_from_a_single_device(
+    fields: dict[str, Any], is_disclosed: bool
+) -> None:
     """By default, devices below 200 rows hold nothing out and add nothing to those totals."""
     assert (
         "come from a single device" in " ".join(disclosure_notices(fields, None))

@@ -51,15 +51,13 @@ def wire(monkeypatch: pytest.MonkeyPatch) -> BrokerConnection:
     return made
 
 
-def test_a_list_may_take_longer_than_an_answer(wire: BrokerConnection) -> None:
-    """Regression: after 20 s `roost task list` said that the broker had stopped responding."""
+def test_slow_listing_may_exceed_the_response_timeout(wire: BrokerConnection) -> None:
     assert len(wire.collect("tasks/+/state")) == 5
 
 
-def test_a_broker_that_falls_silent_is_told(
+def test_broker_that_stops_responding_mid_listing_raises_no_broker(
     wire: BrokerConnection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However much has come before."""
     monkeypatch.setattr(wire.session, "publish", lambda _message, done=None: done and done(None))
     with pytest.raises(NoBroker, match="stopped responding"):
         wire.collect("tasks/+/state")

@@ -6,8 +6,7 @@ from roost.client.formatting.text_table import TabularList, format_table
 from roost.protocol.task.state import TaskState, TaskStatus
 
 
-def test_a_list_is_shown_as_a_table() -> None:
-    """It is a list in all else; what a device wrote cannot move the cursor."""
+def test_list_repr_is_a_truncated_table_with_control_characters_escaped() -> None:
     columns = {"name": str, "message": lambda each: "\x1b[2J" if each == 7 else None}
     found = TabularList(range(100), columns)
     head, names, *rows = repr(found).splitlines()
@@ -18,13 +17,12 @@ def test_a_list_is_shown_as_a_table() -> None:
     assert repr(TabularList([], columns)) == "[]"
 
 
-def test_labels_are_shown_as_they_are_given() -> None:
-    """As `--on` and `--label` take them."""
+def test_labels_are_shown_as_key_value_pairs() -> None:
+    """The format matches `--on` and `--label`."""
     rows = [{"labels": {"room": "attic", "os": "linux"}}, {"labels": {}}]
     assert list(format_table(["labels"], rows)) == ["labels", "room=attic, os=linux", "-"]
 
 
-def test_a_message_shows_what_it_says() -> None:
-    """A task's state has a dozen fields, most of them empty."""
+def test_message_repr_omits_empty_fields() -> None:
     state = TaskState(task_id="t", state=TaskStatus.QUEUED, proplet="p")
     assert repr(state) == "TaskState(task_id='t', state='queued', proplet='p')"

@@ -16,8 +16,7 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_link_names_it(etc: Path) -> None:
-    """As systemd makes it; a machine without any has UTC."""
+def test_zone_comes_from_the_localtime_symlink_or_defaults_to_utc(etc: Path) -> None:
     assert time_zone.local_time_zone() == "UTC"
     (etc / "zoneinfo/Europe").mkdir(parents=True)
     (etc / "zoneinfo/Europe/Berlin").touch()
@@ -25,8 +24,8 @@ def test_a_link_names_it(etc: Path) -> None:
     assert time_zone.local_time_zone() == "Europe/Berlin"
 
 
-def test_a_copy_has_its_name_elsewhere(etc: Path) -> None:
-    """Regression: such a machine's schedules went by UTC without a word."""
+def test_copied_localtime_requires_the_timezone_file(etc: Path) -> None:
+    """Regression: schedules on such machines silently used UTC."""
     (etc / "localtime").touch()
     with pytest.raises(UsageError, match="specify one with --zone"):
         time_zone.local_time_zone()
@@ -34,8 +33,10 @@ def test_a_copy_has_its_name_elsewhere(etc: Path) -> None:
     assert time_zone.local_time_zone() == "America/Santiago"
 
 
-def test_a_variable_counts_first(etc: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It may hold a rule instead of a name, which no other machine could look up."""
+def test_tz_variable_takes_precedence_and_posix_rules_are_rejected(
+    etc: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another machine cannot look up a POSIX rule by name."""
     (etc / "localtime").touch()
     (etc / "timezone").write_text("UTC")
     for said, found in ((":Asia/Tokyo", "Asia/Tokyo"), (f":{etc}/localtime", "UTC")):
