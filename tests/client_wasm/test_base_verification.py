@@ -58,7 +58,7 @@ def test_the_digest_comes_from_the_stored_tensors_at_any_length(dtype):
 
 
 @pytest.mark.parametrize("label", [{}, {"digest": "ab" * 32}])
-def test_a_quantized_copy_reports_the_digest_in_its_label(label):
+def test_quantized_model_reports_the_digest_from_its_metadata(label):
     tensors = {"layers.0.weight": np.ones((1, 2), "i1"), "layers.0.bias": np.ones(1, "f4")}
     model = safetensors.numpy.save(tensors, {"scale.layers.0.weight": "0.5", **label})
     assert reported_digest(model) == label.get("digest")

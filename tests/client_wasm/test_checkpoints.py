@@ -32,16 +32,15 @@ def epochs(done: Run) -> list[int]:
 @pytest.mark.parametrize(
     "env", [{}, {"UPDATE_TYPE": "I8"}, {"UPDATE_TYPE": "sum"}, {"STEPS": "24", "UPDATE_SCALE": "2"}]
 )
-def test_it_goes_on_and_ends_with_the_same_bytes(job: Job, env: dict[str, str]) -> None:
-    """As one that was not killed, and as one that has no folder."""
+def test_resumed_training_gives_byte_identical_output(job: Job, env: dict[str, str]) -> None:
     job = replace(job, env={**IDS, **env})
     whole, resumed = run(job), run(job)
     assert (epochs(whole), epochs(resumed)) == ([1, 2, 3, 4], [4])
     assert resumed.files == whole.files == run(replace(job, checkpoint=None)).files
 
 
-def test_what_a_device_remembers_is_the_same_too(job: Job, tmp_path: Path) -> None:
-    """With SCAFFOLD and the largest differences; a killed run leaves /keep as it found it."""
+def test_resumed_training_gives_identical_scaffold_and_topk_state(job: Job, tmp_path: Path) -> None:
+    """A killed run leaves /keep unchanged."""
     keep, again = tmp_path / "keep", tmp_path / "again"
     keep.mkdir()
     env = {**IDS, "UPDATE_TYPE": "topk:0.2"}
@@ -69,14 +68,12 @@ def test_what_a_device_remembers_is_the_same_too(job: Job, tmp_path: Path) -> No
         {"files": mount(X, np.roll(Y, 1))},
     ],
 )
-def test_another_trainings_checkpoint_is_not_taken(job: Job, other: dict[str, Any]) -> None:
-    """Of another round, device, model, settings or data."""
+def test_checkpoint_of_a_different_job_is_ignored(job: Job, other: dict[str, Any]) -> None:
     run(job)
     assert epochs(run(replace(job, **other))) == [1, 2, 3, 4]
 
 
-def test_a_torn_checkpoint_is_not_taken(job: Job) -> None:
-    """Whether it is cut short or has a wrong byte; the network is as it came."""
+def test_truncated_or_corrupt_checkpoint_is_ignored(job: Job) -> None:
     assert job.checkpoint is not None
     whole, file = run(job), job.checkpoint / "training"
     saved = file.read_bytes()
@@ -88,8 +85,7 @@ def test_a_torn_checkpoint_is_not_taken(job: Job) -> None:
         assert (epochs(again), again.files) == ([1, 2, 3, 4], whole.files)
 
 
-def test_a_disk_that_refuses_costs_only_the_checkpoint(job: Job) -> None:
-    """The training ends well."""
+def test_checkpoint_write_failure_does_not_fail_training(job: Job) -> None:
     assert job.checkpoint is not None
     (job.checkpoint / "training/in-the-way").mkdir(parents=True)
     assert epochs(run(job)) == [1, 2, 3, 4]
@@ -110,8 +106,8 @@ DP_SGD = {"noise": 1, "rate": 0.1, "steps": 30, "clip": 1, "count_noise": 5}
         },
     ],
 )
-def test_short_and_private_trainings_write_nothing(job: Job, other: dict[str, Any]) -> None:
-    """Cards wear out, and what a private one did before a kill is not used."""
+def test_short_and_dp_sgd_runs_write_no_checkpoint(job: Job, other: dict[str, Any]) -> None:
+    """Writes wear out SD cards, and DP-SGD never reuses the work of a killed run."""
     assert job.checkpoint is not None
     assert run(replace(job, **other)).code == 0
     assert not list(job.checkpoint.iterdir())

@@ -59,8 +59,7 @@ def gradient(layers: tuple[Layer, ...], x: Array, label: int) -> Array:
     return flat(tuple(found))
 
 
-def test_each_gradient_is_cut_as_a_whole() -> None:
-    """Over all layers together, and short ones stay as they are (DP-002)."""
+def test_per_sample_gradients_are_clipped_jointly_across_layers() -> None:
     layers, (x, y) = random_layers([13, 14, 5, 3], 0), samples(300, 13, 3)
     each = np.array([gradient(layers, *sample) for sample in zip(x, y, strict=True)])
     lengths = np.linalg.norm(each, axis=1, keepdims=True)
@@ -72,8 +71,8 @@ def test_each_gradient_is_cut_as_a_whole() -> None:
 
 
 @pytest.mark.parametrize("size", [1e3, 1e18, 1e25, 3e38])
-def test_no_sample_moves_the_model_further_than_the_clip(size: float) -> None:
-    """Nor does one that overflows end the task, which would tell of it (DP-002)."""
+def test_sample_influence_is_bounded_by_the_clipping_norm(size: float) -> None:
+    """An overflowing sample must not fail the task, which would reveal the sample."""
     layers, (x, y) = random_layers([4, 6, 3], 0), samples(3, 4, 3)
     for label in range(3):
         more = np.vstack([x, np.float32([[size, -size, size, size]])]), np.append(y, label)
@@ -93,8 +92,8 @@ def only_noise(**dp: Any) -> Array:
 @pytest.mark.parametrize(
     "dp", [{"noise": 1.3, "clip": 0.5}, {"noise": 4, "clip": 2, "steps": 9, "rate": 0.01}]
 )
-def test_noise_is_as_strong_as_ordered(dp: dict[str, float]) -> None:
-    """Also in steps for which no sample was drawn (DP-003)."""
+def test_noise_has_the_requested_standard_deviation(dp: dict[str, float]) -> None:
+    """Steps with an empty batch add noise too."""
     found = only_noise(**dp) / (dp["noise"] * dp["clip"] * math.sqrt(dp.get("steps", 1)))
     assert found.std() == pytest.approx(1, rel=0.015)
     assert abs(found.mean()) < 0.02
@@ -102,7 +101,7 @@ def test_noise_is_as_strong_as_ordered(dp: dict[str, float]) -> None:
 
 
 def test_noise_is_gaussian_and_on_a_grid() -> None:
-    """Each sixteenth of a deviation is as frequent as it should be, out to the tails (DP-003)."""
+    """A chi-squared test compares bins of 1/16 standard deviation, including the tails."""
     steps = np.concatenate([only_noise(noise=1) for _ in range(5)]) * 16
     assert np.array_equal(steps, np.rint(steps))
     below = [0, *((1 + math.erf((k + 0.5) / 16 / math.sqrt(2))) / 2 for k in range(-62, 62)), 1]
@@ -111,21 +110,21 @@ def test_noise_is_gaussian_and_on_a_grid() -> None:
     assert ((counted - expected) ** 2 / expected).sum() < 240  # 124 degrees of freedom
 
 
-def test_the_same_seed_gives_other_noise() -> None:
-    """Whoever orders knows the seed (DP-004)."""
+def test_same_seed_gives_independent_noise() -> None:
+    """The requester knows the seed."""
     assert abs(np.corrcoef(only_noise(noise=1), only_noise(noise=1))[0, 1]) < 0.02
 
 
 @pytest.mark.parametrize("error", [0, 52])
-def test_without_a_generator_nothing_is_handed_in(error: int) -> None:
-    """A host may say that it has none, or leave the bytes as they are (DP-004)."""
+def test_missing_entropy_source_fails_without_output(error: int) -> None:
+    """A host may return an error or leave the buffer unchanged."""
     done = run(job(random_layers([4, 3], 0), *samples(9, 4, 3)), lambda _at, _size: error)
     assert (done.code, done.files) == (4, {})
     assert "no entropy source" in done.stderr
 
 
-def test_batches_vary_as_chance_has_it() -> None:
-    """Each sample is drawn by itself: here each has a weight that shows it (DP-002)."""
+def test_batches_use_poisson_sampling() -> None:
+    """Each sample has a dedicated weight that shows whether it was drawn."""
     layers = (Layer(np.zeros((2, 200)), np.zeros(2)),)
     one = job(layers, np.eye(200, dtype=np.float32), np.zeros(200, np.int64), {"rate": 0.25})
     drawn = np.array([run(one).layers[0].weight[0] * 50 > 0.25 for _ in range(200)])
@@ -135,8 +134,8 @@ def test_batches_vary_as_chance_has_it() -> None:
     assert drawn.sum(axis=0).min() > 10
 
 
-def test_the_number_of_samples_has_noise_and_divides_the_step() -> None:
-    """A step that was divided by the true number would tell it (DP-005)."""
+def test_step_is_divided_by_the_noisy_sample_count() -> None:
+    """Dividing by the true count would reveal it."""
     layers = (Layer(np.zeros((2, 1)), np.zeros(2)),)
     one = job(
         layers, np.zeros((1000, 1), np.float32), np.zeros(1000, np.int64), {"count_noise": 50}
@@ -148,8 +147,7 @@ def test_the_number_of_samples_has_noise_and_divides_the_step() -> None:
     assert [each.layers[0].bias[0] for each in done] == pytest.approx(500 / counts, rel=1e-3)
 
 
-def test_nothing_else_is_told(tmp_path: Path) -> None:
-    """No loss of the training, printed or handed in, and nothing is kept (DP-005)."""
+def test_private_training_reports_no_loss_and_stores_no_state(tmp_path: Path) -> None:
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"steps": 30})
     done = run(replace(one, keep=tmp_path))
     assert done.events == [
@@ -165,8 +163,8 @@ def measured(one: Job, *argv: str) -> dict[str, Any]:
     return dict(json.loads(run(replace(one, argv=("evaluate", *argv))).files["metrics.json"]))
 
 
-def test_scores_have_the_noise_of_training() -> None:
-    """Half of the samples are judged rightly: then the noise of their count adds none (DP-005)."""
+def test_evaluation_metric_noise_scales_with_the_training_noise() -> None:
+    """At 50% accuracy, noise in the sample count adds no noise to the accuracy."""
     layers = (Layer(np.zeros((2, 1)), np.array([1.0, 0.0])),)
     one = job(
         layers, np.zeros((2000, 1), np.float32), np.arange(2000) % 2, {"noise": 30, "steps": 4}
@@ -183,14 +181,14 @@ def test_scores_have_the_noise_of_training() -> None:
         assert 0.62 < numbers.std() / wanted < 1.45, name
 
 
-def test_a_score_that_would_be_mostly_noise_is_left_out() -> None:
-    """Nobody is to go back to another version for it."""
+def test_metrics_dominated_by_noise_are_omitted() -> None:
+    """A meaningless score must not trigger a model rollback."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"noise": 1e4})
     assert [measured(one, "all")["num_samples"] for _ in range(2)].count(0) >= 1
 
 
-def test_a_sample_more_moves_no_other_to_those_held_out() -> None:
-    """Else it would change the step by more than its own gradient (DP-005)."""
+def test_adding_a_sample_does_not_change_the_holdout_split() -> None:
+    """Otherwise a sample would change the step by more than its gradient."""
     layers = (Layer(np.zeros((2, 300)), np.zeros(2)),)
     x, y = np.eye(300, dtype=np.float32), np.zeros(300, np.int64)
 
@@ -205,14 +203,14 @@ def test_a_sample_more_moves_no_other_to_those_held_out() -> None:
     assert np.array_equal(trained(np.arange(299, 0, -1))[1:], everybody[1:])
 
 
-def test_without_steps_samples_are_only_counted() -> None:
-    """So an order learns how much noise its devices can bear (DP-006)."""
+def test_zero_steps_reports_only_the_sample_count() -> None:
+    """The count is used to calibrate the noise."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"steps": 0})
     assert measured(one, "all") == {"event": "evaluated", "dp_sgd": True, "num_samples": 50}
 
 
-def test_every_form_has_the_mark() -> None:
-    """JSON has it by name, and a total by one number more (DP-007)."""
+def test_json_and_secure_sum_updates_are_marked_private() -> None:
+    """The marker is a named field in JSON and an extra value in a secure sum."""
     (layer,), (x, y) = random_layers([4, 3], 0), samples(500, 4, 3)
     one = job((layer,), x, y, holdout=0.2)
     update = parse_update(run(replace(one, model=json_model(layer))).files["update"])
@@ -226,8 +224,7 @@ def test_every_form_has_the_mark() -> None:
 
 
 @pytest.mark.parametrize("argv", [(), ("evaluate", "held_out")])
-def test_it_says_what_it_costs_as_the_coordinator_counts_it(argv: tuple[str, ...]) -> None:
-    """Without data when it is asked, and again with the work."""
+def test_declared_privacy_cost_matches_coordinator_accounting(argv: tuple[str, ...]) -> None:
     dp = {"noise": 1.13, "rate": 0.0427, "steps": 12, "count_noise": 61.5}
     one = replace(job(random_layers([4, 3], 0), *samples(50, 4, 3), dp), argv=argv)
     asked = run(replace(one, files={}, model=None, env={**IDS, "ROOST_COST": "ask"}))
@@ -261,8 +258,9 @@ def test_it_says_what_it_costs_as_the_coordinator_counts_it(argv: tuple[str, ...
         ({"files": mount(np.zeros((4711, 4)), np.array([0]))}, "withholds details"),
     ],
 )
-def test_refusals(change: dict[str, Any], words: str, tmp_path: Path) -> None:
-    """None leaves a file, and none quotes the data (DP-008)."""
+def test_invalid_job_is_rejected_without_output_or_leaking_data(
+    change: dict[str, Any], words: str, tmp_path: Path
+) -> None:
     one = job(random_layers([4, 3], 0), *samples(9, 4, 3))
     done = run(replace(one, keep=tmp_path, **change))
     assert (done.code, done.files) == (2, {})
@@ -276,10 +274,9 @@ def test_refusals(change: dict[str, Any], words: str, tmp_path: Path) -> None:
     ids=lambda each: each.stem,
 )
 @pytest.mark.parametrize("name", ["model", "private_model"])
-def test_released_guests_train_nothing_under_such_an_order(
+def test_released_guests_without_dp_sgd_reject_private_requests(
     guest: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the binding of their time or today's (DP-001)."""
     engine = wasmtime.Engine()
     compiled = engine, wasmtime.Module.from_file(engine, str(guest))
     monkeypatch.setattr(runner, "_compiled", lambda: compiled)
@@ -288,12 +285,8 @@ def test_released_guests_train_nothing_under_such_an_order(
     assert (done.code, done.files, done.stdout) == (2, {}, b"")
 
 
-def test_who_was_in_the_data_is_guessed_from_a_plain_model_and_not_from_a_private_one() -> None:
-    """The promise itself, on made-up rows.
-
-    Of 2,000 odd rows with any labels a coin lets half join 1,000 ordinary ones. Whoever has the
-    model guesses that those were in it whose labels it likes best.
-    """
+def test_membership_inference_succeeds_only_without_dp_noise() -> None:
+    """Half of 2,000 canaries are trained on; the attack guesses the best-fitting ones."""
     random = np.random.default_rng(0)
     odd = random.normal(size=(2000, 1024)).astype(np.float32) / 32
     odd[:, :4] = 0

@@ -112,7 +112,7 @@ def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
 
 
 def test_fedprox_pulls_toward_the_base_model(tmp_path):
-    """The second step also moves back by lr * mu times the first."""
+    """The second step also moves back by lr * mu times the first step."""
     runs = [(0, 1), (0, 2), (5, 2)]
     jobs = [changed({"proximal_mu": mu, "batch_size": 64, "epochs": n}) for mu, n in runs]
     first, free, held = (flat(deltas(job, tmp_path)) for job in jobs)
@@ -159,7 +159,7 @@ def test_a_quantized_model_gives_a_similar_loss():
     assert quantized == pytest.approx(exact, rel=0.02)
 
 
-def test_dp_sgd_rejects_batch_norm_before_it_names_a_cost():
+def test_dp_sgd_rejects_batch_norm_before_declaring_a_cost():
     """GUEST-084."""
     job = replace(changed({"dp_sgd": DP_SGD}, ROOST_COST="ask"), files={}, input="private_model")
     assert_refused(outcome := run(job), "batch normalization", "GroupNorm")
@@ -228,7 +228,7 @@ def test_too_little_memory_is_reported_before_the_first_step():
         (replace(changed({"dp_sgd": DP_SGD}), argv=["predict"]), ["no noise"]),
     ],
 )
-def test_bad_input_is_named(job, words):
+def test_invalid_input_is_rejected_with_a_reason(job, words):
     """GUEST-083."""
     assert_refused(run(job), *words)
 

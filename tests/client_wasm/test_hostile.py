@@ -93,14 +93,14 @@ def assert_refused(outcome: Run, *words: str, code: int = BAD_INPUT) -> None:
         ('{"a\u00e9\n":1}', ["control character"]),
     ],
 )
-def test_bad_hyperparameters_are_named(hyperparams: str, words: list[str]) -> None:
-    """The message names the key and what would be right."""
+def test_invalid_hyperparameters_are_rejected_with_a_reason(
+    hyperparams: str, words: list[str]
+) -> None:
     assert_refused(run(Job(GOOD_JSON, GOOD_DATA, hyperparams)), "HYPERPARAMS", *words)
 
 
 @pytest.mark.parametrize("text", ["", "  ", "{}", " { } "])
-def test_no_hyperparameters_mean_the_defaults(text: str) -> None:
-    """Empty, blank and {} are the same as none."""
+def test_empty_hyperparameters_use_the_defaults(text: str) -> None:
     assert run(Job(GOOD_JSON, GOOD_DATA, text)).files == run(Job(GOOD_JSON, GOOD_DATA)).files
 
 
@@ -136,8 +136,7 @@ def test_no_hyperparameters_mean_the_defaults(text: str) -> None:
         (b'{"w":[1,2,3],"b":0,"s":tru}', ["number was expected"]),
     ],
 )
-def test_bad_json_models_are_named(model: bytes, words: list[str]) -> None:
-    """The message says what of the model is wrong."""
+def test_invalid_json_model_is_rejected_with_a_reason(model: bytes, words: list[str]) -> None:
     assert_refused(run(Job(model, GOOD_DATA)), *words)
 
 
@@ -178,13 +177,14 @@ W, B = tensor([2, 3], 0, 24), tensor([2], 24, 32)
         ({"layers.0.weight": {**W, "color": 1}}, ["unknown field"]),
     ],
 )
-def test_bad_safetensors_headers_are_named(header: Mapping[str, Any], words: list[str]) -> None:
-    """The message names the tensor and what is wrong with it."""
+def test_invalid_safetensors_header_is_rejected_with_a_reason(
+    header: Mapping[str, Any], words: list[str]
+) -> None:
     model = with_header(json.dumps(header).encode(), bytes(32))
     assert_refused(run(Job(model, GOOD_DATA)), *words)
 
 
-def test_a_huge_shape_ends_in_a_message() -> None:
+def test_oversized_tensor_shape_is_rejected() -> None:
     """A shape whose product overflows 32 bits is refused before anything is allocated."""
     shapes = [2**28, 2**28]
     header = {"layers.0.weight": tensor(shapes, 0, 24), "layers.0.bias": tensor(shapes[:1], 24, 32)}
@@ -194,28 +194,24 @@ def test_a_huge_shape_ends_in_a_message() -> None:
 
 @pytest.mark.parametrize("length", [0, 1, 2**20 + 1, 2**31, 2**55 - 1])
 def test_a_wrong_header_length_is_refused(length: int) -> None:
-    """Lengths that lie about the file never lead outside it."""
     model = with_header(b'{"layers.0.weight":' + b" " * 100, bytes(32), length)
     assert run(Job(model, GOOD_DATA)).code == BAD_INPUT
 
 
-def test_layers_must_fit_each_other() -> None:
-    """A layer that takes other widths than its predecessor gives is refused with both."""
+def test_mismatched_layer_widths_are_rejected() -> None:
     layers = (random_layers((3, 4), 1)[0], random_layers((5, 2), 1)[0])
     words = "layers.1 has 5 inputs", "layers.0 has 4 outputs"
     assert_refused(run(Job(safetensors_model(layers), GOOD_DATA)), *words)
 
 
-def test_a_tensor_given_twice_is_refused() -> None:
-    """Duplicate names cannot hide a tensor behind another."""
+def test_duplicate_tensor_name_is_rejected() -> None:
     one = b'"layers.0.weight":' + json.dumps(W).encode()
     model = with_header(b"{" + one + b"," + one + b"}", bytes(32))
     assert_refused(run(Job(model, GOOD_DATA)), "given twice")
 
 
 @pytest.mark.parametrize("bad", [np.nan, np.inf, -np.inf])
-def test_a_model_that_is_not_finite_is_refused(bad: float) -> None:
-    """NaN and infinity do not enter training."""
+def test_model_with_nan_or_infinity_is_rejected(bad: float) -> None:
     layers = random_layers((3, 2), 1)
     layers[0].weight[1, 2] = bad
     assert_refused(run(Job(safetensors_model(layers), GOOD_DATA)), "/in/model", "not finite")
@@ -264,8 +260,7 @@ GOOD_HEADER = "{'descr': '<f4', 'fortran_order': False, 'shape': (6, 3), }"
         (npy(X.astype("f8") * 1e300), ["not finite as a float32"]),
     ],
 )
-def test_bad_samples_are_named(x: bytes, words: list[str]) -> None:
-    """The message names x.npy, what is wrong, and mostly the NumPy call that mends it."""
+def test_invalid_samples_file_is_rejected_with_a_reason(x: bytes, words: list[str]) -> None:
     outcome = run(Job(GOOD_JSON, {**GOOD_DATA, "train/x.npy": x}))
     assert_refused(outcome, "/data/train/x.npy", *words)
 
@@ -280,34 +275,29 @@ def test_bad_samples_are_named(x: bytes, words: list[str]) -> None:
         (np.stack([Y, Y], axis=1), ["2 values per sample"]),
     ],
 )
-def test_bad_labels_are_named(y: np.ndarray, words: list[str]) -> None:
-    """The message names y.npy and the first label that the model cannot have."""
+def test_invalid_labels_are_rejected_with_a_reason(y: np.ndarray, words: list[str]) -> None:
     outcome = run(Job(GOOD_JSON, {**GOOD_DATA, "train/y.npy": npy(y)}))
     assert_refused(outcome, "/data/train/y.npy", *words)
 
 
-def test_missing_data_says_where_it_comes_from() -> None:
-    """The very first mistake of a newcomer gets the cure."""
+def test_missing_data_error_explains_how_to_provide_data() -> None:
     outcome = run(Job(GOOD_JSON))
     assert_refused(outcome, "no data at /data/train", "a mount called train", "roost data digits")
 
 
 @pytest.mark.parametrize("member", ["x.npy", "y.npy"])
-def test_a_missing_file_is_named(member: str) -> None:
-    """A mount without its arrays names the one that is missing."""
+def test_missing_data_file_is_named_in_the_error(member: str) -> None:
     files = {path: data for path, data in GOOD_DATA.items() if not path.endswith(member)}
     assert_refused(run(Job(GOOD_JSON, files)), f"/data/train/{member}", "roost data import")
 
 
-def test_a_missing_model_is_named() -> None:
-    """No /in/model: the message says which input the task lacks."""
+def test_missing_model_input_is_named_in_the_error() -> None:
     assert_refused(run(Job(None, GOOD_DATA)), "/in/model", "input named model")
 
 
 @pytest.mark.parametrize("name", list(IDS))
 @pytest.mark.parametrize("value", [None, "", "x" * 1025])
-def test_ids_are_required_and_bounded(name: str, value: str | None) -> None:
-    """Training needs each of the three ids."""
+def test_missing_empty_or_overlong_ids_are_rejected(name: str, value: str | None) -> None:
     env = {key: text for key, text in IDS.items() if key != name}
     if value is not None:
         env[name] = value
@@ -323,13 +313,11 @@ def test_unknown_arguments_are_refused(argv: list[str]) -> None:
 
 
 def test_diverging_training_gives_no_update() -> None:
-    """A step size that leaves the finite numbers ends in its own exit code, not in NaN."""
     job = Job(GOOD_TENSORS, mount(X * 1e6, Y), {"lr": 1000, "epochs": 50})
     assert_refused(run(job), "diverged", "lower lr", code=DIVERGED)
 
 
-def test_too_little_memory_is_said_plainly() -> None:
-    """A batch that does not fit the task's memory limit is an error message, not a trap."""
+def test_exceeding_the_memory_limit_reports_out_of_memory() -> None:
     x, y = np.zeros((2**20, 1), "u1"), np.zeros(2**20, "u1")
     layers = random_layers((1, 600, 2), 1)
     job = Job(safetensors_model(layers), mount(x, y), {"batch_size": 2**20})
@@ -372,14 +360,12 @@ FUZZ = examples(50)
 @FUZZ
 @given(model=st.one_of(damaged(GOOD_JSON), damaged(GOOD_TENSORS), st.binary(max_size=64)))
 def test_a_damaged_model_never_traps(model: bytes) -> None:
-    """Whatever the bytes of a model, the guest refuses or trains."""
     refused_or_trained(run(Job(model, GOOD_DATA)))
 
 
 @FUZZ
 @given(x=damaged(GOOD_DATA["train/x.npy"]), y=st.one_of(st.just(b""), damaged(npy(Y))))
 def test_damaged_data_never_traps(x: bytes, y: bytes) -> None:
-    """Whatever the bytes of the data, the guest refuses or trains."""
     labels = y or GOOD_DATA["train/y.npy"]
     refused_or_trained(run(Job(GOOD_TENSORS, {"train/x.npy": x, "train/y.npy": labels})))
 
@@ -390,6 +376,5 @@ WELL_FORMED = '{"epochs":2,"lr":0.05,"batch_size":3,"momentum":0.5,"seed":7,"dat
 @FUZZ
 @given(text=damaged(WELL_FORMED.encode()))
 def test_damaged_hyperparameters_never_trap(text: bytes) -> None:
-    """Whatever stands in HYPERPARAMS, the guest refuses or trains."""
     printable = text.decode("utf-8", "replace").replace("\0", "?")
     refused_or_trained(run(Job(GOOD_JSON, GOOD_DATA, printable)))

@@ -11,8 +11,8 @@ from roost.client_wasm.reference import Layer
 from .runner import Job, json_model, mount, random_layers, run, safetensors_model
 
 
-def test_some_samples_are_held_out_unless_there_are_few() -> None:
-    """By default a tenth; the share that is asked for is held out of small data, too."""
+def test_holdout_defaults_to_ten_percent_from_200_samples() -> None:
+    """An explicit holdout fraction also applies to smaller datasets."""
     random = np.random.default_rng(0)
     model = safetensors_model(random_layers((3, 2), 0))
 
@@ -29,16 +29,15 @@ def test_some_samples_are_held_out_unless_there_are_few() -> None:
 
 
 @pytest.mark.parametrize("period", [1, 2, 5, 10, 100])
-def test_held_out_samples_are_of_all_classes(period: int) -> None:
-    """Whether labels are sorted (a period of 1) or recur in a cycle."""
+def test_holdout_covers_classes_of_sorted_and_cyclic_labels(period: int) -> None:
     count, classes = 1000, 10
     labels = np.arange(count) * classes // count if period == 1 else np.arange(count) % period
     held = labels[reference.held_out(count, 0.1)]
     assert len(np.unique(held)) >= min(10, len(np.unique(labels)))
 
 
-def test_appended_data_moves_no_sample() -> None:
-    """One that was trained on never measures a model later."""
+def test_appending_data_preserves_the_holdout_split() -> None:
+    """A training sample must never be used for evaluation later."""
     held = reference.held_out(1000, 0.15)
     for count in range(0, 1000, 37):
         fewer = reference.held_out(count, 0.15)
@@ -46,8 +45,8 @@ def test_appended_data_moves_no_sample() -> None:
         assert all(index >= count - 7 for index in held[len(fewer) :])
 
 
-def test_a_sample_out_of_range_spoils_no_update() -> None:
-    """Its loss is not finite, which JSON cannot say: the base then counts as not measured."""
+def test_overflowing_holdout_sample_omits_base_metrics_from_the_update() -> None:
+    """JSON cannot represent the non-finite loss."""
     x, y = np.ones((200, 2), "f4"), np.zeros(200, "i8")
     x[reference.held_out(200, 0.1)[3]] = 3e38
     update = run(Job(json_model(Layer(np.full((3, 2), 3.0), np.zeros(3))), mount(x, y))).update
@@ -55,8 +54,7 @@ def test_a_sample_out_of_range_spoils_no_update() -> None:
     assert update["num_samples"] == 180
 
 
-def test_digits_are_learned_to_95_percent() -> None:
-    """An MLP 64-32-10 trained on 1,500 digits reads the other 297 with at least 95 % right."""
+def test_mlp_reaches_95_percent_accuracy_on_digits() -> None:
     digits = load_digits()
     order = np.random.default_rng(0).permutation(len(digits.y))
     x, y = (digits.x * 16).astype("u1")[order], digits.y[order]

@@ -22,8 +22,7 @@ Y = np.arange(12) % 2
 FIELDS = ["round_id", "base_model_uri", "base_digest", "num_samples", "metrics", "update"]
 
 
-def test_the_plainest_round_works() -> None:
-    """The smallest JSON model and hyperparameters give an update of the same form."""
+def test_minimal_json_model_gives_a_json_update() -> None:
     model = b'{"w":[0.12,-0.05,1.01],"b":0.33,"version":7}'
     outcome = run(Job(model, mount(X, Y), '{"epochs":1,"lr":0.01,"batch_size":16}'))
     update = outcome.update
@@ -38,7 +37,6 @@ def test_the_plainest_round_works() -> None:
 
 
 def test_a_safetensors_model_gives_a_messagepack_update() -> None:
-    """The same fields, with a safetensors file of the same tensors as the update."""
     layers = random_layers((3, 5, 2), 1)
     update = run(Job(safetensors_model(layers), mount(X, Y))).update
     assert list(update) == FIELDS
@@ -56,8 +54,7 @@ def test_a_safetensors_model_gives_a_messagepack_update() -> None:
 
 
 @pytest.mark.parametrize("rows", [1, 4])
-def test_a_matrix_stays_a_matrix(rows: int) -> None:
-    """A 2-D w and a 1-D b stay so, with one row too."""
+def test_json_update_preserves_weight_and_bias_shapes(rows: int) -> None:
     w = np.zeros((rows, 3)).tolist()
     model = json.dumps({"b": [0.0] * rows, "w": w}).encode()
     update = run(Job(model, mount(X, Y))).update["update"]
@@ -65,8 +62,7 @@ def test_a_matrix_stays_a_matrix(rows: int) -> None:
     assert np.shape(update["b"]) == (rows,)
 
 
-def test_numbers_are_the_shortest_that_read_back() -> None:
-    """Parameters that training leaves alone come back digit for digit."""
+def test_json_floats_use_the_shortest_round_trip_representation() -> None:
     values = [0.1, -0.05, 1.01, 16777216, 1e-45, -3.4028235e38, 0.33333334, 1e-7, 5e20]
     text = json.dumps(values, separators=(",", ":"))
     x, y = np.zeros((2, len(values)), "f4"), np.array([0, 1])
@@ -78,7 +74,7 @@ def test_numbers_are_the_shortest_that_read_back() -> None:
 
 
 def test_progress_is_one_json_line_per_epoch() -> None:
-    """Each finished epoch is reported; the last one's metrics are the update's."""
+    """The update carries the metrics of the last epoch."""
     outcome = run(Job(json_model(random_layers((3, 2), 1)[0]), mount(X, Y), {"epochs": 3}))
     assert [event["epoch"] for event in outcome.events] == [1, 2, 3]
     last = outcome.events[-1]
@@ -95,8 +91,7 @@ def test_progress_is_one_json_line_per_epoch() -> None:
 
 @pytest.mark.parametrize("kind", ["json", "safetensors"])
 @pytest.mark.parametrize("length", [1, 31, 32, 300])
-def test_names_come_back_as_they_were(kind: str, length: int) -> None:
-    """Quotes, backslashes, controls and letters beyond ASCII survive in ids of any length."""
+def test_ids_with_special_characters_round_trip(kind: str, length: int) -> None:
     name = ('"\\\n\té漢😀' * length)[:length]
     layers = random_layers((3, 2), 1)
     model = json_model(layers[0]) if kind == "json" else safetensors_model(layers)
@@ -106,8 +101,7 @@ def test_names_come_back_as_they_were(kind: str, length: int) -> None:
     assert update["base_model_uri"] == name[::-1]
 
 
-def test_a_header_length_that_looks_like_json_is_safetensors() -> None:
-    """A safetensors file whose first byte is '{' (a header of 123 bytes) is not taken for JSON."""
+def test_safetensors_starting_with_a_brace_byte_is_not_parsed_as_json() -> None:
     body = safetensors_model(random_layers((3, 2), 1))
     length = int.from_bytes(body[:8], "little")
     header = json.loads(body[8 : 8 + length])
@@ -120,28 +114,25 @@ def test_a_header_length_that_looks_like_json_is_safetensors() -> None:
     assert isinstance(run(Job(model, mount(X, Y))).update["update"], bytes)
 
 
-def test_json_may_begin_with_blanks() -> None:
-    """Blanks before the model's '{' do not make it another format."""
+def test_json_model_may_start_with_whitespace() -> None:
     model = b" \r\n\t      " + json_model(random_layers((3, 2), 1)[0])
     assert run(Job(model, mount(X, Y))).code == 0
 
 
-def test_unknown_keys_of_a_model_are_passed_over() -> None:
-    """Whatever else a JSON model carries, in any order and depth, changes nothing."""
+def test_unknown_json_model_keys_are_ignored() -> None:
     layer = random_layers((3, 2), 1)[0]
     more = {"note": 'a "b" \\ \u20ac', "tree": [{"a": [1, -2.5e3, None, True]}, []], "ok": False}
     plain = run(Job(json_model(layer), mount(X, Y)))
     assert run(Job(json_model(layer, **more), mount(X, Y))).files == plain.files
 
 
-def test_another_data_set_can_be_named() -> None:
-    """`dataset` names the mount."""
+def test_dataset_hyperparameter_selects_the_mount() -> None:
     model = json_model(random_layers((3, 2), 1)[0])
     assert run(Job(model, mount(X, Y, "val-1"), {"dataset": "val-1"})).code == 0
 
 
 def test_the_same_task_gives_the_same_bytes() -> None:
-    """Two runs agree in every byte; another round or another proplet shuffles otherwise."""
+    """A different round or proplet gives a different shuffle."""
     job = Job(safetensors_model(random_layers((3, 9, 2), 1)), mount(X, Y), {"batch_size": 2})
     first = run(job)
     assert run(job) == first
@@ -151,8 +142,7 @@ def test_the_same_task_gives_the_same_bytes() -> None:
 
 
 @pytest.mark.parametrize("dtype", ["<f2", "<f8"])
-def test_a_model_of_other_floats_is_trained_in_float32(dtype: str) -> None:
-    """As the same numbers in float32 are, to the bit."""
+def test_float16_and_float64_models_are_trained_in_float32(dtype: str) -> None:
     layers = random_layers((3, 4, 2), 1)
     numbers = {
         f"layers.{i}.{part}": np.asarray(getattr(layer, part), dtype)
@@ -170,16 +160,15 @@ def test_a_model_of_other_floats_is_trained_in_float32(dtype: str) -> None:
     assert ours == wanted
 
 
-def test_a_model_beyond_float32_is_refused() -> None:
-    """No infinity is trained on."""
+def test_model_outside_the_float32_range_is_rejected() -> None:
     tensors = {"layers.0.weight": np.full((2, 3), 1e39), "layers.0.bias": np.zeros(2)}
     job = Job(safetensors.numpy.save(tensors), mount(np.ones((3, 3), "f4"), np.array([0, 1, 1])))
     ended = run(job)
     assert (ended.code, "outside the float32 range" in ended.stderr) == (2, True)
 
 
-def test_a_short_copy_is_trained_as_the_model_that_it_says() -> None:
-    """Its numbers count steps of each tensor's own size (MODEL-005)."""
+def test_quantized_model_trains_like_the_dequantized_model() -> None:
+    """MODEL-005."""
     short = quantize_model(safetensors_model(random_layers((3, 5, 2), 4)))
     whole = safetensors.numpy.save(tensors_of(short), metadata={"architecture": "mlp"})
     env = {**IDS, "UPDATE_TYPE": "I8"}

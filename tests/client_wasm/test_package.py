@@ -15,8 +15,7 @@ pytestmark = pytest.mark.run_first
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def test_the_guest_is_a_module_and_the_digest_is_its_own() -> None:
-    """The file has the magic of a core module, and its recorded SHA-256."""
+def test_guest_is_a_wasm_module_matching_its_recorded_digest() -> None:
     content = client_wasm.guest_path().read_bytes()
     assert content[:8] == b"\0asm\x01\0\0\0"
     assert client_wasm.guest_digest() == hashlib.sha256(content).hexdigest()
@@ -24,8 +23,9 @@ def test_the_guest_is_a_module_and_the_digest_is_its_own() -> None:
     assert client_wasm.stats_guest_digest() == hashlib.sha256(content).hexdigest()
 
 
-def test_a_damaged_guest_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A file other than the recorded one is not handed out."""
+def test_corrupt_guest_raises_guest_damaged_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     copy = tmp_path / "fl-client.wasm"
     copy.write_bytes(client_wasm.guest_path().read_bytes() + b"\0")
     shutil.copy(client_wasm.guest_path().with_name("fl-client.wasm.sha256"), tmp_path)
@@ -36,7 +36,7 @@ def test_a_damaged_guest_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.parametrize("name", ["GUEST", "STATS_GUEST"])
 def test_the_guest_was_built_from_its_source(name: str) -> None:
-    """`make guest ARGS=--check` builds it again and compares; here the digests do."""
+    """This compares source digests; `make guest ARGS=--check` rebuilds and compares."""
     guest = run_path(str(ROOT / "client-wasm/build.py"))[name]
     recorded = guest.record.read_text().splitlines()
     assert recorded[1] == f"{guest.source_digest()}  its source", "run `make guest`"

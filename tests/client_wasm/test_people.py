@@ -34,7 +34,7 @@ def patients(*extra):
 
 
 @pytest.mark.parametrize("private", [{}, {"dp_sgd": {**LITTLE_NOISE, "steps": 100}, "lr": 0.01}])
-def test_a_person_is_on_one_side_of_the_split(private):
+def test_holdout_split_keeps_the_rows_of_a_person_together(private):
     """TABLE-016, DP-016."""
     job = one_hot_job(np.arange(180), np.arange(180) // 3 * 2, holdout=0.3, **private)
     weights = run(job).layers[0].weight[1].reshape(60, 3)
@@ -103,7 +103,7 @@ def test_a_column_of_few_people_has_no_rounded_statistics(tmp_path):
 
 
 def test_the_rare_class_of_one_person_is_skipped(tmp_path):
-    """The remaining rows keep their people."""
+    """The remaining rows stay associated with the same people."""
     schema = schema_for(imported(tmp_path / "a", patients(), id="id"))
     files = imported(tmp_path / "b", patients(*["0,50,a,relapsed"] * 30), id="id")
     assert json.loads(ask(files, "private-check", schema_for_devices(schema)))["fits"]

@@ -71,13 +71,11 @@ def compare(case: Case, *, as_json: bool = False) -> None:
     ids=lambda case: "-".join(map(str, case.sizes)),
 )
 def test_training_agrees_with_the_reference(case: Case) -> None:
-    """Depths 1 to 5, odd widths, every term of the step, batches of 1 and beyond the data."""
     compare(case)
 
 
 @pytest.mark.parametrize("outputs", [1, 3])
 def test_json_regression_agrees_with_the_reference(outputs: int) -> None:
-    """Both JSON forms train as the reference does, with every term of the step."""
     hyperparams = Hyperparams(3, 0.2, 6, 0.5, 0.01, 0.1)
     compare(Case((4, outputs), 25, hyperparams, outputs), as_json=True)
 
@@ -113,8 +111,8 @@ def amplifies_rounding(case: Case) -> bool:
     return apart > TOLERANCE / 3 * max(1.0, largest)
 
 
-def test_only_an_unstable_training_is_left_out() -> None:
-    """Steps that are far too long let float32 and float64 drift apart; usual ones do not."""
+def test_rounding_filter_excludes_only_unstable_training() -> None:
+    """An excessive learning rate makes float32 and float64 results diverge."""
     assert amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.1, 1, 0.875), 209))
     assert not amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.01, 1, 0.875), 209))
 
@@ -122,7 +120,6 @@ def test_only_an_unstable_training_is_left_out() -> None:
 @examples(60)
 @given(case=cases)
 def test_any_shape_agrees_with_the_reference(case: Case) -> None:
-    """Agreement does not depend on shapes, batch sizes or terms."""
     assume(not amplifies_rounding(case))
     compare(case)
 
@@ -133,8 +130,9 @@ def test_any_shape_agrees_with_the_reference(case: Case) -> None:
     share=st.sampled_from([0.0, 1e-300, 0.01, 0.1, 0.2, 1 / 3, 0.45, 0.5]) | st.floats(0, 0.5),
     as_json=st.booleans(),
 )
-def test_samples_held_out_agree_with_the_reference(count: int, share: float, as_json: bool) -> None:
-    """They measure the base model, and the training sees the others alone."""
+def test_holdout_training_and_evaluation_agree_with_the_reference(
+    count: int, share: float, as_json: bool
+) -> None:
     case = Case((4, 3), count, Hyperparams(epochs=2, batch_size=7), count)
     x, y = case_data(case)
     layers = random_layers(case.sizes, count)
@@ -183,8 +181,7 @@ def test_evaluation_agrees_with_the_reference(sizes: list[int], count: int, seed
 
 @pytest.mark.parametrize("dtype", ["f4", "f8", "u1", "u2", "u4", "u8", "i1", "i2", "i4", "i8", "?"])
 @pytest.mark.parametrize("scale", [1.0, 1 / 255])
-def test_every_number_type_means_the_same_numbers(dtype: str, scale: float) -> None:
-    """The samples' type changes nothing but the file; `scale` multiplies each of them."""
+def test_every_sample_dtype_and_scale_agrees_with_the_reference(dtype: str, scale: float) -> None:
     random = np.random.default_rng(3)
     x = random.integers(0, 2 if dtype == "?" else 128, (20, 2, 3)).astype(dtype)
     y = random.integers(0, 4, 20)
@@ -199,7 +196,6 @@ def test_every_number_type_means_the_same_numbers(dtype: str, scale: float) -> N
 def test_every_label_type_and_npy_version_is_read(
     version: tuple[int, int], label_type: str
 ) -> None:
-    """Labels of any integer type, in a column or not, in any .npy version."""
     x = np.arange(8, dtype="f4").reshape(4, 2)
     y = np.array([0, 1, 1, 0]).astype(label_type)
     model = safetensors_model(random_layers((2, 2), 1))
@@ -212,7 +208,6 @@ def test_every_label_type_and_npy_version_is_read(
 
 
 def test_shuffling_follows_the_specified_seed() -> None:
-    """A given seed is used as it is, so an explicit one equals the derived one's order."""
     case = Case((6, 3), 30, Hyperparams(batch_size=4), 9)
     x, y = case_data(case)
     model = safetensors_model(random_layers(case.sizes, 9))
@@ -222,8 +217,7 @@ def test_shuffling_follows_the_specified_seed() -> None:
     assert run(Job(model, mount(x, y), {"batch_size": 4, "seed": 0})).files != derived.files
 
 
-def test_random_numbers_are_those_of_the_literature() -> None:
-    """SplitMix64 and FNV-1a give their published first values."""
+def test_splitmix64_and_fnv1a_match_published_test_vectors() -> None:
     state, first = reference.next_random(1234567)
     _, second = reference.next_random(state)
     assert (first, second) == (6457827717110365317, 3203168211198807973)

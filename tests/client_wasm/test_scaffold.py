@@ -37,8 +37,10 @@ def train_corrected(
 
 
 @pytest.mark.parametrize(("server", "moved"), [(0.0, (0.05, 0.1)), (0.1, (0.04, 0.09))])
-def test_the_algorithm_gives_published_numbers(server: float, moved: tuple[float, float]) -> None:
-    """Those that pfl-research tests its own with: a linear model and the mean absolute error."""
+def test_reference_scaffold_matches_published_values(
+    server: float, moved: tuple[float, float]
+) -> None:
+    """The values come from pfl-research's test of a linear model with mean absolute error."""
     x, target = np.array([[1.0, 0], [0, 2]]), np.array([[4.0, 6], [8, 12]])
     before = np.array([[2.0, 4], [3, 5]])
     none = np.zeros_like(before)
@@ -81,8 +83,8 @@ def numbers(update: Run) -> Floats:
     return np.hstack([layer.weight, layer.bias[:, None]])
 
 
-def test_the_guest_does_as_the_algorithm(tmp_path: Path) -> None:
-    """It has no control from the server: how far the model moved tells the same."""
+def test_guest_matches_reference_scaffold(tmp_path: Path) -> None:
+    """The guest derives the server control variate from the change of the global model."""
     devices = [Device(tmp_path, number) for number in range(3)]
     start = np.random.default_rng(9).normal(size=(3, 7)).astype("<f4").astype(float)
     found, right, server = start, start, np.zeros_like(start)
@@ -104,8 +106,8 @@ def test_the_guest_does_as_the_algorithm(tmp_path: Path) -> None:
     assert np.abs(found - start).max() > 0.1
 
 
-def test_without_a_past_it_trains_as_ever(tmp_path: Path) -> None:
-    """At first, without `/keep`, if no version was made of the last update, after a rollback."""
+def test_scaffold_without_usable_history_equals_plain_training(tmp_path: Path) -> None:
+    """Covers the first round, a missing `/keep`, an unused update and a rollback."""
     device, w = Device(tmp_path, 1), np.ones((3, 7))
     plain = device.train(w, 3)
     assert not list(device.keep.iterdir())

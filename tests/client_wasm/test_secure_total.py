@@ -24,8 +24,8 @@ SUM = {**IDS, "UPDATE_TYPE": "sum", "MAX_SAMPLES": "100"}
 HOW = {"epochs": 2, "lr": 0.1, "seed": 1, "holdout": 0.5}
 
 
-def test_it_is_the_usual_update() -> None:
-    """Of a network with more than ten layers, whose names are no numbers (UPDATE-015)."""
+def test_secure_sum_input_decodes_to_the_plain_update() -> None:
+    """With more than ten layers, lexicographic and numeric name order differ (UPDATE-015)."""
     model = safetensors_model(random_layers((3, *[4] * 11, 2), 1))
     plain, summed = (run(Job(model, mount(X, Y), HOW, env=env)) for env in (IDS, SUM))
     assert list(summed.files) == ["total"]
@@ -43,8 +43,7 @@ def test_it_is_the_usual_update() -> None:
         np.testing.assert_allclose(before[name] + change, after[name], atol=1e-6)
 
 
-def test_a_json_model_is_in_it_as_well() -> None:
-    """First b, then w."""
+def test_json_model_deltas_are_encoded_as_bias_then_weights() -> None:
     model = json_model(random_layers((3, 1), 2)[0])
     plain, summed = (run(Job(model, mount(X, Y), HOW, env=env)) for env in (IDS, SUM))
     content = np.frombuffer(summed.files["total"], "<f4")
@@ -54,8 +53,7 @@ def test_a_json_model_is_in_it_as_well() -> None:
     np.testing.assert_allclose(content[10:] / content[0], changes, atol=1e-6)
 
 
-def test_who_only_measures_hands_in_ten_numbers() -> None:
-    """And prints none of them."""
+def test_evaluation_submits_only_metrics_and_prints_nothing() -> None:
     model = safetensors_model(random_layers((3, 2), 1))
     told = run(Job(model, mount(X, Y), HOW, ("evaluate", "all"), SUM))
     found = read_total(told.files["total"])
@@ -91,8 +89,8 @@ def test_the_guest_and_a_script_add_up_to_the_plain_update(devices, lr, tmp_path
         assert np.abs(change - expected).max() <= 1e-5 * np.abs(expected).max()
 
 
-def test_the_extension_follows_the_released_guests_bytes(monkeypatch):
-    """So both guests can be in one sum (UPDATE-019)."""
+def test_extended_input_has_the_released_guests_input_as_a_prefix(monkeypatch):
+    """This lets both guest versions contribute to the same sum (UPDATE-019)."""
     model = safetensors_model(random_layers((3, 4, 2), 1))
     job = Job(model, mount(X, Y), HOW, env={**SUM, "SUM_DEVICES": "3"})
     extended, engine = run(job).files["total"], wasmtime.Engine()

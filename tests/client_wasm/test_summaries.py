@@ -38,7 +38,7 @@ def ask(files, query, schema=None, **env):
 
 @pytest.mark.parametrize("query", ["describe", *PRIVATE])
 @pytest.mark.parametrize("rare_rows", [1, 4])
-def test_categories_are_sorted_and_rare_ones_stay(tmp_path, query, rare_rows):
+def test_categories_are_sorted_and_rare_categories_are_withheld(tmp_path, query, rare_rows):
     """TABLE-011."""
     reply = ask(imported(tmp_path, patients(*["50.5,kuru,ill"] * rare_rows)), query)
     column = json.loads(reply)["inputs"][1]
@@ -52,7 +52,7 @@ def test_spellings_of_a_category_count_together(tmp_path):
 
 
 @pytest.mark.parametrize("folder", RECORDED, ids=lambda path: path.name)
-def test_tables_of_released_versions_keep_rare_categories(folder):
+def test_rare_categories_are_withheld_for_tables_of_earlier_releases(folder):
     files = {f"train/{file.name}": file.read_bytes() for file in (folder / "fruit").iterdir()}
     stored = json.loads(files["train/table.json"])["inputs"]
     features = np.load(folder / "fruit" / "features.npy")
@@ -63,7 +63,7 @@ def test_tables_of_released_versions_keep_rare_categories(folder):
     assert sent[at]["words"] == sorted(common) != words
 
 
-def test_only_a_plain_request_can_lower_the_threshold(tmp_path):
+def test_only_a_non_private_query_can_lower_the_category_threshold(tmp_path):
     files = imported(tmp_path, patients("50.5,kuru,ill"))
     assert b"kuru" in ask(files, "describe", MIN_CATEGORY_ROWS="1")
     assert b"kuru" not in ask(files, "columns", MIN_CATEGORY_ROWS="1")
@@ -132,7 +132,7 @@ MODEL_TABLE = "weight,day,colour,kind\n1 kg,2026-01-01,red,a\n2 kg,2026-01-02,bl
         (",kind", ",sort"),
     ],
 )
-def test_a_device_checks_its_fit_as_the_server_would(tmp_path, old, new):
+def test_device_schema_check_matches_the_server_check(tmp_path, old, new):
     schema = schema_for(imported(tmp_path / "model", MODEL_TABLE))
     label = "sort" if "sort" in new else "kind"
     files = imported(tmp_path / "device", MODEL_TABLE.replace(old, new), label)
@@ -172,7 +172,7 @@ def test_rows_of_a_rare_class_are_skipped_and_no_class_is_named(tmp_path, extra,
     [path for path in released_guests() if b"private-check" not in path.read_bytes()],
     ids=lambda path: path.stem,
 )
-def test_early_guests_answer_no_private_query(tmp_path, monkeypatch, guest):
+def test_older_guests_reject_private_queries(tmp_path, monkeypatch, guest):
     """TABLE-015."""
     monkeypatch.setattr(runner, "guest_path", lambda: guest)
     monkeypatch.setattr(runner, "_compiled", runner.functools.cache(runner._compiled.__wrapped__))

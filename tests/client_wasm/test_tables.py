@@ -62,8 +62,8 @@ def reordered(text: str) -> str:
     return "".join(",".join(reversed(line.split(","))) + "\n" for line in text.splitlines())
 
 
-def test_the_guest_sees_what_the_schema_says(tmp_path: Path) -> None:
-    """Scaled numbers, an input for each word, the mean for a missing number."""
+def test_guest_encodes_table_inputs_according_to_the_schema(tmp_path: Path) -> None:
+    """Numbers are scaled, categories are one-hot, and missing numbers get the mean."""
     files = imported(tmp_path, TABLE)
     schema = schema_for(files)
     layers = random_layers([schema.sizes[0], 4, schema.sizes[1]], 3)
@@ -78,8 +78,7 @@ def test_the_guest_sees_what_the_schema_says(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("label", ["kind", "age"])
-def test_the_order_of_columns_does_not_matter(tmp_path: Path, label: str) -> None:
-    """The same rows with their columns turned round give the same bytes; classes and numbers."""
+def test_column_order_does_not_change_the_update(tmp_path: Path, label: str) -> None:
     predict = "number" if label == "age" else "classes"
     files = imported(tmp_path / "a", TABLE, label, predict=predict)
     turned = imported(tmp_path / "b", reordered(TABLE), label, predict=predict)
@@ -91,8 +90,7 @@ def test_the_order_of_columns_does_not_matter(tmp_path: Path, label: str) -> Non
     assert one.files["update"] == two.files["update"]
 
 
-def test_a_number_is_learned(tmp_path: Path) -> None:
-    """The error is told in the label's own unit."""
+def test_regression_converges_and_reports_mae_in_label_units(tmp_path: Path) -> None:
     text = "a,b,price\n" + "".join(f"{n},{n % 5},{300 + 20 * n - 7 * (n % 5)}\n" for n in range(40))
     files = imported(tmp_path, text, "price", predict="number")
     schema = schema_for(files)
@@ -117,12 +115,10 @@ SECONDS = [f"2026-03-14 10:{n // 60:02}:{n % 60:02}" for n in range(340)]
     ],
     ids=["times", "seconds since 1970", "milliseconds", "places", "meter"],
 )
-def test_what_the_file_tells_apart_the_model_tells_apart(tmp_path: Path, cells: list[str]) -> None:
-    """Times and readings that are large and close to each other, as feature and as label.
-
-    The second device joins with later rows: what is common to both is taken away before anything is
-    rounded.
-    """
+def test_large_close_values_stay_distinguishable_as_feature_and_label(
+    tmp_path: Path, cells: list[str]
+) -> None:
+    """The offset shared by both devices is subtracted before rounding."""
     rows = [f"{cell},{'ab'[n // 170]},{n}\n" for n, cell in enumerate(cells)]
     parts = {
         name: imported(tmp_path / name, "t,k,n\n" + "".join(rows[n::2]), "k", answers=NO_COUNTER)
@@ -146,8 +142,7 @@ def test_what_the_file_tells_apart_the_model_tells_apart(tmp_path: Path, cells: 
     assert done.update["metrics"]["mae"] < 0.02 * schema.output.scale
 
 
-def test_words_that_the_model_does_not_know(tmp_path: Path) -> None:
-    """In a feature a new word counts as none; a new class is refused by its name."""
+def test_unknown_category_is_accepted_but_unknown_class_is_rejected(tmp_path: Path) -> None:
     schema = schema_for(imported(tmp_path / "a", "a,c,k\n1,red,x\n2,blue,y\n", "k"))
     model = model_for(schema, random_layers([3, 2], 1))
     new_word = imported(tmp_path / "b", "a,c,k\n1,pink,x\n2,blue,y\n", "k")
@@ -158,8 +153,7 @@ def test_words_that_the_model_does_not_know(tmp_path: Path) -> None:
     assert "k = z, a class that the model does not know" in done.stderr
 
 
-def test_a_column_that_is_empty_here_lacks(tmp_path: Path) -> None:
-    """As if each row lacked a value that the model takes: the very same update."""
+def test_empty_column_is_treated_as_missing_values(tmp_path: Path) -> None:
     schema = schema_for(imported(tmp_path / "a", "a,b,c,k\n1,5,red,x\n2,7,blue,y\n", "k"))
     model = model_for(schema, random_layers([4, 2], 1))
     [empty, cut] = (
@@ -186,10 +180,9 @@ def test_a_column_that_is_empty_here_lacks(tmp_path: Path) -> None:
         ("a,c,k\n1 g,red,x\n2 g,blue,y\n", "k", "has column a in g, the model takes it in kg"),
     ],
 )
-def test_a_table_of_another_form_is_refused_by_name(
+def test_schema_mismatch_error_names_the_column(
     tmp_path: Path, text: str, label: str, said: str
 ) -> None:
-    """A message names the column."""
     schema = schema_for(imported(tmp_path / "a", "a,c,k\n1 kg,red,x\n2 kg,blue,y\n", "k"))
     model = model_for(schema, random_layers([3, 2], 1))
     done = run(Job(model, imported(tmp_path / "b", text, label)))
@@ -197,8 +190,7 @@ def test_a_table_of_another_form_is_refused_by_name(
     assert said in done.stderr
 
 
-def test_data_without_names_is_refused(tmp_path: Path) -> None:
-    """Arrays that were put there by hand, and an order that scales what is scaled already."""
+def test_model_with_a_schema_rejects_raw_arrays_and_the_scale_option(tmp_path: Path) -> None:
     files = imported(tmp_path, "a,k\n1,x\n2,y\n", "k")
     model = model_for(schema_for(files), random_layers([1, 2], 1))
     done = run(Job(model, {name: raw for name, raw in files.items() if "json" not in name}))
@@ -216,7 +208,6 @@ def test_data_without_names_is_refused(tmp_path: Path) -> None:
      '{"v":1,"inputs":[],"output":{"name":"k"}}'],
 )  # fmt: skip
 def test_a_bad_schema_is_refused(tmp_path: Path, schema: str) -> None:
-    """With a message, not a trap."""
     files = imported(tmp_path, "a,k\n1,x\n2,y\n", "k")
     tensors = {"layers.0.weight": np.zeros((2, 1), "f4"), "layers.0.bias": np.zeros(2, "f4")}
     model = safetensors.numpy.save(tensors, metadata={"schema": schema})
@@ -234,8 +225,7 @@ def test_a_bad_schema_is_refused(tmp_path: Path, schema: str) -> None:
         (b'{"name":"' + b"\x80" * 2000 + b'"}', "UTF-8"),
     ],
 )
-def test_a_bad_description_of_a_table_is_refused(tmp_path: Path, output: bytes, said: str) -> None:
-    """With and without a schema in the model, and where only the columns are asked for."""
+def test_invalid_table_json_is_rejected(tmp_path: Path, output: bytes, said: str) -> None:
     files = imported(tmp_path, "a,k\n1,0\n2,1\n", "k")
     bad = b'{"v":1,"inputs":[{"name":"a","sum":3}],"output":' + output + b"}"
     layers = random_layers([1, 2], 1)
@@ -251,8 +241,10 @@ def test_a_bad_description_of_a_table_is_refused(tmp_path: Path, output: bytes, 
 
 @pytest.mark.parametrize("name", ["x.npy", "label.npy"])
 @pytest.mark.parametrize("value", [np.inf, 3e38])
-def test_a_number_out_of_range_is_named(tmp_path: Path, name: str, value: float) -> None:
-    """Also one that only the model's scale makes too large."""
+def test_out_of_range_value_error_names_the_file_and_row(
+    tmp_path: Path, name: str, value: float
+) -> None:
+    """This includes a value that overflows only after scaling."""
     files = imported(tmp_path, "a,k\n.1,0.5\n.2,1.5\n.3,1.7\n", "k")
     model = model_for(schema_for(files), random_layers([1, 1], 1))
     raw = bytearray(files[f"train/{name}"])
@@ -262,8 +254,7 @@ def test_a_number_out_of_range_is_named(tmp_path: Path, name: str, value: float)
     assert f"{name}: row 2" in done.stderr
 
 
-def test_a_device_tells_its_columns(tmp_path: Path) -> None:
-    """The summary gives the same schema as table.json does."""
+def test_describe_yields_the_same_schema_as_table_json(tmp_path: Path) -> None:
     files = imported(tmp_path, TABLE)
     done = run(Job(None, files, argv=["describe"]))
     assert done.code == 0, done.stderr
@@ -273,8 +264,8 @@ def test_a_device_tells_its_columns(tmp_path: Path) -> None:
     assert "import the table again" in plain.stderr
 
 
-def test_an_update_names_the_columns_that_the_model_knows_by_place(tmp_path: Path) -> None:
-    """In both forms; with a schema, or with data that has no names, it does not (UPDATE-011)."""
+def test_update_lists_table_columns_only_if_the_model_has_no_schema(tmp_path: Path) -> None:
+    """UPDATE-011."""
     files = imported(tmp_path, "größe,b,k\n1,2,0\n3,4,1\n", "k")
     layers = random_layers([2, 2], 1)
     for model in (safetensors_model(layers), json_model(layers[0])):
@@ -285,8 +276,8 @@ def test_an_update_names_the_columns_that_the_model_knows_by_place(tmp_path: Pat
     assert "columns" not in run(Job(model_for(schema, layers), files)).update
 
 
-def test_many_names_are_told_by_their_hash(tmp_path: Path) -> None:
-    """Cut texts would be equal where only the last columns differ."""
+def test_long_column_list_is_reported_as_a_hash(tmp_path: Path) -> None:
+    """Truncated lists would be equal if only the last columns differed."""
     told = set()
     for last in "xy":
         names = [*(f"column-{n}-é" for n in range(150)), last]
@@ -310,10 +301,9 @@ def test_many_names_are_told_by_their_hash(tmp_path: Path) -> None:
         (["AA", "Aa", "aa"], ["AA", "Aa", "aa"]),
     ],
 )
-def test_a_word_is_one_on_all_devices_however_it_is_written(
+def test_category_spellings_are_normalized_across_devices(
     tmp_path: Path, one: list[str], other: list[str]
 ) -> None:
-    """As class and as feature: what one device teaches holds for the rows of the other."""
     for names in ("a,k", "k,a"):
         parts = {}
         for device, words in (("p", one), ("q", other)):

@@ -199,7 +199,7 @@ class _TimeMajor(_NextToken):
 
 
 @pytest.mark.parametrize("example", [TOKENS, np.ones((1, 6), "i8")])
-def test_rows_that_do_not_belong_to_their_sample_are_rejected(example):
+def test_module_that_mixes_rows_across_the_batch_is_rejected(example):
     """The guest would pair the rows of a flattened (T, N, classes) with the wrong labels."""
     with pytest.raises(UsageError, match="position in the batch"):
         model_from_torch(_TimeMajor(), example, "cross_entropy")
@@ -219,7 +219,7 @@ class _TwoHeads(nn.Module):
 
 
 def test_an_auxiliary_head_is_left_out():
-    """With one example, whose batch axis `squeeze()` removes."""
+    """The single example has a batch axis that `squeeze()` removes."""
     torch.manual_seed(0)
     graph = model_from_torch(_TwoHeads(), IMAGES[:1], "cross_entropy").metadata["graph"]
     assert "head.0.running_mean" in graph
@@ -257,7 +257,7 @@ def test_a_file_gives_a_seeded_module_or_pretrained_weights(tmp_path):
         ("net.py:make", __file__, "not a .npy file"),
     ],
 )
-def test_bad_sources_are_named(source, example, words, tmp_path):
+def test_invalid_model_source_raises_usage_error(source, example, words, tmp_path):
     (tmp_path / "net.py").write_text(NET)
     with pytest.raises(UsageError, match=words):
         model_from_torch(f"{tmp_path}/{source}", example, "mse")

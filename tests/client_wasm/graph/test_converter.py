@@ -32,7 +32,10 @@ def random_inputs(shape, rows):
 
 @pytest.mark.parametrize("make", MODELS, ids=lambda make: make.__name__)
 def test_model_matches_pytorch(engine, make):
-    """GRAPH-004, GRAPH-006, GRAPH-023: at batch sizes other than those of the export."""
+    """The batch sizes differ from the batch size used for the export.
+
+    GRAPH-004, GRAPH-006, GRAPH-023.
+    """
     torch.manual_seed(0)
     model, (shape, loss) = make(), MODELS[make]
     inputs = random_inputs(shape, 5)

@@ -47,7 +47,7 @@ def test_every_operator_is_tested_and_specified():
 
 
 def test_native_build_gives_identical_bytes(engine, sanitized):
-    """GRAPH-025: another compiler and instruction set, with no optimization."""
+    """The native build uses another compiler and instruction set, unoptimized (GRAPH-025)."""
     for op in OPERATORS:
         for seed in range(2):
             case = example(op, seed).case(op)

@@ -84,7 +84,7 @@ def refusal(folder, query, *settings):
         (COX, "cox"),
     ],
 )
-def test_analyses_are_judged_by_what_the_query_computes(clinic, query, allowed_by):
+def test_analysis_allowlist_is_checked_against_the_query_computation(clinic, query, allowed_by):
     """STAT-042."""
     allowed = [name for name in ANALYSES if not refusal(clinic, query, {"analyses": [name]})]
     assert allowed == allowed_by.split()
@@ -104,7 +104,7 @@ def test_analyses_are_judged_by_what_the_query_computes(clinic, query, allowed_b
         COX,
     ],
 )
-def test_columns_are_enforced_everywhere(clinic, query):
+def test_column_allowlist_applies_to_every_query_clause(clinic, query):
     """STAT-041."""
     assert "column days is not" in refusal(clinic, query, {}, {"columns": ["age", "died"]})
 
@@ -122,7 +122,7 @@ def test_columns_are_enforced_everywhere(clinic, query):
         {"per_device": "no"},
     ],
 )
-def test_invalid_settings_refuse_everything(clinic, settings):
+def test_invalid_owner_settings_reject_the_query(clinic, settings):
     """STAT-040."""
     assert "mounts.toml" in refusal(clinic, counts(), settings)
 
@@ -161,13 +161,13 @@ def test_invalid_settings_refuse_everything(clinic, settings):
         ("min_subset", {"op": "moments", "terms": [{"factors": [LOG_AGE]}]}, "outside its domain"),
     ],
 )
-def test_thresholds_count_people(clinic, setting, query, reason):
+def test_thresholds_count_people_not_rows(clinic, setting, query, reason):
     """STAT-043, STAT-044: each query isolates 4 people with 8 rows."""
     assert reason in refusal(clinic, query, {setting: 5}, {setting: 2})
     assert refusal(clinic, query, {setting: 4}) is None
 
 
-def test_empty_subsets_and_missing_values_are_not_small(clinic):
+def test_empty_subsets_and_missing_values_do_not_violate_thresholds(clinic):
     """STAT-043, STAT-044, STAT-048."""
     for query in (
         counts(SEX, where=[condition("age", ">", 200)]),
@@ -179,7 +179,7 @@ def test_empty_subsets_and_missing_values_are_not_small(clinic):
     assert "the table has fewer" in refusal(clinic, nobody, {"min_subset": 101})
 
 
-def test_only_the_owner_exempts_fine_bins(clinic):
+def test_only_the_owner_can_exempt_fine_bins_from_min_cell(clinic):
     """STAT-045."""
     fine = counts({**AGES, "bins": 100}, fine=True)
     listed = {"min_cell": 5, "analyses": ["quantiles", "histogram"]}
@@ -260,7 +260,7 @@ BOUNDED = {"op": "moments", "terms": [{"column": "age", "low": 20, "high": 60}]}
 
 @pytest.mark.parametrize("max_rows", [1, 2, 3])
 def test_private_results_bound_each_persons_contribution(clinic, max_rows):
-    """STAT-050, STAT-051: no header or count of people accompanies them."""
+    """Private results include no header and no count of people (STAT-050, STAT-051)."""
     privacy, rows = {"noise": 0.01, "max_rows": max_rows}, min(max_rows, 2)
     actual = noisy(clinic, counts(WARD, privacy=privacy))
     np.testing.assert_allclose(actual, np.array([96, 4, 0, 0]) * rows, atol=0.3)
@@ -269,7 +269,7 @@ def test_private_results_bound_each_persons_contribution(clinic, max_rows):
     np.testing.assert_allclose(actual, [100 * rows, scaled.sum() * rows], atol=0.3)
 
 
-def test_every_number_gets_fresh_noise_of_the_stated_size(clinic):
+def test_every_count_gets_fresh_noise_with_the_requested_scale(clinic):
     """STAT-050."""
     empty = {"column": "age", "low": 200, "high": 300, "bins": 10_000}
     query = counts(empty, privacy={"noise": 2, "max_rows": 3})
@@ -278,7 +278,7 @@ def test_every_number_gets_fresh_noise_of_the_stated_size(clinic):
     assert abs(np.corrcoef(first, second)[0, 1]) < 0.07
 
 
-def test_a_noisy_query_that_does_not_fit_the_columns_fails(clinic):
+def test_noisy_query_on_a_missing_column_fails(clinic):
     """STAT-054: the names of the columns are outside the guarantee."""
     query = counts({**AGES, "column": "height"}, privacy={"noise": 1, "max_rows": 1})
     outcome = run_query(clinic, query)
@@ -306,8 +306,8 @@ def test_a_budget_refuses_queries_without_noise(clinic, query, mode):
     assert (outcome.code, outcome.outputs) == (REFUSED, {})
 
 
-def test_thresholds_yield_only_to_a_budget(clinic):
-    """STAT-053: without a budget, negligible noise must not bypass them."""
+def test_noisy_query_bypasses_thresholds_only_under_a_privacy_budget(clinic):
+    """Without a budget, negligible noise must not bypass the thresholds (STAT-053)."""
     query, env = counts(WARD, privacy={"noise": 0.01}), policy_env({"min_cell": 5})
     assert run_query(clinic, query, env).code == REFUSED
     assert run_query(clinic, query, {**env, "ROOST_COST": "tell"}).code == 0

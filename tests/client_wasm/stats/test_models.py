@@ -210,7 +210,7 @@ def test_scores_match_the_reference_network(classifier, options, rows, positive)
 
 
 def test_scores_use_the_people_that_training_holds_out(tmp_path):
-    """STAT-038: with an id, and with unlabeled rows, which only the analysis has."""
+    """The table has an id column and unlabeled rows, which only the analysis reads (STAT-038)."""
     random = np.random.default_rng(0)
     lines = [
         f"p{random.integers(400)},{random.normal():.3f},{random.choice(['no', 'yes', ''])}\n"

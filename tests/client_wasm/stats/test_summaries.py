@@ -103,7 +103,7 @@ def test_histograms_and_crosstabs_match_numpy(fleet):
         ([{"any": [condition("x", ">", 3), condition("x", "<", 2)]}, condition("x", ">", 1)], 1),
     ],
 )
-def test_filters(tmp_path, where, rows):
+def test_filters_select_the_matching_rows(tmp_path, where, rows):
     """STAT-010, STAT-012."""
     columns = {
         "x": [1, 2, 3, 4, np.nan],
@@ -175,7 +175,7 @@ def test_merged_spellings_count_as_one_category(tmp_path):
     [(("no", "yes"), "yes/no", 0.5), (("3", "7"), "number", 5), (("-1", "2"), "number", 0.5)],
 )
 def test_training_files_are_read_with_the_label_as_a_column(tmp_path, labels, kind, mean):
-    """STAT-003, STAT-012: a folder of an earlier release, with float32 values."""
+    """The folder has an earlier release's format, with float32 values (STAT-003, STAT-012)."""
     lines = [f"0.{n % 3 + 1},{'ab'[n % 4 // 2]},,{labels[n % 2]}\n" for n in range(24)]
     (tmp_path / "t.csv").write_text("dose,arm,note,outcome\n" + "".join(lines))
     folder = tmp_path / "data"
@@ -213,7 +213,7 @@ def test_the_header_identifies_a_changed_table(tmp_path):
     assert (after["locator"] - before["locator"] - change * fnv1a(b"clinic-a")) % prime == 0
 
 
-def test_each_device_fills_only_its_own_copy(fleet):
+def test_per_device_result_fills_only_the_slot_of_that_device(fleet):
     """STAT-001, STAT-047."""
     env = {**policy_env({"per_device": True}), "PROPLET_ID": "b"}
     outcome = run_query(fleet.folders[2], counts(devices=["a", "b", "c"]), env)
