@@ -23,10 +23,10 @@ pytestmark = pytest.mark.system
 SIZE = 6_000_000
 
 
-def test_a_killed_coordinator_resumes_an_update(broker: Any, tmp_path: Path) -> None:
-    """The device spoils the bytes that have arrived, so a restart from zero would fail.
+def test_killed_coordinator_resumes_an_update_download(broker: Any, tmp_path: Path) -> None:
+    """The device corrupts the bytes already received, so a restart from zero would fail.
 
-    The services share no directory (ROUND-042, BLOB-016, UPDATE-025).
+    ROUND-042, BLOB-016, UPDATE-025.
     """
     tensors = {"w": round_to(np.linspace(-1, 1, SIZE, dtype="<f4"), BF16)}
     header = UpdateHeader(round_id="r", base_model_uri="fl/models/global_model_v0", num_samples=1)

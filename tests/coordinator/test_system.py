@@ -39,11 +39,10 @@ def stage(broker: Any, tmp_path: Path) -> Iterator[SystemHarness]:
         yield opened_stage
 
 
-def test_the_round_of_the_sketch_in_json(stage: SystemHarness) -> None:
-    """A round by hand: JSON in, the weighted average out, outcome and model retained.
-
-    (UPDATE-003, ROUND-020)
-    """
+def test_json_round_publishes_the_weighted_average_and_a_retained_outcome(
+    stage: SystemHarness,
+) -> None:
+    """UPDATE-003, ROUND-020."""
     stage.present(*TRIO)
     stage.send("fl/models/publish", SEED_MODEL)
     stage.index(lambda index: "global_model" in index.models)
@@ -69,11 +68,8 @@ def test_the_round_of_the_sketch_in_json(stage: SystemHarness) -> None:
 
 
 @pytest.mark.parametrize("size", [1_000, 600_000], ids=["inline", "blob"])
-def test_a_binary_round(stage: SystemHarness, size: int) -> None:
-    """Safetensors in, safetensors out; above 1 MB everything travels as blobs.
-
-    (BLOB-001, MODEL-004)
-    """
+def test_safetensors_round_publishes_the_weighted_average(stage: SystemHarness, size: int) -> None:
+    """Payloads above 1 MB are sent as blobs (BLOB-001, MODEL-004)."""
     rng = np.random.default_rng(3)
     stage.present(*TRIO)
     base = {"w": rng.random(size, np.float32), "b": rng.random((2, 3), np.float32)}
@@ -124,8 +120,8 @@ def answer(
     stage.forward(round_id, who, update(round_id, tensors, samples, base=base))
 
 
-def test_what_is_refused_is_told_and_does_not_count(stage: SystemHarness) -> None:
-    """Each with its reason, on the state and in the outcome (ROUND-011, ROUND-032)."""
+def test_rejected_updates_are_reported_and_not_aggregated(stage: SystemHarness) -> None:
+    """ROUND-011, ROUND-032."""
     order = open_round(stage, "r", 2)
     answer(stage, "r", "stranger", 1.0, 10)
     stage.forward("r", "proplet-1", b"rubbish")
@@ -160,8 +156,8 @@ def test_what_is_refused_is_told_and_does_not_count(stage: SystemHarness) -> Non
     assert sorted(name.partition(".")[0] for name in kept) == ["proplet-2", "proplet-3"]
 
 
-def test_starts_that_cannot_be_carried_out_fail_at_once(stage: SystemHarness) -> None:
-    """Bad JSON, an impossible quorum, strangers, other bytes under a used id (ROUND-002 ff.)."""
+def test_invalid_starts_are_rejected_immediately(stage: SystemHarness) -> None:
+    """ROUND-002."""
     stage.send("fl/rounds/start", b'{"round_id": "broken", "k_of_n": ')
     assert stage.outcome("broken").reason == "malformed"
     stage.send("fl/rounds/start", start("greedy", TRIO, 4))
@@ -177,7 +173,7 @@ def test_starts_that_cannot_be_carried_out_fail_at_once(stage: SystemHarness) ->
 
 
 def test_failures_of_tasks_end_a_round_early(stage: SystemHarness) -> None:
-    """Long before its time of an hour (ROUND-016)."""
+    """ROUND-016."""
     order = open_round(stage, "r", 2, timeout_s=3600.0)
     stage.task(order, "proplet-1", TaskStatus.FAILED, "trap")
     stage.task(order, "proplet-2", TaskStatus.FAILED, "memory_limit")
@@ -187,8 +183,8 @@ def test_failures_of_tasks_end_a_round_early(stage: SystemHarness) -> None:
     assert outcome.duration_s < 60
 
 
-def test_a_manager_that_was_away_is_told_the_start_again(stage: SystemHarness) -> None:
-    """And outputs are asked for again (ROUND-018)."""
+def test_unanswered_start_is_resent_and_missing_outputs_are_requested(stage: SystemHarness) -> None:
+    """ROUND-018."""
     order = open_round(stage, "r", 1)
     own = stage.wait("fl/rounds/start")
     again = stage.wait("fl/rounds/start", lambda each: each is not own)
@@ -200,8 +196,7 @@ def test_a_manager_that_was_away_is_told_the_start_again(stage: SystemHarness) -
     assert stage.outcome("r").outcome is RoundStatus.COMPLETED
 
 
-def test_an_experiment_then_a_rollback(stage: SystemHarness) -> None:
-    """Rounds in a row, each on the version before; the old content as a new version."""
+def test_rollback_after_an_experiment_republishes_the_old_content(stage: SystemHarness) -> None:
     stage.present(*TRIO)
     stage.send("fl/models/publish", SEED_MODEL)
     stage.index(lambda index: "global_model" in index.models)
@@ -226,8 +221,10 @@ def test_an_experiment_then_a_rollback(stage: SystemHarness) -> None:
     assert stage.model("fl/models/global_model_v4").tensors["w"].tolist() == [1.0] * 3
 
 
-def test_two_rounds_at_once(stage: SystemHarness) -> None:
-    """Both on version 0; versions stay monotonic and name their parent (ROUND-035)."""
+def test_concurrent_rounds_publish_distinct_versions_with_the_same_parent(
+    stage: SystemHarness,
+) -> None:
+    """ROUND-035."""
     open_round(stage, "one", 2)
     stage.send("fl/rounds/start", start("two", TRIO, 2))
     for who in TRIO[:2]:
@@ -241,8 +238,8 @@ def test_two_rounds_at_once(stage: SystemHarness) -> None:
         assert (found.metadata["parent"], found.metadata["publish_id"]) == (0, round_id)
 
 
-def test_a_coordinator_without_its_state_goes_on_when_told_to(stage: SystemHarness) -> None:
-    """It asks first; version 1 stays, and version 2 follows it (MODEL-045, MODEL-046)."""
+def test_coordinator_that_lost_its_state_continues_after_adoption(stage: SystemHarness) -> None:
+    """MODEL-045, MODEL-046."""
     open_round(stage, "r", 1)
     answer(stage, "r", "proplet-1", 1.0, 1)
     assert stage.outcome("r").model_version == 1
@@ -266,8 +263,8 @@ def test_a_coordinator_without_its_state_goes_on_when_told_to(stage: SystemHarne
     assert stage.model("fl/models/global_model_v2").tensors["w"].tolist() == [3.0] * 3
 
 
-def test_a_killed_coordinator_goes_on_with_its_round(stage: SystemHarness) -> None:
-    """What was acknowledged is on its disk: same updates, same outcome."""
+def test_killed_coordinator_resumes_its_round(stage: SystemHarness) -> None:
+    """Acknowledged updates are already on disk."""
     open_round(stage, "r", 2)
     answer(stage, "r", "proplet-1", 1.0, 1)
     stage.state("r", lambda state: state.updates == 1)

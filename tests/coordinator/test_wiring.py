@@ -15,10 +15,8 @@ from tests.support.service_wiring import unconnected
 from .world import World
 
 
-def test_every_effect_of_the_core_is_performed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The folder of the state is the only one it writes to; strategies are read from theirs."""
+def test_every_core_effect_has_a_handler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The coordinator writes only to its state folder, not to the strategies folder."""
     monkeypatch.setattr(strategies, "__path__", [*strategies.__path__])
     settings = CoordinatorSettings(state_dir=tmp_path, strategies=tmp_path / "mine")
     wiring = build(settings, unconnected(settings))
@@ -27,8 +25,7 @@ def test_every_effect_of_the_core_is_performed(
     assert strategies.__path__[-1] == str(tmp_path / "mine")
 
 
-def test_what_the_core_puts_can_be_stored_and_read_again(tmp_path: Path) -> None:
-    """All kinds of states and effects survive the way through the file."""
+def test_core_states_and_effects_round_trip_through_the_store(tmp_path: Path) -> None:
     world = World()
     world.open(k=2)
     world.arrive("a")
@@ -52,10 +49,9 @@ def test_what_the_core_puts_can_be_stored_and_read_again(tmp_path: Path) -> None
     store.close()
 
 
-def test_a_wrong_setting_ends_it_with_its_name(
+def test_invalid_setting_exits_with_the_variable_name(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The message names the variable."""
     monkeypatch.setenv("ROOST_KEEP_ROUNDS", "0")
     with pytest.raises(SystemExit):
         main()

@@ -26,8 +26,10 @@ DTYPES = ("<f2", "<f4", "<f8")
 
 
 @given(WEIGHTS, st.sampled_from(DTYPES), st.data())
-def test_a_block_is_the_weighted_mean(weights: list[int], dtype: str, data: st.DataObject) -> None:
-    """Sums are float64, in the given order (ROUND-020)."""
+def test_block_mean_is_weighted_and_summed_in_order_in_float64(
+    weights: list[int], dtype: str, data: st.DataObject
+) -> None:
+    """ROUND-020."""
     elements = npst.from_dtype(np.dtype(dtype), min_value=-1e4, max_value=1e4)
     blocks = [data.draw(npst.arrays(dtype, 5, elements=elements)) for _ in weights]
     out = weighted_mean(blocks, weights, np.full(5, np.nan), np.full(5, np.nan))
@@ -39,14 +41,12 @@ def test_a_block_is_the_weighted_mean(weights: list[int], dtype: str, data: st.D
     np.testing.assert_array_equal(out, in_order / float(sum(weights)))
 
 
-def test_blocks_and_weights_must_be_as_many() -> None:
-    """A mismatch is a bug, and is not averaged over."""
+def test_mismatched_block_and_weight_counts_raise() -> None:
     with pytest.raises(ValueError, match="argument"):
         weighted_mean([np.ones(1)], [1, 2], np.empty(1), np.empty(1))
 
 
-def test_equal_updates_give_themselves() -> None:
-    """For float32 exactly, whatever the weights."""
+def test_mean_of_identical_float32_updates_is_exact() -> None:
     block = np.random.default_rng(1).standard_normal(1000).astype(np.float32)
     weights = [3, 1_000_000_000, 7]
     mean = weighted_mean([block] * 3, weights, np.empty(1000), np.empty(1000))
@@ -77,10 +77,9 @@ def run(
 
 @given(st.data())
 @examples(30)
-def test_whole_files_are_averaged(
+def test_files_are_averaged_for_any_dtype_and_tensor_size(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
-    """Several tensors, types of their own, blocks smaller and larger than a tensor."""
     folder = tmp_path_factory.mktemp("average")
     rng = np.random.default_rng(data.draw(st.integers(0, 99)))
     size = data.draw(
@@ -102,18 +101,17 @@ def test_whole_files_are_averaged(
         assert found[name].dtype == each.dtype
 
 
-def test_json_updates_of_a_binary_base_are_taken_as_float64(tmp_path: Path) -> None:
-    """The result has the base's type (UPDATE-004)."""
+def test_mean_of_mixed_dtype_updates_has_the_base_dtype(tmp_path: Path) -> None:
+    """UPDATE-004."""
     updates = [{"w": np.asarray([0.1, 0.2])}, {"w": np.asarray([0.3, 0.4], "<f4")}]
     found = parse_safetensors(run(tmp_path, {"w": np.zeros(2, "<f4")}, updates, [1, 1]))
     np.testing.assert_allclose(found.tensors["w"], [0.2, 0.3], rtol=1e-6)
     assert found.tensors["w"].dtype == np.float32
 
 
-def test_more_updates_than_files_may_be_open(
+def test_more_updates_than_the_open_file_limit_give_the_same_mean(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The rest are opened block by block, to the same result."""
     base = {"w": np.zeros(BLOCK_SIZE + 3, "<f4")}
     updates = [{"w": np.full(BLOCK_SIZE + 3, value, "<f4")} for value in (1, 2, 6)]
     wanted = run(tmp_path, base, updates, [1, 1, 1])
@@ -123,8 +121,10 @@ def test_more_updates_than_files_may_be_open(
 
 
 @pytest.mark.parametrize(("dtype", "value"), [("<f8", 1.7e308), ("<f2", 65504.0)])
-def test_a_mean_out_of_range_is_refused(tmp_path: Path, dtype: str, value: float) -> None:
-    """float64 sums may leave the range; the mean of float16 never does (ROUND-022)."""
+def test_overflowing_mean_is_rejected_as_not_finite(
+    tmp_path: Path, dtype: str, value: float
+) -> None:
+    """A float64 sum can overflow; a mean of float16 values cannot (ROUND-022)."""
     updates = [{"w": np.asarray([value], dtype)}] * 2
     if dtype == "<f2":
         run(tmp_path, {"w": np.zeros(1, dtype)}, updates, [1, 1])
@@ -134,8 +134,7 @@ def test_a_mean_out_of_range_is_refused(tmp_path: Path, dtype: str, value: float
     assert caught.value.refusal is NOT_FINITE
 
 
-def test_a_file_that_was_cut_short_is_an_error(tmp_path: Path) -> None:
-    """It is never averaged over."""
+def test_truncated_update_file_raises_os_error(tmp_path: Path) -> None:
     path = write(tmp_path, {"w": np.zeros(10, "<f4")})
     updates = tensor_files.UpdateBlockReader([path])
     path.write_bytes(path.read_bytes()[:-4])

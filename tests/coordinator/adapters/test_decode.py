@@ -41,8 +41,8 @@ BASE = "fl/models/global_model_v0"
 SOURCE = (("source-topic", "fl/rounds/r/updates/a"),)
 
 
-def test_it_subscribes_to_what_it_understands() -> None:
-    """The index before orders, so that a start after a connect finds it."""
+def test_subscriptions_list_the_model_index_before_request_topics() -> None:
+    """A start request right after connecting needs the index."""
     assert [row.filter for row in SUBSCRIPTIONS] == [
         "fl/models/index",
         "proplets/+/presence",
@@ -68,18 +68,17 @@ def test_it_subscribes_to_what_it_understands() -> None:
         (b'"more":' + b"[" * 80 + b"]" * 80, "nested deeper than 64"),
     ],
 )
-def test_a_start_that_the_manager_refuses_is_refused(
+def test_round_start_that_the_manager_rejects_is_invalid(
     harness: AdapterHarness, more: bytes, why: str
 ) -> None:
-    """Otherwise the round would wait for tasks that nobody launches (BIND-010)."""
+    """Otherwise the round would wait for tasks that are never launched (BIND-010)."""
     payload = start("r", ("a",), 1)
     event = said(harness, "fl/rounds/start", payload[:-1] + b"," + more + b"}")
     assert isinstance(event, RoundRequestInvalid)
     assert why in event.detail
 
 
-def test_a_start_is_read(harness: AdapterHarness) -> None:
-    """With its text and the digest of its bytes."""
+def test_round_start_is_decoded_with_its_payload_and_digest(harness: AdapterHarness) -> None:
     payload = start("r", ("a",), 1)
     event = said(harness, "fl/rounds/start", payload)
     assert isinstance(event, RoundRequested)
@@ -103,10 +102,10 @@ def test_a_start_is_read(harness: AdapterHarness) -> None:
         (b'{"a":' + b"[" * 100_000, None),
     ],
 )
-def test_an_unreadable_start_keeps_its_id_if_it_has_one(
+def test_malformed_round_start_keeps_a_recoverable_round_id(
     harness: AdapterHarness, payload: bytes, round_id: str | None
 ) -> None:
-    """So that its sender finds the reason (ROUND-004)."""
+    """The sender needs the id to find the rejection reason (ROUND-004)."""
     event = said(harness, "fl/rounds/start", payload)
     if round_id is None:
         assert isinstance(event, RequestRejected)
@@ -126,15 +125,14 @@ def test_an_unreadable_start_keeps_its_id_if_it_has_one(
         "fl/experiments/e/stop",
     ],
 )
-def test_retained_orders_are_refused(harness: AdapterHarness, topic: str) -> None:
-    """They would be carried out again after every reconnect."""
+def test_retained_requests_are_rejected(harness: AdapterHarness, topic: str) -> None:
+    """A retained request would run again after every reconnect."""
     event = said(harness, topic, b"{}", retain=True)
     assert isinstance(event, RequestRejected)
     assert event.refusal.name == "retained_order"
 
 
-def test_the_other_orders_are_read(harness: AdapterHarness) -> None:
-    """Or refused as an event, so that they are counted where people look."""
+def test_model_and_experiment_requests_are_decoded_or_rejected(harness: AdapterHarness) -> None:
     event = said(harness, "fl/models/rollback", b'{"version":3}')
     assert isinstance(event, RollbackRequested)
     assert (event.request.name, event.request.version) == ("global_model", 3)
@@ -154,8 +152,7 @@ def test_the_other_orders_are_read(harness: AdapterHarness) -> None:
     assert said(harness, "fl/experiments/a b/stop") is None
 
 
-def test_others_states_are_read(harness: AdapterHarness) -> None:
-    """Index, presences, and the states of tasks that a start launched."""
+def test_model_index_presence_and_round_task_states_are_decoded(harness: AdapterHarness) -> None:
     assert isinstance(said(harness, "fl/models/index", b"{}", retain=True), ModelIndexReceived)
     assert said(harness, "fl/models/index") is None
     with pytest.raises(RejectedError):
@@ -185,8 +182,10 @@ def test_others_states_are_read(harness: AdapterHarness) -> None:
 
 
 @pytest.mark.parametrize("binary", [False, True])
-def test_an_update_is_on_disk_when_its_event_exists(harness: AdapterHarness, binary: bool) -> None:
-    """Its sender and round are the source topic's (ROUND-010, ROUND-014)."""
+def test_update_is_spooled_before_its_event_is_emitted(
+    harness: AdapterHarness, binary: bool
+) -> None:
+    """The sender and round id come from the source topic (ROUND-010, ROUND-014)."""
     payload = update("s", {"w": np.ones(3, "<f4")}, 5, binary=binary, metrics={"loss": 2.0})
     event = said(harness, "fml/updates", payload, properties=SOURCE)
     assert isinstance(event, UpdateArrived)
@@ -205,10 +204,10 @@ def test_an_update_is_on_disk_when_its_event_exists(harness: AdapterHarness, bin
 
 
 @pytest.mark.parametrize("source", [None, "", "fl/rounds/r/updates", "x/fl/rounds/r/updates/a"])
-def test_an_update_without_its_source_is_refused(
+def test_update_without_a_valid_source_topic_is_rejected(
     harness: AdapterHarness, source: str | None
 ) -> None:
-    """Only the manager writes here (ROUND-010)."""
+    """Only the manager publishes to this topic (ROUND-010)."""
     properties = () if source is None else (("source-topic", source),)
     event = said(harness, "fml/updates", b"x", properties=properties)
     assert isinstance(event, RequestRejected)
@@ -224,10 +223,9 @@ def test_an_update_without_its_source_is_refused(
         (update("r", {"w": np.asarray([np.nan], "<f4")}, 1, binary=True), "not_finite"),
     ],
 )
-def test_an_unreadable_update_leaves_nothing(
+def test_unreadable_update_is_rejected_and_not_spooled(
     harness: AdapterHarness, payload: bytes, reason: str
 ) -> None:
-    """It is refused with its reason."""
     event = said(harness, "fml/updates", payload, properties=SOURCE)
     assert isinstance(event, UpdateUnreadable)
     assert (event.round_id, event.sender, event.refusal.name) == ("r", "a", reason)
@@ -235,7 +233,6 @@ def test_an_unreadable_update_leaves_nothing(
 
 
 def test_messagepack_of_another_encoder_is_read(harness: AdapterHarness) -> None:
-    """Any order of keys, any width of integers."""
     tensors = safetensors_model({"w": np.ones(2, "<f4")})
     payload = msgpack.packb(
         {
@@ -273,14 +270,14 @@ def test_messagepack_of_another_encoder_is_read(harness: AdapterHarness) -> None
         (None, "its time was up", None, "its time was up"),
     ],
 )
-def test_a_failed_task_says_why_in_one_line(
+def test_failed_task_detail_is_the_last_stderr_line_or_the_proplet_message(
     harness: AdapterHarness,
     reason: str | None,
     message: str | None,
     stderr: str | None,
     detail: str | None,
 ) -> None:
-    """The guest's last words, or else the proplet's message (ROUND-032)."""
+    """ROUND-032."""
     state = TaskState(
         task_id="r:a",
         state=TaskStatus.FAILED,
@@ -314,8 +311,8 @@ def test_a_signal_is_recognized_by_the_exit_code(
     assert changed.task.detail == detail
 
 
-def test_a_task_that_waits_says_for_what(harness: AdapterHarness) -> None:
-    """Else nobody would learn from the round that a board is being drained (ROUND-032)."""
+def test_queued_task_detail_gives_the_reason_for_waiting(harness: AdapterHarness) -> None:
+    """Otherwise the round would not show that a device is being drained (ROUND-032)."""
     state = TaskState(
         task_id="r:a",
         state=TaskStatus.QUEUED,
@@ -327,8 +324,10 @@ def test_a_task_that_waits_says_for_what(harness: AdapterHarness) -> None:
     assert changed.task.detail == "proplet 'a' is being drained"
 
 
-def test_the_starts_that_the_manager_refused(harness: AdapterHarness) -> None:
-    """Other launches than starts of rounds are nobody's business here (ROUND-024)."""
+def test_workloads_state_yields_rejected_round_starts_and_binding_status(
+    harness: AdapterHarness,
+) -> None:
+    """ROUND-024."""
     listed = [
         RefusedLaunch(topic=topic, sha256=digit * 64, reason=f"why {digit}")
         for topic, digit in (("fl/rounds/start", "a"), ("jobs/start", "b"))
@@ -341,8 +340,10 @@ def test_the_starts_that_the_manager_refused(harness: AdapterHarness) -> None:
     assert [event.unbound for event in events] == [True, False, False]
 
 
-def test_telemetry_is_news_only_if_it_changes_who_can_be_invited(harness: AdapterHarness) -> None:
-    """It comes every 10 s from every device (EXP-010)."""
+def test_telemetry_emits_an_event_only_when_the_power_state_changes(
+    harness: AdapterHarness,
+) -> None:
+    """Every device sends telemetry every 10 s (EXP-010)."""
 
     def told(payload: bytes) -> object:
         return said(harness, "proplets/p/telemetry", payload)
@@ -358,8 +359,10 @@ def test_telemetry_is_news_only_if_it_changes_who_can_be_invited(harness: Adapte
     assert told(b'{"battery":null}') == TelemetryReceived(5.0, "p", PowerState())
 
 
-def test_a_device_is_hot_or_busy_by_its_own_measure(harness: AdapterHarness) -> None:
-    """Its presence says how many processors its load is for (EXP-010)."""
+def test_busy_is_relative_to_cpu_count_and_hot_follows_thermal_state(
+    harness: AdapterHarness,
+) -> None:
+    """EXP-010."""
 
     def told(payload: bytes) -> object:
         return said(harness, "proplets/p/telemetry", payload)

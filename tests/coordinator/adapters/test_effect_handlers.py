@@ -67,7 +67,7 @@ def model_digest(content: bytes) -> str:
 
 
 def test_every_effect_has_a_lane_and_a_performer(harness: AdapterHarness) -> None:
-    """And the core names them all for the journal."""
+    """The core must also list every effect for the journal."""
     assert (
         set(harness.performers.table())
         == set(SERVICE_EFFECTS)
@@ -97,8 +97,8 @@ def test_every_effect_has_a_lane_and_a_performer(harness: AdapterHarness) -> Non
     ]
 
 
-def test_what_the_broker_lost_is_found_at_once(harness: AdapterHarness) -> None:
-    """By the manifests, with one wait for all (ROUND-018)."""
+def test_blobs_lost_by_the_broker_are_detected_in_a_single_pass(harness: AdapterHarness) -> None:
+    """ROUND-018."""
     offers = [FetchUpdate("r", who, harness.blob(who.encode(), who)) for who in ("a", "b", "c")]
     for message in clear_blob_messages(offers[1].manifest):
         harness.broker.route(message)
@@ -106,8 +106,7 @@ def test_what_the_broker_lost_is_found_at_once(harness: AdapterHarness) -> None:
 
 
 @pytest.mark.parametrize("binary", [False, True])
-def test_a_large_update_is_fetched_and_taken_in(harness: AdapterHarness, binary: bool) -> None:
-    """As if it had come whole; a file that was fetched goes."""
+def test_large_update_is_fetched_and_spooled(harness: AdapterHarness, binary: bool) -> None:
     payload = update("r", {"w": np.ones(100_000)}, 5, binary=binary)
     manifest = harness.blob(payload, "a")
     event = said(
@@ -127,8 +126,9 @@ def test_a_large_update_is_fetched_and_taken_in(harness: AdapterHarness, binary:
     assert isinstance(damaged, UpdateUnreadable)
 
 
-def test_a_large_update_that_cannot_be_had_is_refused(harness: AdapterHarness) -> None:
-    """Chunks that are not there, and bytes that are no update; nothing is left."""
+def test_missing_or_invalid_update_blob_is_rejected_and_not_spooled(
+    harness: AdapterHarness,
+) -> None:
     away = Manifest(owner="a", sha256="ab" * 32, size=10)
     (event, _) = harness.perform(FetchUpdate("r", "a", away))
     assert (event.refusal.name, event.sender) == ("blob_unavailable", "a")
@@ -141,8 +141,9 @@ def test_a_large_update_that_cannot_be_had_is_refused(harness: AdapterHarness) -
 
 @pytest.mark.parametrize("owner", [None, "model-server"], ids=["inline", "blob"])
 @pytest.mark.parametrize("form", MODELS)
-def test_a_model_is_fetched_once(harness: AdapterHarness, form: str, owner: str | None) -> None:
-    """Later it is at hand without a broker."""
+def test_fetched_model_is_served_from_the_cache(
+    harness: AdapterHarness, form: str, owner: str | None
+) -> None:
     content = MODELS[form]
     harness.retain(BASE, content, owner)
     effect = FetchModel("r", BASE, model_digest(content))
@@ -157,8 +158,9 @@ def test_a_model_is_fetched_once(harness: AdapterHarness, form: str, owner: str 
     assert arrival.shapes == event.shapes
 
 
-def test_a_model_that_is_not_what_the_index_says_is_not_used(harness: AdapterHarness) -> None:
-    """Nothing, an empty file, rubbish, other tensors; nothing is kept of them."""
+def test_model_not_matching_the_index_is_unavailable_and_not_cached(
+    harness: AdapterHarness,
+) -> None:
     effect = FetchModel("r", BASE, "ab" * 32)
     (event,) = harness.perform(effect)
     assert isinstance(event, BaseModelUnavailable)
@@ -174,8 +176,8 @@ def test_a_model_that_is_not_what_the_index_says_is_not_used(harness: AdapterHar
 
 
 @pytest.mark.parametrize("form", MODELS)
-def test_updates_become_a_model_of_the_bases_form(harness: AdapterHarness, form: str) -> None:
-    """The base is fetched again if it went meanwhile (ROUND-023)."""
+def test_aggregate_has_the_format_of_the_base_model(harness: AdapterHarness, form: str) -> None:
+    """A base model that is no longer cached is fetched again (ROUND-023)."""
     content = MODELS[form]
     harness.retain(BASE, content)
     summands = []
@@ -199,8 +201,10 @@ def test_updates_become_a_model_of_the_bases_form(harness: AdapterHarness, form:
     assert event.refusal.name == "average_failed"
 
 
-def test_an_average_out_of_range_is_told(harness: AdapterHarness) -> None:
-    """By its own reason; no file is left half-written (ROUND-022)."""
+def test_overflowing_aggregate_fails_as_not_finite_and_leaves_no_file(
+    harness: AdapterHarness,
+) -> None:
+    """ROUND-022."""
     base = Model(ModelFormat.SAFETENSORS, {"w": np.zeros(1, "<f2")}, {})
     content = encode_model(base)
     harness.retain(BASE, content)
@@ -214,8 +218,8 @@ def test_an_average_out_of_range_is_told(harness: AdapterHarness) -> None:
 
 
 @pytest.mark.parametrize("sign", [1, -1])
-def test_numbers_that_f16_rounds_to_infinity_are_noted(harness: AdapterHarness, sign: int) -> None:
-    """From half a step above its largest number on; which of the base's tensors are F16, too."""
+def test_values_that_overflow_f16_are_flagged(harness: AdapterHarness, sign: int) -> None:
+    """Overflow starts half a step above the largest float16 value."""
     numbers = {
         "most": [0.0, sign * 65_519.996],
         "over": [0.0, sign * 65_520.0],
@@ -241,16 +245,15 @@ def test_numbers_that_f16_rounds_to_infinity_are_noted(harness: AdapterHarness, 
 
 
 def test_a_base_that_cannot_be_opened_is_unavailable(harness: AdapterHarness) -> None:
-    """The round waits and says so."""
     harness.models.path("ab" * 32).mkdir()
     (event,) = harness.perform(FetchModel("r", BASE, "ab" * 32))
     assert isinstance(event, BaseModelUnavailable)
 
 
-def test_a_base_that_a_loss_of_power_damaged_is_fetched_again(
+def test_corrupt_cached_base_model_is_fetched_again_and_synced(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No round would ever open on it again; and what was fetched is durable before it counts."""
+    """Otherwise a power loss would block every later round on this model."""
     synced: list[str] = []
     monkeypatch.setattr(models_module, "sync", lambda path: synced.append(path.name))
     content = MODELS["safetensors"]
@@ -265,8 +268,7 @@ def test_a_base_that_a_loss_of_power_damaged_is_fetched_again(
     assert synced == [harness.models.incoming_path("r").name]
 
 
-def test_what_is_not_needed_any_more_goes(harness: AdapterHarness) -> None:
-    """Rounds and models that are named stay, and so does what is newer."""
+def test_cleanup_deletes_only_old_unreferenced_updates_and_models(harness: AdapterHarness) -> None:
     harness.perform(Tidy((), (), 1e12))
     for round_id in ("old", "kept"):
         source = (("source-topic", f"fl/rounds/{round_id}/updates/a"),)
@@ -282,8 +284,8 @@ def test_what_is_not_needed_any_more_goes(harness: AdapterHarness) -> None:
     assert harness.kept_models() == ["aa"]
 
 
-def test_what_a_killed_process_wrote_and_never_took_in_goes(harness: AdapterHarness) -> None:
-    """Its message came again, so the update lies there twice, once for nothing."""
+def test_cleanup_deletes_orphaned_spool_files_of_a_killed_process(harness: AdapterHarness) -> None:
+    """Redelivery after a crash leaves a second copy of the update on disk."""
     for round_id in ("r", "r", "gone"):
         source = (("source-topic", f"fl/rounds/{round_id}/updates/a"),)
         said(harness, "fml/updates", update(round_id, {"w": [1]}, 1), properties=source)
@@ -298,8 +300,7 @@ def test_what_a_killed_process_wrote_and_never_took_in_goes(harness: AdapterHarn
     assert not half.exists()
 
 
-def test_work_in_progress_is_never_tidied_away(harness: AdapterHarness) -> None:
-    """Another round's end must not take it; only a new process begins afresh."""
+def test_temporary_files_are_deleted_on_restart_but_not_by_cleanup(harness: AdapterHarness) -> None:
     working = [harness.spool.temporary_path(), harness.models.incoming_path("r")]
     for path in working:
         path.write_bytes(b"half of it")
@@ -311,8 +312,7 @@ def test_work_in_progress_is_never_tidied_away(harness: AdapterHarness) -> None:
     assert not any(path.exists() for path in working)
 
 
-def test_a_model_in_use_is_not_tidied_away(harness: AdapterHarness) -> None:
-    """Having it at hand makes it new again."""
+def test_cache_hit_protects_a_model_from_cleanup(harness: AdapterHarness) -> None:
     content = MODELS["json"]
     path = harness.models.path(model_digest(content))
     path.write_bytes(content)
@@ -322,10 +322,10 @@ def test_a_model_in_use_is_not_tidied_away(harness: AdapterHarness) -> None:
     assert path.exists()
 
 
-def test_an_average_that_is_too_long_for_json_fails_its_round(
+def test_aggregate_exceeding_the_json_size_limit_fails_the_round(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its base had short numbers; nobody could read it, so it was sent for ever (MODEL-002)."""
+    """Regression: the unreadable model was resent forever (MODEL-002)."""
     monkeypatch.setattr("roost.coordinator.adapters.model_cache.MAX_JSON_BYTES", 300_000)
     base = b'{"w":[' + b",".join([b"0"] * 20_000) + b'],"b":0}'
     harness.retain(BASE, base)
@@ -339,8 +339,10 @@ def test_an_average_that_is_too_long_for_json_fails_its_round(
     assert harness.kept_models() == [model_digest(base)]
 
 
-def test_a_strategy_that_leaves_its_type_fails_the_round_by_name(harness: AdapterHarness) -> None:
-    """And says whose update may be the cause; nothing of it becomes a version (ROUND-033)."""
+def test_strategy_overflow_fails_the_round_and_names_the_largest_update(
+    harness: AdapterHarness,
+) -> None:
+    """ROUND-033."""
     base = encode_safetensors({"w": np.full(2, 30_000, "<f2")}, {})
     harness.retain(BASE, base)
     payloads = (update("r", {"w": np.full(2, each, "<f2")}, 1, binary=True) for each in (1, 6e4))
@@ -357,10 +359,10 @@ def test_a_strategy_that_leaves_its_type_fails_the_round_by_name(harness: Adapte
     assert harness.kept_models() == [model_digest(base)]
 
 
-def test_whatever_breaks_an_average_is_told(
+def test_unexpected_aggregation_error_is_reported_as_a_failure(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A round that averages has no other way to end (ROUND-033)."""
+    """An aggregating round has no other way to finish (ROUND-033)."""
 
     def average(*_: object) -> str:
         raise MemoryError("40 MB")
@@ -372,10 +374,10 @@ def test_whatever_breaks_an_average_is_told(
     assert (event.refusal.name, event.detail) == ("average_failed", "MemoryError: 40 MB")
 
 
-def test_a_strategy_gets_what_was_measured_and_says_whether_it_went_on(
+def test_strategy_receives_metrics_and_reports_whether_state_was_resumed(
     harness: AdapterHarness,
 ) -> None:
-    """From its own state of the base; one that cannot be had any more fails the round."""
+    """A strategy that is no longer available fails the round."""
     content = MODELS["safetensors"]
     harness.retain(BASE, content)
     payload = update("r", {"w": [3.0, 0.0], "b": 1.0}, 5, metrics={"loss": 0.5})
@@ -395,8 +397,8 @@ def test_a_strategy_gets_what_was_measured_and_says_whether_it_went_on(
     assert len(list((harness.folder / "models" / "states").iterdir())) == 1
 
 
-def test_a_late_update_brings_its_step_to_the_present_base(harness: AdapterHarness) -> None:
-    """The model that it was trained from is fetched again if it went meanwhile."""
+def test_stale_update_delta_is_applied_to_the_current_base(harness: AdapterHarness) -> None:
+    """The update's original base model is fetched again if it is no longer cached."""
     old, now = b'{"w":[1.0]}', b'{"w":[5.0]}'
     later = "fl/models/global_model_v3"
     harness.retain(BASE, old)
@@ -412,7 +414,7 @@ def test_a_late_update_brings_its_step_to_the_present_base(harness: AdapterHarne
 def test_aggregation_reuses_the_page_cache_and_writes_back_early(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its inputs become cold only afterwards, and the new model does not."""
+    """The inputs become evictable only afterwards, and the new model does not."""
     content, hint = MODELS["safetensors"], Mock()
     harness.retain(BASE, content)
     payload = update("r", {"w": [1.0, 0.0], "b": 1.0}, 1)

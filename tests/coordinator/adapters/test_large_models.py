@@ -62,7 +62,7 @@ def large_aggregate(harness: AdapterHarness) -> str:
 
 @pytest.mark.parametrize("plain", [True, False])
 def test_a_downloaded_update_is_spooled_by_renaming(harness: AdapterHarness, plain: bool) -> None:
-    """In both binary forms, and it stays readable (UPDATE-025)."""
+    """UPDATE-025."""
     tensors = {"w": round_to(np.array([1.0, -7.0]), BF16)}
     path = download(harness, encode(tensors, plain=plain))
     inode = path.stat().st_ino
@@ -78,7 +78,9 @@ def test_a_downloaded_update_is_spooled_by_renaming(harness: AdapterHarness, pla
     ("metadata", "message"),
     [({}, "roost.update"), ({"roost.update": "[]"}, "an object"), ({"roost.update": "{"}, "JSON")],
 )
-def test_a_plain_update_needs_its_fields(metadata: dict[str, str], message: str) -> None:
+def test_safetensors_update_without_valid_update_metadata_is_rejected(
+    metadata: dict[str, str], message: str
+) -> None:
     """A model file alone is not an update (UPDATE-025)."""
     with pytest.raises(RejectedError, match=message) as caught:
         parse_update(encode_safetensors({"w": np.zeros(1)}, metadata))
@@ -116,10 +118,10 @@ DELTA = {"differences": "true", "scale.w": "0.5"}
         *(("plain", name) for name in ("fedadam", "fednova", "median", "normclip")),
     ],
 )
-def test_memory_is_smaller_than_one_tensor(
+def test_peak_memory_is_smaller_than_a_single_tensor(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch, kind: str, strategy: str
 ) -> None:
-    """From the download to the staged version, and for verification (BLOB-011)."""
+    """Covers download, aggregation, staging and verification (BLOB-011)."""
     ones = round_to(np.ones(SIZE, "<f4"), BF16)
     payload = {
         "packed": lambda: encode({"w": ones}, plain=False),
@@ -199,8 +201,8 @@ def test_downloads_of_a_closed_round_are_cancelled(harness: AdapterHarness) -> N
     assert harness.perform(FetchUpdate("other", "a", manifest))[0].arrival.num_samples == 3
 
 
-def test_the_oldest_strategy_states_go_first(harness: AdapterHarness) -> None:
-    """All arrays of a model go together, and those in use stay (ROUND-025)."""
+def test_oldest_unused_strategy_states_are_evicted_first(harness: AdapterHarness) -> None:
+    """All state arrays of a model are evicted together (ROUND-025)."""
     states, by = harness.models.states, load("fedadam", {})
     for age, name in enumerate(["newest", "newer", "older", "used"]):
         for path in states.paths(name, by):
@@ -212,7 +214,7 @@ def test_the_oldest_strategy_states_go_first(harness: AdapterHarness) -> None:
 
 
 def test_a_latest_versions_state_survives_the_size_limit(harness: AdapterHarness) -> None:
-    """An older version's state of the same size does not (ROUND-025)."""
+    """An older version's state of the same size is evicted (ROUND-025)."""
     paths = [harness.models.states.paths(name, load("fedavgm", {}))[0] for name in ("old", "new")]
     for path in paths:
         path.write_bytes(bytes(100))

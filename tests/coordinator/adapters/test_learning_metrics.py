@@ -20,8 +20,8 @@ def outcome(id_: str, version: int, **more: object) -> Publish:
     return Publish(f"fl/rounds/{id_}/complete", message.encode(), retain=True)
 
 
-def test_the_last_completed_round_of_a_model_counts(tmp_path: Path) -> None:
-    """Also after a restart, since it is read from the state; what failed changes nothing."""
+def test_gauges_report_the_last_completed_round_of_each_model(tmp_path: Path) -> None:
+    """The gauges are read from stored state, so they survive a restart."""
     state = tmp_path / "state.sqlite"
     assert read_model_gauges(SqliteReader(state)) == {}
     store = Store(state, {}, ())

@@ -68,10 +68,10 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ),
 )
 @examples(60)
-def test_any_forms_and_types_average_to_the_same(
+def test_mixed_formats_and_dtypes_average_to_the_float64_mean(
     folder: Path, base: str, updates: list[tuple[str, int, Any]]
 ) -> None:
-    """As the numbers that they hold do in float64, in the base's own form and type (ROUND-062)."""
+    """The result has the format and dtype of the base model (ROUND-062)."""
     home = folder / str(next(COUNTER))
     spool, models = (
         UpdateSpool(home / "spool", lambda: str(next(COUNTER))),
@@ -113,8 +113,8 @@ def test_any_forms_and_types_average_to_the_same(
 
 
 @pytest.mark.parametrize("dtype", ["<f2", "<f4", "<f8"])
-def test_a_guest_a_script_and_a_line_of_json_make_one_model(folder: Path, dtype: str) -> None:
-    """On a base of any type; the guest is the one that boards and phones run (ROUND-062)."""
+def test_guest_script_and_json_updates_aggregate_together(folder: Path, dtype: str) -> None:
+    """ROUND-062."""
     home = folder / str(next(COUNTER))
     spool, models = (
         UpdateSpool(home / "spool", lambda: str(next(COUNTER))),

@@ -25,8 +25,10 @@ def model_digest(content: bytes) -> str:
 @pytest.mark.parametrize(
     ("form", "size"), [("json", 3), ("json", 60_000), ("safetensors", 3), ("safetensors", 300_000)]
 )
-def test_a_model_is_sent_with_its_label(harness: AdapterHarness, form: str, size: int) -> None:
-    """Inline or as a blob; afterwards nothing of it is left (MODEL-020)."""
+def test_model_is_published_with_its_label_and_then_cleaned_up(
+    harness: AdapterHarness, form: str, size: int
+) -> None:
+    """MODEL-020."""
     tensors = {"w": np.linspace(0, 1, size, dtype="<f8" if form == "json" else "<f4")}
     metadata = {"kept": "x", "version": 0 if form == "json" else "0"}
     content = encode_model(Model(ModelFormat(form), tensors, metadata))
@@ -61,16 +63,17 @@ def test_a_model_is_sent_with_its_label(harness: AdapterHarness, form: str, size
     ]
 
 
-def test_a_model_that_cannot_be_sent_is_left_to_the_timer(harness: AdapterHarness) -> None:
-    """The core sends it again until the index lists it (MODEL-037)."""
+def test_failed_model_upload_is_left_to_the_retry_timer(harness: AdapterHarness) -> None:
+    """The core resends the model until the index lists it (MODEL-037)."""
     assert harness.perform(PublishModel("r", "m", 4, 3, "ab" * 32, binary=True)) == []
     assert not harness.broker.published
 
 
-def test_a_large_model_is_not_sent_again_while_it_is_being_taken_in(
-    harness: AdapterHarness,
-) -> None:
-    """Its sending took longer than the core's patience, and so will its fetching (MODEL-037)."""
+def test_large_model_is_not_resent_while_the_server_is_fetching(harness: AdapterHarness) -> None:
+    """The upload took longer than the core's resend interval, and so will the download.
+
+    MODEL-037.
+    """
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
     harness.perform(FetchModel("r", BASE, model_digest(content)))
@@ -88,10 +91,10 @@ def test_a_large_model_is_not_sent_again_while_it_is_being_taken_in(
     assert sent(222.0, version=5) == 3, "another publisher took the number"
 
 
-def test_a_large_model_is_read_whole_once(
+def test_large_model_is_hashed_once_across_retries(
     harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: each try cost seconds for each GB, twice; so did a dropped one at its end."""
+    """Regression: every retry and the final cleanup cost seconds per GB."""
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
     known, read = model_digest(content), list[int]()
@@ -114,10 +117,8 @@ def test_a_large_model_is_read_whole_once(
     assert len(read) == 2
 
 
-def test_a_model_that_got_another_number_leaves_nothing_at_the_broker(
-    harness: AdapterHarness,
-) -> None:
-    """Its label says the number, so it is another blob each time (BLOB-006)."""
+def test_renumbered_model_leaves_no_stale_blob_on_the_broker(harness: AdapterHarness) -> None:
+    """The label contains the version, so each version number gives a different blob (BLOB-006)."""
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
     known = model_digest(content)
@@ -135,8 +136,8 @@ def test_a_model_that_got_another_number_leaves_nothing_at_the_broker(
 
 
 @pytest.mark.parametrize("tries", [1, 2])
-def test_a_model_server_of_this_machine_needs_no_chunks(tmp_path: Path, tries: int) -> None:
-    """One elsewhere gets them when the core sends the model again (BLOB-016)."""
+def test_local_model_server_needs_no_chunks(tmp_path: Path, tries: int) -> None:
+    """A remote model server gets the chunks when the core resends the model (BLOB-016)."""
     harness = AdapterHarness(tmp_path, BlobFolder(tmp_path / "blobs"))
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
@@ -157,7 +158,7 @@ def test_a_model_server_of_this_machine_needs_no_chunks(tmp_path: Path, tries: i
 
 
 def test_chunks_that_an_earlier_process_sent_are_cleared(tmp_path: Path) -> None:
-    """Nobody remembers whether there are any (BLOB-006)."""
+    """A new process does not know whether any chunks were sent (BLOB-006)."""
     harness = AdapterHarness(tmp_path)
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
@@ -172,8 +173,10 @@ def test_chunks_that_an_earlier_process_sent_are_cleared(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("is_local", [False, True])
-def test_a_model_server_that_can_request_gets_no_chunks(tmp_path: Path, is_local: bool) -> None:
-    """It links the file or requests it, also after a resend (BLOB-016)."""
+def test_model_server_with_on_demand_transfer_gets_no_chunks(
+    tmp_path: Path, is_local: bool
+) -> None:
+    """The server links or requests the file, even after a resend (BLOB-016)."""
     folder = BlobFolder(tmp_path / "blobs")
     harness = AdapterHarness(tmp_path, folder)
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})

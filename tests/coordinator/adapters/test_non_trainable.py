@@ -82,10 +82,13 @@ class Momentum(Strategy):
         ("batch_normalization/moving_variance:0", {}),
     ],
 )
-def test_a_variance_is_the_mean_of_what_was_measured(
+def test_running_variance_is_plainly_averaged_under_any_strategy(
     tmp_path: Path, by: Strategy, name: str, how: dict[str, Any]
 ) -> None:
-    """No strategy carries it below 0, and the next version names it again (UPDATE-014)."""
+    """The variance never turns negative and stays non-trainable in the next version.
+
+    UPDATE-014.
+    """
     site = Site(tmp_path, name, **how)
     for count in range(1, 9):
         site.round(by)
@@ -95,8 +98,8 @@ def test_a_variance_is_the_mean_of_what_was_measured(
     assert parse_model(site.models.path(site.at).read_bytes()).metadata == said(name)
 
 
-def test_updates_know_it_better_than_names_do(tmp_path: Path) -> None:
-    """A parameter may be called like a variance, and be learned."""
+def test_update_metadata_overrides_name_based_non_trainable_detection(tmp_path: Path) -> None:
+    """A trainable parameter may be named like a running variance."""
     by = load("fedavgm")
     site = Site(tmp_path, "a.running_var", updates=said(), base=said("a.running_var"))
     site.round(by)
@@ -105,16 +108,17 @@ def test_updates_know_it_better_than_names_do(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "null", "[[]]", "{", "[1]", '{"w": 1}', '["w"', "[" * 99])
-def test_a_text_that_is_no_list_of_names(tmp_path: Path, text: str) -> None:
-    """It fails no round."""
+def test_malformed_non_trainable_metadata_is_ignored(tmp_path: Path, text: str) -> None:
     site = Site(tmp_path, "v", updates={NON_TRAINABLE: text})
     site.round(load("fedavgm"))
     assert site.tensors()["w"][0] == pytest.approx(2.75)
 
 
 @pytest.mark.parametrize("form", ["whole", "difference"])
-def test_a_late_update_says_what_a_variance_is_now(tmp_path: Path, form: str) -> None:
-    """The step from 1 to 0.2, done to 0.3, would lead below 0."""
+def test_stale_update_contributes_its_variance_as_a_value_not_a_delta(
+    tmp_path: Path, form: str
+) -> None:
+    """Applying the delta from 1 to 0.2 to a variance of 0.3 would make it negative."""
     site = Site(tmp_path, "v")
     now = site.add({"w": np.zeros(3, "f4"), "v": np.full(3, 0.3, "f4")})
     update, metadata = tmp_path / "late", said("v")
@@ -128,8 +132,8 @@ def test_a_late_update_says_what_a_variance_is_now(tmp_path: Path, form: str) ->
     assert (made["w"][0], made["v"][0]) == (pytest.approx(0.5), pytest.approx(0.25))
 
 
-def test_rounds_of_an_earlier_version_are_averaged_again_as_they_were(tmp_path: Path) -> None:
-    """That gave momentum to variances too, and `roost round verify` makes the same model."""
+def test_verification_reproduces_rounds_of_an_earlier_release(tmp_path: Path) -> None:
+    """That release also applied momentum to running variances."""
     by, site = load("fedavgm", {"lr": 2.0}), Site(tmp_path, "bn.running_var")
     base = site.models.path(site.at).read_bytes()
     counted = [AggregatedUpdate(str(n), 1, path) for n, path in enumerate(site.updates())]
@@ -151,8 +155,7 @@ def changed(site: Site, *updates: dict[str, Any], late: Sequence[int] = ()) -> t
     return made.unchanged
 
 
-def test_updates_that_changed_nothing_are_told(tmp_path: Path) -> None:
-    """Also those that hold differences, are late, have other types, or only measured anew."""
+def test_updates_with_unchanged_trainable_tensors_are_reported(tmp_path: Path) -> None:
     site = Site(tmp_path, "bn.running_var")
     same = site.tensors()
     nothing = {name: np.zeros(3, "f4") for name in same} | {"said": {"differences": "true"}}
@@ -163,8 +166,8 @@ def test_updates_that_changed_nothing_are_told(tmp_path: Path) -> None:
     assert told == (0, 2, 3, 4, 5)
 
 
-def test_a_model_that_is_only_measured_is_no_fault(tmp_path: Path) -> None:
-    """Devices may count and measure, and learn nothing."""
+def test_model_without_trainable_tensors_is_not_reported_as_unchanged(tmp_path: Path) -> None:
+    """Devices may only compute statistics, without training."""
     site = Site(tmp_path, "v")
     same = site.tensors() | {"said": said("w", "v")}
     assert changed(site, same) == ()

@@ -33,10 +33,10 @@ HEADER = {"round_id": "r", "base_model_uri": URI, "num_samples": 3}
 @pytest.mark.parametrize("strategy", [None, "median"])
 @pytest.mark.parametrize("form", ["json", "<f2", "<f4"])
 @pytest.mark.parametrize("kind", ["F16", "I8"])
-def test_differences_are_added_to_the_base(
+def test_quantized_deltas_are_added_to_the_base(
     tmp_path: Path, kind: str, form: str, strategy: str | None
 ) -> None:
-    """Beside updates that hold new parameters, whatever averages them (UPDATE-012)."""
+    """UPDATE-012."""
     numbers = itertools.count()
     spool = UpdateSpool(tmp_path / "spool", lambda: str(next(numbers)))
     models, random = ModelCache(tmp_path / "models"), np.random.default_rng(1)
@@ -64,7 +64,7 @@ def test_differences_are_added_to_the_base(
     assert not list((tmp_path / "models" / "working").iterdir())
 
 
-def test_what_leaves_the_base_models_type_ends_at_its_border(tmp_path: Path) -> None:
+def test_delta_overflowing_the_base_dtype_is_clipped(tmp_path: Path) -> None:
     """One update must not fail the round for all others (UPDATE-012)."""
     spool, models = UpdateSpool(tmp_path / "spool", lambda: "1"), ModelCache(tmp_path / "models")
     base = {"w": np.full(2, 65_000, "<f2")}
@@ -78,8 +78,10 @@ def test_what_leaves_the_base_models_type_ends_at_its_border(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(("kind", "item"), [("F16", 2), ("I8", 1)])
-def test_the_guest_sends_differences(tmp_path: Path, kind: str, item: int) -> None:
-    """They lead to the parameters that it would send otherwise (UPDATE-012)."""
+def test_quantized_guest_deltas_approximate_the_full_update(
+    tmp_path: Path, kind: str, item: int
+) -> None:
+    """UPDATE-012."""
     layers, random = random_layers((9, 33, 3), 1), np.random.default_rng(2)
     model = safetensors_model(layers)
     data = mount(random.normal(size=(50, 9)).astype("<f4"), random.integers(0, 3, 50))
@@ -101,8 +103,8 @@ def test_the_guest_sends_differences(tmp_path: Path, kind: str, item: int) -> No
             assert not np.array_equal(now, getattr(before, name))
 
 
-def test_a_json_model_is_sent_whole() -> None:
-    """It is small; a type that nobody knows is refused (UPDATE-012)."""
+def test_json_update_is_not_quantized_and_unknown_update_type_is_rejected() -> None:
+    """UPDATE-012."""
     (layer,) = random_layers((2, 3), 1)
     data = mount(np.ones((4, 2), "<f4"), np.array([0, 1, 2, 0]))
     env = dict(Job(None).env)

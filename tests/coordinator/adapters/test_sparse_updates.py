@@ -36,8 +36,10 @@ def spooled(folder: Path, sent: Any, said: Any, number: int = 0) -> Path:
 
 
 @pytest.mark.parametrize("strategy", [None, "median"])
-def test_what_is_sent_and_what_is_left_are_the_whole(tmp_path: Path, strategy: str | None) -> None:
-    """Whatever averages them; and averaging again gives the same bytes (UPDATE-013)."""
+def test_topk_aggregate_equals_deltas_minus_residuals_and_is_reproducible(
+    tmp_path: Path, strategy: str | None
+) -> None:
+    """UPDATE-013."""
     models, random = ModelCache(tmp_path / "models"), np.random.default_rng(1)
     base = {"w": random.normal(size=(300, 400)).astype("<f4"), "b": np.zeros((), "<f4")}
     content = encode_model(Model(ModelFormat.SAFETENSORS, base))
@@ -68,7 +70,7 @@ def test_what_is_sent_and_what_is_left_are_the_whole(tmp_path: Path, strategy: s
 def test_blocks_may_be_read_in_any_order(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
-    """A strategy may look at one twice, or leave one out."""
+    """A strategy may read a block twice or skip it."""
     size = data.draw(st.integers(1, 2000))
     random = np.random.default_rng(size)
     changed = {"w": (random.normal(size=size) * (random.random(size) < 0.02)).astype("<f4")}
@@ -84,8 +86,7 @@ def test_blocks_may_be_read_in_any_order(
             np.testing.assert_allclose(block, whole[start:stop], atol=1e-6)
 
 
-def test_the_guest_remembers_what_it_leaves_out(tmp_path: Path) -> None:
-    """It sends and keeps the very numbers that `roost.train` does, round after round."""
+def test_guest_error_feedback_matches_the_training_library(tmp_path: Path) -> None:
     layers, random = random_layers((90, 33, 3), 1), np.random.default_rng(2)
     data = mount(random.normal(size=(50, 90)).astype("<f4"), random.integers(0, 3, 50))
     names = [f"layers.{n}.{part}" for n in range(2) for part in ("weight", "bias")]
@@ -111,8 +112,8 @@ def test_the_guest_remembers_what_it_leaves_out(tmp_path: Path) -> None:
         layers = whole
 
 
-def test_the_guest_forgets_what_was_left_out_of_a_model_that_is_gone(tmp_path: Path) -> None:
-    """Regression: after a restore, updates held what was learned in the time undone."""
+def test_guest_discards_the_residual_of_a_later_model_version(tmp_path: Path) -> None:
+    """Regression: after a restore, updates included training from the discarded rounds."""
     (layer,) = random_layers((90, 3), 1)
     random = np.random.default_rng(3)
     data = mount(random.normal(size=(50, 90)).astype("<f4"), random.integers(0, 3, 50))
@@ -129,8 +130,8 @@ def test_the_guest_forgets_what_was_left_out_of_a_model_that_is_gone(tmp_path: P
     assert sent(3, keeps[0]) == sent(3, keeps[1])
 
 
-def test_a_device_that_cannot_remember_sends_everything(tmp_path: Path) -> None:
-    """So nothing is lost on a phone."""
+def test_topk_falls_back_to_int8_without_persistent_storage(tmp_path: Path) -> None:
+    """Otherwise a phone would lose the residual."""
     (layer,) = random_layers((90, 3), 1)
     data = mount(np.ones((4, 90), "<f4"), np.array([0, 1, 2, 0]))
     env = dict(Job(None).env)
@@ -144,8 +145,8 @@ def test_a_device_that_cannot_remember_sends_everything(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_what_is_remembered_may_be_damaged_or_of_another_model(tmp_path: Path) -> None:
-    """A device that had no power must go on, and so must one whose model began anew."""
+def test_corrupt_or_mismatched_residual_reads_as_zeros(tmp_path: Path) -> None:
+    """A device must continue after a power loss or a model reset."""
     rest = ResidualStore(tmp_path / "m.rest", URI)
     like = {"w": np.ones(3, "<f4")}
     rest.write(like, {"w": np.full(3, 2, "<f4")})

@@ -37,8 +37,10 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     return seen
 
 
-def test_a_group_of_updates_is_synced_at_once(spool: UpdateSpool, synced: list[Path]) -> None:
-    """Files, their folders, and the folder of these; each once (ROUND-014)."""
+def test_batch_sync_covers_each_file_and_folder_once(
+    spool: UpdateSpool, synced: list[Path]
+) -> None:
+    """ROUND-014."""
     taken = [spool.store_update("r", f"p{number}", UPDATE) for number in range(20)]
     taken.append(spool.store_update("s", "p0", UPDATE))
     assert synced == []
@@ -52,18 +54,18 @@ def test_a_group_of_updates_is_synced_at_once(spool: UpdateSpool, synced: list[P
     assert synced == [], "nothing is new"
 
 
-def test_what_was_dropped_before_need_not_be_synced(spool: UpdateSpool, synced: list[Path]) -> None:
-    """Another thread may have judged and refused it already."""
+def test_sync_tolerates_an_already_dropped_update(spool: UpdateSpool, synced: list[Path]) -> None:
+    """Another thread may already have rejected the update."""
     one, two = (spool.store_update(round_id, "a", UPDATE) for round_id in ("r", "s"))
     spool.drop([one.spool])
     spool.unsynced.sync_all()
     assert spool.path(two.spool) in synced
 
 
-def test_a_disk_that_does_not_keep_an_update_ends_the_process(
+def test_fsync_failure_raises_sync_failed_error(
     spool: UpdateSpool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not as a full disk, which is waited for: a second sync would hide the loss (ROUND-014)."""
+    """The error is fatal because a retried fsync would hide the data loss (ROUND-014)."""
 
     def fail(_handle: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -74,10 +76,10 @@ def test_a_disk_that_does_not_keep_an_update_ends_the_process(
         spool.unsynced.sync_all()
 
 
-def test_what_comes_while_others_are_synced_is_synced_next(
+def test_update_stored_during_a_sync_joins_the_next_sync(
     spool: UpdateSpool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Large updates are taken in on another thread (ROUND-014)."""
+    """Large updates are stored on another thread (ROUND-014)."""
     first = spool.store_update("r", "a", UPDATE)
     lock = threading.Lock()
     late: list[ReceivedUpdate] = []
@@ -96,8 +98,8 @@ def test_what_comes_while_others_are_synced_is_synced_next(
     assert spool.path(first.spool).exists()
 
 
-def test_an_update_that_comes_while_the_last_one_there_is_dropped(spool: UpdateSpool) -> None:
-    """Its folder went away while it was written, and it was set aside: lost, though good."""
+def test_storing_an_update_survives_a_concurrent_drop(spool: UpdateSpool) -> None:
+    """Regression: the folder was deleted mid-write and a valid update was dead-lettered."""
     refused, is_over = SimpleQueue[str](), threading.Event()
 
     def drop() -> None:

@@ -64,8 +64,9 @@ def desk(request: Any, tmp_path: Path) -> Desk:
 
 @pytest.mark.parametrize("rounds", [1, 2, 8])
 @pytest.mark.parametrize("is_difference", [False, True])
-def test_one_step(desk: Desk, rounds: int, is_difference: bool) -> None:
-    """Trained from 1 to a while others made b: b + (a - 1) / sqrt(1 + staleness)."""
+def test_stale_delta_is_scaled_by_inverse_sqrt_of_one_plus_staleness(
+    desk: Desk, rounds: int, is_difference: bool
+) -> None:
     old, now = desk.model(1.0, 1.0), desk.model(0.25, 3.0)
     trained = (-0.5, 1.0) if is_difference else (0.5, 2.0)
     update = desk.update(*trained, is_difference=is_difference)
@@ -75,11 +76,8 @@ def test_one_step(desk: Desk, rounds: int, is_difference: bool) -> None:
     np.testing.assert_allclose(desk.read(made), [0.25 - 0.5 * share, 3 + share], rtol=1e-6)
 
 
-def test_late_ones_beside_others(desk: Desk) -> None:
-    """By samples; what staleness takes from one update it does not give to the others.
-
-    So a buffer of k equal weights moves the model by the sum of its shortened steps divided by k.
-    """
+def test_stale_and_fresh_updates_are_weighted_by_sample_count(desk: Desk) -> None:
+    """The weight lost to staleness is not redistributed to other updates."""
     older, old, now = desk.model(0.0), desk.model(1.0), desk.model(2.0)
     fresh, late, later = desk.update(3.0), desk.update(3.0), desk.update(4.0)
     trained_from = {late: StaleUpdateOrigin(1, "", old), later: StaleUpdateOrigin(3, "", older)}
@@ -90,8 +88,7 @@ def test_late_ones_beside_others(desk: Desk) -> None:
     np.testing.assert_allclose(desk.read(made), [wanted], rtol=1e-6)
 
 
-def test_any_strategy_takes_them(desk: Desk) -> None:
-    """A median sees where the late one would have led."""
+def test_median_strategy_uses_the_rebased_stale_update(desk: Desk) -> None:
     old, now = desk.model(0.0), desk.model(10.0)
     updates = [desk.update(each) for each in (11.0, 12.0, 3.0)]
     late = {updates[2]: StaleUpdateOrigin(3, "", old)}
@@ -99,8 +96,7 @@ def test_any_strategy_takes_them(desk: Desk) -> None:
     assert desk.read(made) == [11.5]
 
 
-def test_nothing_is_left_behind(desk: Desk) -> None:
-    """Of the copies in which models are read."""
+def test_stale_aggregation_leaves_no_temporary_files(desk: Desk) -> None:
     old, now = desk.model(0.0), desk.model(10.0)
     update = desk.update(1.0)
     made = desk.models.aggregate(

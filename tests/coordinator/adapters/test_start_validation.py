@@ -73,11 +73,10 @@ def decoded(payload: bytes) -> Any:
 @examples(150)
 @example(f'{{"round_id":17,"participants":["a"],{OTHERS}}}'.encode())
 @example(f'{{"round_id":null,"participants":["a"],{OTHERS}}}'.encode())
-def test_both_know_the_same_round(payload: bytes) -> None:
-    """Whatever its id looks like (ROUND-063).
+def test_manager_and_coordinator_agree_on_the_round_id(payload: bytes) -> None:
+    """Regression: the numeric id 17 launched tasks for a round unknown to the coordinator.
 
-    Regression: of a start with the number 17 as its id the manager launched the tasks, and the
-    coordinator knew no such round.
+    ROUND-063.
     """
     message, tasks = launched(payload)
     event = decoded(payload)
@@ -95,8 +94,8 @@ def test_both_know_the_same_round(payload: bytes) -> None:
 
 
 @pytest.mark.parametrize("spelled", ["17", "0.10", "1e2"])
-def test_a_number_is_taken_as_it_is_spelled(spelled: str) -> None:
-    """By both (ROUND-063)."""
+def test_numeric_round_id_keeps_its_literal_spelling(spelled: str) -> None:
+    """ROUND-063."""
     payload = f'{{"round_id":{spelled},"participants":["a"],{OTHERS}}}'.encode()
     event = decoded(payload)
     assert isinstance(event, RoundRequested)
@@ -106,8 +105,8 @@ def test_a_number_is_taken_as_it_is_spelled(spelled: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["null", "true", "false", "[1]", '" r"'])
-def test_what_is_no_id_is_refused_by_name(value: str) -> None:
-    """By both (ROUND-063)."""
+def test_invalid_round_id_is_rejected_by_manager_and_coordinator(value: str) -> None:
+    """ROUND-063."""
     payload = f'{{"round_id":{value},"participants":["a"],{OTHERS}}}'.encode()
     assert RULE is not None
     with pytest.raises(RejectedError, match="is not a valid id"):
@@ -117,6 +116,6 @@ def test_what_is_no_id_is_refused_by_name(value: str) -> None:
     assert "round_id" in event.detail
 
 
-def test_an_order_that_an_earlier_version_took_is_not_told() -> None:
-    """It may hold what no reader of JSON takes today."""
+def test_stored_request_with_duplicate_keys_yields_no_fields() -> None:
+    """An earlier release may have accepted JSON that is now rejected."""
     assert start_request_fields('{"round_id":"r","round_id":"r"}') is None

@@ -65,20 +65,19 @@ def run(models: ModelCache, base: str, updates: list[AggregatedUpdate], by: Stra
     return models.aggregate(base, paths, weights, "r", by, metrics).digest
 
 
-def test_fedavg_makes_the_same_bytes_as_ever(
+def test_fedavg_matches_the_recorded_digest(
     models: ModelCache, updates: list[AggregatedUpdate]
 ) -> None:
-    """The digest that the coordinator made before there were strategies (ROUND-020)."""
+    """The digest was recorded before strategies were introduced (ROUND-020)."""
     base = add(models, encode_safetensors(tensors(0), {}))
     assert run(models, base, updates, None) == AS_EVER
     assert run(models, base, updates, load("fedavg")) == AS_EVER
 
 
 @pytest.mark.parametrize("name", strategy_names())
-def test_blocks_may_have_any_length(
+def test_strategy_result_is_independent_of_block_size(
     models: ModelCache, updates: list[AggregatedUpdate], monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    """A strategy makes the same numbers of a model in one piece and in many."""
     base = add(models, encode_safetensors(tensors(0), {}))
     found = []
     for length in (100_000, 999):
@@ -90,12 +89,12 @@ def test_blocks_may_have_any_length(
 
 
 @pytest.mark.parametrize("form", ["json", "safetensors"])
-def test_momentum_goes_on_and_is_rolled_back(
+def test_momentum_carries_over_and_rolls_back_with_the_model(
     models: ModelCache, updates: list[AggregatedUpdate], form: str
 ) -> None:
-    """It belongs to the model that a round made; a round that is repeated makes the same again.
+    """State is stored per resulting model, so a repeated round gives the same result.
 
-    (ROUND-071)
+    ROUND-071.
     """
     content = b'{"w":[1.0,2.0],"b":0.5}'
     if form == "safetensors":
@@ -117,10 +116,10 @@ def test_momentum_goes_on_and_is_rolled_back(
     assert models.states.existing_paths(first, by) == []
 
 
-def test_a_round_by_any_strategy_is_verified(
+def test_verification_uses_stored_strategy_state_and_raises_if_missing(
     models: ModelCache, updates: list[AggregatedUpdate], tmp_path: Path
 ) -> None:
-    """From its state if it resumed that, else without; a state that is gone is told (ROUND-059)."""
+    """ROUND-059."""
     content, by = encode_safetensors(tensors(0), {}), load("fedadam")
     base = add(models, content)
     made = run(models, base, updates, by)
@@ -138,10 +137,9 @@ def test_a_round_by_any_strategy_is_verified(
 
 
 @pytest.mark.parametrize("damaged", [b"", b"no tensors"])
-def test_a_damaged_state_is_left_behind(
+def test_corrupt_strategy_state_is_discarded_and_rebuilt(
     models: ModelCache, updates: list[AggregatedUpdate], damaged: bytes
 ) -> None:
-    """The strategy begins anew, and what it keeps from then on counts."""
     base, by = add(models, encode_safetensors(tensors(0), {})), load("fedadam")
     made = run(models, base, updates, by)
     for path in models.states.existing_paths(made, by):
@@ -201,10 +199,9 @@ def _overflow(block: Block) -> Floats:
         (_overflow, "state of strategy 'test_strategies' for tensor 'b' is not finite"),
     ],
 )
-def test_what_a_strategy_gets_wrong_is_told(
+def test_invalid_strategy_result_raises_and_leaves_no_files(
     models: ModelCache, updates: list[AggregatedUpdate], spoil: Callable[[Block], Floats], why: str
 ) -> None:
-    """And nothing of it is kept."""
     base = add(models, encode_safetensors(tensors(0), {}))
     with pytest.raises((StrategyError, RejectedError), match=why):
         run(models, base, updates, Odd(spoil=spoil))
@@ -212,10 +209,10 @@ def test_what_a_strategy_gets_wrong_is_told(
     assert [each.name for each in models.incoming_path("x").parent.iterdir()] == []
 
 
-def test_an_average_is_made_durable_with_the_commit_that_tells_of_it(
+def test_aggregate_fsync_is_deferred_to_the_state_commit(
     tmp_path: Path, updates: list[AggregatedUpdate]
 ) -> None:
-    """Meanwhile the model server has it (ROUND-014)."""
+    """The model server can receive the model in the meantime (ROUND-014)."""
     later: list[Path] = []
     models = ModelCache(tmp_path / "models", lambda: 5.0, later.append)
     made = run(models, add(models, encode_safetensors(tensors(0), {})), updates, None)

@@ -69,7 +69,7 @@ def test_a_new_process_resumes_a_stalled_download(site: Site) -> None:
 
 
 def test_a_spooled_update_is_not_downloaded_again(site: Site) -> None:
-    """Unless the core has rejected it, for example as too early."""
+    """It is downloaded again only after a rejection, for example as too early."""
     downloader = site.start_coordinator()
     event, _ = downloader.fetch_update(site.effect)
     assert downloader.fetch_update(site.effect) == [UpdateFetchFinished(7.0, site.effect)]
@@ -77,8 +77,7 @@ def test_a_spooled_update_is_not_downloaded_again(site: Site) -> None:
     assert next(iter(downloader.fetch_update(site.effect))) == event
 
 
-def test_a_partial_file_goes_with_its_round(site: Site) -> None:
-    """It stays as long as the round's other updates do."""
+def test_partial_file_is_deleted_with_its_round(site: Site) -> None:
     downloader = site.start_coordinator(0.06)
     partial = site.stall(downloader)
     downloader.discard_partial_files(["r"])

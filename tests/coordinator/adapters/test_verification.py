@@ -55,13 +55,10 @@ def store(tmp_path: Path, spool: UpdateSpool) -> Store:
     return store
 
 
-def test_it_is_the_average_that_the_coordinator_made(
+def test_recomputed_digest_matches_the_coordinators_aggregate(
     store: Store, spool: UpdateSpool, tmp_path: Path
 ) -> None:
-    """Same files, weights and order: same digest; of the base's file only the digest counts.
-
-    (ROUND-059)
-    """
+    """ROUND-059."""
     models = ModelCache(tmp_path / "models")
     models.path(BASE_DIGEST).write_bytes(BASE)
     updates = load_aggregated_updates(store, tmp_path / "spool", "r")
@@ -72,8 +69,7 @@ def test_it_is_the_average_that_the_coordinator_made(
     assert recompute_digest(BASE, BASE_DIGEST, updates[:1]) == updates[0].digest() != made
 
 
-def test_a_round_that_is_forgotten_has_none(store: Store, tmp_path: Path) -> None:
-    """Nobody knows any more who took part."""
+def test_evicted_round_has_no_aggregated_updates(store: Store, tmp_path: Path) -> None:
     assert load_aggregated_updates(store, tmp_path / "spool", "older") == []
 
 
@@ -81,18 +77,16 @@ def test_a_round_that_is_forgotten_has_none(store: Store, tmp_path: Path) -> Non
     ("spoil", "error"),
     [(Path.unlink, FileNotFoundError), (lambda path: path.write_bytes(b"{"), RejectedError)],
 )
-def test_what_is_gone_or_damaged_is_told(
+def test_missing_or_corrupt_update_fails_verification(
     store: Store, tmp_path: Path, spoil: Callable[[Path], object], error: type[Exception]
 ) -> None:
-    """And never left out of the average."""
     updates = load_aggregated_updates(store, tmp_path / "spool", "r")
     spoil(updates[0].path)
     with pytest.raises(error):
         recompute_digest(BASE, BASE_DIGEST, updates)
 
 
-def test_another_base_is_refused(store: Store, tmp_path: Path) -> None:
-    """It would give the average other types and names."""
+def test_base_model_with_a_different_digest_is_rejected(store: Store, tmp_path: Path) -> None:
     updates = load_aggregated_updates(store, tmp_path / "spool", "r")
     with pytest.raises(RejectedError, match="digest"):
         recompute_digest(b'{"w":[1.0,2.5],"b":0.5}', BASE_DIGEST, updates)

@@ -52,7 +52,6 @@ def test_a_straggler_is_listed_until_one_of_its_updates_counts() -> None:
 
 
 def test_records_are_deleted_with_their_versions() -> None:
-    """Retention bounds them."""
     world = lively()
     train(world, "e:0001", 0)
     world.versions[1] = world.versions[1].model_copy(update={"topic": "fl/models/other_v1"})

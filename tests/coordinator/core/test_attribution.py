@@ -53,8 +53,8 @@ def test_an_analyst_cannot_stop_another_users_experiment() -> None:
     assert world.experiment("e").state is not ExperimentStatus.RUNNING
 
 
-def test_a_shared_credentials_rounds_stay_on_the_ordinary_topic() -> None:
-    """They need no copy, and keep their label when they are resent (AUDIT-007)."""
+def test_rounds_of_a_shared_credential_stay_on_the_ordinary_topic() -> None:
+    """The requests need no copy and keep their label when resent (AUDIT-007)."""
     world, shared = lively(), Requester.parse("operator/operator")
     begin_as(world, shared, **FITS)
     (payload,) = world.told(START)

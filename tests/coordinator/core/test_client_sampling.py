@@ -18,20 +18,20 @@ from .test_evaluation_rounds import experiment, lively, play
 LOW, CHARGING = PowerState(low=True), PowerState(charging=True)
 
 
-def test_nobody_with_a_low_battery_is_able() -> None:
-    """Not even on the charger (EXP-010)."""
+def test_low_battery_device_is_ineligible_even_while_charging() -> None:
+    """EXP-010."""
     power = {"a": LOW, "b": CHARGING, "c": PowerState(low=True, charging=True)}
     assert with_sufficient_power(("a", "b", "c", "d"), power) == ["b", "d"]
 
 
-def test_nobody_who_is_too_hot_is_able() -> None:
-    """A device that slows down would only get hotter; one that is busy may (EXP-010)."""
+def test_hot_device_is_ineligible_but_busy_device_is_eligible() -> None:
+    """A throttled device would only get hotter (EXP-010)."""
     power = {"a": PowerState(hot=True), "b": PowerState(busy=True)}
     assert with_sufficient_power(("a", "b", "c"), power) == ["b", "c"]
 
 
-def test_who_is_busy_comes_last_among_equals() -> None:
-    """But before who had a turn, and after who is on the charger (EXP-010)."""
+def test_busy_device_is_sampled_last_among_equals() -> None:
+    """Invitation count and charging state take precedence over load (EXP-010)."""
     busy = PowerState(busy=True)
     everybody, power = ("a", "b", "c"), {"a": busy, "b": PowerState(charging=True, busy=True)}
     assert sample_fairly(everybody, 1, {}, power, "r") == ("b",)
@@ -39,16 +39,16 @@ def test_who_is_busy_comes_last_among_equals() -> None:
     assert sample_fairly(("a", "c"), 1, {"c": 1}, power, "r") == ("a",)
 
 
-def test_who_was_invited_least_comes_first() -> None:
-    """Then who is on the charger, in the order of the experiment (EXP-010)."""
+def test_least_invited_then_charging_devices_are_sampled_first() -> None:
+    """EXP-010."""
     everybody = ("a", "b", "c", "d")
     turns = {"a": 2, "b": 1, "c": 1, "d": 1}
     assert sample_fairly(everybody, 1, turns, {"c": CHARGING, "a": CHARGING}, "r") == ("c",)
     assert sample_fairly(everybody, 2, {"c": 0, "a": 0, "b": 1, "d": 1}, {}, "r") == ("a", "c")
 
 
-def test_the_lot_decides_among_equals() -> None:
-    """So that the same ones do not always meet (EXP-010)."""
+def test_ties_are_broken_randomly() -> None:
+    """Otherwise the same devices would always be sampled together (EXP-010)."""
     pairs = Counter(sample_fairly(("a", "b", "c", "d"), 2, {}, {}, f"r{n}") for n in range(100))
     assert len(pairs) == 6
 
@@ -58,8 +58,8 @@ def invited(played: list[str]) -> list[str]:
     return [each.partition(" ")[2] for each in played]
 
 
-def test_everybody_has_a_turn() -> None:
-    """Before anybody has a second one (EXP-010)."""
+def test_fair_sampling_invites_every_device_before_repeating() -> None:
+    """EXP-010."""
     world = lively()
     more = {"participants": ("a", "b", "c"), "participants_per_round": 1, "choose": "fair"}
     turns = invited(play(world, experiment(world, rounds=6, **more), {}))
@@ -71,8 +71,8 @@ def power(world: World, who: str, what: PowerState) -> None:
     world.happen(TelemetryReceived(world.now, who, what))
 
 
-def test_a_round_waits_for_batteries() -> None:
-    """Until as many can take part as it needs (EXP-010)."""
+def test_round_waits_until_enough_devices_have_battery_charge() -> None:
+    """EXP-010."""
     world = lively()
     power(world, "a", LOW)
     power(world, "b", LOW)

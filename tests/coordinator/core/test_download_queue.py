@@ -49,8 +49,8 @@ def lose(world: World, fetch: FetchUpdate) -> list[FetchUpdate]:
     return fetches(world.happen(UpdateFetchFinished(world.now, fetch)))
 
 
-def test_an_update_whose_chunks_were_lost_is_missing_and_asked_for_again() -> None:
-    """A broker that was killed forgets them, and one that is away has none (ROUND-018)."""
+def test_update_with_lost_chunks_is_requested_again() -> None:
+    """A killed broker loses its chunks, and an offline broker cannot serve them (ROUND-018)."""
     world = World()
     world.open(k=3)
     world.arrive("b")
@@ -66,8 +66,8 @@ def test_an_update_whose_chunks_were_lost_is_missing_and_asked_for_again() -> No
     assert world.outcome().verdicts == dict.fromkeys("abc", "accepted")
 
 
-def test_one_whose_chunks_never_come_is_named_in_the_end() -> None:
-    """The round has its whole time for it (ROUND-017)."""
+def test_update_whose_chunks_never_arrive_is_blob_unavailable_at_timeout() -> None:
+    """ROUND-017."""
     world = World()
     world.open(who="a", k=1)
     (fetch,) = offer(world, "a")
@@ -78,8 +78,8 @@ def test_one_whose_chunks_never_come_is_named_in_the_end() -> None:
     assert world.outcome().verdicts == {"a": "blob_unavailable"}
 
 
-def test_what_is_being_fetched_or_waits_for_it_is_not_asked_for_again() -> None:
-    """Many megabytes would be sent again and again, and hold the others up (ROUND-018)."""
+def test_active_or_queued_download_triggers_no_resend() -> None:
+    """Resending many megabytes would delay the other updates (ROUND-018)."""
     world = World()
     world.open(who="abcd", k=4)
     (first,) = offer(world, "a")
@@ -95,8 +95,11 @@ def test_what_is_being_fetched_or_waits_for_it_is_not_asked_for_again() -> None:
     assert world.accepted() == {"a", "b", "c"}
 
 
-def test_what_nobody_wants_any_more_is_not_fetched() -> None:
-    """Those of the next round would wait for it, or for chunks that have expired (ROUND-042)."""
+def test_queued_updates_of_a_closed_round_are_not_fetched() -> None:
+    """They would delay the next round's downloads, and their chunks may have expired.
+
+    ROUND-042.
+    """
     world = World()
     world.open("first", "abcd", k=1)
     world.order("second", "abcd", k=1)
@@ -110,8 +113,8 @@ def test_what_nobody_wants_any_more_is_not_fetched() -> None:
     assert not world.states.all("offer")
 
 
-def test_one_participant_does_not_keep_the_others_updates_waiting() -> None:
-    """Each blob that is not there costs 10 s: it has one turn, then come the others (ROUND-042)."""
+def test_participant_cannot_starve_other_downloads() -> None:
+    """Each missing blob costs 10 s, so participants take turns (ROUND-042)."""
     world = World()
     world.open(who="abcd", k=4)
     (fetch,) = offer(world, "a", sha256="00")
@@ -130,8 +133,8 @@ def test_one_participant_does_not_keep_the_others_updates_waiting() -> None:
     assert following.sender == "a"
 
 
-def test_the_same_offer_again_is_no_fault() -> None:
-    """Messages come twice, and outputs are sent again (ROUND-042)."""
+def test_repeated_offer_is_not_counted_as_a_rejection() -> None:
+    """Messages can be redelivered, and outputs can be resent (ROUND-042)."""
     world = World()
     world.open(k=3)
     fetching = [*offer(world, "a"), *offer(world, "b")]
@@ -144,8 +147,8 @@ def test_the_same_offer_again_is_no_fault() -> None:
     assert world.outcome().updates == 3
 
 
-def test_what_waits_is_fetched_after_a_restart() -> None:
-    """The journal has the fetch that was on its way; nobody sends anything again (ROUND-042)."""
+def test_queued_updates_are_fetched_after_a_restart() -> None:
+    """The journal holds the active fetch, so no device has to resend (ROUND-042)."""
     world = World()
     world.open(who="abcd", k=4)
     (fetch,) = offer(world, "a")
@@ -161,8 +164,8 @@ def test_what_waits_is_fetched_after_a_restart() -> None:
     assert world.accepted() == {"a", "b", "c"}
 
 
-def test_a_fetch_that_never_ends_holds_nobody_up_for_ever() -> None:
-    """One that the runner gave up says nothing any more (ROUND-042)."""
+def test_stuck_fetch_times_out_and_unblocks_the_queue() -> None:
+    """A fetch that the runner abandoned emits no further events (ROUND-042)."""
     world = World()
     world.open(k=3, timeout_s=3600.0)
     assert [*offer(world, "a"), *offer(world, "b")]
@@ -172,8 +175,8 @@ def test_a_fetch_that_never_ends_holds_nobody_up_for_ever() -> None:
     assert list(world.states.all("fetching")) == ["r/c"], "the others are forgotten"
 
 
-def test_updates_that_a_broker_lost_are_asked_for_all_at_once() -> None:
-    """Not one after the other, each after a wait of its own for its chunks (ROUND-018)."""
+def test_updates_lost_by_the_broker_are_requested_again_together() -> None:
+    """ROUND-018."""
     world, everybody = World(), "abcdef"
     world.open(who=everybody, k=6)
     for who in everybody:
@@ -192,11 +195,8 @@ def test_updates_that_a_broker_lost_are_asked_for_all_at_once() -> None:
     )
 
 
-def test_large_updates_are_deleted_when_the_next_ones_are_there() -> None:
-    """Else they would pile up at the broker until their deadlines (ROUND-073).
-
-    That is before the round's end, after which the next one may begin at once.
-    """
+def test_large_updates_are_discarded_before_the_next_round_completes() -> None:
+    """Otherwise they would accumulate on the broker until their deadlines (ROUND-073)."""
     world = World()
     world.versions = [version(0).model_copy(update={"size": 4_000_000})]
     world.open(round_id="first")

@@ -24,8 +24,8 @@ def early_world() -> tuple[World, RoundStart, str]:
     return world, start, sha(start.encode().decode())
 
 
-def test_an_update_refused_before_the_start_came_is_asked_for() -> None:
-    """Its task had succeeded before the coordinator knew the round (ROUND-018)."""
+def test_task_that_succeeded_before_the_start_arrived_gets_a_resend_request() -> None:
+    """ROUND-018."""
     world, start, digest = early_world()
     for who in ("a", "b", "c"):
         world.task(who, TaskStatus.SUCCEEDED, start=digest)
@@ -40,7 +40,7 @@ def test_an_update_refused_before_the_start_came_is_asked_for() -> None:
 
 
 def test_a_task_that_failed_before_the_start_came_counts_as_failed() -> None:
-    """The round does not wait for its time to end (ROUND-016)."""
+    """The round does not wait for its timeout (ROUND-016)."""
     world, start, digest = early_world()
     world.task("a", TaskStatus.FAILED, reason="trap", start=digest)
     world.order_as(start)
@@ -50,8 +50,8 @@ def test_a_task_that_failed_before_the_start_came_counts_as_failed() -> None:
     assert (outcome.outcome, outcome.reason) == (RoundStatus.FAILED, "quorum_unreachable")
 
 
-def test_tasks_of_another_start_that_ran_before_are_cancelled() -> None:
-    """As soon as the accepted start is known (ROUND-019)."""
+def test_early_tasks_of_a_different_start_request_are_cancelled() -> None:
+    """ROUND-019."""
     world, start, _ = early_world()
     world.task("a", TaskStatus.RUNNING, start="other bytes")
     made = world.order_as(start)
@@ -61,7 +61,7 @@ def test_tasks_of_another_start_that_ran_before_are_cancelled() -> None:
     assert world.state().failed == {"a": "other_launch"}
 
 
-def test_who_waits_to_be_judged_is_not_out() -> None:
+def test_update_awaiting_validation_keeps_the_round_open() -> None:
     """A second copy is refused while the first waits for the base (ROUND-013, ROUND-016)."""
     world = World(hold_base=True)
     world.open(k=3)
@@ -75,8 +75,8 @@ def test_who_waits_to_be_judged_is_not_out() -> None:
     assert world.accepted() == {"a"}
 
 
-def test_what_was_made_before_the_task_was_given_away_does_not_count() -> None:
-    """Regression: after a restore a board handed in what it had trained in the time undone."""
+def test_update_from_a_still_queued_task_is_rejected_as_too_early() -> None:
+    """Regression: after a restore, a device submitted an update from a discarded round."""
     world = World()
     world.open(k=3)
     world.task("a", TaskStatus.QUEUED)
@@ -87,8 +87,8 @@ def test_what_was_made_before_the_task_was_given_away_does_not_count() -> None:
     assert world.accepted() == {"a"}
 
 
-def test_an_update_that_seemed_too_early_is_asked_for() -> None:
-    """The news of its task may have come behind it (ROUND-017)."""
+def test_update_rejected_as_too_early_is_requested_again() -> None:
+    """The task's state change may arrive after the update (ROUND-017)."""
     world = World()
     world.open(k=3)
     world.task("a", TaskStatus.QUEUED)
@@ -98,8 +98,8 @@ def test_an_update_that_seemed_too_early_is_asked_for() -> None:
     assert "tasks/r:a/resend" in asked
 
 
-def test_who_took_part_before_is_waited_for_at_a_broker_that_forgot() -> None:
-    """Regression: after a restore an experiment failed, since its boards were not back yet."""
+def test_round_waits_for_past_participants_after_the_broker_loses_presence() -> None:
+    """Regression: after a restore, an experiment failed before its devices reconnected."""
     world = World()
     world.open("r-1", k=3)
     for who in "abc":

@@ -48,8 +48,8 @@ def measure(world: World, who: str, evaluation: dict[str, float], round_id: str 
     return world.happen(EvaluationArrived(world.now, round_id, who, evaluation))
 
 
-def test_a_round_may_only_measure() -> None:
-    """It makes no version; the index lists what came of it before it ends (ROUND-066)."""
+def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
+    """ROUND-066."""
     world = opened()
     measure(world, "a", GOOD)
     assert world.state().evaluation == {}
@@ -66,8 +66,8 @@ def test_a_round_may_only_measure() -> None:
     assert not world.of(FetchModel)
 
 
-def test_it_waits_until_the_index_lists_what_was_measured() -> None:
-    """The model server may be away, or know the version no longer (ROUND-066)."""
+def test_evaluation_round_waits_for_the_index_unless_the_version_is_gone() -> None:
+    """ROUND-066."""
     world = opened(k_of_n=1)
     world.server_away = True
     measure(world, "a", GOOD)
@@ -79,8 +79,8 @@ def test_it_waits_until_the_index_lists_what_was_measured() -> None:
     assert world.state().state is RoundStatus.COMPLETED
 
 
-def test_who_holds_nothing_out_is_not_waited_for() -> None:
-    """If nobody does, the round fails and says what to do (ROUND-066)."""
+def test_empty_holdout_fails_the_round_only_if_all_devices_lack_samples() -> None:
+    """ROUND-066."""
     world = opened()
     measure(world, "a", {"num_samples": 0})
     measure(world, "b", GOOD)
@@ -93,8 +93,8 @@ def test_who_holds_nothing_out_is_not_waited_for() -> None:
     assert "`holdout`" in (outcome.message or "")
 
 
-def test_who_trains_is_refused_where_others_measure() -> None:
-    """And the other way round: each says what its program should do (ROUND-066)."""
+def test_result_of_the_wrong_kind_for_the_round_is_rejected() -> None:
+    """Evaluation rounds reject updates, and training rounds reject evaluations (ROUND-066)."""
     world = opened()
     world.arrive("a")
     assert "argument `evaluate`" in (world.state().last_refusal or "")
@@ -107,8 +107,8 @@ def test_who_trains_is_refused_where_others_measure() -> None:
     assert "no parameters" in (training.state().last_refusal or "")
 
 
-def test_a_lost_order_is_repeated_where_it_was_given() -> None:
-    """The manager launches another program for the other topic (ROUND-066)."""
+def test_lost_evaluation_request_is_resent_on_the_evaluate_topic() -> None:
+    """The manager launches a different program for the start topic (ROUND-066)."""
     world = opened()
     again = [each.topic for each in world.pass_time(4.0) if isinstance(each, Publish)]
     assert "fl/rounds/evaluate" in again
@@ -175,8 +175,8 @@ def lively() -> World:
     return world
 
 
-def test_an_experiment_measures_its_versions() -> None:
-    """After every m rounds and the last one, by everybody and by who holds a test set (EXP-009)."""
+def test_experiment_evaluates_periodically_and_after_the_last_round() -> None:
+    """EXP-009."""
     world = lively()
     more = {"rounds": 3, "evaluate_every": 2, "test_on": "lab", "participants": ("a", "b", "c")}
     effects = experiment(world, participants_per_round=1, **more)
@@ -191,11 +191,8 @@ def test_an_experiment_measures_its_versions() -> None:
     assert world.experiment("e").state is ExperimentStatus.COMPLETED
 
 
-def test_who_trains_on_all_samples_is_not_asked_to_measure() -> None:
-    """With `holdout` 0 no participant has anything to measure on (EXP-009).
-
-    The device with the test set measures as often as was ordered. Without one the order is refused.
-    """
+def test_evaluate_every_with_zero_holdout_requires_a_test_device() -> None:
+    """EXP-009."""
     world = lively()
     more = {"evaluate_every": 2, "hyperparams": {"holdout": 0}}
     effects = experiment(world, rounds=3, test_on="lab", **more)
@@ -211,8 +208,8 @@ def test_who_trains_on_all_samples_is_not_asked_to_measure() -> None:
     assert "`holdout`" in (state.message or "")
 
 
-def test_who_had_nothing_to_measure_on_is_not_asked_again() -> None:
-    """Devices with little data hold nothing out; the experiment says what to do (EXP-009)."""
+def test_devices_without_holdout_samples_are_not_asked_to_evaluate_again() -> None:
+    """EXP-009."""
     world = lively()
     effects = experiment(world, rounds=3, evaluate_every=1, test_on="lab")
     played = play(world, effects, {"a": None, "b": None, "lab": 0.6})
@@ -225,8 +222,8 @@ def test_who_had_nothing_to_measure_on_is_not_asked_again() -> None:
     assert "`holdout`" in (state.message or "")
 
 
-def test_a_script_measures_on_data_of_its_own() -> None:
-    """`holdout` is a setting of the training guest alone (EXP-009)."""
+def test_script_is_evaluated_despite_zero_holdout() -> None:
+    """`holdout` applies only to the training guest (EXP-009)."""
     world = lively()
     more = {"evaluate_every": 2, "hyperparams": {"holdout": 0}}
     effects = experiment(world, task_wasm_image=f"program:digits {IMAGE}", **more)
@@ -234,16 +231,16 @@ def test_a_script_measures_on_data_of_its_own() -> None:
     assert world.versions[2].evaluation == {"accuracy": 0.9, "num_samples": 10}
 
 
-def test_a_goal_is_judged_by_what_was_measured() -> None:
-    """A test set decides where there is one (EXP-008, EXP-009)."""
+def test_stopping_criterion_uses_test_set_metrics() -> None:
+    """EXP-008, EXP-009."""
     world = lively()
     effects = experiment(world, rounds=9, test_on="lab", until={"accuracy": 0.5})
     assert len(play(world, effects, {"lab": 0.6})) == 2
     assert "accuracy 0.6 reached" in (world.experiment("e").message or "")
 
 
-def test_what_could_not_be_measured_does_not_end_an_experiment() -> None:
-    """It says so (EXP-009)."""
+def test_failed_evaluation_is_reported_but_the_experiment_completes() -> None:
+    """EXP-009."""
     world = lively()
     assert len(play(world, experiment(world, evaluate_every=1), {})) == 4
     state = world.experiment("e")
@@ -251,8 +248,8 @@ def test_what_could_not_be_measured_does_not_end_an_experiment() -> None:
     assert "global_model_v2 was not evaluated" in (state.message or "")
 
 
-def test_a_stop_ends_an_experiment_that_measures() -> None:
-    """After what runs (EXP-004)."""
+def test_stop_takes_effect_after_the_running_evaluation() -> None:
+    """EXP-004."""
     world = lively()
     effects = experiment(world, rounds=9, evaluate_every=1)
     (start,) = [each for each in effects if isinstance(each, Publish) and each.topic in STARTS]
@@ -269,8 +266,8 @@ def test_a_stop_ends_an_experiment_that_measures() -> None:
     assert (state.state, state.message) == (ExperimentStatus.STOPPED, "enough")
 
 
-def test_the_last_version_is_measured_once_the_experiment_has_ended() -> None:
-    """By those who measured the one before; the state says when that is over (EXP-012)."""
+def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
+    """EXP-012."""
     world = lively()
     effects = experiment(world, participants=("a", "b", "c"), k_of_n=3)
     played = play(world, effects, {"a": 0.9, "b": 0.9, "c": 0.9}, {"a": 0.5, "b": 0.7, "c": 0.6})
@@ -284,18 +281,18 @@ def test_the_last_version_is_measured_once_the_experiment_has_ended() -> None:
     assert "experiment/e" not in world.timers
 
 
-def test_nothing_is_asked_where_nobody_measures() -> None:
-    """Such an experiment ends as it did, and as fast (EXP-012)."""
+def test_final_evaluation_is_skipped_if_no_device_reported_evaluations() -> None:
+    """EXP-012."""
     world = lively()
     assert len(play(world, experiment(world), {})) == 2
     assert not world.experiment("e").measuring
 
 
 @pytest.mark.parametrize("accuracies", [{}, {"a": None}])
-def test_an_experiment_stays_completed_if_its_last_version_is_not_measured(
+def test_experiment_stays_completed_if_the_final_evaluation_fails(
     accuracies: dict[str, float | None],
 ) -> None:
-    """It says why (EXP-012)."""
+    """EXP-012."""
     world = lively()
     effects = experiment(world, participants=("a",))
     assert len(play(world, effects, accuracies, {"a": 0.5})) == 3
@@ -304,8 +301,8 @@ def test_an_experiment_stays_completed_if_its_last_version_is_not_measured(
     assert "global_model_v2 was not evaluated" in (state.message or "")
 
 
-def test_nobody_is_waited_for_long_in_the_end() -> None:
-    """A device that left does not hold up what has a result (EXP-012)."""
+def test_final_evaluation_uses_a_short_timeout() -> None:
+    """An offline device must not delay a finished experiment (EXP-012)."""
     world = lively()
     effects = experiment(world, rounds=1, timeout_s=3600.0)
     effects = world.order_as(start_of(effects))
@@ -324,8 +321,8 @@ def start_of(effects: list[Any]) -> RoundStart:
     return STARTS[start.topic].decode(start.payload)
 
 
-def test_a_lost_order_to_measure_the_last_version_is_repeated() -> None:
-    """As any order of an experiment; a start whose id was used long ago ends the wait (EXP-012)."""
+def test_lost_final_evaluation_request_is_resent_unless_its_id_is_taken() -> None:
+    """EXP-012."""
     world = lively()
     effects = world.order_as(start_of(experiment(world, rounds=1)))
     effects = world.happen_update(replace(world.arrival("a", "e:0001"), evaluation=GOOD))
@@ -337,16 +334,16 @@ def test_a_lost_order_to_measure_the_last_version_is_repeated() -> None:
     assert (state.state, state.measuring) == (ExperimentStatus.COMPLETED, False)
 
 
-def test_the_last_version_may_reach_the_goal() -> None:
-    """Then the experiment says so (EXP-008, EXP-012)."""
+def test_final_evaluation_can_meet_the_stopping_criterion() -> None:
+    """EXP-008, EXP-012."""
     world = lively()
     effects = experiment(world, participants=("a",), until={"accuracy": 0.8})
     play(world, effects, {"a": 0.9}, {"a": 0.5})
     assert "accuracy 0.9 reached" in (world.experiment("e").message or "")
 
 
-def test_few_of_many_measure_the_last_version() -> None:
-    """As many as are invited to a round, drawn anew (EXP-012)."""
+def test_final_evaluation_respects_participants_per_round() -> None:
+    """EXP-012."""
     world = lively()
     who = ("a", "b", "c")
     effects = experiment(world, rounds=1, participants=who, participants_per_round=1)
@@ -356,8 +353,8 @@ def test_few_of_many_measure_the_last_version() -> None:
 
 
 @pytest.mark.parametrize("planned", [{}, {"evaluate_every": 5}])
-def test_what_was_stopped_is_measured_too(planned: dict[str, int]) -> None:
-    """Its last version is the one that people take (EXP-012)."""
+def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> None:
+    """EXP-012."""
     world = lively()
     effects = world.order_as(start_of(experiment(world, rounds=9, **planned)))
     world.happen(ExperimentStopRequested(world.now, "e", "enough"))
@@ -374,8 +371,8 @@ def test_what_was_stopped_is_measured_too(planned: dict[str, int]) -> None:
     )
 
 
-def test_the_last_version_before_a_failure_is_measured_too() -> None:
-    """By who is still there; the experiment has failed all the same (EXP-012)."""
+def test_failed_experiment_gets_a_final_evaluation_on_remaining_devices() -> None:
+    """EXP-012."""
     world = lively()
     effects = world.order_as(start_of(experiment(world, k_of_n=2, timeout_s=60.0)))
     for who in ("a", "b"):

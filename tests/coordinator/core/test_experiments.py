@@ -75,8 +75,8 @@ def deliver(world: World, effects: list[Any]) -> list[RoundStart]:
     return ordered
 
 
-def test_rounds_in_a_row_each_on_the_version_before() -> None:
-    """Ids are derived, the base is the version just made (EXP-001)."""
+def test_each_round_trains_on_the_previous_version() -> None:
+    """EXP-001."""
     world = lively()
     effects = begin(world)
     for number in (1, 2, 3):
@@ -99,8 +99,8 @@ def test_rounds_in_a_row_each_on_the_version_before() -> None:
     assert "experiment/e" not in world.timers
 
 
-def test_it_says_how_long_it_goes_on() -> None:
-    """By its last rounds: a slow one in between says little (EXP-016)."""
+def test_remaining_time_estimate_uses_recent_rounds_and_ignores_outliers() -> None:
+    """EXP-016."""
     world, left = lively(), []
     effects = begin(world, rounds=10)
     assert world.experiment("e").time_left_s is None
@@ -113,8 +113,8 @@ def test_it_says_how_long_it_goes_on() -> None:
     assert left == [225.0, 80.0, 84.0, 72.0, 60.0, 40.0, 30.0, 20.0, 10.0, None]
 
 
-def test_each_round_invites_some_drawn_anew() -> None:
-    """As many as ordered, in the experiment's order; everybody's turn comes as often (EXP-007)."""
+def test_uniform_sampling_is_balanced_and_preserves_participant_order() -> None:
+    """EXP-007."""
     everybody = tuple(f"p{number}" for number in range(10))
     rounds = [sample_uniformly(everybody, 3, f"e:{number:04d}") for number in range(1000)]
     assert all(len(each) == 3 and each == tuple(sorted(each)) for each in rounds)
@@ -126,8 +126,8 @@ def test_each_round_invites_some_drawn_anew() -> None:
     assert len(pairs) > 30, "who is drawn says nothing of who else is"
 
 
-def test_a_start_is_drawn_again_as_it_was() -> None:
-    """Ordered again it has the same bytes, or it would be another round's (EXP-002, EXP-007)."""
+def test_resent_start_has_the_same_sampled_participants() -> None:
+    """A request with different bytes would count as a different round (EXP-002, EXP-007)."""
     world = lively()
     world.see("c")
     begin(world, participants=("a", "b", "c"), participants_per_round=2)
@@ -147,8 +147,8 @@ def test_a_start_is_drawn_again_as_it_was() -> None:
         ({"participants_per_round": 1, "k_of_n": 2}, "each round invites only 1"),
     ],
 )
-def test_a_draw_that_cannot_be_made_is_refused(more: dict[str, Any], said: str) -> None:
-    """With both numbers (EXP-005, EXP-007)."""
+def test_impossible_sample_size_fails_the_experiment(more: dict[str, Any], said: str) -> None:
+    """EXP-005, EXP-007."""
     world = lively()
     begin(world, **more)
     assert world.experiment("e").state is ExperimentStatus.FAILED
@@ -172,10 +172,10 @@ def test_a_draw_that_cannot_be_made_is_refused(more: dict[str, Any], said: str) 
         ({"accuracy": 0.9}, [{}] * 5, 5, "no participant reported"),
     ],
 )
-def test_an_experiment_ends_at_its_goal(
+def test_experiment_completes_when_the_stopping_criterion_is_met(
     until: dict[str, Any], measured: list[dict[str, float]], after: int, said: str | None
 ) -> None:
-    """By what participants measured of the version before, and the state says why (EXP-008)."""
+    """EXP-008."""
     world = lively()
     effects = begin(world, rounds=5, k_of_n=2, until=until)
     for numbers in measured:
@@ -204,8 +204,8 @@ def deliver_is_next(effects: list[Any]) -> bool:
     return any(isinstance(each, Publish) and each.topic == START for each in effects)
 
 
-def test_a_failed_round_ends_the_experiment() -> None:
-    """The state names it (EXP-003)."""
+def test_failed_round_fails_the_experiment() -> None:
+    """EXP-003."""
     world = lively()
     deliver(world, begin(world))
     world.pass_time(30.0)
@@ -214,8 +214,8 @@ def test_a_failed_round_ends_the_experiment() -> None:
     assert state.message == f"round e:0001: failed, timed_out: {world.outcome('e:0001').message}"
 
 
-def test_a_stop_ends_it_after_the_running_round() -> None:
-    """The round goes on to its end (EXP-004)."""
+def test_stop_takes_effect_after_the_running_round() -> None:
+    """EXP-004."""
     world = lively()
     deliver(world, begin(world))
     world.happen(ExperimentStopRequested(world.now, "e", "enough"))
@@ -235,8 +235,7 @@ def test_a_stop_ends_it_after_the_running_round() -> None:
     assert world.experiment("e") == state
 
 
-def test_a_stop_and_a_failed_round() -> None:
-    """It was stopped all the same."""
+def test_stopping_experiment_ends_as_stopped_if_its_round_fails() -> None:
     world = lively()
     deliver(world, begin(world))
     world.happen(ExperimentStopRequested(world.now, "e", "enough"))
@@ -245,10 +244,7 @@ def test_a_stop_and_a_failed_round() -> None:
 
 
 def test_a_model_is_trained_by_one_experiment_at_a_time() -> None:
-    """The second one fails at once, and names the first and the cure (EXP-013).
-
-    Regression: both went on, and numbered their versions in turn.
-    """
+    """Regression: two experiments both ran and interleaved their version numbers (EXP-013)."""
     world = lively()
     deliver(world, begin(world))
     assert not deliver(world, begin(world, experiment_id="f"))
@@ -263,8 +259,8 @@ def test_a_model_is_trained_by_one_experiment_at_a_time() -> None:
     assert deliver(world, begin(world, experiment_id="h")), "its last round is no hindrance"
 
 
-def test_an_experiment_says_what_it_continues() -> None:
-    """The round that made its first base, unless that is its model's first version (EXP-014)."""
+def test_experiment_reports_the_round_that_produced_its_base_model() -> None:
+    """EXP-014."""
     world = lively()
     world.versions.append(version(1, publish_id="other:0010"))
     world.index()
@@ -275,8 +271,8 @@ def test_an_experiment_says_what_it_continues() -> None:
     assert world.experiment("f").continues is None
 
 
-def test_a_stop_ends_an_experiment_that_waits() -> None:
-    """No round runs whose end it could wait for (EXP-004)."""
+def test_waiting_experiment_stops_immediately() -> None:
+    """EXP-004."""
     world = lively()
     for who in ("a", "b"):
         world.happen(TelemetryReceived(world.now, who, PowerState(hot=True)))
@@ -287,8 +283,8 @@ def test_a_stop_ends_an_experiment_that_waits() -> None:
     assert not world.pass_time(60.0)
 
 
-def test_a_start_that_was_lost_is_ordered_again() -> None:
-    """Every 5 s, with the same bytes, until the round is known (EXP-002)."""
+def test_lost_start_is_resent_unchanged_until_the_round_is_known() -> None:
+    """EXP-002."""
     world = lively()
     (first,) = [each for each in begin(world) if isinstance(each, Publish) and each.topic == START]
     again = [each for each in world.pass_time(11.0) if isinstance(each, Publish)]
@@ -299,8 +295,8 @@ def test_a_start_that_was_lost_is_ordered_again() -> None:
     assert world.experiment("e").rounds_completed == 1
 
 
-def test_a_start_does_not_queue_up_while_there_is_no_broker() -> None:
-    """Hundreds of the same would fill the memory and then the broker (EXP-002)."""
+def test_start_is_not_resent_while_disconnected() -> None:
+    """Queued duplicates would fill the memory and then the broker (EXP-002)."""
     world = lively()
     begin(world)
     world.disconnect()
@@ -310,8 +306,7 @@ def test_a_start_does_not_queue_up_while_there_is_no_broker() -> None:
     assert [each.topic for each in again] == [START]
 
 
-def test_an_id_that_somebody_used_ends_the_experiment() -> None:
-    """It never counts a round that is not its own."""
+def test_round_id_used_by_another_request_fails_the_experiment() -> None:
     world = lively()
     world.order("e:0001", ("a", "b"), 1)
     world.arrive("a", "e:0001")
@@ -323,8 +318,8 @@ def test_an_id_that_somebody_used_ends_the_experiment() -> None:
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_an_id_that_was_used_long_ago_ends_the_experiment(*, stopped: bool) -> None:
-    """No start of it is taken, so nothing would ever end it, not even a stop (EXP-006)."""
+def test_id_collision_with_an_evicted_round_ends_the_experiment(*, stopped: bool) -> None:
+    """The round can never start, so the experiment would otherwise hang (EXP-006)."""
     world = lively(RetentionLimits(rounds=1, spools=1))
     for round_id in ("e:0001", "later"):
         world.order(round_id, ("a", "b"), 1)
@@ -341,8 +336,8 @@ def test_an_id_that_was_used_long_ago_ends_the_experiment(*, stopped: bool) -> N
     assert not deliver(world, world.pass_time(60.0))
 
 
-def test_the_same_order_again_tells_the_state() -> None:
-    """Other bytes are refused, and so is a policy that cannot be carried out (EXP-005)."""
+def test_repeated_request_republishes_state_and_invalid_requests_are_rejected() -> None:
+    """EXP-005."""
     world = lively()
     begin(world)
     told = len(world.told("fl/experiments/e/state"))
@@ -359,7 +354,6 @@ def test_the_same_order_again_tells_the_state() -> None:
 
 
 def test_timers_of_ended_experiments_change_nothing() -> None:
-    """Nor do those of running ones whose round runs."""
     world = lively()
     deliver(world, begin(world))
     made = world.pass_time(5.0)
@@ -371,8 +365,7 @@ def test_timers_of_ended_experiments_change_nothing() -> None:
     assert world.experiment("e") == state
 
 
-def test_ended_experiments_are_kept_within_bounds() -> None:
-    """The oldest go."""
+def test_only_the_latest_100_finished_experiments_are_retained() -> None:
     world = lively()
     for number in range(103):
         begin(world, experiment_id=f"e{number}", k_of_n=3)
@@ -381,8 +374,7 @@ def test_ended_experiments_are_kept_within_bounds() -> None:
     assert "e0" not in kept
 
 
-def test_the_table_of_experiments_is_whole() -> None:
-    """Every state is in it, and those that are final lead nowhere."""
+def test_transition_table_covers_all_states_and_final_states_have_no_exits() -> None:
     assert set(TRANSITIONS) == set(ExperimentStatus)
     assert [each for each, row in TRANSITIONS.items() if not row] == [
         each for each in ExperimentStatus if each.final
@@ -395,7 +387,7 @@ def roll_back(world: World, number: int, **more: Any) -> list[Any]:
 
 
 def test_a_rollback_makes_a_new_version_with_the_old_content() -> None:
-    """Its parent is the old one (MODEL-040)."""
+    """The restored version becomes the parent (MODEL-040)."""
     world = lively()
     world.versions += [version(1, "aa" * 32, "r1"), version(2, "bb" * 32, "r2")]
     world.index()
@@ -416,11 +408,7 @@ def test_a_rollback_makes_a_new_version_with_the_old_content() -> None:
 
 
 def test_the_same_rollback_never_makes_two_versions() -> None:
-    """However late the second order comes, and whatever was evicted since (MODEL-040).
-
-    Regression: it was known by the version that it had made, which the index lists for a while
-    only; the simulation's seed 2865 rolled the model back a second time.
-    """
+    """Regression (seed 2865): a rollback ran again after its version left the index (MODEL-040)."""
     world = lively()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
@@ -433,8 +421,8 @@ def test_the_same_rollback_never_makes_two_versions() -> None:
     assert len(world.of(PublishModel)) == 1
 
 
-def test_a_rollback_that_only_the_index_knows_is_remembered_from_then_on() -> None:
-    """As after the loss of this coordinator's state (MODEL-040)."""
+def test_rollback_id_found_only_in_the_index_is_remembered() -> None:
+    """This happens after the coordinator loses its state (MODEL-040)."""
     world = lively()
     world.versions += [version(1, "aa" * 32, "r1"), version(2, "bb" * 32, "rollback:mine")]
     world.index()
@@ -445,12 +433,8 @@ def test_a_rollback_that_only_the_index_knows_is_remembered_from_then_on() -> No
     assert not world.of(PublishModel)
 
 
-def test_a_rollback_for_which_there_was_nothing_to_do_may_be_ordered_again() -> None:
-    """The coordinator's index may have been an old one (MODEL-040).
-
-    Regression: it was remembered, so a coordinator that had not seen version 1 yet never rolled
-    it back, whatever the operator did (simulation, seed 33).
-    """
+def test_no_op_rollback_can_be_requested_again() -> None:
+    """Regression (seed 33): a no-op caused by a stale index blocked every retry (MODEL-040)."""
     world = lively()
     assert world.notes(roll_back(world, 0, rollback_id="mine")) == ["rollback.unneeded"]
     world.versions.append(version(1, "aa" * 32, "r1"))
@@ -461,8 +445,8 @@ def test_a_rollback_for_which_there_was_nothing_to_do_may_be_ordered_again() -> 
 
 
 @pytest.mark.parametrize("number", [7, 1])
-def test_a_version_that_is_not_listed_is_refused(number: int) -> None:
-    """The message names those that are (MODEL-040)."""
+def test_rollback_to_an_unknown_version_is_rejected_with_available_versions(number: int) -> None:
+    """MODEL-040."""
     world = lively()
     roll_back(world, number)
     assert world.status().refusals == {"unknown_version": 1}
@@ -471,8 +455,7 @@ def test_a_version_that_is_not_listed_is_refused(number: int) -> None:
     assert "available versions: none" in (world.status().last_refusal or "")
 
 
-def test_a_rollback_is_sent_again_until_it_is_listed() -> None:
-    """As any model is; the same order meanwhile changes nothing."""
+def test_rollback_is_resent_until_listed_in_the_index() -> None:
     world = lively()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
@@ -492,7 +475,6 @@ def test_a_rollback_is_sent_again_until_it_is_listed() -> None:
 
 
 def test_a_rollback_whose_content_is_gone_is_refused() -> None:
-    """And leaves nothing behind."""
     world = lively()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
@@ -509,8 +491,11 @@ def test_a_rollback_whose_content_is_gone_is_refused() -> None:
     assert not world.of(PublishModel)
 
 
-def test_a_flood_of_refused_orders_is_no_flood_of_states() -> None:
-    """The first is told at once, the others together within a second (ROUND-057)."""
+def test_state_publishing_is_throttled_for_a_burst_of_rejected_requests() -> None:
+    """The first rejection is published immediately, the rest together within a second.
+
+    ROUND-057.
+    """
     world = lively()
     before = len(world.told("fl/coordinator/state"))
     for _ in range(100):
@@ -521,8 +506,7 @@ def test_a_flood_of_refused_orders_is_no_flood_of_states() -> None:
     assert not world.timers
 
 
-def test_refused_orders_are_counted_on_the_coordinators_state() -> None:
-    """Nothing of it is hidden."""
+def test_rejected_requests_are_counted_in_the_coordinator_state() -> None:
     world = lively()
     world.happen(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
     world.happen(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
@@ -534,8 +518,8 @@ def test_refused_orders_are_counted_on_the_coordinators_state() -> None:
 SHORT = "fl/models/I8/global_model_v"
 
 
-def test_participants_may_fetch_short_copies() -> None:
-    """In each round; what they send counts from the model itself (MODEL-005, EXP-001)."""
+def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
+    """Their deltas are applied to the unquantized model (MODEL-005, EXP-001)."""
     world = lively()
     effects = begin(world, model_uri=f"{SHORT}0", update_type="I8", rounds=2)
     for number in (1, 2):
@@ -552,8 +536,8 @@ def test_participants_may_fetch_short_copies() -> None:
     assert world.experiment("e").state is ExperimentStatus.COMPLETED
 
 
-def test_new_parameters_cannot_come_from_a_short_copy() -> None:
-    """Its rounding would be in the next version, and grow with each round (MODEL-005)."""
+def test_quantized_model_requires_a_delta_update_type() -> None:
+    """Otherwise the quantization error would accumulate with each round (MODEL-005)."""
     world = lively()
     begin(world, model_uri=f"{SHORT}0")
     assert "update_type" in (world.experiment("e").message or "")

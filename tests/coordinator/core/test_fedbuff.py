@@ -80,8 +80,8 @@ class Async:
         return [each.late.staleness if each.late else 0 for each in updates]
 
 
-def test_a_late_update_counts_in_the_next_round() -> None:
-    """Nobody's training is cut off; who is free is invited (EXP-011)."""
+def test_stale_update_counts_in_the_next_round() -> None:
+    """Stragglers are not cancelled, and only idle devices are invited (EXP-011)."""
     run = Async()
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -112,8 +112,7 @@ def test_a_late_update_counts_in_the_next_round() -> None:
 
 
 @pytest.mark.parametrize("restart", [False, True])
-def test_what_comes_between_two_rounds_waits_for_the_next(restart: bool) -> None:
-    """While the average is made, and until the next start came; also over a restart."""
+def test_update_arriving_between_rounds_is_held_for_the_next_round(restart: bool) -> None:
     run = Async()
     run.arrive("a", 1)
     run.world.answers = False
@@ -133,8 +132,7 @@ def test_what_comes_between_two_rounds_waits_for_the_next(restart: bool) -> None
     assert run.world.outcome("e:0002").staleness == {"c": 1, "d": 1}
 
 
-def test_who_is_too_late_is_asked_anew() -> None:
-    """Its task is cancelled, and its update refused (`max_staleness`)."""
+def test_straggler_beyond_max_staleness_is_cancelled_and_reinvited() -> None:
     run = Async(max_staleness=1)
     for number in (1, 2):
         run.arrive("a", number)
@@ -149,8 +147,7 @@ def test_who_is_too_late_is_asked_anew() -> None:
     assert run.world.accepted("e:0003") == {"d"}
 
 
-def test_who_had_its_time_is_not_waited_for() -> None:
-    """Its round's `timeout_s` counts, and a task that failed is no training."""
+def test_timed_out_or_failed_straggler_is_not_waited_for() -> None:
     run = Async(timeout_s=30.0, max_staleness=4)
     run.task("c", S.FAILED, 1)
     run.arrive("a", 1)
@@ -167,8 +164,7 @@ def test_who_had_its_time_is_not_waited_for() -> None:
     assert run.world.invited("e:0003") == ("a", "b", "c")
 
 
-def test_an_update_counts_once_however_often_it_comes() -> None:
-    """In the round that took its sender over, and in none after that."""
+def test_duplicate_stale_update_counts_once() -> None:
     run = Async()
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -183,8 +179,7 @@ def test_an_update_counts_once_however_often_it_comes() -> None:
     assert run.world.round("e:0003").updates == 0
 
 
-def test_a_late_update_is_held_against_what_it_was_trained_for() -> None:
-    """Another round or base than its own is refused, and its sender may send another."""
+def test_stale_update_is_validated_against_its_original_base() -> None:
     run = Async()
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -197,8 +192,8 @@ def test_a_late_update_is_held_against_what_it_was_trained_for() -> None:
     assert run.world.accepted("e:0002") == {"c"}
 
 
-def test_a_succeeded_task_is_asked_for_its_update() -> None:
-    """By the round that counts it (ROUND-018)."""
+def test_succeeded_straggler_task_is_asked_to_resend_its_update() -> None:
+    """ROUND-018."""
     run = Async()
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -210,8 +205,7 @@ def test_a_succeeded_task_is_asked_for_its_update() -> None:
     assert topics.count("fl/rounds/start") == 2, "the start of its round is not told again"
 
 
-def test_large_updates_may_be_late() -> None:
-    """They are fetched for the round that launched them."""
+def test_large_stale_update_is_fetched_and_accepted() -> None:
     run = Async(participants=(*FOUR, "e"))
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -228,8 +222,8 @@ def test_large_updates_may_be_late() -> None:
     assert run.world.accepted("e:0002") == {"c"}
 
 
-def test_bases_and_files_in_use_stay() -> None:
-    """The experiment's state names the versions from which somebody trains (MODEL-035)."""
+def test_cleanup_retains_bases_and_files_used_by_stragglers() -> None:
+    """MODEL-035."""
     run = Async(keep=RetentionLimits(spools=0))
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -245,8 +239,7 @@ def test_bases_and_files_in_use_stay() -> None:
 
 
 @pytest.mark.parametrize("way", ["rounds", "stop", "failure"])
-def test_nobody_trains_on_when_the_experiment_has_ended(way: str) -> None:
-    """Tasks are cancelled, what waits is refused, nothing stays in memory."""
+def test_stragglers_are_cancelled_when_the_experiment_ends(way: str) -> None:
     run = Async(rounds=2 if way == "rounds" else 5, timeout_s=30.0)
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -268,8 +261,7 @@ def test_nobody_trains_on_when_the_experiment_has_ended(way: str) -> None:
     assert run.world.of(DropSpools)
 
 
-def test_all_in_time_is_plain_averaging() -> None:
-    """The same effect, and so the same bytes, as without `max_staleness`."""
+def test_fedbuff_without_stale_updates_equals_synchronous_aggregation() -> None:
     averages = []
     for more in ({}, {"max_staleness": None}):
         run = Async(k_of_n=4, **more)
@@ -282,8 +274,7 @@ def test_all_in_time_is_plain_averaging() -> None:
     assert len(averages[0]) == 2
 
 
-def test_so_many_train_at_once_as_take_part_in_a_round() -> None:
-    """`participants_per_round` counts those who still train; the lot draws among the others."""
+def test_stragglers_count_toward_participants_per_round() -> None:
     run = Async(participants_per_round=3, k_of_n=1)
     first = run.starts[0].participants
     assert len(first) == 3
@@ -292,8 +283,7 @@ def test_so_many_train_at_once_as_take_part_in_a_round() -> None:
     assert invited not in first[1:]
 
 
-def test_fair_choice_among_those_who_are_free() -> None:
-    """It waits if nobody is free whose battery is not low."""
+def test_fair_sampling_waits_for_an_idle_device_with_enough_battery() -> None:
     run = Async(choose="fair")
     run.arrive("a", 1)
     for who in ("a", "b"):
@@ -308,8 +298,7 @@ def test_fair_choice_among_those_who_are_free() -> None:
     assert run.late() == [1, 1]
 
 
-def test_what_is_too_much_for_one_round_waits_for_the_next() -> None:
-    """In the order in which it came."""
+def test_surplus_updates_carry_over_in_arrival_order() -> None:
     run = Async(k_of_n=1, max_staleness=3)
     run.arrive("a", 1)
     for who in ("d", "c", "b"):
@@ -320,8 +309,8 @@ def test_what_is_too_much_for_one_round_waits_for_the_next() -> None:
         assert run.late() == [number - 1]
 
 
-def test_somebody_elses_round_takes_nobody_over() -> None:
-    """Though it has the id of the experiment's next one (EXP-006)."""
+def test_unrelated_round_with_the_next_id_inherits_no_stragglers() -> None:
+    """EXP-006."""
     run = Async()
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -348,7 +337,7 @@ STEPS = st.one_of(
 def test_every_update_counts_once_or_is_refused(
     steps: list[tuple[str, Any]], k: int, late: int
 ) -> None:
-    """Whatever happens between; `World` looks after each event whether that is so."""
+    """`World` checks this invariant after every event."""
     run = Async(k_of_n=k, max_staleness=late, rounds=100, timeout_s=30.0, on_timeout="aggregate")
     trains, is_held = dict.fromkeys(FOUR, 1), False
     for kind, what in steps:
@@ -374,8 +363,8 @@ def test_every_update_counts_once_or_is_refused(
     assert all(each.late is None or each.late.staleness <= late for each in counted)
 
 
-def test_goals_are_judged_by_what_late_participants_measured_too() -> None:
-    """Not by their training, though nobody measured the round's own base (EXP-008)."""
+def test_stopping_criterion_uses_evaluations_from_stale_updates() -> None:
+    """Training metrics are not used, even if the round's base has no evaluation (EXP-008)."""
     run = Async(k_of_n=1, until={"accuracy": 0.9})
     run.arrive("a", 1)
     run.next_round()
@@ -387,8 +376,8 @@ def test_goals_are_judged_by_what_late_participants_measured_too() -> None:
     assert run.world.experiment("e").state is ExperimentStatus.COMPLETED
 
 
-def test_only_who_is_free_measures() -> None:
-    """And an update that comes meanwhile waits for the next round that trains (EXP-009)."""
+def test_only_idle_devices_evaluate() -> None:
+    """An update that arrives meanwhile is held for the next training round (EXP-009)."""
     run = Async(evaluate_every=1)
     run.arrive("a", 1)
     run.arrive("b", 1)
@@ -406,8 +395,7 @@ def test_only_who_is_free_measures() -> None:
     assert run.late() == [0, 1]
 
 
-def test_nobody_trains_on_from_a_version_that_was_ruined() -> None:
-    """Its step would lead from there, and the next round begins with a better version."""
+def test_straggler_training_on_a_rolled_back_version_is_cancelled() -> None:
     run = Async(k_of_n=1, on_worse="rollback")
     run.task("c", S.FAILED, 1)
     run.arrive("a", 1, evaluation={"accuracy": 0.9, "num_samples": 900})

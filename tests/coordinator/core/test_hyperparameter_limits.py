@@ -19,14 +19,14 @@ def nested(depth: int) -> Any:
 
 @pytest.mark.parametrize("depth", [60, 61, 63])
 def test_the_outcome_is_readable_at_any_depth(depth: int) -> None:
-    """It quotes the request one level deeper."""
+    """The outcome nests the request one level deeper."""
     world = World()
     world.open(k=1, hyperparams=nested(depth))
     world.arrive("a")
     assert ("at most 60 levels" in (world.outcome().message or "")) == (depth > 60)
 
 
-def test_a_client_does_not_send_the_request() -> None:
+def test_client_rejects_deeply_nested_hyperparameters() -> None:
     """The command, the SDK and the REST API all build requests here."""
     with pytest.raises(UsageError, match="at most 60 levels"):
         build_request(ExperimentStart, order(hyperparams=nested(61)).model_dump(mode="json"))

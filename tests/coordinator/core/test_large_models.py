@@ -31,7 +31,7 @@ def test_an_update_that_overflows_a_bf16_tensor_is_rejected() -> None:
 
 @pytest.mark.parametrize("is_downloading", [False, True])
 def test_closing_a_round_cancels_its_downloads(is_downloading: bool) -> None:
-    """They would take bandwidth from the next round (ROUND-042)."""
+    """The downloads would take bandwidth from the next round (ROUND-042)."""
     world = World()
     world.open(k=1)
     if is_downloading:
@@ -55,7 +55,10 @@ def test_a_large_model_is_not_resent_while_it_is_being_stored() -> None:
 
 @pytest.mark.parametrize(("size", "kept"), [(10**6, 3), (900 * 10**6, 2), (4 * 10**9, 1)])
 def test_files_of_finished_rounds_fit_the_disk_budget(size: int, kept: int) -> None:
-    """The oldest go first, and the last round's always stay (ROUND-025)."""
+    """The oldest files are deleted first, and the last round's files are always retained.
+
+    ROUND-025.
+    """
     world = world_with_model_of(size)
     world.open("r1", k=1)
     for round_id in ("r1", "r2", "r3"):
@@ -100,8 +103,8 @@ def test_a_slow_on_demand_download_is_not_started_again() -> None:
     assert len(world.of(FetchUpdate)) == 1
 
 
-def test_a_released_training_library_that_cannot_read_bf16_is_named() -> None:
-    """Its own error does not mention Roost."""
+def test_bf16_error_from_an_old_training_library_suggests_an_upgrade() -> None:
+    """The library's error does not mention Roost."""
     world = World()
     world.open(k=1)
     detail = "TypeError: data type 'bfloat16' not understood"

@@ -65,10 +65,7 @@ def points(world: World, experiment_id: str = "e") -> list[CurvePoint]:
 
 
 def test_a_curve_outlives_its_rounds() -> None:
-    """Those of later experiments push them out; the numbers stay (EXP-015).
-
-    Regression: of the curves of earlier experiments only a header was left.
-    """
+    """Regression: only a header remained of the curves of earlier experiments (EXP-015)."""
     world = lively(rounds=1, spools=1)
     run(world)
     run(world, "later", rounds=2)
@@ -81,8 +78,8 @@ def test_a_curve_outlives_its_rounds() -> None:
     assert found[-1].evaluation["accuracy"] == pytest.approx(0.03)
 
 
-def test_a_curve_leaves_the_broker_with_its_experiment() -> None:
-    """Not before, however long that runs (EXP-015)."""
+def test_curve_gets_a_broker_expiry_only_when_its_experiment_ends() -> None:
+    """EXP-015."""
     world = lively()
     run(world)
     told = [each for each in world.of(Publish) if "/curve/" in each.topic]
@@ -90,8 +87,10 @@ def test_a_curve_leaves_the_broker_with_its_experiment() -> None:
     assert told[-1].expiry_s == world.keep.expiry_s
 
 
-def test_a_long_curve_is_kept_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its beginning goes once there are too many (EXP-015)."""
+def test_long_curve_is_split_and_its_oldest_parts_are_dropped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """EXP-015."""
     for module in (topics, learning_curves):
         monkeypatch.setattr(module, "ROUNDS_PER_CURVE_PART", 2)
         monkeypatch.setattr(module, "MAX_CURVE_PARTS", 2)
@@ -101,8 +100,8 @@ def test_a_long_curve_is_kept_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     assert set(world.states.all("curve")) == {f"fl/experiments/e/curve/{n}" for n in (2, 3)}
 
 
-def test_rounds_of_an_earlier_version_are_saved_before_they_are_forgotten() -> None:
-    """It kept no curves (EXP-015)."""
+def test_missing_curve_is_backfilled_before_its_rounds_are_evicted() -> None:
+    """Earlier releases stored no curves (EXP-015)."""
     world = lively(rounds=4, spools=1)
     run(world)
     for topic in list(world.states.all("curve")):
@@ -113,8 +112,8 @@ def test_rounds_of_an_earlier_version_are_saved_before_they_are_forgotten() -> N
     assert points(world)[-1].evaluation["accuracy"] == pytest.approx(0.03)
 
 
-def test_a_curve_is_forgotten_with_its_experiment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The broker keeps both as long (EXP-015)."""
+def test_curve_is_evicted_with_its_experiment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """EXP-015."""
     monkeypatch.setattr(
         "roost.coordinator.core.experiment.event_handlers._MAX_FINISHED_EXPERIMENTS", 1
     )
@@ -124,8 +123,8 @@ def test_a_curve_is_forgotten_with_its_experiment(monkeypatch: pytest.MonkeyPatc
     assert set(world.states.all("curve")) == {"fl/experiments/second/curve/0"}
 
 
-def test_a_round_of_no_number_has_no_place_on_a_curve() -> None:
-    """Somebody may name a round like an experiment's."""
+def test_round_without_a_valid_number_is_excluded_from_the_curve() -> None:
+    """A manual round's id may resemble the id of an experiment's round."""
     world = lively(rounds=1, spools=1)
     run(world)
     for name in ("e:best", "e:0000", "r-1", "r-2"):

@@ -59,7 +59,7 @@ OWNER_LIMIT = (
         (100, [IMAGE], replace(CURRENT, output_mb=64), SHIPPED, "raise ROOST_OUTPUT_MAX_MB"),
     ],
 )
-def test_only_a_limit_that_is_bound_to_fail_is_a_problem(
+def test_limit_is_reported_only_if_the_model_certainly_cannot_fit(
     size_mb: int, images: list[str], device: DeviceLimits, limits: Limits | None, expected: str
 ) -> None:
     """The message names the limit and how to raise it (ROUND-125)."""
@@ -75,7 +75,7 @@ def test_only_a_limit_that_is_bound_to_fail_is_a_problem(
         (EvaluationStart, {}, (400, 400, 0)),
     ],
 )
-def test_compression_and_evaluation_need_less(
+def test_compression_and_evaluation_reduce_resource_needs(
     kind: type[RoundStart], fields: dict[str, str], expected: tuple[int, int, int]
 ) -> None:
     """The limits are those of the binding that launches the round's tasks (ROUND-125)."""
@@ -113,7 +113,10 @@ def test_secure_aggregation_needs_room_for_the_compact_encoding(
     disk_mb: int | None,
     expected: str | None,
 ) -> None:
-    """It has 4 bytes per parameter, and earlier releases write nothing else (ROUND-125)."""
+    """The encoding has 4 bytes per parameter and is the only one in earlier releases.
+
+    ROUND-125.
+    """
     usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": image, "k_of_n": 3}
     start = RoundStart.model_validate({**usual, "participants": tuple("abc"), "update_type": "sum"})
     parameters = parameter_bytes and size_mb * MIB // parameter_bytes
@@ -182,7 +185,7 @@ def test_free_disk_space_is_checked_only_before_a_devices_first_round() -> None:
 
 
 def test_an_experiment_with_at_least_waits_for_devices_that_fit() -> None:
-    """Its message says why the others are not ready (ROUND-126)."""
+    """The message explains why the other devices are not ready (ROUND-126)."""
     fleet = fleet_with_limited("b", "c", "d")
     fleet.begin(task_wasm_image=SCRIPT)
     assert "1 of 2 devices ready; the model needs at least 2,000 MiB of memory" in fleet.message

@@ -44,8 +44,8 @@ def adopt(world: World, number: int = 7, name: str = "global_model") -> list[Any
     return world.happen(ModelAdoptionRequested(world.now, Adopt(name=name, version=number)))
 
 
-def test_without_its_state_a_coordinator_starts_no_round() -> None:
-    """The outcome names both ways on, and nothing is published (MODEL-045)."""
+def test_round_fails_with_unknown_lineage_after_coordinator_state_loss() -> None:
+    """MODEL-045."""
     world = stateless()
     assert world.status().unadopted == ("global_model",)
     world.order(model_uri=V7)
@@ -64,8 +64,8 @@ def test_without_its_state_a_coordinator_starts_no_round() -> None:
     assert not world.of(PublishModel)
 
 
-def test_a_failed_round_of_an_old_id_makes_no_model_known() -> None:
-    """Whoever orders again what made a version did not make it here (MODEL-045)."""
+def test_reusing_an_old_round_id_does_not_adopt_the_model() -> None:
+    """MODEL-045."""
     world = stateless()
     world.order("r-7", model_uri="fl/models/global_model_v6")
     assert world.outcome("r-7").reason == "unknown_lineage"
@@ -75,8 +75,8 @@ def test_a_failed_round_of_an_old_id_makes_no_model_known() -> None:
     assert world.outcome("new").reason == "unknown_lineage"
 
 
-def test_a_start_before_the_first_index_waits_for_it() -> None:
-    """Then it is refused like any other (MODEL-045)."""
+def test_lineage_check_waits_for_the_first_index() -> None:
+    """MODEL-045."""
     world = stateless()
     early = World(versions=world.versions)
     early.order(model_uri=V7)
@@ -87,8 +87,8 @@ def test_a_start_before_the_first_index_waits_for_it() -> None:
     assert early.outcome().reason == "unknown_lineage"
 
 
-def test_an_adopted_model_goes_on_where_it_was() -> None:
-    """The next version is 8, its parent 7; version 7 stays what it was (MODEL-046)."""
+def test_adopted_model_continues_from_its_latest_version() -> None:
+    """MODEL-046."""
     world = stateless()
     before = world.versions[7]
     assert "model.adopted" in world.notes(adopt(world))
@@ -108,8 +108,8 @@ def test_an_adopted_model_goes_on_where_it_was() -> None:
         (7, "nobodys", "no such model"),
     ],
 )
-def test_only_what_the_index_lists_is_adopted(number: int, name: str, says: str) -> None:
-    """Whoever orders it must have seen it (MODEL-046)."""
+def test_only_the_latest_indexed_version_can_be_adopted(number: int, name: str, says: str) -> None:
+    """The requester must have seen the version being adopted (MODEL-046)."""
     world = stateless()
     adopt(world, number, name)
     assert world.status().refusals == {"unknown_version": 1}
@@ -117,8 +117,8 @@ def test_only_what_the_index_lists_is_adopted(number: int, name: str, says: str)
     assert world.status().unadopted == ("global_model",)
 
 
-def test_nothing_is_adopted_without_an_index() -> None:
-    """An old one may be wrong by now (MODEL-046)."""
+def test_adoption_is_rejected_without_a_current_index() -> None:
+    """MODEL-046."""
     world = stateless()
     world.disconnect()
     adopt(world)
@@ -126,9 +126,9 @@ def test_nothing_is_adopted_without_an_index() -> None:
 
 
 def test_requests_wait_for_the_index_after_a_connect() -> None:
-    """They also survive a restart meanwhile (MODEL-047).
+    """Regression: a request that overtook the index was rejected as `unknown_version`.
 
-    Regression: a request that overtook the retained index was rejected as `unknown_version`.
+    MODEL-047.
     """
     world = stateless()
     world.disconnect()
@@ -155,8 +155,8 @@ def test_a_request_is_rejected_if_no_index_arrives() -> None:
     assert "index has not arrived" in (world.status().last_refusal or "")
 
 
-def test_a_new_lineage_needs_nothing() -> None:
-    """Version 0 of a new model, beside the unknown one, just works (MODEL-045)."""
+def test_new_model_needs_no_adoption() -> None:
+    """MODEL-045."""
     world = stateless()
     lines = dict(world.current_index().models)
     lines["anew"] = ModelLine(latest=0, versions=(version(0, name="anew"),))
@@ -166,8 +166,8 @@ def test_a_new_lineage_needs_nothing() -> None:
     assert world.round().status is RoundStatus.OPEN
 
 
-def test_a_model_that_was_seen_at_version_0_is_known_for_ever() -> None:
-    """Its later versions are this coordinator's, whoever published them (MODEL-045)."""
+def test_model_seen_at_version_0_needs_no_adoption_for_later_versions() -> None:
+    """MODEL-045."""
     world = World()
     world.connect()
     world.see("a", "b", "c")
@@ -179,8 +179,8 @@ def test_a_model_that_was_seen_at_version_0_is_known_for_ever() -> None:
 
 
 @pytest.mark.parametrize("rounds", [1, 100])
-def test_a_model_with_a_version_made_here_is_known(rounds: int) -> None:
-    """As a coordinator of before this rule has it in its state, in full or as an id (MODEL-045)."""
+def test_model_trained_by_this_coordinator_needs_no_lineage_record(rounds: int) -> None:
+    """State from earlier releases has rounds or round ids, but no lineage records (MODEL-045)."""
     world = World(keep=RetentionLimits(rounds=rounds))
     world.open("r-1", k=1)
     world.arrive("a", "r-1")
@@ -193,7 +193,7 @@ def test_a_model_with_a_version_made_here_is_known(rounds: int) -> None:
 
 
 def test_a_rollback_of_an_unknown_lineage_is_refused() -> None:
-    """It would number a version (MODEL-045)."""
+    """A rollback would assign a new version number (MODEL-045)."""
     world = stateless()
     world.happen(RollbackRequested(world.now, Rollback(version=3)))
     assert world.status().refusals == {"unknown_lineage": 1}
@@ -204,7 +204,7 @@ def test_a_rollback_of_an_unknown_lineage_is_refused() -> None:
 
 
 def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> None:
-    """And says so (MODEL-045)."""
+    """MODEL-045."""
     world = stateless()
     order = ExperimentStart(
         experiment_id="e",
@@ -225,8 +225,8 @@ def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> Non
     assert world.experiment("e").message == f"round e:0001: failed, unknown_lineage: {why}"
 
 
-def test_what_was_set_aside_is_shown() -> None:
-    """Among the refusals that belong to no round (WIRE-030)."""
+def test_dead_lettered_message_is_reported_in_the_coordinator_state() -> None:
+    """WIRE-030."""
     world = World()
     world.happen(DeadLettered(world.now, "topic=fml/updates: KeyError()"))
     assert world.status().refusals == {"set_aside": 1}

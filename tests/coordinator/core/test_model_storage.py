@@ -34,7 +34,7 @@ def fleet(released: str, size: int = 2_000_000) -> World:
         ("b", 1_000_000, BASE, ()),
     ],
 )
-def test_a_round_lists_the_model_that_its_released_devices_fetch(
+def test_round_retains_the_model_for_devices_on_an_older_release(
     released: str, size: int, model_uri: str, expected: tuple[str, ...]
 ) -> None:
     """Only invited devices count, and only models that are not inline (MODEL-062)."""
@@ -43,8 +43,8 @@ def test_a_round_lists_the_model_that_its_released_devices_fetch(
     assert world.state().retain_models == expected
 
 
-def test_a_released_reserve_counts_once_it_is_called() -> None:
-    """Until then, the broker holds nothing for it (MODEL-062)."""
+def test_model_is_retained_for_an_older_release_reserve_only_once_invited() -> None:
+    """MODEL-062."""
     world = fleet("x")
     world.order("r", "abc", 3, reserve=("x",))
     assert world.state().retain_models == ()

@@ -52,8 +52,8 @@ def lively() -> World:
     return world
 
 
-def test_a_training_that_ruins_the_model_is_told_at_once() -> None:
-    """With the version to go back to; what follows a good round is no warning (ROUND-060)."""
+def test_degraded_training_is_reported_with_the_rollback_version() -> None:
+    """ROUND-060."""
     world = lively()
     run(world, "r1", GOOD, {"accuracy": 0.1, "loss": 2.3})
     assert (world.outcome("r1").worse_than, world.outcome("r1").message) == (None, None)
@@ -110,8 +110,8 @@ def test_an_earlier_outcome_beyond_the_limits_for_input_is_still_read() -> None:
     assert "earlier results do not include b," in (world.outcome("r2").message or "")
 
 
-def test_whose_data_ruins_the_model_is_named() -> None:
-    """Such as one device with grams where all others have kilograms (ROUND-060)."""
+def test_warning_names_the_device_with_outlying_loss() -> None:
+    """For example, one device records grams while the others record kilograms (ROUND-060)."""
     world = lively()
     run(world, "r1", GOOD)
     world.order("r2", ("a", "b"), 2, model_uri=world.versions[-1].topic)
@@ -120,14 +120,14 @@ def test_whose_data_ruins_the_model_is_named() -> None:
     assert "4e+10 on b, against a median of 0.03" in (world.outcome("r2").message or "")
 
 
-def test_a_pushed_classifier_that_is_ruined_by_its_first_round() -> None:
+def test_pushed_classifier_degraded_by_its_first_round_is_flagged() -> None:
     """It has no training metrics, so its evaluation is the baseline (ROUND-060)."""
     world = lively()
     run(world, "r1", BAD, GOOD)
     assert world.outcome("r1").worse_than == 0
 
 
-def test_a_pushed_regression_model_that_is_ruined_by_its_first_round() -> None:
+def test_pushed_regression_model_degraded_by_its_first_round_is_flagged() -> None:
     """Its first round warns, and the next evaluation confirms the damage (ROUND-060)."""
     world = lively()
     run(world, "r1", {"loss": 4e10}, {"loss": 0.03})
@@ -145,8 +145,8 @@ def test_a_training_loss_above_the_held_out_loss_rolls_nothing_back() -> None:
     assert len(world.versions) == 4
 
 
-def test_a_mean_that_is_worse_than_its_parts_is_told_by_the_next_round() -> None:
-    """The trainings went well, but what they made does not (ROUND-060)."""
+def test_degraded_aggregate_is_reported_by_the_next_round() -> None:
+    """ROUND-060."""
     world = lively()
     run(world, "r1", GOOD, {"accuracy": 0.1})
     run(world, "r2", GOOD, GOOD)
@@ -159,11 +159,8 @@ def test_a_mean_that_is_worse_than_its_parts_is_told_by_the_next_round() -> None
     assert world.outcome("r4").worse_than is None, "it got better by itself"
 
 
-def test_what_others_measured_says_nothing_of_a_model() -> None:
-    """They have other data, of which the model may know less (ROUND-060).
-
-    Regression: with devices drawn anew for each round, every few rounds were called a ruin.
-    """
+def test_evaluations_from_different_devices_are_not_compared() -> None:
+    """Regression: client sampling caused a false warning every few rounds (ROUND-060)."""
     world = lively()
     run(world, "r1", GOOD, {"accuracy": 0.1})
     run(world, "r2", GOOD, GOOD)
@@ -171,8 +168,8 @@ def test_what_others_measured_says_nothing_of_a_model() -> None:
     assert world.outcome("r3").worse_than is None
 
 
-def test_who_asked_for_it_gets_the_good_version_back() -> None:
-    """As a new version with the old content, as any rollback makes it (ROUND-061)."""
+def test_on_worse_rollback_restores_the_good_version() -> None:
+    """ROUND-061."""
     world = lively()
     run(world, "r1", GOOD)
     run(world, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
@@ -186,8 +183,8 @@ def test_who_asked_for_it_gets_the_good_version_back() -> None:
     assert world.outcome("r3").worse_than is None
 
 
-def test_an_experiment_goes_on_from_the_good_version() -> None:
-    """Not from the one that its round ruined (ROUND-061)."""
+def test_experiment_continues_from_the_good_version_after_a_rollback() -> None:
+    """ROUND-061."""
     world = lively()
     run(world, "r1", GOOD)
     order = {"model_uri": world.versions[-1].topic, "on_worse": OnWorse.ROLL_BACK}
@@ -198,8 +195,8 @@ def test_an_experiment_goes_on_from_the_good_version() -> None:
     assert third.model_uri == world.round(second.round_id).model_topic
 
 
-def test_a_newer_version_of_others_is_not_rolled_back() -> None:
-    """It was not this round that made it (ROUND-061)."""
+def test_newer_version_from_another_publisher_is_not_rolled_back() -> None:
+    """ROUND-061."""
     world = lively()
     run(world, "r1", GOOD)
     world.server_away = True
@@ -212,7 +209,7 @@ def test_a_newer_version_of_others_is_not_rolled_back() -> None:
 
 
 def test_a_base_that_is_not_listed_any_more_is_not_compared() -> None:
-    """There is nothing to go back to."""
+    """There is no version to roll back to."""
     world = lively()
     world.server_away = True
     run(world, "r1", BAD, GOOD)
@@ -240,18 +237,20 @@ def test_a_base_that_is_not_listed_any_more_is_not_compared() -> None:
         ({}, {"accuracy": 0.1}, 300, False),
     ],
 )
-def test_what_much_worse_means(before: Any, now: Any, count: int, is_worse: bool) -> None:
-    """Accuracy halved or down by 0.3, not by chance; or ten times the loss (ROUND-060).
+def test_degradation_is_a_significant_accuracy_drop_or_tenfold_loss(
+    before: Any, now: Any, count: int, is_worse: bool
+) -> None:
+    """Accuracy must halve or drop by 0.3; loss covers models with no accuracy to lose.
 
-    Regression: a first round with a far too high learning rate went unseen, since a model that
-    guesses has no accuracy to lose.
+    ROUND-060.
     """
     assert (describe_degradation(before, now, count) is not None) == is_worse
 
 
 @given(st.floats(), st.floats(), st.integers(0, 10**9))
-def test_any_accuracy_can_be_compared(before: float, now: float, count: int) -> None:
-    """Whatever a guest calls by that name; one that grows is never worse."""
+def test_accuracy_on_any_scale_is_flagged_only_for_a_large_drop(
+    before: float, now: float, count: int
+) -> None:
     said = describe_degradation({"accuracy": before}, {"accuracy": now}, count)
     assert said is None or not now >= before - min(ACCURACY_DROP_THRESHOLD, before / 2)
 

@@ -71,8 +71,7 @@ def measure(world: World, round_id: str, hyperparams: Any = NOISE, **more: Any) 
     )
 
 
-def test_a_version_counts_its_ancestors_and_no_others() -> None:
-    """Also over a restart (DP-010)."""
+def test_version_privacy_spend_includes_only_its_ancestors() -> None:
     world = lively()
     assert train(world, "r1") == rounds(1)
     world.restart()
@@ -84,8 +83,7 @@ def test_a_version_counts_its_ancestors_and_no_others() -> None:
     assert 0 < rounds(1).epsilon < rounds(2).epsilon < 2 * rounds(1).epsilon
 
 
-def test_what_once_learned_without_noise_has_no_epsilon() -> None:
-    """Nor has anything that is made of it (DP-011)."""
+def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
     world = lively()
     train(world, "r1")
     assert train(world, "plain", hyperparams={}) is None
@@ -96,8 +94,7 @@ def test_what_once_learned_without_noise_has_no_epsilon() -> None:
     assert train(world, "r4") == rounds(2)
 
 
-def test_rounds_that_fail_or_measure_are_counted_by_the_next_version() -> None:
-    """And by that one alone (DP-012)."""
+def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> None:
     world = lively()
     order(world, "fails")
     world.pass_time(61)
@@ -117,7 +114,6 @@ def test_rounds_that_fail_or_measure_are_counted_by_the_next_version() -> None:
 
 
 def test_a_round_that_was_never_launched_costs_nothing() -> None:
-    """No device heard of it (DP-012)."""
     world = lively()
     order(world, "r")
     world.happen(RoundStartsRejected(world.now, {world.round().start_sha256: "no such field"}))
@@ -125,8 +121,7 @@ def test_a_round_that_was_never_launched_costs_nothing() -> None:
     assert train(world, "r1") == rounds(1)
 
 
-def test_what_is_rolled_back_stays_spent() -> None:
-    """For the experiment that goes on, and in the copy of the better version (DP-012)."""
+def test_rollback_does_not_refund_privacy_spend() -> None:
     world = lively()
     more = {"hyperparams": NOISE, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
     made = begin(world, **more)
@@ -141,8 +136,8 @@ def test_what_is_rolled_back_stays_spent() -> None:
     assert [each.privacy for each in curve.points] == [rounds(n) for n in (1, 2, 3, 4)]
 
 
-def test_a_late_update_is_counted_with_the_round_that_ordered_it() -> None:
-    """Every round counts for every device, whoever answered (DP-010)."""
+def test_stale_update_is_charged_to_its_original_round() -> None:
+    """Every round is charged for every device, regardless of which devices responded."""
     world = lively()
     (first,) = deliver(world, begin(world, hyperparams=NOISE, max_staleness=2))
     deliver(world, answer(world, first.round_id, "a"))
@@ -152,8 +147,10 @@ def test_a_late_update_is_counted_with_the_round_that_ordered_it() -> None:
 
 
 @pytest.mark.parametrize(("test_on", "has_noise"), [("b", True), ("c", False)])
-def test_a_test_set_has_noise_if_it_is_trained_on(test_on: str, *, has_noise: bool) -> None:
-    """Rows that only test are promised nothing (DP-013)."""
+def test_test_device_adds_noise_only_if_also_a_participant(
+    test_on: str, *, has_noise: bool
+) -> None:
+    """Test-only rows have no privacy guarantee."""
     world = lively()
     (first,) = deliver(world, begin(world, hyperparams=NOISE, test_on=test_on))
     made = answer(world, first.round_id)
@@ -161,8 +158,7 @@ def test_a_test_set_has_noise_if_it_is_trained_on(test_on: str, *, has_noise: bo
     assert EvaluationStart.decode(sent.payload).hyperparams == (NOISE if has_noise else {})
 
 
-def test_what_lacks_the_mark_does_not_count() -> None:
-    """Neither an update nor a measurement (DP-007)."""
+def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
     world = lively()
     order(world, "r")
     world.arrive("a", is_private=False)
@@ -185,7 +181,7 @@ def test_what_lacks_the_mark_does_not_count() -> None:
         (False, 0, "not_private"),
     ],
 )
-def test_a_sum_has_the_mark_by_its_length(
+def test_secure_sum_is_marked_private_by_an_extra_value(
     numbers: int, reason: str | None, *, trains: bool
 ) -> None:
     """The base model has two parameters (DP-007)."""
@@ -201,8 +197,7 @@ def test_a_sum_has_the_mark_by_its_length(
     assert (world.outcome().reason, world.outcome().privacy) == (reason, rounds(1))
 
 
-def test_a_count_of_rows_says_nothing_of_the_model() -> None:
-    """So it does not become the version's test (DP-006)."""
+def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
     world = lively()
     measure(world, "rows", {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}, measure_on=MeasureOn.ALL)
     world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
@@ -224,8 +219,10 @@ def test_a_count_of_rows_says_nothing_of_the_model() -> None:
         ({"update_type": "topk:0.05"}, "differential privacy with top-k"),
     ],
 )
-def test_orders_that_cannot_be_counted_are_refused(more: dict[str, Any], words: str) -> None:
-    """By name (DP-008, COMPAT-001)."""
+def test_request_without_a_computable_privacy_cost_is_rejected(
+    more: dict[str, Any], words: str
+) -> None:
+    """COMPAT-001."""
     world = lively()
     order(world, "r", **more)
     assert world.outcome().reason == "bad_policy"
@@ -274,7 +271,7 @@ def test_a_fresh_run_counts_from_zero(earlier, version):
 
 @pytest.mark.parametrize(("reason", "evaluates"), [("data_refused", False), ("exit_code", True)])
 def test_no_final_evaluation_is_charged_after_every_device_refused(reason, evaluates):
-    """As when a restored server repeats a secure sum (SUM-054)."""
+    """This happens when a restored server repeats a secure sum (SUM-054)."""
     world = lively()
     deliver(world, begin(world, hyperparams=NOISE))
     deliver(world, answer(world, "e:0001", evaluation=GOOD))

@@ -108,10 +108,10 @@ def finish(world: World) -> None:
 
 @given(POLICIES, HISTORIES, st.booleans())
 @examples(100)
-def test_only_the_invited_count_and_each_once(
+def test_only_invited_devices_are_aggregated_and_at_most_once(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """The world's invariants hold after each event (ROUND-011), and one average is made at most."""
+    """ROUND-011."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -128,10 +128,10 @@ def test_only_the_invited_count_and_each_once(
 
 @given(POLICIES, HISTORIES, st.booleans())
 @examples(60)
-def test_every_round_ends_and_says_so_once(
+def test_every_round_finishes_with_a_single_unchanging_outcome(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """No history leaves a round hanging, and an outcome never changes (ROUND-017, ROUND-031)."""
+    """ROUND-017, ROUND-031."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -154,7 +154,7 @@ def test_every_round_ends_and_says_so_once(
 def test_every_update_is_accepted_or_refused_with_a_reason(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """Nothing is lost in between, and every refused file is dropped (ROUND-012)."""
+    """ROUND-012."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -167,8 +167,8 @@ def test_every_update_is_accepted_or_refused_with_a_reason(
 
 
 @given(st.permutations(INVITED), st.integers(2, 4))
-def test_the_order_of_arrival_does_not_matter(order: list[str], k: int) -> None:
-    """The same participants are averaged in the same order (ROUND-020)."""
+def test_aggregation_order_is_independent_of_arrival_order(order: list[str], k: int) -> None:
+    """ROUND-020."""
     senders = [each for each in order if each in INVITED[:k]]
     world = World()
     world.open("r", INVITED, k)
@@ -181,8 +181,8 @@ def test_the_order_of_arrival_does_not_matter(order: list[str], k: int) -> None:
 
 @given(HISTORIES, HISTORIES)
 @examples(40)
-def test_two_rounds_at_once_do_not_touch_each_other(one: list[Any], two: list[Any]) -> None:
-    """Versions stay monotonic and name the base as their parent (ROUND-035)."""
+def test_concurrent_rounds_are_independent(one: list[Any], two: list[Any]) -> None:
+    """ROUND-035."""
     world = World()
     world.open("r", INVITED, 2)
     world.order("s", INVITED, 2)

@@ -21,8 +21,8 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
     return [each for each in effects if isinstance(each, Publish) and each.topic == topic]
 
 
-def test_a_round_from_start_to_complete() -> None:
-    """Two of three: averaged, numbered, listed, told (ROUND-015, ROUND-031, ROUND-030)."""
+def test_round_with_quorum_aggregates_publishes_and_completes() -> None:
+    """ROUND-015, ROUND-031, ROUND-030."""
     world = World()
     world.open(k=2)
     assert world.state().state is RoundStatus.OPEN
@@ -45,8 +45,8 @@ def test_a_round_from_start_to_complete() -> None:
     assert DropOutgoing("r") in world.effects
 
 
-def test_metrics_are_averaged_with_the_same_weights() -> None:
-    """Each over those who reported it (ROUND-021)."""
+def test_metrics_are_sample_weighted_over_the_reporting_devices() -> None:
+    """ROUND-021."""
     world = World()
     world.open(k=2)
     one, two = world.arrival("a"), world.arrival("b")
@@ -55,8 +55,8 @@ def test_metrics_are_averaged_with_the_same_weights() -> None:
     assert world.outcome().metrics == {"loss": 1.75, "own": 5.0}
 
 
-def test_metrics_of_many_names_do_not_hold_up_a_model() -> None:
-    """A model's label has room for 64: those stand that weigh most (ROUND-021)."""
+def test_only_the_64_most_heavily_weighted_metrics_are_published() -> None:
+    """A model label holds at most 64 metrics (ROUND-021)."""
     world = World()
     world.open(k=2)
     one, two = world.arrival("a"), world.arrival("b")
@@ -70,8 +70,8 @@ def test_metrics_of_many_names_do_not_hold_up_a_model() -> None:
     assert ModelLabel(metrics=dict(sent.metrics)).metrics == kept
 
 
-def test_complete_waits_for_an_index_of_this_connection() -> None:
-    """An index with another digest, or of an earlier connection, does not count (ROUND-031)."""
+def test_completion_waits_for_a_matching_index_on_the_current_connection() -> None:
+    """ROUND-031."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -90,8 +90,8 @@ def test_complete_waits_for_an_index_of_this_connection() -> None:
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
-def test_a_model_server_may_be_away_for_a_day() -> None:
-    """Regression: after a thousand tries the next wait was no number any more (MODEL-037)."""
+def test_round_completes_after_a_day_long_model_server_outage() -> None:
+    """Regression: the backoff delay overflowed after a thousand retries (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -101,8 +101,8 @@ def test_a_model_server_may_be_away_for_a_day() -> None:
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
-def test_a_model_is_sent_again_until_it_is_listed() -> None:
-    """After 2, 4, 8, 16 and then every 30 s (MODEL-037)."""
+def test_model_is_resent_with_backoff_until_indexed() -> None:
+    """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -120,8 +120,8 @@ def test_a_model_is_sent_again_until_it_is_listed() -> None:
     assert (world.outcome().model_version, world.outcome().message) == (1, None)
 
 
-def test_without_an_index_nothing_is_sent() -> None:
-    """The number is the next one of the present connection's index (MODEL-037)."""
+def test_model_is_not_published_without_a_current_index() -> None:
+    """The version number comes from the current connection's index (MODEL-037)."""
     world = World()
     world.open(k=1)
     world.answers = False
@@ -139,8 +139,8 @@ def test_without_an_index_nothing_is_sent() -> None:
     assert [each.version for each in world.of(PublishModel)] == [1]
 
 
-def test_news_before_the_index_do_not_put_the_next_sending_off() -> None:
-    """A broker that forgot the model tells of tasks first, then the index comes (MODEL-037)."""
+def test_task_events_before_the_index_do_not_delay_the_model_resend() -> None:
+    """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -153,8 +153,8 @@ def test_news_before_the_index_do_not_put_the_next_sending_off() -> None:
     assert len(world.of(PublishModel)) == 2
 
 
-def test_what_should_have_been_sent_without_an_index_is_sent_with_the_next_one() -> None:
-    """However long the broker was away (MODEL-037)."""
+def test_overdue_model_resend_happens_when_the_index_arrives() -> None:
+    """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -166,7 +166,7 @@ def test_what_should_have_been_sent_without_an_index_is_sent_with_the_next_one()
     assert [each.version for each in world.of(PublishModel)] == [1, 1]
 
 
-def test_a_number_that_another_took_is_replaced_by_the_next() -> None:
+def test_taken_version_number_is_replaced_by_the_next() -> None:
     """Versions stay monotonic, and one round makes one version (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
@@ -179,8 +179,8 @@ def test_a_number_that_another_took_is_replaced_by_the_next() -> None:
     assert (world.outcome().model_version, len(world.versions)) == (2, 3)
 
 
-def test_two_rounds_publish_under_different_numbers() -> None:
-    """The second does not take the number that the first was sent with (ROUND-035)."""
+def test_concurrent_rounds_publish_distinct_version_numbers() -> None:
+    """ROUND-035."""
     world = World(server_away=True)
     world.open("r", k=1)
     world.order("s", ("a", "b"), 1)
@@ -195,8 +195,7 @@ def test_two_rounds_publish_under_different_numbers() -> None:
     assert [world.outcome(each).model_version for each in "rs"] == [1, 2]
 
 
-def test_an_average_that_is_not_known_yet_is_not_tidied_away() -> None:
-    """Another round's end must leave the models of those that aggregate alone."""
+def test_models_are_not_cleaned_up_while_another_round_aggregates() -> None:
     world = World()
     world.open("r", k=1)
     world.order("s", ("a", "b"), 1)
@@ -212,8 +211,8 @@ def test_an_average_that_is_not_known_yet_is_not_tidied_away() -> None:
     assert "ab" * 32 in models
 
 
-def test_the_states_of_open_rounds_do_not_expire() -> None:
-    """Those of ended ones do (ROUND-034)."""
+def test_round_state_expires_only_after_the_round_finishes() -> None:
+    """ROUND-034."""
     world = World(keep=RetentionLimits(expiry_s=77.0))
     made = world.open(k=1)
     assert {each.expiry_s for each in published(made, "fl/rounds/r/state")} == {None}
@@ -222,8 +221,7 @@ def test_the_states_of_open_rounds_do_not_expire() -> None:
     assert published(made, "fl/rounds/r/complete")[-1].expiry_s == 77.0
 
 
-def test_the_coordinators_state_names_what_runs() -> None:
-    """And nothing that has ended."""
+def test_coordinator_state_lists_only_open_rounds() -> None:
     world = World()
     assert world.status().open_rounds == ()
     world.open(k=1)
@@ -232,8 +230,8 @@ def test_the_coordinators_state_names_what_runs() -> None:
     assert world.status().open_rounds == ()
 
 
-def test_a_round_may_last_a_week_to_publish() -> None:
-    """The outcome's duration is bounded, so that it can be told at all."""
+def test_outcome_duration_is_capped_at_a_week() -> None:
+    """An outcome with a longer duration could not be published."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -244,8 +242,8 @@ def test_a_round_may_last_a_week_to_publish() -> None:
 
 
 @pytest.mark.parametrize("old", ["initial", "r-7"])
-def test_a_round_whose_id_made_a_version_before_fails_at_once(old: str) -> None:
-    """It could never be published: one publish_id becomes one version (MODEL-031, ROUND-003)."""
+def test_round_id_that_already_produced_a_version_fails_as_reused(old: str) -> None:
+    """A publish_id can become only one version (MODEL-031, ROUND-003)."""
     world = World()
     world.versions.append(version(1, "cd" * 32, "r-7"))
     world.connect()
@@ -259,8 +257,8 @@ def test_a_round_whose_id_made_a_version_before_fails_at_once(old: str) -> None:
     assert f"'{old}' already produced fl/models/global_model_v" in str(world.outcome(old).message)
 
 
-def test_a_model_that_cannot_be_sent_does_not_hold_up_others() -> None:
-    """Its file may be lost; the number that it was to have is not kept for ever (ROUND-035)."""
+def test_unpublishable_model_does_not_block_other_rounds() -> None:
+    """The model file may be lost, so its version number is eventually released (ROUND-035)."""
     world = World(server_away=True)
     world.open("lost", k=1)
     world.arrive("a", "lost")

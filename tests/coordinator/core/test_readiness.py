@@ -17,8 +17,8 @@ BLOB = {"task_wasm_image": f"blob:operator/{'a' * 64}"}
 SUM: dict[str, Any] = {"update_type": "sum", "at_least": 3}
 
 
-def test_who_comes_takes_part_and_who_left_is_not_asked() -> None:
-    """Each round is for those who are there when it begins (RULE-001)."""
+def test_each_round_invites_the_devices_online_at_its_start() -> None:
+    """RULE-001."""
     fleet = Fleet().wake("a", "b")
     fleet.begin()
     assert fleet.experiment("e").waits is False
@@ -32,8 +32,8 @@ def test_who_comes_takes_part_and_who_left_is_not_asked() -> None:
     assert fleet.experiment("e").state is ExperimentStatus.COMPLETED
 
 
-def test_the_rule_may_be_labels_or_names() -> None:
-    """The device with the test set never trains by a rule (RULE-001)."""
+def test_devices_are_selected_by_labels_or_names() -> None:
+    """A selector never picks the test device for training (RULE-001)."""
     fleet = Fleet().wake("a", "b", "lab", labels={"room": "attic"})
     fleet.come("c")
     fleet.begin(among={"labels": {"room": "attic"}}, test_on="lab")
@@ -66,10 +66,10 @@ def test_the_rule_may_be_labels_or_names() -> None:
         ({"choose": "fair"}, {}, {"hot": True}, "too hot or battery below 20%"),
     ],
 )
-def test_it_waits_and_says_for_what(
+def test_experiment_waits_for_enough_ready_devices_and_reports_why(
     order: dict[str, Any], card: dict[str, Any], power: dict[str, bool], why: str
 ) -> None:
-    """Until enough are ready; a task of its own keeps nobody busy (RULE-002, RULE-003)."""
+    """The experiment's own tasks do not make a device busy (RULE-002, RULE-003)."""
     fit: dict[str, Any] = {"mounts": ("train",), "runtimes": ("sums",), "task_prefixes": {"e"}}
     fleet = Fleet().wake("a", "b", "gone", **fit)
     fleet.leave("gone")
@@ -87,16 +87,16 @@ def test_it_waits_and_says_for_what(
     assert (fleet.asked("e:0001"), fleet.message) == ("abc", "")
 
 
-def test_battery_and_load_matter_only_where_the_order_says() -> None:
-    """Else a device works as it would for any task (RULE-002)."""
+def test_battery_and_load_are_ignored_by_default() -> None:
+    """RULE-002."""
     fleet = Fleet().wake("a", "b", task_prefixes=frozenset({"backup"}))
     fleet.feel("a", unplugged=True, busy=True, low=True)
     fleet.begin()
     assert fleet.asked("e:0001") == "ab"
 
 
-def test_a_coordinator_that_was_killed_hears_everybody_first() -> None:
-    """Else the first presences would make a round, before telemetry has come (RULE-003)."""
+def test_restarted_coordinator_waits_for_all_device_states() -> None:
+    """Otherwise the first presences would start a round before telemetry arrives (RULE-003)."""
     fleet = Fleet().wake("a")
     fleet.begin(on_power=True)
     fleet.pass_time(4.0)
@@ -110,8 +110,8 @@ def test_a_coordinator_that_was_killed_hears_everybody_first() -> None:
     assert fleet.asked("e:0001") == "bc"
 
 
-def test_waiting_is_no_time_of_a_round() -> None:
-    """Nobody knows how long it lasts, nor does it slow what comes (RULE-003)."""
+def test_waiting_time_is_excluded_from_the_remaining_time_estimate() -> None:
+    """RULE-003."""
     fleet = Fleet().wake("a", "b")
     fleet.begin(rounds=4)
     fleet.leave("b")
@@ -127,8 +127,8 @@ def test_waiting_is_no_time_of_a_round() -> None:
     assert fleet.experiment("e").time_left_s == 10.0
 
 
-def test_a_stop_or_its_time_ends_the_waiting() -> None:
-    """At once (RULE-003)."""
+def test_stop_or_time_limit_ends_a_waiting_experiment() -> None:
+    """RULE-003."""
     fleet = Fleet().wake("a")
     fleet.begin()
     fleet.happen(ExperimentStopRequested(fleet.now, "e", "enough"))
@@ -145,8 +145,8 @@ def test_a_stop_or_its_time_ends_the_waiting() -> None:
         assert fleet.message.startswith("reached the time limit of 60 s while waiting with 1 of 2")
 
 
-def test_some_of_those_who_are_ready_are_invited() -> None:
-    """By lot or in turn; k and at_least may be less or more than these (RULE-004)."""
+def test_participants_are_sampled_from_the_ready_devices() -> None:
+    """RULE-004."""
     fleet = Fleet().wake(*"abcd")
     fleet.begin(at_least=4, participants_per_round=2, k_of_n=2, choose="fair")
     fleet.train("e:0001")
@@ -156,8 +156,8 @@ def test_some_of_those_who_are_ready_are_invited() -> None:
     assert (len(drawn.asked("e:0001")), drawn.starts["e:0001"].k_of_n) == (3, 1)
 
 
-def test_who_still_trains_counts_as_ready_but_is_not_asked_again() -> None:
-    """With late updates; if only such are left, the experiment waits (RULE-004)."""
+def test_straggler_counts_as_ready_but_is_not_reinvited() -> None:
+    """The experiment waits if only stragglers remain (RULE-004)."""
     fleet = Fleet().wake(*"abc")
     fleet.begin(at_least=3, k_of_n=1, max_staleness=2)
     fleet.train("e:0001", "a")
@@ -171,8 +171,8 @@ def test_who_still_trains_counts_as_ready_but_is_not_asked_again() -> None:
     assert (fleet.asked("e:0003"), fleet.outcome("e:0003").staleness) == ("d", {"b": 2})
 
 
-def test_all_who_were_ready_measure() -> None:
-    """Not only those who were drawn, and nobody waits for one that has left (RULE-004)."""
+def test_all_ready_devices_are_invited_to_evaluate() -> None:
+    """The evaluation does not wait for a device that went offline (RULE-004)."""
     fleet = Fleet().wake(*"abc")
     fleet.begin(participants_per_round=2, k_of_n=2, evaluate_every=1)
     fleet.leave("c")
@@ -185,8 +185,8 @@ def test_all_who_were_ready_measure() -> None:
     assert fleet.asked("e:0002") == "ab"
 
 
-def test_who_leaves_a_round_does_not_hold_it_up() -> None:
-    """After a while: a proplet that only starts again goes on (RULE-005)."""
+def test_offline_device_is_dropped_after_a_grace_period() -> None:
+    """A proplet that only restarts stays in the round (RULE-005)."""
     fleet = Fleet().wake(*"abcd")
     fleet.begin()
     fleet.train("e:0001", "a", "b")
@@ -203,8 +203,8 @@ def test_who_leaves_a_round_does_not_hold_it_up() -> None:
     assert (outcome.updates, outcome.verdicts["d"].partition(":")[0]) == (3, "left")
 
 
-def test_a_round_waits_for_one_that_left_if_it_needs_it() -> None:
-    """And fails at its deadline, like any round with too few updates (RULE-005)."""
+def test_round_waits_until_timeout_for_a_required_offline_device() -> None:
+    """RULE-005."""
     fleet = Fleet().wake(*"ab")
     fleet.begin(timeout_s=100.0)
     fleet.train("e:0001", "a")
@@ -215,8 +215,8 @@ def test_a_round_waits_for_one_that_left_if_it_needs_it() -> None:
     assert fleet.experiment("e").state is ExperimentStatus.FAILED
 
 
-def test_a_drained_device_is_waited_for_only_if_it_has_begun() -> None:
-    """It finishes what it has, and begins nothing (RULE-005)."""
+def test_draining_device_is_awaited_only_if_its_task_is_running() -> None:
+    """RULE-005."""
     fleet = Fleet().wake(*"abcd")
     fleet.begin()
     fleet.task("c", TaskStatus.RUNNING, "e:0001")
@@ -225,8 +225,8 @@ def test_a_drained_device_is_waited_for_only_if_it_has_begun() -> None:
     assert list(fleet.state("e:0001").failed) == ["d"]
 
 
-def test_a_newcomer_that_fails_ends_no_experiment() -> None:
-    """Nor is one invited again that an operator gave up meanwhile (RULE-005)."""
+def test_failed_device_does_not_end_the_experiment() -> None:
+    """A device that an operator removed is not invited again (RULE-005)."""
     fleet = Fleet().wake(*"abc")
     fleet.begin()
     fleet.task("c", TaskStatus.FAILED, "e:0001", "exit_code")
@@ -236,8 +236,8 @@ def test_a_newcomer_that_fails_ends_no_experiment() -> None:
     assert fleet.asked("e:0002") == "ab"
 
 
-def test_a_sum_closes_without_one_that_left() -> None:
-    """Its task is cancelled, unless it has handed in (RULE-005)."""
+def test_secure_sum_cancels_only_unfinished_tasks_of_offline_devices() -> None:
+    """RULE-005."""
     fleet = Fleet().wake(*"abcde", runtimes=("sums",))
     fleet.begin(**SUM)
     fleet.task("d", TaskStatus.SUCCEEDED, "e:0001")
@@ -266,8 +266,8 @@ def test_a_sum_closes_without_one_that_left() -> None:
         ({"zone": "UTC"}, "set cron too"),
     ],
 )
-def test_a_rule_that_cannot_be_kept_is_refused(order: dict[str, Any], why: str) -> None:
-    """Before anything waits (RULE-006)."""
+def test_invalid_readiness_options_fail_the_experiment(order: dict[str, Any], why: str) -> None:
+    """RULE-006."""
     fleet = Fleet().wake("a", "b")
     fleet.begin(**order)
     assert fleet.experiment("e").state is ExperimentStatus.FAILED
@@ -277,7 +277,7 @@ def test_a_rule_that_cannot_be_kept_is_refused(order: dict[str, Any], why: str) 
 @pytest.mark.parametrize(
     ("who", "fix"), [("a", "add 2 devices"), ("ab", "add a device"), ("abc", "raise k_of_n to 3")]
 )
-def test_secure_aggregation_with_too_few_devices(who: str, fix: str) -> None:
+def test_secure_aggregation_with_too_few_devices_suggests_a_fix(who: str, fix: str) -> None:
     """Raising k_of_n helps only if there are enough participants."""
     fleet = Fleet()
     fleet.open("r", who, min(2, len(who)), update_type="sum")

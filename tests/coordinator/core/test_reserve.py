@@ -29,8 +29,8 @@ def answer(fleet: Fleet, names: str) -> None:
         fleet.arrive(who)
 
 
-def test_it_is_not_called_when_enough_answer() -> None:
-    """And the outcome does not name it (RULE-010)."""
+def test_reserve_is_not_invited_when_enough_devices_respond() -> None:
+    """RULE-010."""
     fleet = opened()
     fleet.pass_time(29.0)
     assert fleet.state().must_answer == 1
@@ -39,8 +39,8 @@ def test_it_is_not_called_when_enough_answer() -> None:
     assert list(fleet.outcome().verdicts) == list("abc")
 
 
-def test_as_many_are_called_as_are_away_at_the_start() -> None:
-    """In their order, of those that are there; the outcome says why (RULE-010, RULE-012)."""
+def test_first_online_reserve_replaces_a_participant_offline_at_start() -> None:
+    """RULE-010, RULE-012."""
     fleet = opened("c", "x")
     assert [(e.participants, e.reserve_for) for e in fleet.starts.values()] == [(("y",), "r")]
     assert (list(fleet.state().reserve or ()), fleet.state().must_answer) == (["y"], 2)
@@ -59,8 +59,10 @@ def test_as_many_are_called_as_are_away_at_the_start() -> None:
 
 
 @pytest.mark.parametrize(("after_s", "called_s"), [(None, 30.0), (7.0, 7.0)])
-def test_it_is_called_when_too_few_have_answered(after_s: float | None, called_s: float) -> None:
-    """With the time that is left; who is first counts, and the others are cut off (RULE-010)."""
+def test_reserve_is_invited_when_too_few_devices_respond_in_time(
+    after_s: float | None, called_s: float
+) -> None:
+    """Reserves get the remaining time; unfinished tasks are cancelled at quorum (RULE-010)."""
     fleet = opened(reserve_after_s=after_s)
     answer(fleet, "a")
     fleet.pass_time(called_s - 0.1)
@@ -75,8 +77,8 @@ def test_it_is_called_when_too_few_have_answered(after_s: float | None, called_s
     assert fleet.told("tasks/r:c/cancel")
 
 
-def test_it_stands_in_for_who_fails_also_for_one_of_its_own() -> None:
-    """The round fails only when nobody is left (RULE-010)."""
+def test_reserve_replaces_a_failed_participant_or_failed_reserve() -> None:
+    """The round fails only when no reserve is left (RULE-010)."""
     fleet = opened()
     fleet.task("c", TaskStatus.FAILED, reason="trap")
     for number, who in enumerate(RESERVE, 1):
@@ -91,8 +93,8 @@ def test_it_stands_in_for_who_fails_also_for_one_of_its_own() -> None:
     )
 
 
-def test_a_call_outlives_the_coordinator() -> None:
-    """It is repeated with the same bytes until its task is known, and made once (RULE-011)."""
+def test_reserve_invitation_survives_a_coordinator_restart() -> None:
+    """The request is resent unchanged until its task appears (RULE-011)."""
     fleet = Fleet(launches=False).wake(*"abxy")
     fleet.order("r", "ab", 3, reserve=RESERVE)
     (first,) = fleet.told("fl/rounds/start")
@@ -107,8 +109,8 @@ def test_a_call_outlives_the_coordinator() -> None:
     assert list(fleet.outcome().reserve or ()) == ["x"]
 
 
-def test_one_of_whom_nothing_was_heard_has_not_left() -> None:
-    """A broker that was killed forgets presences, and devices say them again soon (RULE-005)."""
+def test_missing_presence_after_a_restart_does_not_trigger_the_reserve() -> None:
+    """A killed broker loses presences, and devices soon publish them again (RULE-005)."""
     fleet = opened()
     fleet.restart()
     fleet.wake(*"abxy")
@@ -116,8 +118,8 @@ def test_one_of_whom_nothing_was_heard_has_not_left() -> None:
     assert not fleet.round().called
 
 
-def test_no_round_fails_before_the_broker_has_told_of_the_reserve() -> None:
-    """After a restart a failure may be heard before any presence (RULE-011)."""
+def test_round_waits_for_reserve_presence_before_failing() -> None:
+    """After a restart, a task failure may arrive before any presence (RULE-011)."""
     fleet = opened()
     fleet.restart()
     fleet.task("c", TaskStatus.FAILED, reason="trap")
@@ -127,8 +129,8 @@ def test_no_round_fails_before_the_broker_has_told_of_the_reserve() -> None:
     assert (fleet.round().status, fleet.asked("r.reserve1")) == (RoundStatus.OPEN, "x")
 
 
-def test_in_an_experiment_it_fills_up_to_at_least() -> None:
-    """Round by round, and never for nobody (RULE-013)."""
+def test_reserve_fills_experiment_rounds_up_to_at_least() -> None:
+    """A round never consists of reserves alone (RULE-013)."""
     fleet = Fleet().wake(*"axy")
     fleet.begin(reserve=RESERVE)
     assert (fleet.asked("e:0001"), fleet.asked("e:0001.reserve1")) == ("a", "x")
@@ -141,8 +143,8 @@ def test_in_an_experiment_it_fills_up_to_at_least() -> None:
     assert fleet.message == "waiting with 0 of 2 devices ready; offline: a, b"
 
 
-def test_one_that_could_not_train_fills_nothing_up() -> None:
-    """The round would fail, and end the experiment (RULE-013)."""
+def test_reserve_that_cannot_train_does_not_count_as_ready() -> None:
+    """Otherwise the round would fail and end the experiment (RULE-013)."""
     fleet = Fleet().wake("x")
     fleet.come("a", mounts=("train",))
     fleet.begin(reserve=RESERVE, among={"mount": "train"})
@@ -152,8 +154,8 @@ def test_one_that_could_not_train_fills_nothing_up() -> None:
     )
 
 
-def test_it_gets_steps_where_work_is_to_fit() -> None:
-    """With whole epochs it would take as long as it likes (RULE-011)."""
+def test_reserve_is_assigned_steps_when_work_s_is_set() -> None:
+    """Full epochs could take arbitrarily long (RULE-011)."""
     fleet = Fleet().wake(*"axy")
     fleet.begin(reserve=RESERVE, work_s=10.0)
     steps = fleet.starts["e:0001"].steps or {}
@@ -161,8 +163,8 @@ def test_it_gets_steps_where_work_is_to_fit() -> None:
     assert fleet.participants("e:0001")["x"].steps == steps["a"]
 
 
-def test_once_it_has_answered_slow_devices_are_not_waited_for() -> None:
-    """Though the round began as one for all who were ready (RULE-013)."""
+def test_round_skips_stragglers_once_the_reserve_responds() -> None:
+    """RULE-013."""
     fleet = Fleet().wake(*"abcxy")
     fleet.begin(reserve=RESERVE, reserve_after_s=10.0)
     fleet.train("e:0001", "a")
@@ -171,8 +173,8 @@ def test_once_it_has_answered_slow_devices_are_not_waited_for() -> None:
     assert fleet.outcome("e:0001").updates == 2
 
 
-def test_its_update_never_counts_in_a_later_round() -> None:
-    """Where those of others do (RULE-013)."""
+def test_reserve_update_never_carries_over_to_a_later_round() -> None:
+    """RULE-013."""
     fleet = Fleet().wake(*"abcxy")
     fleet.begin(reserve=RESERVE, reserve_after_s=10.0, k_of_n=2, max_staleness=3)
     fleet.train("e:0001", "a")
@@ -193,8 +195,8 @@ def test_its_update_never_counts_in_a_later_round() -> None:
         ({"round_id": "r" * 60}, "too long for a reserve"),
     ],
 )
-def test_a_reserve_that_could_not_be_called_is_refused(order: dict[str, Any], why: str) -> None:
-    """When the round is ordered, not when it is needed (RULE-014)."""
+def test_invalid_reserve_is_rejected_at_round_start(order: dict[str, Any], why: str) -> None:
+    """RULE-014."""
     fleet = Fleet().wake(*"abcxy")
     fleet.order(who="abc", k=3, **{"reserve": RESERVE, **order})
     assert why in (fleet.outcome(order.get("round_id", "r")).message or "")

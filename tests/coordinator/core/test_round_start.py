@@ -29,8 +29,8 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
         ({"k": 1, "min_updates": 2}, "min_updates must be at most k_of_n (1), got 2"),
     ],
 )
-def test_an_impossible_policy_fails_at_once(order: dict[str, Any], says: str) -> None:
-    """The outcome says what is wrong (ROUND-002)."""
+def test_impossible_policy_fails_the_round_immediately(order: dict[str, Any], says: str) -> None:
+    """ROUND-002."""
     world = World()
     world.connect()
     world.see("a", "b", "c")
@@ -42,8 +42,8 @@ def test_an_impossible_policy_fails_at_once(order: dict[str, Any], says: str) ->
     assert not world.timers
 
 
-def test_ids_too_long_for_a_task_fail_at_once() -> None:
-    """The manager could make no task id of them (ROUND-002)."""
+def test_ids_exceeding_the_task_id_limit_fail_the_round() -> None:
+    """ROUND-002."""
     world = World()
     world.connect()
     long_id = ":".join(["r" * 60] * 3)
@@ -53,8 +53,8 @@ def test_ids_too_long_for_a_task_fail_at_once() -> None:
     assert "203 characters; the limit is 200" in (outcome.message or "")
 
 
-def test_an_unreadable_start_fails_its_round() -> None:
-    """Its sender finds the reason on the outcome (ROUND-004)."""
+def test_malformed_start_fails_its_round_with_the_reason() -> None:
+    """ROUND-004."""
     world = World()
     world.connect()
     event = RoundRequestInvalid(world.now, "r", "aa" * 32, MALFORMED, "field 'k_of_n' is missing")
@@ -68,8 +68,8 @@ def test_an_unreadable_start_fails_its_round() -> None:
     assert world.outcome().reason == "malformed", "the first stands"
 
 
-def test_a_model_that_no_index_lists_fails_after_ten_seconds() -> None:
-    """Of connection, since the start; the message names the latest ones (ROUND-006)."""
+def test_unknown_model_fails_the_round_after_ten_connected_seconds() -> None:
+    """ROUND-006."""
     world = World()
     world.connect()
     world.see("a", "b", "c")
@@ -102,8 +102,8 @@ def test_a_model_that_is_listed_in_time_opens_the_round() -> None:
     assert world.state().state is RoundStatus.OPEN
 
 
-def test_a_participant_never_seen_fails_the_round_and_names_the_known() -> None:
-    """After 2 s of connection; offline proplets are known (ROUND-007)."""
+def test_unknown_participant_fails_the_round_and_lists_known_proplets() -> None:
+    """ROUND-007."""
     world = World()
     world.connect()
     world.see("a", "b")
@@ -118,11 +118,8 @@ def test_a_participant_never_seen_fails_the_round_and_names_the_known() -> None:
     assert world.outcome("later").reason == "unknown_participant", "at once: presences had time"
 
 
-def test_nobody_is_missing_while_presences_wait_to_be_taken_in() -> None:
-    """A slow disk holds up all that came after the connect, the start included (ROUND-007).
-
-    Regression: a coordinator that started again failed the round that waited for it.
-    """
+def test_delayed_presence_processing_does_not_fail_the_round() -> None:
+    """Regression: a restarted coordinator with a slow disk failed a pending round (ROUND-007)."""
     world = World()
     world.connect()
     world.now += 11.0
@@ -145,8 +142,7 @@ def test_a_participant_seen_in_time_opens_the_round() -> None:
     assert world.state().state is RoundStatus.OPEN
 
 
-def test_many_unknown_names_are_not_all_told() -> None:
-    """Messages stay short."""
+def test_long_list_of_unknown_participants_is_truncated() -> None:
     world = World()
     world.connect()
     world.pass_time(5.0)
@@ -154,8 +150,8 @@ def test_many_unknown_names_are_not_all_told() -> None:
     assert "and 10 more; known proplets: none" in (world.outcome().message or "")
 
 
-def test_no_connection_judges_nothing_but_time() -> None:
-    """Without a broker a start waits; its time runs all the same (ROUND-005)."""
+def test_round_stays_preparing_while_disconnected_until_timeout() -> None:
+    """ROUND-005."""
     world = World()
     world.order(timeout_s=30.0)
     world.pass_time(29.0)
@@ -164,8 +160,8 @@ def test_no_connection_judges_nothing_but_time() -> None:
     assert world.outcome().reason == "timed_out"
 
 
-def test_the_same_start_again_changes_nothing_and_tells_the_outcome() -> None:
-    """Running: a line in the log. Ended: the outcome once more (ROUND-003)."""
+def test_repeated_start_is_idempotent_and_republishes_the_outcome() -> None:
+    """ROUND-003."""
     world = World()
     world.open(k=1)
     made = world.order(k=1)
@@ -179,7 +175,7 @@ def test_the_same_start_again_changes_nothing_and_tells_the_outcome() -> None:
 
 
 def test_another_start_with_the_same_id_is_refused() -> None:
-    """The first stands, for ever (ROUND-003)."""
+    """ROUND-003."""
     world = World(keep=RetentionLimits(rounds=1, spools=1))
     world.open(k=1)
     world.order(k=2)
@@ -200,8 +196,8 @@ def test_another_start_with_the_same_id_is_refused() -> None:
     assert not published(world.task("b", TaskStatus.CANCELLED, "r"), "tasks/r:b/cancel")
 
 
-def test_what_is_kept_is_bounded() -> None:
-    """Old rounds leave the broker and the disk; their ids stay known (ROUND-034)."""
+def test_old_rounds_are_evicted_but_their_ids_are_remembered() -> None:
+    """ROUND-034."""
     world = World(keep=RetentionLimits(rounds=2, spools=1))
     world.open("r0", k=1)
     world.arrive("a", "r0")
@@ -220,8 +216,8 @@ def test_what_is_kept_is_bounded() -> None:
     assert not world.states.all("tasks")
 
 
-def test_a_new_process_keeps_only_the_updates_it_knows() -> None:
-    """Another may lie there, of a message that the last process had not taken in."""
+def test_startup_cleanup_retains_only_known_updates() -> None:
+    """A killed process may have spooled an update without recording it."""
     world = World()
     world.open(k=2)
     world.arrive("a")
@@ -235,15 +231,13 @@ def test_a_new_process_keeps_only_the_updates_it_knows() -> None:
     assert world.of(Tidy)[-1].spools is None, "only a kill leaves such files"
 
 
-def test_starts_are_told_apart_by_their_bytes() -> None:
-    """Spaces are bytes too."""
+def test_start_is_identified_by_its_payload_digest() -> None:
     world = World()
     world.open(k=1)
     assert world.round().start_sha256 == sha(world.states.get("start", "r").payload)
 
 
-def test_all_rounds_that_run_hear_of_a_connection_but_only_waiting_ones_of_presences() -> None:
-    """A presence matters to nobody who was invited before."""
+def test_presence_affects_only_rounds_that_are_preparing() -> None:
     world = World()
     world.open("r", k=1)
     world.order("waits", ("a", "later"), 1)
@@ -253,16 +247,16 @@ def test_all_rounds_that_run_hear_of_a_connection_but_only_waiting_ones_of_prese
     assert world.round("waits").status is RoundStatus.OPEN
 
 
-def test_a_started_round_tells_how_far_it_is_when_started_again() -> None:
-    """The line in the log names its state (ROUND-003)."""
+def test_repeated_start_logs_the_current_round_status() -> None:
+    """ROUND-003."""
     world = World()
     world.open(k=1)
     (said,) = [each for each in world.order(k=1) if isinstance(each, Note)]
     assert dict(said.fields)["became"] == "open"
 
 
-def test_a_model_that_is_not_listed_is_named_at_an_early_timeout() -> None:
-    """Nobody is told to give it more time (ROUND-006)."""
+def test_early_timeout_on_an_unlisted_model_reports_unknown_model() -> None:
+    """Suggesting a longer timeout would be misleading (ROUND-006)."""
     world = World()
     world.connect()
     world.see("a", "b", "c")
@@ -277,8 +271,8 @@ def test_a_model_that_is_not_listed_is_named_at_an_early_timeout() -> None:
     assert outcome.verdicts == dict.fromkeys("abc", "not_asked")
 
 
-def test_an_early_timeout_says_what_a_start_waited_for() -> None:
-    """The broker, the index, presences (ROUND-005)."""
+def test_early_timeout_names_the_missing_precondition() -> None:
+    """ROUND-005."""
     world = World()
     world.order("alone", timeout_s=3.0)
     world.pass_time(3.0)
@@ -300,8 +294,7 @@ def test_an_early_timeout_says_what_a_start_waited_for() -> None:
     assert "within 1 s; not seen yet: a. Increase" in (world.outcome("listed").message or "")
 
 
-def test_what_a_round_has_not_is_left_out_of_the_log() -> None:
-    """The wide line of a failed round has no model, metrics or failures."""
+def test_failed_round_log_omits_empty_fields() -> None:
     world = World()
     world.open("r", ("a", "b"), k=3)
     (told,) = [each for each in world.of(Note) if each.event == "round.failed"]
@@ -310,8 +303,8 @@ def test_what_a_round_has_not_is_left_out_of_the_log() -> None:
     assert (fields["updates"], fields["invited"], fields["base"]) == (0, 2, BASE)
 
 
-def test_who_was_never_asked_is_not_called_missing() -> None:
-    """A round that never opened blames the culprit alone (ROUND-032)."""
+def test_participants_of_an_unopened_round_are_marked_not_asked() -> None:
+    """ROUND-032."""
     world = World()
     world.open("r", ("a", "b"), k=3)
     assert world.outcome().verdicts == {"a": "not_asked", "b": "not_asked"}

@@ -79,8 +79,8 @@ def events_of(world: World, who: str) -> list[Any]:
 
 
 @pytest.mark.parametrize("number", range(5))
-def test_news_of_one_participant_touches_no_other(number: int) -> None:
-    """Whatever it is, as much is read, stored and published among 30 as among 100 (ROUND-036)."""
+def test_participant_event_cost_is_independent_of_round_size(number: int) -> None:
+    """ROUND-036."""
     costs = []
     for who in (MANY[:30], MANY):
         world = opened(who)
@@ -93,8 +93,8 @@ def test_news_of_one_participant_touches_no_other(number: int) -> None:
     assert costs[0] == costs[1]
 
 
-def test_presences_are_taken_in_one_by_one_while_a_round_waits_for_them() -> None:
-    """Each is looked at once, however many wait (ROUND-036)."""
+def test_presence_processing_is_linear_in_the_participant_count() -> None:
+    """ROUND-036."""
     world = World()
     world.connect()
     world.index()
@@ -108,8 +108,8 @@ def test_presences_are_taken_in_one_by_one_while_a_round_waits_for_them() -> Non
     assert reads <= 4 * len(MANY)
 
 
-def test_a_state_is_told_at_intervals_and_completely_in_the_end() -> None:
-    """Five times a second at most; the last change is told 0.2 s after it (ROUND-030)."""
+def test_state_publishing_is_throttled_and_includes_the_last_change() -> None:
+    """ROUND-030."""
     world = opened(MANY)
     before = len(world.told(STATE))
     for each in MANY[1:50]:
@@ -141,8 +141,8 @@ def test_very_large_rounds_publish_their_state_less_often() -> None:
     assert world.state().updates == 2
 
 
-def test_a_change_of_status_is_told_at_once() -> None:
-    """And no older state comes after it (ROUND-030)."""
+def test_status_change_is_published_immediately() -> None:
+    """ROUND-030."""
     world = opened(MANY[:30])
     for each in MANY[1:30]:
         world.arrive(each)
@@ -151,8 +151,8 @@ def test_a_change_of_status_is_told_at_once() -> None:
     assert "state/r" not in world.timers
 
 
-def test_a_small_round_tells_every_step() -> None:
-    """Up to twenty participants (ROUND-030)."""
+def test_small_round_publishes_every_state_change() -> None:
+    """ROUND-030."""
     assert MAX_UNTHROTTLED_PARTICIPANTS == 20
     world = opened(MANY[:MAX_UNTHROTTLED_PARTICIPANTS])
     before = len(world.told(STATE))
@@ -161,8 +161,8 @@ def test_a_small_round_tells_every_step() -> None:
     assert len(world.told(STATE)) - before == 9
 
 
-def test_what_was_to_be_told_is_told_after_a_restart() -> None:
-    """The timer outlives the process, what was told before does not (ROUND-030)."""
+def test_pending_state_is_published_after_a_restart() -> None:
+    """The timer is persisted, but the record of the last publication is not (ROUND-030)."""
     world = opened(MANY)
     world.arrive(MANY[1])
     assert world.state().updates == 1
@@ -172,8 +172,11 @@ def test_what_was_to_be_told_is_told_after_a_restart() -> None:
     assert not world.happen(TimerFired(world.now, "state/nobody"))
 
 
-def test_seats_are_kept_as_long_as_the_updates_are() -> None:
-    """Of older rounds the outcome is told again, and every update is late (ROUND-034)."""
+def test_participant_records_are_evicted_with_the_update_files() -> None:
+    """Afterwards every update is rejected as late, and the outcome can still be resent.
+
+    ROUND-034.
+    """
     world = World(keep=RetentionLimits(rounds=3, spools=1))
     world.open("r", ("a", "b"), 1)
     world.arrive("a")
@@ -191,8 +194,8 @@ def test_seats_are_kept_as_long_as_the_updates_are() -> None:
     assert world.told("fl/rounds/r/complete") == told * 2
 
 
-def test_presences_that_still_come_give_a_round_more_time() -> None:
-    """Thousands of retained ones take longer than 2 s; silence ends the wait (ROUND-007)."""
+def test_arriving_presences_extend_the_wait_for_participants() -> None:
+    """Receiving thousands of retained presences takes longer than 2 s (ROUND-007)."""
     world = World()
     world.see(MANY[0])
     world.order("r", MANY, 1)
@@ -209,8 +212,8 @@ def test_presences_that_still_come_give_a_round_more_time() -> None:
     assert "unknown proplets: p099;" in (world.outcome().message or "")
 
 
-def test_tasks_of_a_start_that_came_late_stay_known() -> None:
-    """What was learnt before the start is used; of strangers nothing is kept (ROUND-019)."""
+def test_task_states_before_the_start_are_retained_only_for_participants() -> None:
+    """ROUND-019."""
     world = World()
     world.connect()
     world.see("a", "b")
@@ -229,8 +232,8 @@ def test_tasks_of_a_start_that_came_late_stay_known() -> None:
     assert not world.states.all("task")
 
 
-def test_the_largest_outcome_is_two_megabytes() -> None:
-    """Everyone is named, and it fits a packet of 4 MiB (ROUND-032)."""
+def test_largest_outcome_is_under_two_megabytes() -> None:
+    """The outcome lists every participant and must fit a 4 MiB packet (ROUND-032)."""
     who = tuple(f"{number:05d}{'x' * 59}" for number in range(MAX_PARTICIPANTS))
     start = Round("r", "0" * 64, "fl/models/m_v1", Policy(1), RoundStatus.FAILED, 0.0)
     context = RoundContext(StateChanges(EntityStates(), RetentionLimits()), start, 1.0)
@@ -246,8 +249,8 @@ def test_the_largest_outcome_is_two_megabytes() -> None:
 
 @given(st.lists(st.sampled_from(MANY[:30]), max_size=60), st.integers(1, 30))
 @examples(50)
-def test_the_last_state_told_is_the_present_one(senders: list[str], k: int) -> None:
-    """Whatever came and whenever it was told (ROUND-030)."""
+def test_last_published_state_matches_the_current_state(senders: list[str], k: int) -> None:
+    """ROUND-030."""
     world = World()
     world.open("r", MANY[:30], k)
     for number, each in enumerate(senders):

@@ -25,8 +25,8 @@ def show(fleet: Fleet, time: str) -> None:
     fleet.pass_time(MINUTE)
 
 
-def test_one_round_begins_at_each_time() -> None:
-    """Not before, and the state says when (RULE-007)."""
+def test_single_round_starts_at_each_scheduled_time() -> None:
+    """RULE-007."""
     fleet = nightly()
     assert fleet.message == "waiting until 2026-01-10T02:00:00+01:00"
     fleet.pass_time(HOUR - 1)
@@ -40,8 +40,8 @@ def test_one_round_begins_at_each_time() -> None:
     assert list(fleet.starts) == ["e:0001"]
 
 
-def test_each_state_that_waits_tells_the_time() -> None:
-    """Also the first, which is all that `--detach` shows (RULE-007)."""
+def test_first_published_state_includes_the_next_round_time() -> None:
+    """`--detach` shows only the first state (RULE-007)."""
     fleet = Fleet().wake("a", "b")
     fleet.begin(experiment_id="before", at_least=None)
     fleet.set_clock("2026-01-10T01:00+00:00")
@@ -50,12 +50,12 @@ def test_each_state_that_waits_tells_the_time() -> None:
     assert b'"next_round_at":"2026-01-10T02:00:00+00:00"' in told
 
 
-def test_a_time_that_had_passed_when_it_was_ordered_has_no_round() -> None:
-    """Though it is less than an hour ago (RULE-007)."""
+def test_scheduled_time_before_the_request_is_skipped() -> None:
+    """RULE-007."""
     assert nightly("2026-01-10T02:10+01:00").message == "waiting until 2026-01-11T02:00:00+01:00"
 
 
-def test_daylight_saving_leaves_no_night_out_and_doubles_none() -> None:
+def test_daylight_saving_neither_skips_nor_repeats_a_round() -> None:
     """Half past two is missing in spring, and comes twice in autumn (RULE-007)."""
     spring = nightly("2026-03-29T01:00+01:00", cron="30 2 * * *")
     assert spring.message == "waiting until 2026-03-29T03:00:00+02:00"
@@ -67,8 +67,8 @@ def test_daylight_saving_leaves_no_night_out_and_doubles_none() -> None:
 
 
 @pytest.mark.parametrize(("back_at", "rounds"), [("10T02:50", 1), ("10T03:10", 0), ("14T12:00", 0)])
-def test_a_coordinator_that_was_down_makes_up_within_the_hour(back_at: str, rounds: int) -> None:
-    """Later the round waits for the next time, and says so; none is lost (RULE-008)."""
+def test_round_missed_during_downtime_runs_only_within_an_hour(back_at: str, rounds: int) -> None:
+    """RULE-008."""
     fleet = nightly()
     fleet.restart()
     fleet.wake("a", "b")
@@ -78,8 +78,10 @@ def test_a_coordinator_that_was_down_makes_up_within_the_hour(back_at: str, roun
 
 
 @pytest.mark.parametrize(("within_s", "rounds"), [(None, 0), (4 * HOUR, 1)])
-def test_it_waits_for_devices_so_long(within_s: float | None, rounds: int) -> None:
-    """A round of the night does not begin at noon (RULE-008)."""
+def test_scheduled_round_waits_for_devices_up_to_within_s(
+    within_s: float | None, rounds: int
+) -> None:
+    """A nightly round must not start at noon (RULE-008)."""
     fleet = nightly(on_power=True, within_s=within_s)
     fleet.feel("b", unplugged=True)
     show(fleet, "2026-01-10T02:00+01:00")
@@ -96,7 +98,7 @@ def test_it_waits_for_devices_so_long(within_s: float | None, rounds: int) -> No
 
 
 def test_a_clock_that_is_set_back_repeats_no_round() -> None:
-    """Unless it was far off; one that was never set is not believed (RULE-009)."""
+    """A large correction resets the schedule, and an unset clock is not trusted (RULE-009)."""
     fleet = nightly()
     show(fleet, "2026-01-10T02:00+01:00")
     fleet.train("e:0001")
@@ -108,8 +110,8 @@ def test_a_clock_that_is_set_back_repeats_no_round() -> None:
     assert fleet.message == "waiting until 2025-06-02T02:00:00+02:00"
 
 
-def test_a_zone_that_is_gone_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An update may drop one; the experiment goes on when it is back (RULE-009)."""
+def test_unavailable_time_zone_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A system update may remove a zone; the experiment waits until it is back (RULE-009)."""
     fleet = nightly()
 
     def unknown(name: str) -> None:

@@ -44,8 +44,8 @@ def end(world: World, missing: tuple[str, ...] = (), problem: str | None = None)
 
 
 @pytest.mark.parametrize("first", [total, end])
-def test_a_sum_is_one_update_of_all(first: Any) -> None:
-    """Total and word of its end come in any order (UPDATE-017)."""
+def test_secure_total_is_aggregated_as_a_single_update(first: Any) -> None:
+    """The total and the sum's completion event may arrive in either order (UPDATE-017)."""
     world = opened()
     (second,) = {total, end} - {first}
     first(world)
@@ -60,8 +60,8 @@ def test_a_sum_is_one_update_of_all(first: Any) -> None:
     assert [(each.spool, each.share) for each in average.updates] == [("r/total.1", 2.0)]
 
 
-def test_k_of_n_may_be_in_it() -> None:
-    """Who is missing is named (UPDATE-017)."""
+def test_sum_with_k_of_n_devices_completes_and_names_the_missing_device() -> None:
+    """UPDATE-017."""
     world = opened(k=3)
     total(world)
     end(world, ("d",))
@@ -69,8 +69,7 @@ def test_k_of_n_may_be_in_it() -> None:
     assert world.outcome().verdicts["d"].startswith("missing")
 
 
-def test_with_too_few_the_round_has_failed() -> None:
-    """Though the sum could be opened."""
+def test_sum_with_fewer_than_k_devices_fails_the_round() -> None:
     world = opened()
     total(world)
     end(world, ("d",))
@@ -78,24 +77,22 @@ def test_with_too_few_the_round_has_failed() -> None:
     assert "3 of 4 updates are in the sum" in str(world.outcome().message)
 
 
-def test_what_the_sum_server_says_is_told() -> None:
-    """The cause reaches who started the round."""
+def test_sum_server_error_appears_in_the_outcome() -> None:
     world = opened()
     end(world, problem="d did not help to open it in 60 s")
     assert world.outcome().reason == "no_sum"
     assert "d did not help" in str(world.outcome().message)
 
 
-def test_another_model_does_not_fit() -> None:
-    """A total has as many parameters as the base."""
+def test_total_with_the_wrong_parameter_count_fails_the_round() -> None:
     world = opened()
     total(world, parameters=3)
     end(world)
     assert world.outcome().reason == "wrong_shape"
 
 
-def test_a_total_that_the_broker_lost_is_asked_for() -> None:
-    """It goes out before the word of the sum's end; once it is here, nobody needs it (SUM-051)."""
+def test_lost_total_is_requested_again_and_discarded_on_arrival() -> None:
+    """The total is sent before the sum's completion event (SUM-051)."""
     world = opened()
     for who in WHO:
         world.task(who, TaskStatus.SUCCEEDED)
@@ -111,7 +108,7 @@ def test_a_total_that_the_broker_lost_is_asked_for() -> None:
 
 
 def test_a_total_is_fetched_once() -> None:
-    """One that was asked for again may be offered when the first has come (SUM-051)."""
+    """A resent total may be offered after the original has arrived (SUM-051)."""
     world = opened()
     offer = SecureTotalManifestArrived(
         world.now, "r", Manifest(owner="sum-server", sha256="ab" * 32, size=1_050_000)
@@ -123,8 +120,8 @@ def test_a_total_is_fetched_once() -> None:
     assert len(world.of(FetchTotal)) == 1
 
 
-def test_without_a_sum_server_the_round_ends() -> None:
-    """A minute after the devices' time (UPDATE-017)."""
+def test_round_fails_after_a_grace_period_without_a_sum_server() -> None:
+    """UPDATE-017."""
     world = opened()
     world.task("a", TaskStatus.SUCCEEDED)
     world.pass_time(61)
@@ -133,7 +130,7 @@ def test_without_a_sum_server_the_round_ends() -> None:
     assert "is the sum server running?" in str(world.outcome().message)
 
 
-def test_a_restart_forgets_nothing() -> None:
+def test_received_total_survives_a_restart() -> None:
     """The total is stored when its message is acknowledged."""
     world = opened()
     total(world)
@@ -154,15 +151,14 @@ def test_a_restart_forgets_nothing() -> None:
         ({"strategy": "fednova"}, "use fed"),
     ],
 )
-def test_what_cannot_work_is_refused_at_once(more: dict[str, Any], why: str) -> None:
-    """With what to use instead (UPDATE-018)."""
+def test_incompatible_options_are_rejected_as_bad_policy(more: dict[str, Any], why: str) -> None:
+    """UPDATE-018."""
     world = opened(**more)
     assert world.outcome().reason == "bad_policy"
     assert why in str(world.outcome().message)
 
 
-def test_fewer_may_do_at_the_deadline() -> None:
-    """With `on_timeout` aggregate, as in any round."""
+def test_on_timeout_aggregate_accepts_a_sum_with_min_updates() -> None:
     world = opened(on_timeout=OnTimeout.AGGREGATE, min_updates=3)
     total(world)
     end(world, ("d",))

@@ -55,8 +55,8 @@ def one_round(world: World, step_s: Mapping[str, float]) -> dict[str, float]:
     return {who: hand_in(world, start, who, each) for who, each in step_s.items()}
 
 
-def test_a_device_that_slows_down_in_round_5_is_judged_rightly_by_round_7() -> None:
-    """The other one keeps its steps, and the outcome tells both (WORK-001, WORK-004)."""
+def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
+    """WORK-001, WORK-004."""
     world = lively()
     begin(world, **FITS)
     took = [one_round(world, {"a": 0.1, "b": 0.1 if n < 5 else 0.5}) for n in range(1, 8)]
@@ -71,8 +71,8 @@ def test_a_device_that_slows_down_in_round_5_is_judged_rightly_by_round_7() -> N
     assert told.message is None
 
 
-def test_the_next_experiment_knows_the_speeds() -> None:
-    """Also after a restart; so does a client, from their topic (WORK-005)."""
+def test_device_speeds_are_published_and_reused_by_the_next_experiment() -> None:
+    """WORK-005."""
     world = lively()
     begin(world, **{**FITS, "rounds": 1})
     one_round(world, {"a": 0.1, "b": 0.7})
@@ -84,8 +84,7 @@ def test_the_next_experiment_knows_the_speeds() -> None:
     assert told.devices["b"].seconds == 8
 
 
-def test_a_start_that_was_lost_is_repeated_as_it_was() -> None:
-    """Whatever another round has learned meanwhile."""
+def test_resent_start_is_unchanged_by_newer_speed_measurements() -> None:
     world = lively()
     begin(world, **FITS)
     first = RoundStart.decode(world.told(START)[-1])
@@ -98,8 +97,8 @@ def test_a_start_that_was_lost_is_repeated_as_it_was() -> None:
 
 
 @pytest.mark.parametrize(("ran_s", "steps"), [(39.0, 100), (5.0, 10)])
-def test_who_is_cut_off_gets_fewer_steps(ran_s: float, steps: int) -> None:
-    """Unless that was so early that it tells nothing (WORK-004)."""
+def test_dropped_straggler_gets_fewer_steps(ran_s: float, steps: int) -> None:
+    """A task cancelled very early gives no information about its speed (WORK-004)."""
     world = lively()
     world.order(who="ab", k=1, work_s=40.0, steps={"a": 800, "b": 800})
     ran(world, "r", "b", 0, TaskStatus.RUNNING)
@@ -111,8 +110,7 @@ def test_who_is_cut_off_gets_fewer_steps(ran_s: float, steps: int) -> None:
     }
 
 
-def test_a_late_update_is_judged_by_the_steps_of_its_own_round() -> None:
-    """It is not invited meanwhile."""
+def test_stale_update_speed_uses_the_steps_of_its_original_round() -> None:
     world = lively()
     begin(world, **{**FITS, "k_of_n": 1, "max_staleness": 3})
     hand_in(world, first := next_start(world), "a", 0.1)
@@ -123,8 +121,8 @@ def test_a_late_update_is_judged_by_the_steps_of_its_own_round() -> None:
     )
 
 
-def test_a_program_that_ignores_its_steps_is_named() -> None:
-    """Its update counts, and its time says nothing about steps (WORK-006)."""
+def test_program_that_ignores_assigned_steps_is_reported() -> None:
+    """The update counts, but its duration is not used to estimate speed (WORK-006)."""
     world = lively()
     world.order(who="ab", k=1, work_s=40.0, steps={"a": 5}, update_scales={"a": 2.0})
     ran(world, "r", "a", 1)
@@ -135,7 +133,7 @@ def test_a_program_that_ignores_its_steps_is_named() -> None:
     assert str(told.message).startswith("a ignored the assigned steps")
 
 
-def test_too_little_time_for_one_step_is_told() -> None:
+def test_work_time_shorter_than_a_single_step_is_reported() -> None:
     """Fewer steps cannot help."""
     world = lively()
     begin(world, **{**FITS, "work_s": 0.5})
@@ -146,8 +144,8 @@ def test_too_little_time_for_one_step_is_told() -> None:
     )
 
 
-def test_speed_comes_from_the_task_where_no_update_is_read() -> None:
-    """As in a private sum, here one that was never opened (WORK-008)."""
+def test_speed_comes_from_task_duration_under_secure_aggregation() -> None:
+    """WORK-008."""
     world = lively()
     world.see("c")
     world.order(k=3, update_type="sum", work_s=40.0, steps=dict.fromkeys("abc", 10))
@@ -156,16 +154,16 @@ def test_speed_comes_from_the_task_where_no_update_is_read() -> None:
     assert (world.outcome().work or {})["a"] == Work(steps=10, taken=10, seconds=4, next_steps=100)
 
 
-def test_a_start_without_steps_is_refused() -> None:
-    """The manager has launched it as it is."""
+def test_start_with_work_s_but_no_steps_is_rejected() -> None:
+    """The manager has already launched the request without steps."""
     world = lively()
     world.order(who="ab", work_s=40.0)
     assert "alone assigns no steps" in str(world.outcome().message)
     assert world.outcome().work is None
 
 
-def test_old_speeds_are_forgotten() -> None:
-    """With their topics (WORK-005)."""
+def test_oldest_speed_records_are_evicted_with_their_topics() -> None:
+    """WORK-005."""
     world = lively()
     for number in range(device_speeds.MAX_SPEED_RECORDS + 1):
         world.now += 1
@@ -186,8 +184,9 @@ def test_old_speeds_are_forgotten() -> None:
         ({"state": TaskStatus.DISPATCHED, "durations": Durations(dispatched_s=9)}, None),
     ],
 )
-def test_how_long_a_task_ran(said: dict[str, Any], seconds: float | None) -> None:
-    """The device knows best; a task that was interrupted tells nothing."""
+def test_run_time_prefers_device_usage_and_is_unknown_if_interrupted(
+    said: dict[str, Any], seconds: float | None
+) -> None:
     state = TaskState(
         task_id="r:a",
         state=TaskStatus.SUCCEEDED,

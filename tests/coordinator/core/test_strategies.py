@@ -45,15 +45,15 @@ def walk(by: Strategy, gradient: float = 2.0, start: float = 1.0) -> list[float]
         ("fedadagrad", {"lr": 0.01, "tau": 0}, [1, 0.99, 0.9829289, 0.9771554, 0.9721554]),
     ],
 )
-def test_the_way_that_tensorflow_federated_publishes(
+def test_server_optimizers_match_tensorflow_federated(
     name: str, settings: dict[str, float], published: list[float]
 ) -> None:
-    """The numbers of the tests of its optimizers `sgdm`, `adam`, `yogi` and `adagrad`."""
+    """The values come from its `sgdm`, `adam`, `yogi` and `adagrad` tests."""
     np.testing.assert_allclose(walk(load(name, settings)), published, rtol=1e-5)
 
 
-def test_fedadagrad_as_flower_publishes_it() -> None:
-    """The numbers of its `fedadagrad_test`."""
+def test_fedadagrad_matches_flower() -> None:
+    """The values come from Flower's `fedadagrad_test`."""
     by = load("fedadagrad", {"lr": 0.1, "tau": 0.5})
     made = average(by, [[0.2] * 4, [1.0] * 4], np.full(4, 0.1), [5, 5])
     np.testing.assert_allclose(made, [0.15] * 4)
@@ -78,13 +78,10 @@ SEVEN = [
         ("multikrum", {"attackers": 2}, SEVEN, [-0.66, -0.376, -0.554]),
     ],
 )
-def test_robust_rules(
+def test_robust_strategies_match_references_despite_inflated_sample_counts(
     name: str, settings: dict[str, float], updates: list[list[float]], published: list[float]
 ) -> None:
-    """Numbers of Flower's `fedmedian_test` and `fedtrimmedavg_test`, and what ByzFL 0.0.11 makes.
-
-    However many samples an attacker claims to have.
-    """
+    """The values are from Flower's `fedmedian_test`, `fedtrimmedavg_test` and ByzFL 0.0.11."""
     weights = [5, 2, 9, 1, 3, 10**9, 4][: len(updates)]
     made = average(load(name, settings), updates, weights=weights)
     np.testing.assert_allclose(made, published, rtol=1e-7)
@@ -101,15 +98,16 @@ def test_robust_rules(
         ("fednova", {}),
     ],
 )
-def test_what_is_the_plain_mean(name: str, settings: dict[str, float]) -> None:
-    """Without momentum, nothing trimmed, nobody left out, nothing clipped, equal steps."""
+def test_strategies_with_neutral_settings_equal_the_plain_mean(
+    name: str, settings: dict[str, float]
+) -> None:
     updates = np.random.default_rng(3).standard_normal((5, 9))
     made = average(load(name, settings), updates, np.ones(9))
     np.testing.assert_allclose(made, updates.mean(axis=0), rtol=1e-12)
 
 
-def test_fednova_as_flsim_publishes_it() -> None:
-    """The numbers of its `test_fednova_server`: steps 1, 2 and 3 of length 1 lead from 1 to -1."""
+def test_fednova_matches_flsim() -> None:
+    """The values come from FLSim's `test_fednova_server`."""
     updates = [[0.0], [-1.0], [-2.0]]
     made = average(load("fednova"), updates, np.ones(1), steps=[1, 2, 3])
     np.testing.assert_allclose(made, [-1.0])
@@ -118,8 +116,7 @@ def test_fednova_as_flsim_publishes_it() -> None:
     np.testing.assert_allclose(made, [1 - 14 / 6])
 
 
-def test_a_long_step_is_shortened() -> None:
-    """To the given norm, or to the median of all; its direction stays, and so does its weight."""
+def test_normclip_clips_deltas_to_the_given_or_median_norm() -> None:
     base, updates = np.ones(2), [[4.0, 5.0], [1.0, 2.0], [1.0, 1.0]]  # steps of 5, 1 and 0
     made = average(load("normclip", {"norm": 2.5}), updates, base, [2, 1, 1])
     np.testing.assert_allclose(made, 1 + np.asarray([3.0, 5.0]) / 4)
@@ -127,8 +124,7 @@ def test_a_long_step_is_shortened() -> None:
     np.testing.assert_allclose(made, 1 + np.asarray([1.2, 2.6]) / 4)
 
 
-def test_every_strategy_says_what_it_is_for() -> None:
-    """In its docstring; each setting has a default and a description."""
+def test_every_strategy_and_setting_is_documented() -> None:
     assert {"fedavg", "fedadam", "multikrum"} <= {*strategy_names()}
     for name in strategy_names():
         strategy = strategy_class(name)
@@ -152,9 +148,9 @@ def test_every_strategy_says_what_it_is_for() -> None:
         ("multikrum", {"attackers": 1.5}, "'attackers': input should be a valid integer, got 1.5"),
     ],
 )
-def test_what_is_not_there_is_refused_with_what_is(
+def test_unknown_strategy_or_setting_is_rejected_with_the_choices(
     name: str, settings: dict[str, float], why: str
 ) -> None:
-    """The message lists strategies or settings (ROUND-070)."""
+    """ROUND-070."""
     with pytest.raises(RejectedError, match=why):
         load(name, settings)

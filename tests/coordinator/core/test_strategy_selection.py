@@ -21,8 +21,7 @@ from tests.coordinator.world import DIGEST, World, sha
 from .test_experiments import begin
 
 
-def test_a_start_without_strategy_is_as_ever() -> None:
-    """No message has a word more than before there were strategies."""
+def test_round_without_a_strategy_publishes_no_strategy_fields() -> None:
     world = World()
     world.open(k=1)
     world.arrive("a")
@@ -34,8 +33,8 @@ def test_a_start_without_strategy_is_as_ever() -> None:
     assert all(each.states is None for each in world.of(Tidy))
 
 
-def test_the_outcome_tells_the_strategy() -> None:
-    """With all settings, and whether it went on from its state of the base (ROUND-070)."""
+def test_outcome_reports_the_strategy_settings_and_resume_flag() -> None:
+    """ROUND-070."""
     world = World()
     world.open(k=1, strategy="fedavgm", strategy_settings={"momentum": 0.5})
     world.answers = False
@@ -50,8 +49,8 @@ def test_the_outcome_tells_the_strategy() -> None:
     assert outcome.strategy_settings == {"lr": 1.0, "momentum": 0.5}
 
 
-def test_states_stay_as_long_as_a_round_may_start_from_them() -> None:
-    """Those of all versions that the index lists (ROUND-071)."""
+def test_strategy_states_are_retained_for_all_indexed_versions() -> None:
+    """ROUND-071."""
     world = World()
     world.open(k=1, strategy="fedavgm")
     world.arrive("a")
@@ -87,8 +86,10 @@ def test_states_stay_as_long_as_a_round_may_start_from_them() -> None:
         ),
     ],
 )
-def test_what_cannot_be_done_is_refused_at_once(fields: dict[str, Any], why: str) -> None:
-    """Nobody trains for a round that could not be averaged (ROUND-070)."""
+def test_invalid_strategy_options_fail_the_round_before_training(
+    fields: dict[str, Any], why: str
+) -> None:
+    """ROUND-070."""
     world = World()
     who = [f"p{number}" for number in range(fields.get("k", 2))]
     world.open(who=who, **fields)
@@ -96,8 +97,7 @@ def test_what_cannot_be_done_is_refused_at_once(fields: dict[str, Any], why: str
     assert re.search(why, world.outcome().message or "")
 
 
-def test_an_experiment_averages_all_rounds_alike() -> None:
-    """Its starts say what its order says."""
+def test_experiment_strategy_is_validated_and_passed_to_rounds() -> None:
     world = World()
     world.connect()
     begin(world, strategy="median", strategy_settings={})
@@ -115,8 +115,8 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_files_of_ones_own_are_found(folder: Path) -> None:
-    """By their names; one that cannot be used says why (ROUND-070)."""
+def test_custom_strategy_files_are_loaded_or_rejected_with_a_reason(folder: Path) -> None:
+    """ROUND-070."""
     ours = "from roost.coordinator.core.strategies import Strategy\n"
     (folder / "own_one.py").write_text(f"{ours}class One(Strategy):\n    pass\n")
     (folder / "own_worded.py").write_text(f"{ours}class One(Strategy):\n    mode: str = 'x'\n")
@@ -136,10 +136,9 @@ def test_files_of_ones_own_are_found(folder: Path) -> None:
             load(name)
 
 
-def test_the_strategy_that_the_page_shows_works(
+def test_documented_custom_strategy_example_works(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As it is printed, in less than 60 lines; and so does the way to try it."""
     page = (Path(__file__).parents[3] / "docs/guides/training/strategies.md").read_text()
     whole, tried, more = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     assert whole.count("\n") < 60

@@ -36,8 +36,7 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
     return [each for each in effects if isinstance(each, Publish) and each.topic == topic]
 
 
-def test_a_base_that_cannot_be_read_is_asked_for_again() -> None:
-    """Every 2 s; the state says what it waits for."""
+def test_unavailable_base_model_is_fetched_again() -> None:
     world = World(hold_base=True)
     world.open(k=1, timeout_s=9.0)
     world.happen(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
@@ -54,8 +53,7 @@ def test_a_base_that_cannot_be_read_is_asked_for_again() -> None:
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
-def test_a_timeout_names_what_was_waited_for() -> None:
-    """The base's trouble is in the message."""
+def test_timeout_message_includes_the_base_model_error() -> None:
     world = World(hold_base=True)
     world.open(k=1, timeout_s=1.0)
     world.happen(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
@@ -65,8 +63,8 @@ def test_a_timeout_names_what_was_waited_for() -> None:
     )
 
 
-def test_at_the_close_running_tasks_are_cancelled() -> None:
-    """Those whose update is not wanted any more, no others (ROUND-015)."""
+def test_closing_a_round_cancels_only_unneeded_tasks() -> None:
+    """ROUND-015."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=1)
     world.task("a", TaskStatus.RUNNING)
@@ -82,7 +80,7 @@ def test_at_the_close_running_tasks_are_cancelled() -> None:
 
 
 def test_failures_that_make_k_unreachable_end_the_round_after_two_seconds() -> None:
-    """It does not wait for the timeout (ROUND-016)."""
+    """ROUND-016."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED, reason="trap")
@@ -101,8 +99,8 @@ def test_failures_that_make_k_unreachable_end_the_round_after_two_seconds() -> N
     }
 
 
-def test_a_failure_says_in_words_what_was_wrong() -> None:
-    """On the state, in the message, and in the verdict (ROUND-016, ROUND-030, ROUND-032)."""
+def test_failure_detail_appears_in_state_message_and_verdict() -> None:
+    """ROUND-016, ROUND-030, ROUND-032."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5)
     said = 'error: HYPERPARAMS: unknown key "epoch".'
@@ -121,8 +119,8 @@ def test_a_failure_says_in_words_what_was_wrong() -> None:
     )
 
 
-def test_a_message_tells_the_first_three_of_many_things_that_went_wrong() -> None:
-    """And of how many more participants something is known (ROUND-016)."""
+def test_outcome_message_lists_three_failure_reasons_and_counts_the_rest() -> None:
+    """ROUND-016."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5)
     for who, reason in zip("abcde", ("trap", "exit_code", "trap", "lost", "internal"), strict=True):
@@ -132,7 +130,7 @@ def test_a_message_tells_the_first_three_of_many_things_that_went_wrong() -> Non
     assert told in (world.outcome().message or "")
 
 
-def test_of_many_failures_the_later_ones_are_counted_and_told_by_name() -> None:
+def test_only_the_first_fifty_failures_include_details() -> None:
     """State and outcome must not grow without bounds (ROUND-030, ROUND-032)."""
     world = World()
     names = [f"p{number}" for number in range(60)]
@@ -147,8 +145,8 @@ def test_of_many_failures_the_later_ones_are_counted_and_told_by_name() -> None:
     assert [verdicts[each] for each in names[49:53]] == ["trap: why", "trap", "trap", "missing"]
 
 
-def test_the_first_reason_of_a_failure_stands() -> None:
-    """A state that comes again, or from elsewhere, counts no one twice (ROUND-016)."""
+def test_repeated_failure_counts_once_with_its_first_reason() -> None:
+    """ROUND-016."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED, reason="trap")
@@ -157,8 +155,8 @@ def test_the_first_reason_of_a_failure_stands() -> None:
     assert (world.state().failed, world.state().failures) == ({"a": "trap"}, 1)
 
 
-def test_successes_that_keep_coming_do_not_put_off_the_asking() -> None:
-    """The first success is looked after 2 s later, those just heard of not yet (ROUND-018)."""
+def test_continuous_task_successes_do_not_delay_resend_requests() -> None:
+    """ROUND-018."""
     world = World()
     names = [f"p{number}" for number in range(30)]
     world.open(who=names, k=30)
@@ -174,8 +172,8 @@ def test_successes_that_keep_coming_do_not_put_off_the_asking() -> None:
     assert len(published(made, "tasks/r:p29/resend")) == 1
 
 
-def test_a_timeout_says_where_each_task_stands() -> None:
-    """In the message and the verdicts (ROUND-017, ROUND-032)."""
+def test_timeout_reports_the_status_of_each_task() -> None:
+    """ROUND-017, ROUND-032."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=2, timeout_s=10.0)
     world.task("a", TaskStatus.DISPATCHED)
@@ -196,8 +194,8 @@ def test_a_timeout_says_where_each_task_stands() -> None:
     )
 
 
-def test_a_timeout_says_of_fifty_what_they_waited_for() -> None:
-    """An outcome that names 10,000 must stay small (ROUND-032)."""
+def test_timeout_gives_wait_reasons_for_only_fifty_tasks() -> None:
+    """An outcome with 10,000 participants must stay small (ROUND-032)."""
     world = World()
     who = tuple(f"p{number}" for number in range(52))
     world.open(who=who, k=52, timeout_s=10.0)
@@ -210,8 +208,8 @@ def test_a_timeout_says_of_fifty_what_they_waited_for() -> None:
     assert verdicts["p51"] == "missing: its task is queued"
 
 
-def test_who_is_offline_is_told_while_it_is_and_at_the_end() -> None:
-    """As long as its update is waited for; it is no failure (ROUND-016, ROUND-030, ROUND-032)."""
+def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
+    """ROUND-016, ROUND-030, ROUND-032."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=4, timeout_s=10.0)
     for who in "ab":
@@ -237,8 +235,8 @@ def test_who_is_offline_is_told_while_it_is_and_at_the_end() -> None:
     )
 
 
-def test_an_update_on_its_way_saves_the_round() -> None:
-    """Within the grace of 2 s (ROUND-016)."""
+def test_update_within_the_grace_period_prevents_round_failure() -> None:
+    """ROUND-016."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED)
@@ -251,7 +249,7 @@ def test_an_update_on_its_way_saves_the_round() -> None:
 
 
 def test_a_refused_update_of_a_task_that_succeeded_is_a_failure() -> None:
-    """It would send the same again (ROUND-016)."""
+    """The task would only resend the same update (ROUND-016)."""
     world = World()
     world.open(k=3)
     world.arrive("a", shapes="x")
@@ -262,8 +260,8 @@ def test_a_refused_update_of_a_task_that_succeeded_is_a_failure() -> None:
     assert world.outcome().reason == "quorum_unreachable"
 
 
-def test_offline_is_no_failure() -> None:
-    """A proplet may come back until the time is up (ROUND-016)."""
+def test_queued_task_keeps_the_round_open_until_timeout() -> None:
+    """An offline proplet may reconnect before the timeout (ROUND-016)."""
     world = World()
     world.open(k=3, timeout_s=60.0)
     world.task("a", TaskStatus.QUEUED)
@@ -283,8 +281,10 @@ def test_too_few_updates_at_the_timeout_fail_the_round() -> None:
 
 
 @pytest.mark.parametrize(("count", "status"), [(2, RoundStatus.COMPLETED), (1, RoundStatus.FAILED)])
-def test_aggregating_at_the_timeout_is_opt_in(count: int, status: RoundStatus) -> None:
-    """With a minimum (ROUND-017)."""
+def test_on_timeout_aggregate_completes_only_with_min_updates(
+    count: int, status: RoundStatus
+) -> None:
+    """ROUND-017."""
     world = World()
     world.open(k=3, timeout_s=10.0, on_timeout="aggregate", min_updates=2)
     for each in ("a", "b")[:count]:
@@ -293,8 +293,8 @@ def test_aggregating_at_the_timeout_is_opt_in(count: int, status: RoundStatus) -
     assert (world.outcome().outcome, world.outcome().updates) == (status, count)
 
 
-def test_aggregating_needs_nobody_left_to_wait_for() -> None:
-    """Then it does not wait for the timeout either (ROUND-016)."""
+def test_on_timeout_aggregate_completes_early_when_no_device_is_pending() -> None:
+    """ROUND-016."""
     world = World()
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
     world.arrive("a")
@@ -306,8 +306,8 @@ def test_aggregating_needs_nobody_left_to_wait_for() -> None:
     assert (world.outcome().outcome, world.outcome().updates) == (RoundStatus.COMPLETED, 2)
 
 
-def test_aggregating_fails_when_the_minimum_is_out_of_reach() -> None:
-    """Even before the timeout (ROUND-016)."""
+def test_on_timeout_aggregate_fails_early_when_min_updates_is_unreachable() -> None:
+    """ROUND-016."""
     world = World()
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
     world.task("b", TaskStatus.FAILED)
@@ -316,8 +316,8 @@ def test_aggregating_fails_when_the_minimum_is_out_of_reach() -> None:
     assert world.outcome().reason == "quorum_unreachable"
 
 
-def test_what_is_missing_is_asked_for_again() -> None:
-    """Task states by the start, updates of succeeded tasks by a resend (ROUND-018)."""
+def test_missing_tasks_and_updates_are_requested_again_with_backoff() -> None:
+    """ROUND-018."""
     world = World()
     world.open(k=3, timeout_s=300.0)
     world.task("a", TaskStatus.RUNNING)
@@ -337,16 +337,16 @@ def test_what_is_missing_is_asked_for_again() -> None:
     assert not published(world.pass_time(40.0), "tasks/r:c/resend")
 
 
-def test_nothing_is_started_again_without_a_connection() -> None:
-    """It would only wait in memory."""
+def test_start_is_not_resent_while_disconnected() -> None:
+    """The request would only queue in memory."""
     world = World()
     world.open(k=3)
     world.disconnect()
     assert not published(world.pass_time(10.0), START)
 
 
-def test_refused_updates_waiting_ones_and_failures_are_not_asked_for() -> None:
-    """They are judged, or will be (ROUND-018)."""
+def test_update_awaiting_validation_gets_no_resend_request() -> None:
+    """ROUND-018."""
     world = World(hold_base=True)
     world.open(k=3)
     world.arrive("a")
@@ -376,7 +376,7 @@ def test_tasks_of_another_start_are_cancelled_and_count_as_failures() -> None:
     assert "stranger" not in world.state().failed
 
 
-def test_tasks_of_a_round_that_nobody_started_are_cancelled_after_ten_seconds() -> None:
+def test_tasks_of_an_unknown_round_are_cancelled_after_ten_seconds() -> None:
     """The start may be on its way (ROUND-019)."""
     world = World()
     world.connect()
@@ -393,8 +393,8 @@ def test_tasks_of_a_round_that_nobody_started_are_cancelled_after_ten_seconds() 
     assert not published(world.pass_time(11.0), "tasks/soon:a/cancel")
 
 
-def test_the_ten_seconds_of_a_strange_round_are_seconds_of_one_connection() -> None:
-    """A broker that was away may have lost the start, which its sender repeats (ROUND-019)."""
+def test_unknown_round_grace_period_restarts_on_reconnect() -> None:
+    """The broker may have lost the start request, which its sender repeats (ROUND-019)."""
     world = World()
     world.connect()
     world.see("a", "b", "c")
@@ -413,8 +413,8 @@ def test_the_ten_seconds_of_a_strange_round_are_seconds_of_one_connection() -> N
     assert len(published(world.pass_time(10.0), "tasks/ghost:a/cancel")) == 1
 
 
-def test_an_average_that_fails_fails_the_round() -> None:
-    """With its reason (ROUND-022)."""
+def test_aggregation_failure_fails_the_round_with_its_reason() -> None:
+    """ROUND-022."""
     world = World(answers=False)
     world.open(k=1)
     world.happen(BaseModelRead(world.now, "r", "shapes", ()))
@@ -428,8 +428,7 @@ def test_an_average_that_fails_fails_the_round() -> None:
     assert world.round() == before
 
 
-def test_stale_answers_change_nothing() -> None:
-    """An average for a round that does not wait for one, timers of another status."""
+def test_outdated_aggregation_results_and_timers_are_ignored() -> None:
     world = World(answers=False)
     world.open(k=1)
     before = world.round()
@@ -447,8 +446,7 @@ def test_stale_answers_change_nothing() -> None:
     assert world.round() == before
 
 
-def test_a_push_that_the_table_does_not_know_is_a_bug() -> None:
-    """It raises instead of doing something."""
+def test_undefined_transition_raises_illegal_transition_error() -> None:
     world = World()
     world.open(k=1)
     with pytest.raises(IllegalTransitionError, match=r"r: .* while open"):
@@ -477,8 +475,8 @@ def refused(world: World, start: str | None = None) -> list[Any]:
 
 
 @pytest.mark.parametrize("preparing", [False, True])
-def test_a_start_that_the_manager_refuses_ends_its_round_at_once(preparing: bool) -> None:
-    """With the manager's reason, whatever the round waits for (ROUND-024)."""
+def test_start_rejected_by_the_manager_fails_the_round_immediately(preparing: bool) -> None:
+    """ROUND-024."""
     world = World()
     world.open(k=1)
     if preparing:
@@ -505,8 +503,8 @@ def test_a_round_without_tasks_reports_a_missing_binding(unbound: bool) -> None:
     assert ("is the manager running?" in verdict) is not unbound
 
 
-def test_a_start_of_which_a_task_is_known_was_launched() -> None:
-    """Whatever the manager said of the same bytes later (ROUND-024)."""
+def test_manager_rejection_is_ignored_once_a_task_exists() -> None:
+    """ROUND-024."""
     world = World()
     world.open(k=1)
     world.task("b", TaskStatus.QUEUED)
@@ -516,8 +514,10 @@ def test_a_start_of_which_a_task_is_known_was_launched() -> None:
 
 
 @pytest.mark.parametrize("launched_after_all", [True, False])
-def test_a_refusal_from_before_the_round_may_be_of_an_earlier_try(launched_after_all: bool) -> None:
-    """It counts if it is still listed after 3 s (ROUND-024)."""
+def test_earlier_manager_rejection_counts_only_if_listed_after_three_seconds(
+    launched_after_all: bool,
+) -> None:
+    """The rejection may belong to an earlier attempt (ROUND-024)."""
     world, twin = World(), World()
     twin.open(k=1)
     world.happen(RoundStartsRejected(world.now, {twin.round().start_sha256: REFUSED}))
@@ -533,8 +533,8 @@ def test_a_refusal_from_before_the_round_may_be_of_an_earlier_try(launched_after
     assert world.round().status is (RoundStatus.OPEN if launched_after_all else RoundStatus.FAILED)
 
 
-def test_a_proplet_whose_presence_is_cleared_is_forgotten() -> None:
-    """Unless a round that runs waits for it (ROUND-037)."""
+def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
+    """ROUND-037."""
     world = World()
     world.open(k=1)
     world.see("idle")
@@ -547,8 +547,10 @@ def test_a_proplet_whose_presence_is_cleared_is_forgotten() -> None:
     assert "a" not in world.states.all("proplet")
 
 
-def test_names_that_somebody_makes_up_push_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beyond a number no new proplets are taken in; known ones come and go (ROUND-037)."""
+def test_proplet_limit_ignores_new_names_without_evicting_known_proplets(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """ROUND-037."""
     monkeypatch.setattr(handle, "MAX_PROPLETS", 5)
     world = World()
     world.see("real")
@@ -562,8 +564,8 @@ def test_names_that_somebody_makes_up_push_nobody_out(monkeypatch: pytest.Monkey
     assert "late" in world.states.all("proplet")
 
 
-def test_nothing_is_asked_for_while_there_is_no_broker() -> None:
-    """It would wait in memory, and all of it be sent at once in the end (ROUND-018)."""
+def test_resend_requests_pause_while_disconnected() -> None:
+    """They would queue in memory and then be sent in a burst (ROUND-018)."""
     world = World()
     world.open(k=3, timeout_s=7200.0)
     world.task("a", TaskStatus.SUCCEEDED)
@@ -583,8 +585,8 @@ DIVERGED = [
 
 
 @pytest.mark.parametrize("said", DIVERGED)
-def test_numbers_that_are_not_finite_cost_an_update_and_not_the_round(said: str) -> None:
-    """Whether training says so, or the update holds them; the others are waited for (ROUND-074)."""
+def test_single_diverged_device_does_not_fail_the_round(said: str) -> None:
+    """ROUND-074."""
     world = World()
     world.open(k=3)
     world.task("a", TaskStatus.FAILED, reason="exit_code", detail=said)
@@ -596,8 +598,8 @@ def test_numbers_that_are_not_finite_cost_an_update_and_not_the_round(said: str)
     assert (world.round().updates, world.round().reason) == (2, None)
 
 
-def test_a_round_in_which_most_diverge_fails() -> None:
-    """Then the order is at fault, such as its learning rate (ROUND-074)."""
+def test_round_fails_if_most_devices_diverge() -> None:
+    """The request is then at fault, for example its learning rate (ROUND-074)."""
     world = World()
     world.open(k=3)
     for who in "ab":
@@ -607,8 +609,8 @@ def test_a_round_in_which_most_diverge_fails() -> None:
     assert world.outcome().reason == "quorum_unreachable"
 
 
-def test_a_strategy_gets_as_many_updates_as_it_needs() -> None:
-    """Multi-Krum leaves out one bad update of five, not of four (ROUND-074)."""
+def test_divergence_fails_the_round_below_the_strategys_minimum_updates() -> None:
+    """Multi-Krum needs five updates to exclude one bad update (ROUND-074)."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5, strategy="multikrum")
     world.task("a", TaskStatus.FAILED, reason="exit_code", detail=DIVERGED[0])

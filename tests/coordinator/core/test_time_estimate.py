@@ -48,27 +48,23 @@ def told_and_true(
     [(EVEN, {}), (ONE_SLOW, {}), (ONE_SLOW, {"k_of_n": 3})],
     ids=["even", "one is five times slower", "nobody waits for it"],
 )
-def test_time_left_is_within_a_quarter_from_round_3_on(
+def test_estimate_is_within_25_percent_from_round_3(
     speeds: Mapping[str, float], order: Mapping[str, Any]
 ) -> None:
-    """In every round up to the last one."""
     found = told_and_true(speeds, 1, **order)
     assert len(found) == ROUNDS - 2
     assert all(abs(told / true - 1) <= 0.25 for told, true in found), found
 
 
-def test_a_slow_device_that_is_drawn_for_some_rounds_counts() -> None:
-    """Regression: the middle one of five rounds was with it or without, so 5 s or 1 s for all.
-
-    Who is drawn is chance, so the estimate is within a quarter only in most rounds.
-    """
+def test_estimate_accounts_for_an_occasionally_sampled_slow_device() -> None:
+    """Regression: the median of five rounds gave either 5 s or 1 s for every round."""
     speeds = {**dict.fromkeys("abcefg", 1.0), "d": 5.0}
     found = told_and_true(speeds, 1, rounds=40, participants_per_round=2, k_of_n=2)
     assert median(abs(told / true - 1) for told, true in found) <= 0.25, found
 
 
-def test_a_limit_of_time_or_bytes_shortens_it() -> None:
-    """Regression: an experiment that had one minute said that it takes an hour."""
+def test_time_or_traffic_limit_shortens_the_estimate() -> None:
+    """Regression: an experiment limited to one minute estimated an hour."""
     for until in (Until(seconds=60.0), Until(megabytes=0.05)):
         found = told_and_true(ONE_SLOW, 1, rounds=1000, until=until)
         assert 3 < len(found) < ROUNDS

@@ -21,8 +21,7 @@ def lively() -> World:
     return world
 
 
-def test_the_model_travels_also_to_whom_the_round_does_not_wait_for() -> None:
-    """Only a device that is away fetches none."""
+def test_traffic_counts_a_model_download_for_every_online_participant() -> None:
     world = lively()
     world.happen(PropletPresenceReceived(world.now, "c", offline=True))
     world.order("r", ("a", "b", "c"), 1)
@@ -30,23 +29,20 @@ def test_the_model_travels_also_to_whom_the_round_does_not_wait_for() -> None:
     assert world.outcome("r").traffic == 2 * MODEL + 300
 
 
-def test_a_short_copy_has_a_quarter_of_the_bytes() -> None:
-    """Its numbers have 8 bits."""
+def test_quantized_model_counts_a_quarter_of_the_bytes() -> None:
     world = lively()
     world.order("r", ("a",), 1, model_uri=quantized_topic(BASE), update_type="I8")
     world.happen_update(replace(world.arrival("a"), size=300))
     assert world.outcome("r").traffic == MODEL // 4 + 300
 
 
-def test_a_round_that_never_began_moves_nothing() -> None:
-    """Nobody is asked where the model is in no index."""
+def test_round_that_never_opened_has_no_traffic() -> None:
     world = lively()
     world.order("r", ("a", "nobody"), 3)
     assert world.outcome("r").traffic == 0
 
 
-def test_who_is_late_fetched_its_model_for_an_earlier_round() -> None:
-    """No byte counts in two rounds."""
+def test_straggler_model_download_is_not_counted_twice() -> None:
     run = Async()
     run.arrive("a", 1, size=10)
     run.arrive("b", 1, size=20)

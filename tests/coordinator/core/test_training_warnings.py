@@ -25,8 +25,8 @@ def complete(*unchanged: str) -> World:
     return world
 
 
-def test_a_round_in_which_nobody_learned_says_so() -> None:
-    """It completes: its version is there, and like the one before (ROUND-032)."""
+def test_round_completes_with_a_warning_if_no_parameters_changed() -> None:
+    """ROUND-032."""
     outcome = complete("a", "b", "c").outcome()
     assert outcome.unchanged == ("a", "b", "c")
     assert outcome.message is not None
@@ -34,22 +34,20 @@ def test_a_round_in_which_nobody_learned_says_so() -> None:
     assert outcome.model_version == 1
 
 
-def test_a_device_that_did_not_learn_is_named() -> None:
-    """The others taught the model something."""
+def test_warning_names_the_device_with_unchanged_parameters() -> None:
     outcome = complete("b").outcome()
     assert outcome.unchanged == ("b",)
     assert outcome.message is not None
     assert outcome.message.startswith("training changed no parameters on b.")
 
 
-def test_a_round_that_learned_says_nothing() -> None:
-    """But how many tensors devices measured."""
+def test_normal_round_has_no_warning_and_counts_non_trainable_tensors() -> None:
     outcome = complete().outcome()
     assert (outcome.unchanged, outcome.message, outcome.non_trainable) == ((), None, 2)
 
 
-def test_what_was_no_number_is_told() -> None:
-    """Its mean over the others would look as if all was well (UPDATE-005)."""
+def test_non_finite_metrics_are_reported_per_device() -> None:
+    """The mean over the other devices would hide the problem (UPDATE-005)."""
     world = World()
     world.open(k=2)
     world.happen_update(replace(world.arrival("a"), not_finite=("accuracy", "loss")))
@@ -60,8 +58,7 @@ def test_what_was_no_number_is_told() -> None:
     )
 
 
-def test_a_model_of_which_no_measurement_is_a_number() -> None:
-    """A round that only measures says so, where it has nothing else to say."""
+def test_evaluation_round_warns_about_non_finite_metrics() -> None:
     world = World()
     world.open(k=2)
     world.arrive("a")

@@ -86,8 +86,10 @@ def topics(fleet: Fleet, suffix: str) -> list[str]:
         (2 * GB, EXTENDABLE, 100),
     ],
 )
-def test_the_timeout_without_progress(size: int, fields: dict[str, int], timeout_s: int) -> None:
-    """Only a missing timeout follows from the size (ROUND-120)."""
+def test_round_without_progress_ends_at_its_timeout(
+    size: int, fields: dict[str, int], timeout_s: int
+) -> None:
+    """Only the default timeout scales with the model size (ROUND-120)."""
     fleet = open_round(size, **fields)
     fleet.pass_time(timeout_s - 1)
     assert fleet.round().status is RoundStatus.OPEN
@@ -125,8 +127,8 @@ def test_a_slow_device_with_outages_in_both_directions_counts() -> None:
     assert not fleet.states.all("transfer")
 
 
-def test_a_device_that_stays_away_still_drops_out() -> None:
-    """After five minutes in a transfer, or 15 s while it trains (ROUND-122)."""
+def test_offline_device_is_dropped_after_its_grace_period() -> None:
+    """The grace period is five minutes during a transfer and 15 s during training (ROUND-122)."""
     fleet = open_round(at_least=1, participants=["a", "b", "x"], k_of_n=3)
     fleet.task("b", TaskStatus.RUNNING)
     fleet.pass_time(1.0)
@@ -140,7 +142,7 @@ def test_a_device_that_stays_away_still_drops_out() -> None:
 @pytest.mark.parametrize(
     "fields", [{"timeout_s": 100}, {"timeout_s": 100, "deadline_s": 100}], ids=["alone", "equal"]
 )
-def test_an_explicit_timeout_holds_exactly(fields: dict[str, int]) -> None:
+def test_explicit_timeout_is_not_extended(fields: dict[str, int]) -> None:
     """The outcome reports how far the transfer got (ROUND-121, ROUND-123)."""
     fleet = open_round(**fields)
     fleet.pass_time(45.0)
@@ -178,7 +180,7 @@ def test_a_trickle_does_not_extend_the_timeout() -> None:
 
 
 def test_an_offered_update_gets_time_without_progress_reports() -> None:
-    """An owner's rules may withhold them (ROUND-121)."""
+    """A device owner's rules may withhold progress reports (ROUND-121)."""
     fleet = open_round(**EXTENDABLE)
     manifest = Manifest(owner="a", sha256="ab" * 32, size=2 * GB)
     fleet.happen(UpdateManifestArrived(fleet.now, "r", "a", manifest))
@@ -201,8 +203,10 @@ def test_an_extension_survives_a_restart() -> None:
 @given(
     st.lists(st.tuples(st.integers(0, 200), st.sampled_from([DOWN, UP]), st.integers(0, 3 * GB)))
 )
-def test_no_reports_keep_a_round_open_beyond_its_hard_limit(reports: list[Any]) -> None:
-    """Nor do they shorten it (ROUND-121)."""
+def test_progress_reports_keep_the_duration_between_timeout_and_deadline(
+    reports: list[Any],
+) -> None:
+    """ROUND-121."""
     fleet = open_round(timeout_s=100, deadline_s=500)
     for wait_s, direction, done in reports:
         fleet.pass_time(wait_s)
@@ -212,7 +216,10 @@ def test_no_reports_keep_a_round_open_beyond_its_hard_limit(reports: list[Any]) 
 
 
 def test_irrelevant_reports_are_ignored() -> None:
-    """They concern another device's task, a finished participant or a small model (ROUND-124)."""
+    """The reports concern another device's task, a finished participant or a small model.
+
+    ROUND-124.
+    """
     fleet, small = open_round(participants=["b"], k_of_n=1), open_round(MB)
     report(fleet, UP, MB, "r:b")
     report(fleet, UP, MB)
@@ -222,7 +229,7 @@ def test_irrelevant_reports_are_ignored() -> None:
 
 
 def test_a_finished_download_or_failed_task_is_not_shown() -> None:
-    """A last report may be lost. A failure says how far its transfer got (ROUND-124)."""
+    """The last report may be lost. A failure includes the transfer's progress (ROUND-124)."""
     fleet = open_round(k_of_n=1)
     report(fleet, DOWN, MB)
     assert (fleet.state().transfers or {})["a"].bytes == MB
@@ -249,7 +256,7 @@ def test_the_hard_limit_cannot_precede_the_timeout() -> None:
 def test_updates_are_discarded_when_the_round_ends(
     size: int, fields: dict[str, int], discarded: int
 ) -> None:
-    """Also if a task's success is reported after that (ROUND-073)."""
+    """This includes tasks whose success is reported after the round ends (ROUND-073)."""
     fleet = open_round(size, **fields)
     fleet.task("a", TaskStatus.SUCCEEDED)
     fleet.arrive("a")

@@ -25,8 +25,8 @@ REFUSALS = [
 
 
 @pytest.mark.parametrize(("fault", "reason"), REFUSALS)
-def test_a_wrong_update_is_refused_with_its_reason(fault: dict[str, Any], reason: str) -> None:
-    """Counted, named in the outcome, its file dropped; another may follow (ROUND-012)."""
+def test_invalid_update_is_rejected_with_its_reason(fault: dict[str, Any], reason: str) -> None:
+    """ROUND-012."""
     world = World()
     world.open(k=1, max_samples=1000)
     made = world.arrive("a", **fault)
@@ -38,8 +38,8 @@ def test_a_wrong_update_is_refused_with_its_reason(fault: dict[str, Any], reason
     assert world.outcome().verdicts == {"a": reason, "b": "accepted", "c": "missing"}
 
 
-def test_features_in_another_order_are_not_averaged() -> None:
-    """The first update that names them stands; other names are taken (UPDATE-011)."""
+def test_update_with_reordered_columns_is_rejected() -> None:
+    """The first update fixes the order; different column names are accepted (UPDATE-011)."""
     world = World()
     world.open(k=3)
     world.happen_update(replace(world.arrival("a"), columns="weight, redness"))
@@ -53,7 +53,6 @@ def test_features_in_another_order_are_not_averaged() -> None:
 
 
 def test_the_cap_on_samples_is_inclusive() -> None:
-    """1 to max_samples."""
     for samples in (1, 1000):
         world = World()
         world.open(k=1, max_samples=1000)
@@ -61,8 +60,8 @@ def test_the_cap_on_samples_is_inclusive() -> None:
         assert world.outcome().samples == samples
 
 
-def test_a_shape_that_does_not_fit_names_its_tensor() -> None:
-    """The first three, and how many more there are (ROUND-062)."""
+def test_shape_mismatch_error_names_up_to_three_tensors() -> None:
+    """ROUND-062."""
     world = World()
     world.open(k=1)
     other = (("w", (3, 2)), ("x", ()), ("y", ()), ("z", (1,)))
@@ -77,11 +76,8 @@ def test_a_shape_that_does_not_fit_names_its_tensor() -> None:
     assert not world.states.all("shapes"), "forgotten with the round"
 
 
-def test_numbers_beyond_the_type_of_the_base_are_refused_alone() -> None:
-    """Others' updates make the version (ROUND-058).
-
-    Regression: such an update was accepted, and the mean failed the round for everybody.
-    """
+def test_update_overflowing_the_base_dtype_is_rejected_without_failing_the_round() -> None:
+    """Regression: the update was accepted, and the mean failed the whole round (ROUND-058)."""
     world = World(f16=("h", "w"))
     world.open(k=1)
     world.happen_update(replace(world.arrival("a"), beyond_f16=("v", "w")))
@@ -91,8 +87,8 @@ def test_numbers_beyond_the_type_of_the_base_are_refused_alone() -> None:
     assert world.outcome().verdicts["a"] == "not_finite"
 
 
-def test_strangers_and_duplicates_do_not_count() -> None:
-    """The quorum is unaffected (ROUND-011)."""
+def test_uninvited_and_duplicate_updates_do_not_count() -> None:
+    """ROUND-011."""
     world = World()
     world.open(k=2)
     world.arrive("stranger")
@@ -110,8 +106,8 @@ def test_strangers_and_duplicates_do_not_count() -> None:
     }
 
 
-def test_every_update_is_logged_and_counted_when_it_is_judged() -> None:
-    """Whoever watches the log sees who counted and who did not, and why (WIRE-022)."""
+def test_every_accepted_or_rejected_update_is_logged() -> None:
+    """WIRE-022."""
     world = World()
     world.open(k=2)
     said = [
@@ -125,8 +121,8 @@ def test_every_update_is_logged_and_counted_when_it_is_judged() -> None:
     ]
 
 
-def test_what_comes_after_the_close_is_late() -> None:
-    """It is counted on the state; the outcome that was told stands (ROUND-011)."""
+def test_update_after_the_round_closes_is_rejected_as_late() -> None:
+    """The published outcome does not change (ROUND-011)."""
     world = World(server_away=True)
     world.open(k=1)
     world.arrive("a")
@@ -143,8 +139,7 @@ def test_what_comes_after_the_close_is_late() -> None:
     assert world.told("fl/rounds/r/complete") == told * 2, "told again, it is the same"
 
 
-def test_what_comes_after_a_failure_is_late() -> None:
-    """Although the quorum has room for it."""
+def test_update_after_the_round_fails_is_rejected_as_late() -> None:
     world = World()
     world.open(k=2, timeout_s=5.0)
     world.pass_time(5.0)
@@ -152,8 +147,8 @@ def test_what_comes_after_a_failure_is_late() -> None:
     assert (world.state().updates, world.state().refusals) == (0, {"late": 1})
 
 
-def test_an_update_of_a_round_that_nobody_started_is_dropped() -> None:
-    """And counted on the coordinator's own state (ROUND-011)."""
+def test_update_for_an_unknown_round_is_dropped_and_counted() -> None:
+    """ROUND-011."""
     world = World()
     world.connect()
     made = world.arrive("a", "nowhere")
@@ -162,8 +157,8 @@ def test_an_update_of_a_round_that_nobody_started_is_dropped() -> None:
     assert world.status().refusals == {"unknown_round": 2}
 
 
-def test_updates_wait_until_the_base_was_read() -> None:
-    """Then they are judged in the order of their coming (ROUND-013)."""
+def test_updates_are_validated_in_arrival_order_once_the_base_is_loaded() -> None:
+    """ROUND-013."""
     world = World(hold_base=True)
     world.open(k=2)
     world.arrive("b", shapes="x")
@@ -183,8 +178,8 @@ def test_updates_wait_until_the_base_was_read() -> None:
     }
 
 
-def test_of_more_updates_than_needed_the_first_that_waited_count() -> None:
-    """The others are late: the quorum closes the round in between (ROUND-013)."""
+def test_held_updates_beyond_the_quorum_are_rejected_as_late() -> None:
+    """ROUND-013."""
     world = World(hold_base=True)
     world.open(k=2)
     for each in ("c", "a", "b"):
@@ -194,8 +189,7 @@ def test_of_more_updates_than_needed_the_first_that_waited_count() -> None:
     assert world.outcome().verdicts == {"a": "accepted", "b": "late", "c": "accepted"}
 
 
-def test_updates_that_wait_when_the_time_is_up_are_late() -> None:
-    """Their files are dropped."""
+def test_updates_still_held_at_timeout_are_rejected_as_late() -> None:
     world = World(hold_base=True)
     world.open(k=1, timeout_s=5.0)
     world.arrive("a")
@@ -207,8 +201,8 @@ def test_updates_that_wait_when_the_time_is_up_are_late() -> None:
     assert world.round().status is RoundStatus.FAILED
 
 
-def test_large_updates_are_fetched_if_they_may_count() -> None:
-    """Strangers' and too large ones are refused unfetched (ROUND-011)."""
+def test_large_update_is_fetched_unless_uninvited_or_oversized() -> None:
+    """ROUND-011."""
     world = World()
     world.open(k=2)
     manifest = Manifest(owner="a", sha256="ab" * 32, size=1_050_000)
@@ -226,8 +220,8 @@ def test_large_updates_are_fetched_if_they_may_count() -> None:
     assert world.state().refusals["blob_unavailable"] == 1
 
 
-def test_a_large_update_that_comes_too_early_is_asked_for_again() -> None:
-    """How large it may be says the base, which is not known yet; it is no fault (ROUND-018)."""
+def test_large_update_offered_before_the_base_is_known_is_requested_again() -> None:
+    """The size limit depends on the base model (ROUND-018)."""
     world = World()
     world.connect()
     world.order(k=1)
@@ -242,8 +236,8 @@ def test_a_large_update_that_comes_too_early_is_asked_for_again() -> None:
     assert "tasks/r:a/resend" in asked
 
 
-def test_who_sent_it_goes_before_what_is_wrong_with_it() -> None:
-    """A stranger's rubbish is a stranger's (ROUND-011)."""
+def test_not_invited_takes_precedence_over_content_errors() -> None:
+    """ROUND-011."""
     world = World()
     world.open(k=2)
     world.happen(UpdateUnreadable(world.now, "r", "stranger", BAD_UPDATE, "x"))
@@ -251,8 +245,8 @@ def test_who_sent_it_goes_before_what_is_wrong_with_it() -> None:
     assert world.state().refusals == {"not_invited": 1, "not_finite": 1}
 
 
-def test_a_long_round_asks_to_its_end() -> None:
-    """Regression: after a thousand questions the next wait was no number any more (ROUND-018)."""
+def test_resend_requests_continue_throughout_a_day_long_round() -> None:
+    """Regression: the backoff delay overflowed after a thousand requests (ROUND-018)."""
     world = World()
     world.open(k=2, timeout_s=86_400.0)
     world.task("a", TaskStatus.SUCCEEDED)
