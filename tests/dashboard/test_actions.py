@@ -43,8 +43,10 @@ def answering(
     return got
 
 
-def test_a_round_is_started(harness: DashboardHarness) -> None:
-    """What is left out is filled in from what is there; the answer is the round (API-030)."""
+def test_posting_a_round_fills_defaults_and_rejects_a_duplicate_id(
+    harness: DashboardHarness,
+) -> None:
+    """API-030."""
     harness.tell(presence("p"), presence("q"), presence("away", "offline"))
     got = answering(
         harness, ROUND_START.template, lambda r: running(RoundStart.decode(r.payload).round_id)
@@ -59,8 +61,8 @@ def test_a_round_is_started(harness: DashboardHarness) -> None:
     assert "already exists" in again.json()["detail"]
 
 
-def test_who_has_the_test_set_does_not_train(harness: DashboardHarness) -> None:
-    """Unless it is named, or the model would be tested on what it learnt."""
+def test_test_device_is_excluded_from_default_participants(harness: DashboardHarness) -> None:
+    """Otherwise the model would be tested on its training data."""
     order = {**ROUND, "rounds": 1, "test_on": "p", "experiment_id": "e"}
     harness.tell(presence("p"))
     alone = harness.call("POST", "/api/v1/experiments", json=order)
@@ -72,8 +74,8 @@ def test_who_has_the_test_set_does_not_train(harness: DashboardHarness) -> None:
     assert ExperimentStart.decode(got[0].payload).participants == ("q",)
 
 
-def test_a_refusal_has_the_coordinators_words(harness: DashboardHarness) -> None:
-    """Nothing is said otherwise than to who orders over MQTT (API-031)."""
+def test_coordinator_rejection_is_returned_verbatim_as_409(harness: DashboardHarness) -> None:
+    """API-031."""
     harness.tell(presence("p"))
     words = "unknown_model (301): round bad names a model that is in no index"
     refused = told(COORDINATOR_STATE, CoordinatorState(last_refusal=words))
@@ -99,10 +101,10 @@ def test_a_refusal_has_the_coordinators_words(harness: DashboardHarness) -> None
         ("models/m/rollback", {"version": False}, "not a boolean"),
     ],
 )
-def test_what_cannot_be_ordered_is_refused_at_once(
+def test_invalid_request_returns_422_and_publishes_nothing(
     harness: DashboardHarness, path: str, body: object, words: str
 ) -> None:
-    """The answer names what is wrong, and nothing is sent (API-031)."""
+    """API-031."""
     answer = harness.call("POST", f"/api/v1/{path}", json=body)
     assert answer.status_code == 422
     assert words in answer.json()["detail"]
@@ -110,7 +112,6 @@ def test_what_cannot_be_ordered_is_refused_at_once(
 
 
 def test_tasks_are_launched_and_cancelled(harness: DashboardHarness) -> None:
-    """Each is answered with how the task stands."""
     answering(harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id))
     answer = harness.call("POST", "/api/v1/tasks", json={"image": "program:count", "task_id": "t"})
     assert (answer.status_code, answer.json()["state"]) == (201, "running")
@@ -120,8 +121,8 @@ def test_tasks_are_launched_and_cancelled(harness: DashboardHarness) -> None:
     assert CancelTask.decode(got[0].payload).reason == "enough"
 
 
-def test_forms_of_other_sites_order_nothing(harness: DashboardHarness) -> None:
-    """A form cannot send JSON, and nothing else is taken (API-021)."""
+def test_form_content_types_are_rejected_with_415(harness: DashboardHarness) -> None:
+    """This prevents CSRF, because an HTML form cannot send JSON (API-021)."""
     for sent in ("text/plain", "application/x-www-form-urlencoded"):
         body, headers = b'{"image":"program:x"}', {"Content-Type": sent}
         answer = harness.call("POST", "/api/v1/tasks", content=body, headers=headers)
@@ -129,21 +130,20 @@ def test_forms_of_other_sites_order_nothing(harness: DashboardHarness) -> None:
     assert harness.broker.published == []
 
 
-def test_without_a_broker_orders_say_so(harness: DashboardHarness) -> None:
-    """An order that nobody could get does not wait."""
+def test_request_without_a_broker_returns_503(harness: DashboardHarness) -> None:
     harness.session.stop()
     answer = harness.call("POST", "/api/v1/tasks", json={"image": "program:count"})
     assert (answer.status_code, answer.json()["title"]) == (503, "Service Unavailable")
 
 
 def test_large_bodies_are_refused(harness: DashboardHarness) -> None:
-    """No order needs more than a message may have."""
     answer = harness.call("POST", "/api/v1/tasks", json={"image": "x" * 2_000_000})
     assert (answer.status_code, answer.json()["title"]) == (413, "Request Entity Too Large")
 
 
-def test_an_output_is_sent_again(harness: DashboardHarness) -> None:
-    """The device still has it; what is retained on that topic is something else."""
+def test_task_output_is_resent_by_the_device_ignoring_retained_messages(
+    harness: DashboardHarness,
+) -> None:
     said = {"json": {"topic": "results/t"}}
     assert harness.call("POST", "/api/v1/tasks/t/output", **said).status_code == 404
     harness.tell(task("t", "succeeded"), ReceivedMessage("results/t", b"old"))
@@ -160,8 +160,7 @@ def test_an_output_is_sent_again(harness: DashboardHarness) -> None:
     assert harness.call("POST", "/api/v1/tasks/t/output", json={"topic": "a/#"}).status_code == 422
 
 
-def test_a_task_tells_where_its_output_is(harness: DashboardHarness) -> None:
-    """Who has not launched it need not know."""
+def test_output_topic_defaults_to_the_tasks_only_output(harness: DashboardHarness) -> None:
     device = harness.broker.session()
     device.start()
 
@@ -192,8 +191,8 @@ def test_a_task_tells_where_its_output_is(harness: DashboardHarness) -> None:
         assert words in answer.json()["detail"]
 
 
-def test_a_task_is_run_once_more(harness: DashboardHarness) -> None:
-    """By the manager, which alone knows what it was."""
+def test_task_rerun_is_delegated_to_the_manager(harness: DashboardHarness) -> None:
+    """Only the manager knows the original task specification."""
     got = answering(harness, RERUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id))
     answer = harness.call("POST", "/api/v1/tasks/t/rerun", json={})
     assert answer.status_code == 404
@@ -208,8 +207,8 @@ def test_a_task_is_run_once_more(harness: DashboardHarness) -> None:
     assert "task again already exists" in answer.json()["detail"]
 
 
-def test_a_schedule_is_run_before_its_time(harness: DashboardHarness) -> None:
-    """The answer is the task (API-030)."""
+def test_running_a_schedule_manually_returns_the_task(harness: DashboardHarness) -> None:
+    """API-030."""
     harness.tell(schedule("backup"))
     answering(harness, SCHEDULE_RUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id))
     answer = harness.call("POST", "/api/v1/schedules/backup/run", json={})
@@ -217,8 +216,8 @@ def test_a_schedule_is_run_before_its_time(harness: DashboardHarness) -> None:
     assert harness.call("POST", "/api/v1/schedules/none/run", json={}).status_code == 404
 
 
-def test_where_a_schedule_runs(harness: DashboardHarness) -> None:
-    """As the manager tells it; one from before that said so tells nothing (API-030)."""
+def test_schedule_list_includes_target_proplets_and_selector(harness: DashboardHarness) -> None:
+    """An older manager does not report these fields (API-030)."""
     names = {"proplets": ("a", "b"), "selector": {}}
     harness.tell(schedule("a"), schedule("b", proplets="all", selector={"room": "lab"}))
     harness.tell(schedule("c", **names))
@@ -226,8 +225,8 @@ def test_where_a_schedule_runs(harness: DashboardHarness) -> None:
     assert found == [(None, None), ("all", {"room": "lab"}), (["a", "b"], {})]
 
 
-def test_a_schedule_is_paused_and_goes_on(harness: DashboardHarness) -> None:
-    """Schedules are listed by name, and each way the answer is how it stands then (API-030)."""
+def test_schedule_can_be_paused_and_resumed(harness: DashboardHarness) -> None:
+    """API-030."""
     harness.tell(schedule("nightly"), schedule("backup"))
     listed = harness.call("GET", "/api/v1/schedules").json()
     assert [each["schedule_id"] for each in listed["items"]] == ["backup", "nightly"]

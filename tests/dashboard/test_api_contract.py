@@ -58,7 +58,7 @@ def test_unknown_fields_are_listed_or_refused(harness: DashboardHarness) -> None
     assert "task.outputs.0.tpoic" in refused.json()["detail"]
 
 
-def test_what_the_library_settles_is_known(harness: DashboardHarness) -> None:
+def test_every_sdk_round_option_is_in_the_openapi_schema(harness: DashboardHarness) -> None:
     """Regression: a private experiment listed its `epsilon` as ignored."""
     schemas = harness.get("openapi.json")["components"]["schemas"]
     fields = round_options_to_fields(dict.fromkeys(Policy.__annotations__, ()))  # type: ignore[arg-type]
@@ -66,8 +66,8 @@ def test_what_the_library_settles_is_known(harness: DashboardHarness) -> None:
         assert fields.keys() - schemas[order]["properties"].keys() == set()
 
 
-def test_refusals_have_the_right_status(harness: DashboardHarness) -> None:
-    """Method, type and size; what a form of another site could send is refused (API-021)."""
+def test_wrong_method_content_type_or_size_gets_the_right_status(harness: DashboardHarness) -> None:
+    """API-021."""
 
     async def endless() -> AsyncIterator[bytes]:
         while True:
@@ -95,8 +95,8 @@ def test_refusals_have_the_right_status(harness: DashboardHarness) -> None:
     assert broken == "request body: not JSON: Expecting value at line 1, column 6"
 
 
-def test_a_viewer_may_not_bring_or_order_anything() -> None:
-    """Whatever the document lists, but for asking a model; a token tells its role (API-022)."""
+def test_viewer_cannot_write_except_to_predict_or_log_in() -> None:
+    """API-022."""
     harness = DashboardHarness(tokens=TOKENS)
     viewer, operator = bearer(TOKENS.viewer), bearer(TOKENS.operator)
     paths = harness.call("GET", "/api/v1/openapi.json", headers=viewer).json()["paths"]
@@ -115,10 +115,10 @@ def test_a_viewer_may_not_bring_or_order_anything() -> None:
     assert roles[2].status_code == 401
 
 
-def test_a_script_waits_for_the_end(
+def test_wait_parameter_blocks_until_the_task_finishes_or_time_runs_out(
     harness: DashboardHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """More of them than there are threads; when time is up it gets what there is (API-051)."""
+    """There are more waiting requests than threads (API-051)."""
     harness.tell(task("t"))
     assert harness.get("tasks/t", wait=0.01)["state"] == "running"
     listen, waiting = harness.watch.add_change_listener, []
@@ -143,10 +143,10 @@ def test_a_script_waits_for_the_end(
     assert (output.text, {each.json()["state"] for each in states}) == ("hi\n", {"succeeded"})
 
 
-def test_an_experiment_ends_when_its_last_version_is_measured(
+def test_waiting_for_an_experiment_includes_the_final_evaluation(
     harness: DashboardHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Or the next line of a script would take an earlier one for the best (API-051)."""
+    """Otherwise a script would mistake an earlier version for the best (API-051)."""
     end = experiment("e", "completed")
     state = ExperimentState.decode(end.payload).model_copy(update={"measuring": True})
     harness.tell(ReceivedMessage(end.topic, state.encode()))
@@ -160,8 +160,8 @@ def test_an_experiment_ends_when_its_last_version_is_measured(
     assert not harness.get("experiments/e", wait=60)["measuring"]
 
 
-def test_half_an_output_is_never_given(harness: DashboardHarness) -> None:
-    """A state holds the end of what was printed, and that of one device."""
+def test_incomplete_task_output_returns_409(harness: DashboardHarness) -> None:
+    """A task state holds only the tail of one device's stdout."""
     harness.tell(
         task("long", "succeeded", stdout_tail="x" * 4090),
         task("bad", "failed", stdout_tail="half", message="exit 3"),
@@ -173,7 +173,7 @@ def test_half_an_output_is_never_given(harness: DashboardHarness) -> None:
 
 
 def test_programs_are_run_by_name(tmp_path: Path) -> None:
-    """A file that was brought, or a command of devices; once, or by the clock (API-044)."""
+    """Covers uploaded files and device commands, run once or on a schedule (API-044)."""
     harness = DashboardHarness(machine=LocalStorage(images=tmp_path))
     harness.tell(presence("attic", programs=("disk",)))
     got = answering(harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id))
@@ -209,8 +209,8 @@ def test_programs_are_run_by_name(tmp_path: Path) -> None:
     assert SetSchedule.decode(sent[0].payload).task == {"image": old, "proplets": "all"}
 
 
-def test_names_and_labels_are_found(harness: DashboardHarness) -> None:
-    """What is called exactly so comes first (API-006)."""
+def test_search_matches_names_and_labels(harness: DashboardHarness) -> None:
+    """Exact matches come first (API-006)."""
     attic = {"room": "Attic", "kind": "pi"}
     harness.tell(presence("a", labels=attic), presence("b", "offline", labels={"room": "Attic"}))
     harness.tell(presence("attic-3"), presence("c", labels={"room": "barn"}))

@@ -124,8 +124,7 @@ def cells(rows: Mapping[str, list[Any]]) -> dict[str, list[str]]:
     return {id_: [cell(value) for value in row] for id_, row in rows.items()}
 
 
-def test_devices(site: Site) -> None:
-    """Where each is, what it does, and what is wrong with it."""
+def test_devices_match_across_cli_list_top_and_dashboard(site: Site) -> None:
     listed, page, top = site.listed("proplet"), site.page("proplets", "proplet"), site.top()
     facts = ("status", "drain", "trouble", "running", "load", "memory_free_mb", "labels", "arch")
     assert picked(listed, *facts) == picked(page, *facts)
@@ -139,8 +138,7 @@ def test_devices(site: Site) -> None:
     assert picked(top["device"], "state", "tasks", "load", "free MB", "about") == shown
 
 
-def test_tasks(site: Site) -> None:
-    """Where each runs, for how long, and what there is to know of it."""
+def test_tasks_match_across_cli_list_top_and_dashboard(site: Site) -> None:
     listed, page, top = site.listed("task"), site.page("tasks", "task_id"), site.top()["task"]
     assert picked(listed, "state", "image") == picked(page, "state", "image")
     alone = {name: row for name, row in page.items() if row["devices"] is None}
@@ -158,8 +156,7 @@ def test_tasks(site: Site) -> None:
     assert {name: float(row["seconds"].replace("-", "nan")) for name, row in top.items()} == lasted
 
 
-def test_rounds(site: Site) -> None:
-    """How far each is, or how it ended."""
+def test_rounds_match_across_cli_list_top_and_dashboard(site: Site) -> None:
     listed, page, top = site.listed("round"), site.page("rounds", "round_id"), site.top()["round"]
     facts = picked(listed, "state", "base", "updates", "of", "k", "model", "seconds", "message")
     assert facts == picked(
@@ -171,8 +168,7 @@ def test_rounds(site: Site) -> None:
     assert picked(top, "state", "updates", "of", "about") == shown
 
 
-def test_models(site: Site) -> None:
-    """Which version is the newest, and which the best."""
+def test_latest_and_best_versions_match_across_cli_and_dashboard(site: Site) -> None:
     rows = [json.loads(line) for line in site.run("model", "list", "--json").splitlines()]
     (model,) = site.page("models", "name").values()
     for mark in ("latest", "best"):

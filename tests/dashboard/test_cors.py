@@ -87,7 +87,7 @@ def test_only_the_api_is_shared(api) -> None:
 
 
 @pytest.mark.parametrize(("api", "status"), [("loopback", 200), ("network", 401)], indirect=["api"])
-def test_the_list_does_not_affect_programs(api, status: int) -> None:
+def test_origin_allowlist_does_not_affect_requests_without_an_origin(api, status: int) -> None:
     assert api.call("GET", SESSION).status_code == status
 
 

@@ -47,8 +47,10 @@ def give(harness: DashboardHarness, content: bytes, query: str = "label=kind") -
     return harness.call("PUT", f"/api/v1/data/fruit?{query}", content=content, headers=BYTES)
 
 
-def test_a_table_is_looked_at_and_not_kept(harness: DashboardHarness, tmp_path: Path) -> None:
-    """Columns, the likeliest label, and a name that is free (API-040)."""
+def test_table_preview_describes_columns_and_stores_nothing(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    """API-040."""
     harness.tell(presence("attic", mounts=("apfel-birnen",)))
     content = b";Klasse;Gewicht\n0;Birne;0,9 kg\n1;Apfel;0,2 kg\n2;Apfel;\n"
     seen = look(harness, content, "file=../../Äpfel %26 Birnen.csv")
@@ -64,8 +66,10 @@ def test_a_table_is_looked_at_and_not_kept(harness: DashboardHarness, tmp_path: 
     assert look(harness, others_last)["label"] == "kind"
 
 
-def test_doubts_are_asked_and_answered_by_clicks(harness: DashboardHarness, tmp_path: Path) -> None:
-    """The line for a board's owner has the answers, and gives the same data (API-040, API-041)."""
+def test_answers_to_import_questions_yield_an_equivalent_cli_command(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    """API-040, API-041."""
     refused = give(harness, DOUBTFUL, "label=price")
     assert (refused.status_code, len(refused.json()["questions"])) == (422, 2)
     query, clicked = "file=it's.csv", []
@@ -87,7 +91,7 @@ def test_doubts_are_asked_and_answered_by_clicks(harness: DashboardHarness, tmp_
 
 
 def test_no_label_is_suggested_before_the_columns_have_names(harness: DashboardHarness) -> None:
-    """Naming one would settle, unasked, that the first row is no data."""
+    """Suggesting a label would silently treat the first row as a header."""
     seen = look(harness, b"1,2,0\n3,4,1\n5,6,0\n")
     (question,) = seen["questions"]
     assert (seen["label"], question["answers"][0]["query"]) == (None, "header=false")
@@ -105,8 +109,7 @@ def test_detection_limits_follow_the_requested_policy(
     assert preview["columns"][0]["missing"] == missing
 
 
-def test_options_of_questions_are_read_as_they_were_written() -> None:
-    """Cells may hold quotes, and what looks like an option."""
+def test_question_options_round_trip_quotes_and_option_like_cells() -> None:
     cells = ["a b", "it's", "--dates day", "'\"\\", "-"]
     options = (" ".join(f"--missing {each!r}" for each in cells), "--drop-marks", "--decimal ,")
     assert AmbiguityQuestion("?", options).answers() == [
@@ -114,8 +117,10 @@ def test_options_of_questions_are_read_as_they_were_written() -> None:
     ]  # fmt: skip
 
 
-def test_names_stay_on_the_device(harness: DashboardHarness, tmp_path: Path) -> None:
-    """Regression: 391 names in 600 rows were taken as words, which travel and are in the model."""
+def test_high_cardinality_name_column_is_excluded_by_default(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    """Regression: 391 names in 600 rows became categories and leaked into the model."""
     rows = "".join(
         f"Member {chr(97 + n % 23)}{chr(97 + n % 17)},{n % 9},{n % 2}\n" for n in range(600)
     )
@@ -131,8 +136,8 @@ def test_names_stay_on_the_device(harness: DashboardHarness, tmp_path: Path) -> 
     assert "Name is left out" in alone.json()["detail"]
 
 
-def test_rows_are_dealt(harness: DashboardHarness, tmp_path: Path) -> None:
-    """Each row is on one device, and together they make the model of the whole (API-041)."""
+def test_rows_are_partitioned_across_devices(harness: DashboardHarness, tmp_path: Path) -> None:
+    """API-041."""
     answer = give(harness, fruit(101))
     shares = [{"proplet": "p", "rows": 51}, {"proplet": "q", "rows": 50}]
     assert (answer.status_code, answer.json()["proplets"]) == (201, shares)
@@ -170,7 +175,7 @@ def test_an_id_keeps_each_person_on_one_device(harness: DashboardHarness, tmp_pa
 
 
 def test_data_is_overwritten_only_on_request(harness: DashboardHarness, tmp_path: Path) -> None:
-    """And only by a table that can be used (API-041)."""
+    """An invalid table never replaces existing data (API-041)."""
     give(harness, fruit(20), "label=kind&proplets=q")
     taken = give(harness, fruit(30))
     assert (taken.status_code, taken.json()["taken"]) == (409, ["q"])
@@ -183,16 +188,20 @@ def test_data_is_overwritten_only_on_request(harness: DashboardHarness, tmp_path
     assert [each.name for each in (tmp_path / "q").iterdir()] == ["fruit"]
 
 
-def test_data_does_not_travel(harness: DashboardHarness, tmp_path: Path) -> None:
-    """For a board the answer is the line for its owner, and nothing is sent or kept (API-042)."""
+def test_upload_for_a_remote_device_returns_an_import_command_and_sends_nothing(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    """API-042."""
     answer = give(harness, fruit(20), "label=kind&proplets=p,attic&file=fruit.csv")
     line = "roost data import fruit.csv --label kind --mount fruit --data /var/lib/roost/data"
     assert (answer.status_code, answer.json()["command"]) == (409, line)
     assert (harness.broker.published, list(tmp_path.iterdir())) == ([], [])
 
 
-def test_digits_overwrite_nothing(harness: DashboardHarness, tmp_path: Path) -> None:
-    """Somebody's own `train` stays; a second click uses what the first one made (API-043)."""
+def test_digits_sample_preserves_existing_data_and_is_reused(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    """API-043."""
 
     def listed(received: Any) -> Any:
         model = parse_model(received.payload)
@@ -228,8 +237,10 @@ def test_digits_overwrite_nothing(harness: DashboardHarness, tmp_path: Path) -> 
     ("rows", "expected"),
     [(2, (20, 8, None)), (75, (11, 8, 0.2)), (5000, (1, 50, None)), (10**6, (1, 256, None))],
 )
-def test_the_suggested_experiment_suits_the_rows(rows: int, expected: tuple[object, ...]) -> None:
-    """Small tables get more passes, and hold rows out so that an accuracy can be told."""
+def test_suggested_hyperparameters_scale_with_the_row_count(
+    rows: int, expected: tuple[object, ...]
+) -> None:
+    """Small tables get more epochs and an explicit holdout, so accuracy can be reported."""
     said = suggest_experiment("fruit", ["p"], rows)["hyperparams"]
     assert (said["epochs"], said["batch_size"], said.get("holdout")) == expected
 

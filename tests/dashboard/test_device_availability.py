@@ -8,8 +8,8 @@ from .messages import ended, experiment, launched, presence, running
 CALL = ReserveCall(why="1 of 2 participants could answer", after_s=12.0, launch="r.reserve1")
 
 
-def test_an_experiment_tells_its_rule_and_what_it_waits_for(harness: DashboardHarness) -> None:
-    """It names no devices; those of its last round tell whether data is unguarded."""
+def test_experiment_reports_readiness_settings_and_wait_reason(harness: DashboardHarness) -> None:
+    """The warning about unguarded data is based on the last round's devices."""
     among = {"labels": {"room": "attic"}}
     order = {"participants": [], "among": among, "k_of_n": MAX_PARTICIPANTS, "at_least": 3}
     order |= {"on_power": True}
@@ -28,7 +28,7 @@ def test_an_experiment_tells_its_rule_and_what_it_waits_for(harness: DashboardHa
 
 
 def test_the_task_of_a_reserve_belongs_to_its_round(harness: DashboardHarness) -> None:
-    """Though another start launched it; the round needs no hand for the one that is away."""
+    """A separate start request launches the task; the offline device raises no alert."""
     harness.tell(presence("p"), presence("q", "offline"), presence("x"))
     harness.tell(running("r", k_of_n=2, needed=1, participants=2), launched("r", "q", "queued"))
     assert not [e for e in harness.get("now")["needs_a_hand"] if e["id"] == "q"]

@@ -25,7 +25,7 @@ DEADLINE_S = 60.0
         ("POST", "/api/v1/tasks/t/output", Tasks, "output"),
     ],
 )
-def test_downloads_leave_the_places_for_orders(
+def test_slow_downloads_do_not_block_other_requests(
     harness: DashboardHarness,
     monkeypatch: pytest.MonkeyPatch,
     method: str,

@@ -25,8 +25,7 @@ def harness() -> DashboardHarness:
     return harness_with({"image": image_model(), "text": text_model(), "series": series_model()})
 
 
-def test_signatures(harness: DashboardHarness) -> None:
-    """A graph model's signature names its kind of input, and offers no layers."""
+def test_signature_reports_the_input_kind_and_no_layers(harness: DashboardHarness) -> None:
     shapes = {
         name: harness.get(f"models/{name}/versions/1/shape") for name in ("image", "text", "series")
     }
@@ -36,13 +35,13 @@ def test_signatures(harness: DashboardHarness) -> None:
 
 
 def test_the_signature_has_the_units() -> None:
-    """The page compares them with the units of a pasted table (DATASET-036)."""
+    """The dashboard compares them with the units of a pasted table (DATASET-036)."""
     model = linear([2], [2], "mse", kind="series", columns=["flow", "heat"], units=["", "°C"])
     shape = harness_with({"pump": model}).get("models/pump/versions/1/shape")
     assert [column["unit"] for column in shape["inputs"]] == ["", "°C"]
 
 
-def test_predictions(harness: DashboardHarness) -> None:
+def test_image_text_and_series_models_return_predictions(harness: DashboardHarness) -> None:
     """A photo gives a class, text the next word, and readings an anomaly score."""
     file = io.BytesIO()
     Image.new("RGB", (40, 30), "blue").save(file, "JPEG")
@@ -76,7 +75,7 @@ def test_a_pixel_range_needs_the_original_image(mode: str, status: int) -> None:
         ("series", {"readings": [[1, 2], [3]]}, "row 2 must have 2 numbers, got 1"),
     ],
 )
-def test_invalid_input(
+def test_invalid_input_returns_422(
     harness: DashboardHarness, name: str, body: dict[str, Any], detail: str
 ) -> None:
     """Input that does not fit is rejected before the guest runs."""

@@ -30,8 +30,8 @@ PLAIN = {"outputs": (TaskOutput(file="update", topic="u"),), "usage": Usage(out_
 MASKED = {"outputs": (TaskOutput(file="total", topic="t", sum=PrivateSum(at_least=5)),)}
 
 
-def test_who_made_a_version_and_what_it_descends_from(harness: DashboardHarness) -> None:
-    """Also through versions that are no longer kept."""
+def test_version_details_report_origin_and_ancestors(harness: DashboardHarness) -> None:
+    """The ancestry includes versions that are no longer stored."""
     good = {"accuracy": 0.93, "num_samples": 142}
     kept = (
         version(0, "first"),
@@ -67,8 +67,7 @@ def test_who_made_a_version_and_what_it_descends_from(harness: DashboardHarness)
     assert harness.call("GET", "/api/v1/models/m/versions/7/about").status_code == 404
 
 
-def test_the_rounds_of_a_device(harness: DashboardHarness) -> None:
-    """What came of each, the newest first."""
+def test_device_history_lists_round_results_newest_first(harness: DashboardHarness) -> None:
     harness.tell(presence("p"), task("other", "succeeded", proplet="p"), launched("now", "p"))
     assert harness.get("proplets/p/history")["summary"].startswith("Not selected for any round")
     for name, status, verdict, reason in (
@@ -95,8 +94,7 @@ def test_the_rounds_of_a_device(harness: DashboardHarness) -> None:
     )
 
 
-def test_what_happened_to_a_device_is_kept_for_a_while(harness: DashboardHarness) -> None:
-    """Until it is forgotten itself."""
+def test_device_history_is_bounded_and_removed_with_the_device(harness: DashboardHarness) -> None:
     harness.tell(presence("p"))
     for step in range(500):
         harness.time += 10
@@ -112,8 +110,8 @@ def test_what_happened_to_a_device_is_kept_for_a_while(harness: DashboardHarness
     assert harness.call("GET", "/api/v1/proplets/p/history").status_code == 404
 
 
-def test_what_leaves_a_device_follows_what_it_has_sent(harness: DashboardHarness) -> None:
-    """A private sum takes nothing back that has left without one."""
+def test_egress_summary_reflects_data_the_device_has_sent(harness: DashboardHarness) -> None:
+    """Secure aggregation does not undo earlier plain updates."""
 
     def said() -> str:
         return str(harness.get("proplets/p/history")["leaves"])
@@ -132,8 +130,9 @@ def test_what_leaves_a_device_follows_what_it_has_sent(harness: DashboardHarness
         assert words in said()
 
 
-def test_what_an_owner_insists_on_and_what_a_phone_lacks(harness: DashboardHarness) -> None:
-    """Nothing but sums; and encryption."""
+def test_egress_summary_reports_required_secure_sums_and_unencrypted_phones(
+    harness: DashboardHarness,
+) -> None:
     harness.tell(presence("p", mounts=("wards",), guarded=("wards",), sums_of={"wards": 7}))
     found = harness.get("proplets/p/history")["leaves"]
     assert found["leaves"][:2] == [
@@ -148,8 +147,9 @@ def test_what_an_owner_insists_on_and_what_a_phone_lacks(harness: DashboardHarne
         assert ("anyone on its network" in found["readers"]) == is_open
 
 
-def test_what_leaves_under_a_budget(harness: DashboardHarness) -> None:
-    """No progress; and what is spent is never rounded down."""
+def test_egress_summary_under_a_budget_rounds_epsilon_up_and_omits_progress(
+    harness: DashboardHarness,
+) -> None:
     budget = Budget(epsilon=3.0, delta=1e-5, spent=1.201)
     harness.tell(presence("p", mounts=("wards",), guarded=("wards",), budgets={"wards": budget}))
     said = str(harness.get("proplets/p/history")["leaves"])
@@ -160,8 +160,7 @@ def test_what_leaves_under_a_budget(harness: DashboardHarness) -> None:
     assert "Progress reports" not in said
 
 
-def test_what_leaves_the_participants_of_an_experiment(harness: DashboardHarness) -> None:
-    """As its order says."""
+def test_experiment_egress_summary_follows_the_update_type(harness: DashboardHarness) -> None:
     harness.tell(experiment("e", done=1, order={}), launched("e:0001", "p", "succeeded", **PLAIN))
     found = harness.get("experiments/e")["leaves"]
     assert found["stays"] == ["Every row of the dataset “train”"]
@@ -173,8 +172,9 @@ def test_what_leaves_the_participants_of_an_experiment(harness: DashboardHarness
     assert "can still isolate" in found["readers"]
 
 
-def test_epsilon_is_passed_on(harness: DashboardHarness) -> None:
-    """By experiment, round, curve and version; and what leaves says what it means."""
+def test_epsilon_is_reported_for_experiment_round_curve_and_version(
+    harness: DashboardHarness,
+) -> None:
     spent = Spent(epsilon=2.401, delta=1e-5, gaussian=())
     order = {"hyperparams": {"dp_sgd": {"epsilon": 3}}}
     harness.tell(experiment("e", done=1, order=order, privacy=spent))

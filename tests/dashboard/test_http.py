@@ -19,8 +19,8 @@ from .conftest import NAME, DashboardHarness
 from .messages import ended, experiment, presence, running, task
 
 
-def test_lists_show_what_the_topics_say(harness: DashboardHarness) -> None:
-    """What is published retained can be listed and found; what is cleared is gone (API-001)."""
+def test_lists_reflect_retained_and_cleared_topics(harness: DashboardHarness) -> None:
+    """API-001."""
     harness.tell(
         presence("p"),
         running("r-2"),
@@ -40,8 +40,7 @@ def test_lists_show_what_the_topics_say(harness: DashboardHarness) -> None:
     assert harness.call("GET", "/api/v1/proplets/p").status_code == 404
 
 
-def test_now_names_what_needs_a_hand(harness: DashboardHarness) -> None:
-    """A round that failed comes with its reason and a cure."""
+def test_overview_lists_running_work_and_alerts(harness: DashboardHarness) -> None:
     harness.tell(
         experiment("e"), running("e:0002"), ended("e:0001", "failed", message="no update came")
     )
@@ -66,21 +65,19 @@ def test_now_names_what_needs_a_hand(harness: DashboardHarness) -> None:
         ({"Sec-Fetch-Site": "cross-site"}, 403),
     ],
 )
-def test_other_sites_are_refused(
+def test_foreign_host_or_origin_is_rejected(
     harness: DashboardHarness, headers: dict[str, str], status: int
 ) -> None:
-    """Neither a foreign name nor a page of another site gets an answer (API-020)."""
+    """API-020."""
     answer = harness.call("GET", "/api/v1/now", headers=headers)
     assert answer.status_code == status
     if status != 200:
         assert answer.headers["content-type"] == "application/problem+json"
 
 
-def test_every_refusal_has_one_form(
+def test_every_error_response_is_problem_json(
     harness: DashboardHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is not there, what cannot be done with it, and a bug of ours."""
-
     async def get_now() -> httpx.Response:
         transport = httpx.ASGITransport(harness.app, raise_app_exceptions=False)
         async with httpx.AsyncClient(transport=transport, base_url=f"http://{NAME}") as client:
@@ -123,8 +120,8 @@ def events(
     return [dict(line.split(": ", 1) for line in block.splitlines()) for block in blocks]
 
 
-def test_events_go_on_where_they_were(harness: DashboardHarness) -> None:
-    """Who comes back with the last id gets what it missed, once; others a reset (API-010)."""
+def test_event_stream_resumes_from_the_last_event_id_or_resets(harness: DashboardHarness) -> None:
+    """API-010."""
     first, change = events(harness, None, running("r"))
     assert json.loads(change["data"])["item"]["state"] == "open"
     harness.tell(running("r", 1), presence("p"), running("r", 2))
@@ -135,14 +132,16 @@ def test_events_go_on_where_they_were(harness: DashboardHarness) -> None:
     assert first["id"] < change["id"]
 
 
-def test_events_tell_that_the_broker_is_away(harness: DashboardHarness) -> None:
-    """No message can say so, and what was read before is old from then on (API-011)."""
+def test_event_stream_reports_a_broker_disconnect(harness: DashboardHarness) -> None:
+    """API-011."""
     _, told = events(harness, None, lose=True)
     assert (told["event"], json.loads(told["data"])) == ("broker", {"connected": False})
 
 
-def test_the_api_describes_itself(harness: DashboardHarness) -> None:
-    """As a document for programs, and as a page that asks nobody else for anything (API-005)."""
+def test_openapi_document_and_docs_page_are_complete_and_self_contained(
+    harness: DashboardHarness,
+) -> None:
+    """API-005."""
     document = harness.get("openapi.json")
     page = harness.call("GET", "/api/").text
     for path, methods in document["paths"].items():
@@ -156,15 +155,15 @@ def test_the_api_describes_itself(harness: DashboardHarness) -> None:
     assert named <= set(known)
 
 
-def test_no_other_site_frames_the_page(harness: DashboardHarness) -> None:
-    """Whoever clicks there would give orders here (API-020)."""
+def test_content_security_policy_forbids_framing(harness: DashboardHarness) -> None:
+    """This prevents clickjacking (API-020)."""
     for path in ("/", "/api/", "/api/v1/now", "/api/v1/nothing"):
         said = harness.call("GET", path).headers["content-security-policy"]
         assert "frame-ancestors 'none'" in said
 
 
 def test_a_task_for_several_devices_is_listed_once(harness: DashboardHarness) -> None:
-    """What it has on each device is a list of its own; whose whole is gone is listed itself."""
+    """A per-device task whose group is gone is listed at the top level."""
     parts = [task(f"a:{name}", proplet=name, group="a") for name in "pq"]
     harness.tell(task("a", tally=Tally(proplets=2, succeeded=0, failed=0)), *parts)
     harness.tell(task("b:p", proplet="p"), task("lost:p", proplet="p", group="lost"))
@@ -180,8 +179,8 @@ def test_a_task_for_several_devices_is_listed_once(harness: DashboardHarness) ->
 
 
 @pytest.mark.parametrize("topic", [ROUND_START, ROUND_EVALUATE])
-def test_what_rounds_launched_can_be_left_out(harness: DashboardHarness, topic: Topic) -> None:
-    """Else an experiment's tasks would hide all others; also where its rounds are forgotten."""
+def test_round_tasks_can_be_filtered_out(harness: DashboardHarness, topic: Topic) -> None:
+    """Otherwise an experiment's tasks would hide all other tasks."""
     by_round = Launch(topic=topic.template, sha256="a" * 64, key="e:0001")
     harness.tell(task("e:0001:p", launch=by_round), task("t"))
     assert [each["task_id"] for each in harness.get("tasks", rounds=False)["items"]] == ["t"]

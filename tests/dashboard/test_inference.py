@@ -84,15 +84,14 @@ def predict(harness: DashboardHarness, name: str, **body: object) -> httpx.Respo
     return harness.call("POST", f"/api/v1/models/{name}/versions/best/predict", json=body)
 
 
-def test_versions_have_names(harness: DashboardHarness) -> None:
-    """The best and the latest; HEAD says what GET would (API-045)."""
+def test_best_and_latest_aliases_resolve_for_get_and_head(harness: DashboardHarness) -> None:
+    """API-045."""
     for method, which, file in (("GET", "best", "kind_v1"), ("HEAD", "latest", "kind_v2")):
         answer = harness.call(method, f"/api/v1/models/kind/versions/{which}/file")
         assert answer.headers["content-disposition"] == f'attachment; filename="{file}.safetensors"'
 
 
-def test_a_model_says_what_it_takes(harness: DashboardHarness) -> None:
-    """Its examples are a row that it answers."""
+def test_model_signature_describes_inputs_with_valid_examples(harness: DashboardHarness) -> None:
     shape = harness.get("models/kind/versions/2/shape")
     assert (shape["takes"], shape["layers"], shape["parameters"]) == ("row", [6, 8, 4, 3], 107)
     row = {each["name"]: each["example"] for each in shape["inputs"]}
@@ -102,8 +101,10 @@ def test_a_model_says_what_it_takes(harness: DashboardHarness) -> None:
     assert takes == ["digit", "numbers", "numbers", None]
 
 
-def test_a_model_answers(harness: DashboardHarness) -> None:
-    """As one computes it by hand, and says what it does not know (API-046)."""
+def test_prediction_matches_manual_computation_and_notes_unknown_categories(
+    harness: DashboardHarness,
+) -> None:
+    """API-046."""
     w, b = MODELS["logistic"].tensors["w"], MODELS["logistic"].tensors["b"]
     said = predict(harness, "logistic", numbers=[1, 0, 0, 0, -2]).json()
     assert said["probabilities"]["1"] == pytest.approx(1 / (1 + np.exp(2 * w[4] - w[0] - b)))
@@ -112,7 +113,7 @@ def test_a_model_answers(harness: DashboardHarness) -> None:
     assert (said["unit"], said["certainty"], "'mauve'" in said["notes"][0]) == ("€", None, True)
 
 
-def test_a_row_may_be_typed_as_the_table_had_it(harness: DashboardHarness) -> None:
+def test_prediction_accepts_the_cell_formats_of_the_import(harness: DashboardHarness) -> None:
     """Regression: a cell with its unit was refused, though the import had taken it."""
     typed = {
         **ROWS[0],
@@ -145,24 +146,23 @@ def test_a_row_may_be_typed_as_the_table_had_it(harness: DashboardHarness) -> No
         ("nothing", {"numbers": [1]}, 404, "available models"),
     ],
 )
-def test_what_a_model_cannot_answer(
+def test_invalid_prediction_request_is_rejected_with_a_reason(
     harness: DashboardHarness, name: str, body: dict[str, object], status: int, words: str
 ) -> None:
-    """The refusal names the culprit."""
     answer = predict(harness, name, **body)
     assert (answer.status_code, words in answer.json()["detail"]) == (status, True), answer.text
 
 
-def test_a_scripts_model_is_no_onnx(harness: DashboardHarness) -> None:
-    """Even if its tensors are called like a perceptron's: what lies between them is not known."""
+def test_script_model_cannot_be_exported_to_onnx(harness: DashboardHarness) -> None:
+    """Tensors named like an MLP's do not reveal the operations between them."""
     answer = harness.call("GET", "/api/v1/models/script/versions/1/file?format=onnx")
     assert (answer.status_code, "only its training script" in answer.text) == (409, True)
 
 
 @pytest.mark.extra
 @pytest.mark.parametrize("name", list(MODELS)[:-1])
-def test_onnxruntime_answers_as_roost_does(harness: DashboardHarness, name: str) -> None:
-    """From the raw columns, with missing values and unknown words (API-047)."""
+def test_onnxruntime_predictions_match_roost(harness: DashboardHarness, name: str) -> None:
+    """The inputs are raw columns with missing values and unknown categories (API-047)."""
     runtime = pytest.importorskip("onnxruntime")
     file = harness.call("GET", f"/api/v1/models/{name}/versions/best/file?format=onnx")
     assert file.headers["content-disposition"].endswith(f'"{name}_v1.onnx"')
@@ -202,7 +202,7 @@ def test_onnxruntime_answers_as_roost_does(harness: DashboardHarness, name: str)
 def test_onnx_accepts_the_spellings_that_roost_accepts(
     words: tuple[str, ...], cells: list[str]
 ) -> None:
-    """Also those that no table had, so the model need not list any (API-047)."""
+    """This includes spellings that no table had, so the model need not list them (API-047)."""
     runtime = pytest.importorskip("onnxruntime")
     schema = Schema((InputColumn("colour", "words", words=words), InputColumn("size")), KINDS)
     model = learned(model_from_schema(schema, [], 0))

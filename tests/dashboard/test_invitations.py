@@ -23,8 +23,8 @@ from .conftest import DashboardHarness
 from .messages import told
 
 
-def test_a_phone_gets_a_link_and_a_code(harness: DashboardHarness) -> None:
-    """The bridge learns the digest alone; the next free name is taken (API-032)."""
+def test_phone_invitation_returns_a_link_and_qr_code(harness: DashboardHarness) -> None:
+    """The bridge receives only the token's digest (API-032)."""
     url = "https://192.0.2.1:8470"
     harness.tell(told(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url)))
     bridge, got = harness.broker.session(), list[InvitePhone]()
@@ -49,8 +49,10 @@ def test_a_phone_gets_a_link_and_a_code(harness: DashboardHarness) -> None:
     assert names == ["iphone-1", "iphone-2"]
 
 
-def test_a_board_gets_a_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The line in it is a whole invitation, good for the broker of this site (API-032)."""
+def test_device_invitation_returns_a_command_with_the_invitation_url(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """API-032."""
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     monkeypatch.setattr(invitations, "is_join_server_running", lambda _site: True)
@@ -62,8 +64,8 @@ def test_a_board_gets_a_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert line.port == folder.site().join_port
 
 
-def test_who_cannot_be_invited_is_told_why(harness: DashboardHarness) -> None:
-    """With what to do about it (API-032)."""
+def test_unavailable_invitation_kind_returns_409_with_a_fix(harness: DashboardHarness) -> None:
+    """API-032."""
     for kind, cure in (("phone", "--phones"), ("proplet", "--listen")):
         answer = harness.call("POST", "/api/v1/invitations", json={"kind": kind})
         assert answer.status_code == 409
@@ -71,10 +73,10 @@ def test_who_cannot_be_invited_is_told_why(harness: DashboardHarness) -> None:
 
 
 @pytest.mark.parametrize("wish", [{"name": "a b"}, {"name": "a:b"}, {"labels": {"room": "<b>"}}])
-def test_what_cannot_be_a_name_is_refused(
+def test_invalid_name_or_label_is_rejected(
     harness: DashboardHarness, wish: dict[str, object]
 ) -> None:
-    """Before anything is invited (API-031)."""
+    """API-031."""
     for kind in ("phone", "proplet"):
         answer = harness.call("POST", "/api/v1/invitations", json={"kind": kind, **wish})
         assert answer.status_code == 422

@@ -38,8 +38,7 @@ def site_with(*versions: ModelVersion, name: str = "m") -> ReadModel:
     return site
 
 
-def test_a_new_roost_says_what_a_first_round_needs() -> None:
-    """Until there are a device and a model."""
+def test_empty_site_alerts_about_missing_devices_and_model() -> None:
     said = build_overview(ReadModel(), connected=True)
     assert [each.what for each in said.needs_a_hand] == [
         "No device is online",
@@ -48,22 +47,21 @@ def test_a_new_roost_says_what_a_first_round_needs() -> None:
     assert build_overview(site_with(version(0)), connected=True).needs_a_hand == ()
 
 
-def test_who_runs_programs_needs_no_model() -> None:
-    """Regression: the page asked a Roost that never learns for a first model, for ever."""
+def test_task_only_site_gets_no_missing_model_alert() -> None:
+    """Regression: the dashboard kept asking for a model on sites that never train."""
     site = ReadModel()
     site.apply(presence("p"), 1.0)
     site.apply(task("t"), 1.0)
     assert build_overview(site, connected=True).needs_a_hand == ()
 
 
-def test_without_a_broker_nothing_else_is_said() -> None:
-    """What is known of devices may be old."""
+def test_broker_disconnect_suppresses_other_alerts() -> None:
+    """Device information may be stale."""
     (said,) = build_overview(ReadModel(), connected=False).needs_a_hand
     assert "`roost doctor`" in said.cure
 
 
-def test_what_keeps_a_device_from_working_is_shown() -> None:
-    """In its own words, as long as it is online."""
+def test_device_fault_is_shown_while_the_device_is_online() -> None:
     site = site_with(version(0))
     site.apply(telemetry("p", load=0.1), 2.0)
     assert build_overview(site, connected=True).needs_a_hand == ()
@@ -76,8 +74,8 @@ def test_what_keeps_a_device_from_working_is_shown() -> None:
     assert [each.id for each in build_overview(site, connected=True).needs_a_hand] == [None]
 
 
-def test_a_task_for_several_devices_runs_once() -> None:
-    """Its parts would push all else out of sight."""
+def test_multi_device_task_is_shown_once() -> None:
+    """The per-device tasks would crowd out everything else."""
     site = site_with(version(0))
     for n in range(MAX_SHOWN + 1):
         site.apply(task(f"reader:p{n}", proplet=f"p{n}", group="reader"), 1.0)
@@ -87,8 +85,7 @@ def test_a_task_for_several_devices_runs_once() -> None:
     assert (shown.task_id, shown.devices) == ("reader", MAX_SHOWN + 1)
 
 
-def test_a_task_shows_what_it_printed() -> None:
-    """Whoever runs `df` from the page wants to read its answer there."""
+def test_task_response_includes_the_stdout_tail() -> None:
     site = site_with(version(0))
     site.apply(task("t", "succeeded", proplet="p", stdout_tail="48% /"), 1.0)
     shown = build_entity_response(site, EntityKind.TASK, "t")
@@ -96,8 +93,8 @@ def test_a_task_shows_what_it_printed() -> None:
     assert shown.stdout_tail == "48% /"
 
 
-def test_a_service_that_is_not_well_needs_a_hand() -> None:
-    """Regression: all was well while a display's device had been off for days."""
+def test_unhealthy_long_running_task_raises_an_alert() -> None:
+    """Regression: no alert appeared while a display's device was offline for days."""
     site = site_with(version(0))
     up: dict[str, Any] = {"service": ServiceStatus(), "group": "display"}
     site.apply(task("display:p", proplet="p", **up), 1.0)
@@ -114,8 +111,8 @@ def test_a_service_that_is_not_well_needs_a_hand() -> None:
     assert (len(named), others.what) == (MAX_SHOWN, "2 more services are unhealthy")
 
 
-def test_a_schedule_whose_last_run_failed_needs_a_hand() -> None:
-    """Regression: all was well while a backup failed every night."""
+def test_failed_scheduled_run_raises_an_alert() -> None:
+    """Regression: no alert appeared while a backup failed every night."""
     site = site_with(version(0))
     run = ScheduledRun(planned="2026-12-22T03:00:00+00:00", task_id="backup:1")
     failed = run.model_copy(update={"outcome": TaskStatus.FAILED, "reason": "exit_code"})
@@ -137,8 +134,7 @@ def test_a_schedule_whose_last_run_failed_needs_a_hand() -> None:
     assert (said.what, said.why) == ("backup cannot run", "no such zone")
 
 
-def test_much_trouble_is_told_in_part() -> None:
-    """Of a thousand full disks the first are named, and the others counted."""
+def test_excess_device_faults_are_summarized_as_a_count() -> None:
     site = site_with(version(0))
     for n in range(MAX_SHOWN + 20):
         site.apply(presence(f"q{n}"), 1.0)
@@ -148,8 +144,7 @@ def test_much_trouble_is_told_in_part() -> None:
     assert (others.id, others.what) == (None, "20 more devices report faults")
 
 
-def test_a_failed_round_needs_a_hand_until_the_next_one() -> None:
-    """A round that runs does not take its place."""
+def test_failed_round_alert_persists_until_the_next_round_completes() -> None:
     site = site_with(version(0))
     site.apply(ended("r1", "failed", message="too few updates"), 2.0)
     site.apply(running("r2"), 3.0)
@@ -159,8 +154,7 @@ def test_a_failed_round_needs_a_hand_until_the_next_one() -> None:
     assert build_overview(site, connected=True).needs_a_hand == ()
 
 
-def test_a_model_of_another_coordinator_is_named() -> None:
-    """No round starts from it."""
+def test_unadopted_model_alert_suggests_the_adopt_command() -> None:
     site = site_with(version(0))
     state = CoordinatorState(unadopted=("m",))
     site.apply(told(learning.COORDINATOR_STATE, state), 2.0)
@@ -168,8 +162,7 @@ def test_a_model_of_another_coordinator_is_named() -> None:
     assert "`roost model adopt m`" in said.cure
 
 
-def test_what_runs_is_told_once() -> None:
-    """A round's tasks are shown by the round."""
+def test_running_list_omits_round_tasks_and_finished_tasks() -> None:
     site = site_with(version(0))
     for message in (experiment("e"), running("r"), task("r:p"), task("t"), task("u", "failed")):
         site.apply(message, 2.0)
@@ -180,8 +173,7 @@ def test_what_runs_is_told_once() -> None:
     assert ids == ["e", "r", "t"]
 
 
-def test_models_come_change_and_go() -> None:
-    """A reader is told of those that the index lists otherwise."""
+def test_index_changes_add_update_and_remove_models() -> None:
     site = site_with(version(0))
     found = build_entity_response(site, EntityKind.MODEL, "m")
     assert isinstance(found, ModelItem)
@@ -204,8 +196,8 @@ def test_models_come_change_and_go() -> None:
     assert list_page(site, EntityKind.MODEL, Filters(), 9).ids == ("m",)
 
 
-def test_the_newest_model_is_measured_by_the_index() -> None:
-    """Where a round outside the experiment began with it."""
+def test_curve_takes_the_newest_versions_accuracy_from_the_index() -> None:
+    """A round outside the experiment may have evaluated the version."""
     site = site_with(version(0), version(1, 0.7))
     site.apply(ended("e:0001", model_topic="m_v1"), 2.0)
     site.apply(ended("x", model_topic="m_v2"), 2.0)
@@ -213,8 +205,7 @@ def test_the_newest_model_is_measured_by_the_index() -> None:
     assert list_page(site, EntityKind.ROUND, Filters(experiment="e"), 9).ids == ("e:0001",)
 
 
-def test_single_rounds_are_on_the_curve_of_their_model() -> None:
-    """With what experiments made of it, and with versions whose rounds are forgotten."""
+def test_model_curve_includes_standalone_experiment_and_evicted_rounds() -> None:
     site = site_with(version(0), version(1, 0.7), version(2, 0.8))
     two, three = ("fl/models/m_v2", "fl/models/m_v3")
     site.apply(ended("alone", model_topic=two, metrics={"loss": 0.5}), 2.0)
@@ -231,7 +222,7 @@ def test_single_rounds_are_on_the_curve_of_their_model() -> None:
 
 
 def test_states_missing_from_a_capped_wildcard_are_requested() -> None:
-    """Devices known by their telemetry alone, and outcomes that an experiment counts."""
+    """Telemetry implies a presence, and an experiment's round count implies outcomes."""
     site = ReadModel()
     site.apply(telemetry("p"), 1.0)
     site.apply(experiment("e", done=2), 1.0)
@@ -240,13 +231,11 @@ def test_states_missing_from_a_capped_wildcard_are_requested() -> None:
 
 
 @pytest.mark.parametrize("topic", ["proplets/p/other", "strange"])
-def test_other_topics_say_nothing(topic: str) -> None:
-    """Whoever publishes there."""
+def test_unrelated_topics_are_ignored(topic: str) -> None:
     assert ReadModel().apply(replace(presence("p"), topic=topic), 1.0) == ()
 
 
-def test_a_round_that_was_there_before_has_a_time_line() -> None:
-    """Its beginning is counted back from what its tasks did."""
+def test_timeline_of_a_retained_round_infers_its_start_from_tasks() -> None:
     site = ReadModel()
     site.apply(replace(running("r"), retain=True), 100.0)
     found = build_timeline(site, "r")

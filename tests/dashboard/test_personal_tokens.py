@@ -41,7 +41,7 @@ def dashboard(folder: BrokerFolder, tmp_path: Path) -> DashboardHarness:
 
 
 def test_each_role_has_its_permissions(dashboard: DashboardHarness) -> None:
-    """A device's password is no token (AUDIT-013)."""
+    """A device's password is not a valid token (AUDIT-013)."""
 
     def statuses(method: str, path: str) -> list[int]:
         options: dict[str, Any] = {"json": {"kind": 1}} if method == "POST" else {}

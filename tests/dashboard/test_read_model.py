@@ -43,7 +43,7 @@ def everything(site: ReadModel) -> dict[EntityChange, str]:
 
 @given(HISTORY)
 def test_only_the_last_message_of_each_topic_counts(history: list[ReceivedMessage]) -> None:
-    """Whoever comes later and gets what the broker kept sees the same (API-002)."""
+    """A late subscriber that gets only the retained messages sees the same state (API-002)."""
     early, late = ReadModel(), ReadModel(keeps_read=True)
     for at, message in enumerate(history):
         early.apply(message, float(at))
@@ -53,8 +53,8 @@ def test_only_the_last_message_of_each_topic_counts(history: list[ReceivedMessag
 
 
 @given(HISTORY)
-def test_a_reader_who_follows_the_changes_knows_all(history: list[ReceivedMessage]) -> None:
-    """Each change is told, and nothing is told that did not change (API-010)."""
+def test_change_feed_reproduces_the_current_state(history: list[ReceivedMessage]) -> None:
+    """API-010."""
     site, feed, seen = ReadModel(), ChangeFeed(), dict[EntityChange, str]()
     number = 0
     for at, message in enumerate(history):
@@ -72,8 +72,8 @@ def test_a_reader_who_follows_the_changes_knows_all(history: list[ReceivedMessag
         assert seen == now
 
 
-def test_who_was_away_too_long_is_told_so() -> None:
-    """The feed is bounded; a number that it cannot go on from is no silent gap (API-010)."""
+def test_change_feed_signals_a_cursor_outside_its_range() -> None:
+    """API-010."""
     feed = ChangeFeed(longest=2)
     feed.add(EntityChange(EntityKind.TASK, name) for name in "abc")
     assert feed.changes_since(0).changes is None
@@ -85,8 +85,8 @@ def test_who_was_away_too_long_is_told_so() -> None:
     assert feed.changes_since(4).changes is None
 
 
-def test_a_round_has_its_outcome_and_its_times() -> None:
-    """The outcome is the last word; times are those of the messages' coming, or of their expiry."""
+def test_round_times_come_from_message_arrival_or_expiry() -> None:
+    """The outcome takes precedence over the round's state."""
     site = ReadModel()
     site.apply(running("e:0001", updates=1), 100.0)
     site.apply(ended("e:0001", updates=2, duration_s=7.0, verdicts={"p": "accepted"}), 107.0)
@@ -101,8 +101,8 @@ def test_a_round_has_its_outcome_and_its_times() -> None:
     assert (found.started_at, found.ended_at) == (6395.0, 6400.0)
 
 
-def test_what_the_broker_forgets_is_forgotten() -> None:
-    """No message says that another one has expired (API-003)."""
+def test_expired_messages_are_removed() -> None:
+    """The broker sends no notification when a message expires (API-003)."""
     site = ReadModel()
     site.apply(replace(task("t", "succeeded"), expiry_s=60.0), 0.0)
     assert site.expire(59.0) == ()
@@ -110,8 +110,7 @@ def test_what_the_broker_forgets_is_forgotten() -> None:
     assert build_entity_response(site, EntityKind.TASK, "t") is None
 
 
-def test_a_proplet_is_what_its_topics_say() -> None:
-    """Telemetry of before says nothing of a device that is away."""
+def test_proplet_combines_presence_with_telemetry_only_while_online() -> None:
     site = ReadModel()
     site.apply(telemetry("p", load=0.5, battery=80.0), 1.0)
     assert build_entity_response(site, EntityKind.PROPLET, "p") is None
@@ -125,8 +124,7 @@ def test_a_proplet_is_what_its_topics_say() -> None:
     assert (found.status, found.load, found.since) == ("offline", None, 3.0)
 
 
-def test_a_task_knows_its_round() -> None:
-    """The id of a round's task begins with the round's."""
+def test_task_is_linked_to_its_round_by_id_prefix() -> None:
     site = ReadModel()
     site.apply(task("r-1:p", proplet="p"), 1.0)
     site.apply(task("x:p"), 1.0)
@@ -141,8 +139,10 @@ def test_a_task_knows_its_round() -> None:
     st.lists(st.tuples(st.integers(0, 30), st.booleans()), unique_by=lambda each: each[0]),
     st.integers(1, 5),
 )
-def test_pages_together_are_the_list(rounds: list[tuple[int, bool]], limit: int) -> None:
-    """Nothing is shown twice or left out, also if a round begins meanwhile (API-004)."""
+def test_pagination_has_no_gaps_or_duplicates_while_rounds_are_added(
+    rounds: list[tuple[int, bool]], limit: int
+) -> None:
+    """API-004."""
     site = ReadModel()
     for number, is_over in rounds:
         site.apply((ended if is_over else running)(f"r-{number}"), float(number % 4))
@@ -160,8 +160,7 @@ def test_pages_together_are_the_list(rounds: list[tuple[int, bool]], limit: int)
     assert over == sorted(over)
 
 
-def test_a_curve_is_measured_by_the_next_round() -> None:
-    """Each model's quality comes from the round that began with it, or from the index."""
+def test_curve_accuracy_comes_from_the_next_rounds_base_evaluation() -> None:
     site = ReadModel()
     for number in range(1, 6):
         site.apply(
@@ -183,7 +182,7 @@ def test_a_curve_is_measured_by_the_next_round() -> None:
 
 
 def test_a_curve_outlives_its_rounds() -> None:
-    """The coordinator keeps its numbers; a round that is forgotten cannot be shown (EXP-015)."""
+    """The coordinator retains the metrics; an evicted round's point has no round id (EXP-015)."""
     site = ReadModel()
     site.apply(experiment("e", "completed", 2), 1.0)
     points = tuple(
@@ -207,8 +206,7 @@ def test_a_curve_outlives_its_rounds() -> None:
 
 
 @given(st.integers(0, 50), st.integers(1, 20))
-def test_a_thinned_curve_keeps_its_ends(length: int, most: int) -> None:
-    """No point is made up, none stands twice, and the newest is always there."""
+def test_downsampled_curve_keeps_its_endpoints(length: int, most: int) -> None:
     points = list(range(length))
     shown = list(downsample(points, most))
     assert len(shown) == min(length, most)
@@ -222,8 +220,8 @@ def spent(queued: float, dispatched: float, running_: float) -> Durations:
     return Durations(queued_s=queued, dispatched_s=dispatched, running_s=running_)
 
 
-def test_a_time_line_shows_what_each_device_measured() -> None:
-    """Of a round that did nothing else; what devices tell while they train is better than true."""
+def test_timeline_shows_device_metrics_only_for_evaluation_rounds() -> None:
+    """Metrics reported during training are optimistic."""
     site = ReadModel()
     told = {"accuracy": 0.9, "event": "evaluated"}
     for round_id, measure_on in (("e:1", None), ("e:1.evaluation", MeasureOn.HELD_OUT)):
@@ -235,8 +233,7 @@ def test_a_time_line_shows_what_each_device_measured() -> None:
     assert measured == [[{}, {}], [{"accuracy": 0.9}, {}]]
 
 
-def test_a_time_line_shows_how_late_an_update_was() -> None:
-    """It shows the training for the earlier round, while the later one runs and afterwards."""
+def test_timeline_shows_update_staleness() -> None:
     site = ReadModel()
     site.apply(running("e:0001"), 100.0)
     site.apply(task("e:0001:b", "succeeded", durations=spent(0, 1, 8)), 109.0)
@@ -259,8 +256,7 @@ def test_a_time_line_shows_how_late_an_update_was() -> None:
     assert build_timeline(site, "e:0003") == found, "its task tells when a forgotten round began"
 
 
-def test_a_time_line_shows_who_was_slow() -> None:
-    """Durations follow each other from the round's start on; the k-th update closes it."""
+def test_timeline_marks_stragglers_as_late() -> None:
     site = ReadModel()
     site.apply(running("r"), 100.0)
     site.apply(task("r:a", "succeeded", durations=spent(0, 1, 2)), 104.0)
@@ -292,8 +288,7 @@ def test_a_time_line_shows_who_was_slow() -> None:
 
 
 @pytest.mark.parametrize("said", [STILL_TRAINING, "missing: it still trains, and may count later"])
-def test_who_may_count_later_is_not_late(said: str) -> None:
-    """Where nobody waits for slow devices nothing is wrong with one that still trains."""
+def test_asynchronous_straggler_is_not_counted_as_late(said: str) -> None:
     site = ReadModel()
     site.apply(presence("a"), 1.0)
     site.apply(ended("e:0001", verdicts={"a": said}), 1.0)

@@ -34,10 +34,8 @@ def tones(accuracies: Sequence[float], samples: int) -> list[str]:
     return [tone for tone, _ in groupby(found)]
 
 
-def test_the_headline_says_once_that_the_model_no_longer_improves(
-    harness: DashboardHarness,
-) -> None:
-    """Regression: it said so in rounds 7, 11, 13 and 23, and "still improves" from 24 to 40."""
+def test_headline_switches_to_stopped_improving_only_once(harness: DashboardHarness) -> None:
+    """Regression: it reported a plateau in rounds 7, 11, 13 and 23, then improvement."""
     said = {}
     for done in range(41):
         harness.tell(*learned("e", DIGITS[:done], rounds=41))
@@ -58,30 +56,26 @@ def test_the_headline_says_once_that_the_model_no_longer_improves(
     )
 
 
-def test_chance_seldom_changes_the_headline() -> None:
-    """Even where other samples measure each version: a model that stays at 90 % for 100 rounds."""
+def test_sampling_noise_does_not_flip_the_headline() -> None:
     for seed in range(10):
         rng = random.Random(seed)
         flat = [sum(rng.random() < 0.9 for _ in range(142)) / 142 for _ in range(100)]
         assert tones([0.3, 0.6, *flat], 142) == ["early", "better", "same"]
 
 
-def test_more_samples_show_more() -> None:
-    """A point a round is a gain on 10,000 samples, and none that 20 could show."""
+def test_small_gain_is_significant_only_with_many_samples() -> None:
     slow = [0.5 + n / 100 for n in range(12)]
     assert tones(slow, 10_000) == ["early", "better"]
     assert tones(slow, 20) == ["early", "same"]
 
 
-def test_one_bad_version_is_an_accident_and_two_are_a_fall() -> None:
-    """And it may recover."""
+def test_degradation_is_reported_only_after_two_bad_versions() -> None:
     good, bad = [0.9, 0.9], [0.5, 0.5]
     assert tones([*bad, *good, 0.5, *good], 142) == ["early", "better"]
     assert tones([*bad, *good, *bad, *good], 142) == ["early", "better", "worse", "better"]
 
 
-def test_it_ends_with_a_result(harness: DashboardHarness) -> None:
-    """The best version that can be had is the one to take."""
+def test_completed_experiment_reports_the_best_stored_version(harness: DashboardHarness) -> None:
     harness.tell(*learned("e", DIGITS, "completed"), index(*range(41)))
     found = harness.get("experiments/e")
     assert found["verdict"] == {
@@ -115,17 +109,15 @@ def test_it_ends_with_a_result(harness: DashboardHarness) -> None:
         (DIGITS[:3], "failed", {"message": "too few"}, "failed", "Failed in round 4"),
     ],
 )  # fmt: skip
-def test_other_ends(
+def test_headline_covers_regression_unevaluated_and_failed_experiments(
     harness: DashboardHarness, measured: Any, status: str, more: Any, tone: str, headline: str
 ) -> None:
-    """Models that predict numbers, that nobody measured, and experiments that went wrong."""
     harness.tell(*learned("e", measured, status, **more), index(0, 1, 2))
     found = harness.get("experiments/e")["verdict"]
     assert (found["tone"], found["headline"]) == (tone, headline)
 
 
-def test_a_test_set_judges_where_there_is_one(harness: DashboardHarness) -> None:
-    """As it does in the index."""
+def test_verdict_prefers_test_set_metrics(harness: DashboardHarness) -> None:
     tests = [{"accuracy": each, "num_samples": 500} for each in (0.5, 0.8, 0.7)]
     harness.tell(*learned("e", DIGITS[:3], tests=tests, rounds=9))
     detail = harness.get("experiments/e")["verdict"]["detail"]
@@ -136,8 +128,8 @@ def test_a_test_set_judges_where_there_is_one(harness: DashboardHarness) -> None
     assert harness.get("experiments/e")["verdict"]["headline"] == "80.0% accuracy"
 
 
-def test_how_far_it_is_counts_down_within_a_round(harness: DashboardHarness) -> None:
-    """But a round that is late takes nothing from those after it."""
+def test_remaining_time_counts_down_within_a_round(harness: DashboardHarness) -> None:
+    """An overdue round does not reduce the estimate for later rounds."""
     order = {"until": {"accuracy": 0.9, "seconds": 600.0, "loss": None}}
     harness.tell(experiment("e", done=6, rounds=40, time_left_s=68.0, order=order))
     found = harness.get("experiments/e")
@@ -158,21 +150,20 @@ def test_how_far_it_is_counts_down_within_a_round(harness: DashboardHarness) -> 
 
 
 @given(st.floats(4, 1e7))
-def test_words_for_a_time_are_within_a_sixth(seconds: float) -> None:
-    """They must not use up the quarter by which an estimate may be wrong."""
+def test_rough_duration_is_accurate_to_a_sixth(seconds: float) -> None:
+    """Rounding must not use up the estimate's 25% error margin."""
     _, count, unit = format_rough_duration(seconds).split()
     length = {"second": 1, "minute": 60, "hour": 3600, "day": 86_400}[unit.removesuffix("s")]
     assert abs((1 if count == "a" else int(count)) * length - seconds) <= seconds / 6
 
 
-def test_bytes_in_words() -> None:
-    """With two digits at least."""
+def test_sizes_are_formatted_with_at_least_two_digits() -> None:
     sizes = [format_size(each) for each in (999, 1000, 10_112, 3_279_360, 5 * 10**15)]
     assert sizes == ["999 bytes", "1.0 KB", "10 KB", "3.3 MB", "5000 TB"]
 
 
-def test_what_it_took_is_added_up(harness: DashboardHarness) -> None:
-    """Tasks that are forgotten count as the others, so that the sum does not shrink."""
+def test_experiment_totals_duration_traffic_and_cpu_time(harness: DashboardHarness) -> None:
+    """Evicted tasks are extrapolated from the rest, so the total does not shrink."""
     harness.tell(*learned("e", DIGITS[:3]))
     tasks = [(f"e:{number:04d}", who) for number in (1, 2, 3) for who in "ab"]
     for round_id, who in tasks:
@@ -184,8 +175,8 @@ def test_what_it_took_is_added_up(harness: DashboardHarness) -> None:
         harness.tell(launched(round_id, who, None))
 
 
-def test_figures_are_made_anew_only_for_the_experiment_that_changed() -> None:
-    """Regression: each round of one made the page go through all rounds of all."""
+def test_version_history_is_recomputed_only_for_the_changed_experiment() -> None:
+    """Regression: every round made the dashboard rescan all experiments."""
     site = ReadModel()
     for each in (*learned("e", DIGITS, "completed"), index(39, 40)):
         site.apply(each, 1.0)
@@ -200,8 +191,9 @@ def test_figures_are_made_anew_only_for_the_experiment_that_changed() -> None:
     assert experiment_version_history(site, "e")[-1].round_id == "e:0040"
 
 
-def test_the_list_says_what_was_set_differently(harness: DashboardHarness) -> None:
-    """From most of the others; what all have in common stands in `settings` alone."""
+def test_experiment_list_shows_settings_that_differ_from_the_majority(
+    harness: DashboardHarness,
+) -> None:
     usual = {
         "rounds": 10, "participants": ["pi-10", "pi-9"], "k_of_n": 2, "timeout_s": 300.0,
         "model_uri": model(0), "task_wasm_image": f"blob:operator/{'a' * 64}",
@@ -246,8 +238,8 @@ def test_the_list_says_what_was_set_differently(harness: DashboardHarness) -> No
     }
 
 
-def test_a_curve_breaks_where_a_trial_began_anew(harness: DashboardHarness) -> None:
-    """Regression: a line fell from 93 % to 10 % between versions that are no kin."""
+def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) -> None:
+    """Regression: a line fell from 93% to 10% between unrelated versions."""
     harness.tell(index(0, 1))
     bases = {1: 0, 2: 1, 3: 2, 4: 0, 5: 4, 6: 5}
     for made, base in bases.items():

@@ -27,8 +27,10 @@ def bearer(token: str) -> dict[str, str]:
         (bearer(TOKENS.operator), 200, 422),
     ],
 )
-def test_tokens_open_what_they_are_for(headers: dict[str, str], reads: int, orders: int) -> None:
-    """One lets read, the other one order as well; a query has no say (API-022)."""
+def test_viewer_token_allows_reads_and_operator_token_allows_writes(
+    headers: dict[str, str], reads: int, orders: int
+) -> None:
+    """A token in the query string is ignored (API-022)."""
     harness = DashboardHarness(tokens=TOKENS)
     raw = [(name, value.encode()) for name, value in headers.items()]
     assert harness.call("GET", "/api/v1/now", headers=raw).status_code == reads
@@ -38,7 +40,7 @@ def test_tokens_open_what_they_are_for(headers: dict[str, str], reads: int, orde
 
 
 def test_a_browser_exchanges_its_token_for_a_cookie() -> None:
-    """Scripts cannot read it, other sites' requests do not have it, and it is not the token."""
+    """The cookie differs from the token and is hidden from scripts and other sites."""
     harness = DashboardHarness(tokens=TOKENS)
     assert harness.call("GET", "/").status_code == 200
     wrong = harness.call("POST", "/api/v1/session", json={"token": "x"})
@@ -56,8 +58,7 @@ def test_a_browser_exchanges_its_token_for_a_cookie() -> None:
     assert harness.call("GET", "/api/v1/now", headers=foreign).status_code == 403
 
 
-def test_tokens_are_made_once(tmp_path: Path) -> None:
-    """They are long, for their owner alone, and outlive a restart."""
+def test_tokens_are_created_once_with_owner_only_permissions(tmp_path: Path) -> None:
     tokens = AccessTokens.load_or_create(tmp_path)
     assert tokens == AccessTokens.load_or_create(tmp_path)
     assert tokens.viewer != tokens.operator

@@ -74,14 +74,13 @@ def of_round(who: str, status: str, **more: object) -> ReceivedMessage:
         ([presence("p", protocols={"task": 5})], "has a version of Roost that is too new", None),
     ],
 )
-def test_the_reason_is_the_same_everywhere(
+def test_wait_reason_is_consistent_across_views(
     harness: DashboardHarness,
     monkeypatch: pytest.MonkeyPatch,
     messages: list[ReceivedMessage],
     text: str,
     since: Any,
 ) -> None:
-    """On the device, its task, its bar, its lane, and under what needs a hand."""
     monkeypatch.setattr(protocol_versions, "VERSION", 3 if "version" in text else 1)
     harness.tell(
         presence("q", protocols=protocol_versions.supported_protocols()),
@@ -101,10 +100,9 @@ def test_the_reason_is_the_same_everywhere(
     assert (hand["what"], hand["id"], hand["since"]) == (f"p {text}", "p", since)
 
 
-def test_nobody_is_called_for_a_device_that_a_round_can_do_without(
+def test_unavailable_device_raises_an_alert_only_when_blocking_work(
     harness: DashboardHarness,
 ) -> None:
-    """Until too few of the others are left; a task of its own cannot do without it."""
     harness.tell(presence("p", "asleep"), presence("q"), running("r"), of_round("p", "queued"))
     harness.tell(task("up", proplet="p", service=ServiceStatus()))
     assert harness.get("now")["needs_a_hand"] == []
@@ -117,8 +115,8 @@ def test_nobody_is_called_for_a_device_that_a_round_can_do_without(
     assert hand["why"] == "Task t is waiting for it."
 
 
-def test_of_many_devices_that_are_waited_for_the_first_are_named(harness: DashboardHarness) -> None:
-    """And their bars come before those of devices that work."""
+def test_long_list_of_awaited_devices_is_truncated(harness: DashboardHarness) -> None:
+    """Awaited devices are listed before working devices."""
     names = [f"p{number}" for number in range(MAX_SHOWN + 3)]
     harness.tell(presence("a"), of_round("a", "running"), running("r", k_of_n=3))
     for name in names:
@@ -131,10 +129,9 @@ def test_of_many_devices_that_are_waited_for_the_first_are_named(harness: Dashbo
     assert bars["more"] == len(names) + 1 - BARS
 
 
-def test_what_has_begun_goes_on_without_charger_or_while_draining(
+def test_started_task_waits_for_heat_but_not_for_charger_or_drain(
     harness: DashboardHarness,
 ) -> None:
-    """But not in the heat."""
     harness.tell(presence("p"), task("t", proplet="p"), phone("not_charging"))
     assert harness.get("tasks/t")["waits"] is None
     harness.tell(telemetry("p", running=1))
@@ -147,10 +144,7 @@ def test_what_has_begun_goes_on_without_charger_or_while_draining(
     assert harness.get("tasks/t")["waits"] is None
 
 
-def test_a_task_waits_for_its_turn_only_where_all_slots_are_taken(
-    harness: DashboardHarness,
-) -> None:
-    """Else it fetches; nobody is called for either."""
+def test_dispatched_task_shows_busy_only_if_all_slots_are_taken(harness: DashboardHarness) -> None:
     harness.tell(task("long", proplet="p"), running("r"), of_round("p", "dispatched"))
     for slots, text in (
         (1, "is busy with 1 other task"),
@@ -161,8 +155,7 @@ def test_a_task_waits_for_its_turn_only_where_all_slots_are_taken(
         assert (now["at_work"]["r"]["devices"][0]["text"], now["needs_a_hand"]) == (text, [])
 
 
-def test_refused_data_is_told_in_the_words_of_its_device(harness: DashboardHarness) -> None:
-    """They name the cure."""
+def test_data_refusal_alert_uses_the_device_message_as_the_fix(harness: DashboardHarness) -> None:
     harness.tell(presence("p"), running("r", k_of_n=3))
     harness.tell(of_round("p", "failed", reason="data_refused", message="ask its owner"))
     (hand,) = harness.get("now")["needs_a_hand"]
@@ -173,8 +166,8 @@ def test_refused_data_is_told_in_the_words_of_its_device(harness: DashboardHarne
     assert harness.get("tasks/r:p")["waits"]["reason"] == "data_refused"
 
 
-def test_a_failure_is_told_by_what_its_devices_say(harness: DashboardHarness) -> None:
-    """Regression: it was "quorum_unreachable", with "exit_code", "verdicts" and "k_of_n"."""
+def test_experiment_failure_is_explained_by_device_errors(harness: DashboardHarness) -> None:
+    """Regression: it showed only terms such as "quorum_unreachable" and "k_of_n"."""
     order = {"hyperparams": {"dataset": "nope"}}
     harness.tell(experiment("e", "failed", message="round e:0001: failed, quorum_unreachable"))
     harness.tell(ended("e:0001", "failed", order=order), presence("z", "asleep"), presence("y"))
@@ -191,8 +184,9 @@ def test_a_failure_is_told_by_what_its_devices_say(harness: DashboardHarness) ->
     assert "x: denies this task access" in harness.get("experiments/e")["verdict"]["detail"]
 
 
-def test_a_budget_that_is_used_up(harness: DashboardHarness) -> None:
-    """Told by the words in which a proplet refuses."""
+def test_exhausted_privacy_budget_is_recognized_from_the_proplet_error(
+    harness: DashboardHarness,
+) -> None:
     cost = Cost(gaussian=(Gaussian(noise=0.5, rate=1.0, steps=1),))
     with pytest.raises(DataRefusedError) as refusal:
         require_budget("wards", Budget(epsilon=1.0, delta=1e-5), cost)
@@ -200,8 +194,8 @@ def test_a_budget_that_is_used_up(harness: DashboardHarness) -> None:
     assert harness.get("tasks/t")["waits"]["text"] == "has too little privacy budget left"
 
 
-def test_readers_hear_when_a_reason_comes_or_goes() -> None:
-    """Regression: the list of phones was no news of any device, nor a device's of its tasks."""
+def test_wait_reason_change_notifies_both_device_and_task() -> None:
+    """Regression: phone changes did not propagate to devices, nor device changes to tasks."""
     site = ReadModel()
     for each in (presence("p"), task("t", "dispatched", proplet="p")):
         site.apply(each, 1.0)
@@ -224,10 +218,9 @@ def test_readers_hear_when_a_reason_comes_or_goes() -> None:
         ("cancelled", None, 0.0, "was stopped"),
     ],
 )  # fmt: skip
-def test_a_bar_for_each_device(
+def test_device_progress_bar_handles_arbitrary_or_missing_reports(
     harness: DashboardHarness, status: str, progress: Any, done: Any, text: str
 ) -> None:
-    """A program may say anything, or nothing."""
     said = {"progress": progress, "durations": Durations(running_s=10.0), "message": "never seen"}
     harness.tell(running("r", measure_on=MeasureOn.ALL), of_round("p", status, **said))
     assert harness.get("now")["at_work"]["r"] == {

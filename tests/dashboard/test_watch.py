@@ -19,8 +19,10 @@ def sweep(harness: DashboardHarness, times: int) -> None:
         harness.watch.resync_retained()
 
 
-def test_what_was_deleted_while_it_was_away_goes(harness: DashboardHarness) -> None:
-    """Nobody says so later; what the broker still has stays (API-003)."""
+def test_topics_deleted_while_disconnected_are_removed_after_reconnect(
+    harness: DashboardHarness,
+) -> None:
+    """The broker sends no later notification of the deletion (API-003)."""
     harness.tell(task("old"), task("kept"))
     sweep(harness, 2)
     harness.session.drop()
@@ -33,7 +35,7 @@ def test_what_was_deleted_while_it_was_away_goes(harness: DashboardHarness) -> N
     assert {each["task_id"] for each in harness.get("tasks")["items"]} == {"kept", "new"}
 
 
-def test_what_a_broker_keeps_to_itself_is_asked_for(harness: DashboardHarness) -> None:
+def test_topics_omitted_from_a_wildcard_are_requested_by_name(harness: DashboardHarness) -> None:
     """Some brokers cap a wildcard at 100 messages, but deliver each topic by name."""
     hidden: list[ReceivedMessage] = [presence("p"), ended("e:0001"), ended("e:0002")]
     harness.session.stop()
@@ -48,8 +50,10 @@ def test_what_a_broker_keeps_to_itself_is_asked_for(harness: DashboardHarness) -
     assert [each["round_id"] for each in harness.get("rounds")["items"]] == ["e:0002", "e:0001"]
 
 
-def test_listeners_hear_of_the_connection(harness: DashboardHarness) -> None:
-    """Once when it is lost, and once when it is back (API-011)."""
+def test_listeners_are_notified_once_per_disconnect_and_reconnect(
+    harness: DashboardHarness,
+) -> None:
+    """API-011."""
     heard: list[bool] = []
     harness.watch.check_connection()
     ignore = harness.watch.add_change_listener(lambda: heard.append(harness.watch.connected))
@@ -62,10 +66,10 @@ def test_listeners_hear_of_the_connection(harness: DashboardHarness) -> None:
     assert heard == [False, True]
 
 
-def test_all_that_the_broker_kept_comes_before_our_own_message(
+def test_wait_for_retained_succeeds_only_when_its_marker_returns(
     harness: DashboardHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: whoever asked a dashboard that had just been started found no devices."""
+    """Regression: a freshly started dashboard listed no devices."""
     assert harness.watch.wait_for_retained()
     (own,) = [
         m for m in harness.broker.published if m.topic.startswith("replies/") and not m.retain
@@ -82,8 +86,8 @@ def test_all_that_the_broker_kept_comes_before_our_own_message(
     assert not harness.watch.wait_for_retained()
 
 
-def test_nobody_is_answered_before_that(harness: DashboardHarness) -> None:
-    """Browsers and programs wait at the port until the first answer can be right (API-002)."""
+def test_server_responds_only_after_retained_state_is_loaded(harness: DashboardHarness) -> None:
+    """API-002."""
     listening = socket.create_server(("127.0.0.1", 0))
     server = WebServer(harness.app, listening, lambda: harness.tell(presence("p")))
     server.start()

@@ -17,15 +17,14 @@ MAX_BYTES = 200_000
 MAX_SCRIPT_BYTES = 150_000
 
 
-def test_the_page_is_whole_and_small() -> None:
-    """All that it refers to is there; it has no inline script or style."""
+def test_built_dashboard_is_complete_and_within_size_limits() -> None:
+    """Every referenced file exists, and there is no inline script or style."""
     built = whole(PAGE_DIR)
     assert sum(map(len, built.values())) < MAX_BYTES
     assert 0 < sum(len(built[name]) for name in built if name.endswith(".js")) < MAX_SCRIPT_BYTES
 
 
-def test_the_policy(harness: DashboardHarness) -> None:
-    """The page runs nothing of others, and no other site may frame it."""
+def test_content_security_policy_blocks_foreign_code_and_framing(harness: DashboardHarness) -> None:
     found = harness.call("GET", "/")
     assert found.status_code == 200
     policy = found.headers["content-security-policy"]
@@ -34,8 +33,7 @@ def test_the_policy(harness: DashboardHarness) -> None:
     assert "unsafe" not in policy
 
 
-def test_what_the_page_says() -> None:
-    """Its words, orders and family trees, which need no package."""
+def test_javascript_unit_tests_pass() -> None:
     node = shutil.which("node")
     if node is None:
         pytest.skip("SKIPPED LOUDLY: Node is not installed, the page's words were not tested")
@@ -46,8 +44,7 @@ def test_what_the_page_says() -> None:
     assert ended.returncode == 0, ended.stdout
 
 
-def test_the_form_offers_all_strategies() -> None:
-    """Those that Roost has; others can be typed in."""
+def test_start_form_offers_all_built_in_strategies() -> None:
     form = (WEB / "src" / "learning" / "start.jsx").read_text()
     line = next(each for each in form.splitlines() if each.startswith("const STRATEGIES = "))
     assert json.loads(line.partition(" = ")[2].rstrip(";")) == strategy_names()
