@@ -117,7 +117,7 @@ def series(tmp_path):
         ({"columns": ["b", "a"], "targets": ["b", "a"]}, 'the targets ""'),
     ],
 )
-def test_another_preparation_of_a_series_is_rejected(series, declared, words):
+def test_series_preprocessed_differently_from_the_model_is_rejected(series, declared, words):
     """DATASET-042."""
     assert_rejected(run_on(linear((2,), (2,), "mse", **declared), series), words)
 
@@ -183,7 +183,7 @@ def test_a_stale_or_invalid_description_is_rejected(series, change, words):
     assert_rejected(run_on(linear((2,), (2,), "mse"), series), words)
 
 
-def test_a_table_query_names_the_fix(series):
+def test_table_query_on_a_series_is_rejected_with_a_fix(series):
     assert_rejected(run_on(b"", series, "describe"), "`roost model init --torch`")
 
 

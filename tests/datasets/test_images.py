@@ -75,7 +75,7 @@ def test_every_mode_becomes_opaque_rgb(image, options, expected):
     assert tuple(pixels(image, (3, 2, 2), **options)[:, 0, 0]) == expected
 
 
-def test_shapes_and_cropping():
+def test_image_is_converted_and_cropped_to_the_requested_shape():
     """DATASET-010, DATASET-012."""
     values = np.random.default_rng(0).integers(0, 256, (4, 4, 3), np.uint8)
     image = Image.fromarray(values)
@@ -129,7 +129,9 @@ def test_stray_and_damaged_files_are_skipped_and_reported(tmp_path):
         (["10/1.png", "2/1.png"], [*map(str, range(11))], [10, 2], 0),
     ],
 )  # fmt: skip
-def test_layouts(tmp_path, names, classes, labels, held_out):
+def test_directory_layout_determines_classes_labels_and_holdout(
+    tmp_path, names, classes, labels, held_out
+):
     imported = import_images(write_images(tmp_path / "in", *names), tmp_path / "out")
     assert (imported.description["classes"], imported.held_out) == (classes, held_out)
     assert load(tmp_path / "out")[1].tolist() == labels
@@ -151,7 +153,7 @@ def test_labels_are_stored_in_the_models_order(tmp_path):
     assert load(out)[1] is None
 
 
-def test_missing_decoders_are_named(tmp_path, monkeypatch):
+def test_missing_decoder_error_names_the_package_to_install(tmp_path, monkeypatch):
     root = write_images(tmp_path / "in", "cat/1.png")
     (root / "cat/2.HEIC").write_bytes(b"\0\0\0\x18ftypheic" + bytes(40))
     monkeypatch.setattr(images, "_load_formats", images._load_formats.__wrapped__)

@@ -10,7 +10,7 @@ from .test_images import write_images
 from .test_series import minutes, write
 
 
-def test_classes_are_named(tmp_path):
+def test_image_predictions_use_class_names(tmp_path):
     files = [write_images(tmp_path, "0.png", "1.png") / f"{n}.png" for n in (0, 1)]
     model = linear((1, 1, 1), (2,), weight=[[0], [510]], bias=[1, 0], classes=["dark", "light"])
     assert [p["class"] for p in predict_images(model, files)] == ["dark", "light"]
@@ -30,7 +30,7 @@ def test_next_words_exclude_padding_and_the_unknown_word():
     assert [[*p["probabilities"]] for p in predictions] == [["be"], ["to"], ["be"]]
 
 
-def test_forecasts_and_anomaly_scores(tmp_path):
+def test_series_predictions_give_forecasts_in_original_units_and_anomaly_scores(tmp_path):
     file = write(tmp_path, minutes(range(3)))
     scaling = {"columns": ["a", "b"], "mean": [0, 100], "scale": [1, 2]}
     forecaster = linear((2, 2), (2, 2), "mse", bias=[1, 2, 3, 4], targets=["b", "a"], **scaling)

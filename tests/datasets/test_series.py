@@ -38,7 +38,9 @@ def minutes(steps, form="%Y-%m-%d %H:%M:%S"):
     seed=st.integers(0, 99),
 )
 @examples(20)
-def test_windows_are_consecutive_and_the_sides_share_no_row(absent, blank, window, horizon, seed):
+def test_windows_are_consecutive_and_train_and_holdout_share_no_row(
+    absent, blank, window, horizon, seed
+):
     """DATASET-032, DATASET-033."""
     steps = [n for n in range(60) if n not in absent]
     rows = [
@@ -62,7 +64,7 @@ def test_windows_are_consecutive_and_the_sides_share_no_row(absent, blank, windo
     ("header", "form"),
     [("when,a,b", "%H:%M"), ("day,clock,a,b", "%d.%m.%Y,%H:%M"), ("Timestamp,a,b", "%j.%H%M")],
 )
-def test_times_are_found_in_any_form(tmp_path, header, form):
+def test_time_column_is_detected_in_various_formats(tmp_path, header, form):
     steps = range(8) if "%j" in form else range(20)  # The others pass midnight.
     file = write(tmp_path, minutes(steps, form), header)
     imported = import_series(file, tmp_path / "out", None, SeriesOptions(window=2, holdout=0))
@@ -101,7 +103,7 @@ def test_rows_without_a_time_suit_an_autoencoder(tmp_path):
     assert (x[:, 1].tolist(), y, imported.held_out) == ([*range(20)], None, 2)
 
 
-def test_irregularities_are_named(tmp_path):
+def test_series_irregularities_are_reported_in_notes(tmp_path):
     rows = minutes([*range(10), *range(12, 40), 20])
     rows[2], rows[15] = rows[2].removesuffix("102"), rows[15].replace(",117", ",-999")
     file, out = write(tmp_path, rows), tmp_path / "out"
@@ -115,7 +117,7 @@ def test_irregularities_are_named(tmp_path):
     assert [[9, 109], [12, 112]] in x
 
 
-def test_a_row_of_totals_is_named(tmp_path):
+def test_totals_row_is_rejected_unless_marked_missing(tmp_path):
     file = write(tmp_path, [*minutes(range(20)), "Total,190,2190"])
     model = spec(linear((2,), (2,), "mse", columns=["a", "b"]))
     with pytest.raises(AmbiguousTableError, match="--missing 'Total'"):
@@ -180,7 +182,7 @@ def test_the_hour_that_local_time_repeats_is_not_interleaved(tmp_path):
     assert "the clock goes back" in "".join(imported.notes)
 
 
-def test_another_unit_is_rejected(tmp_path):
+def test_unit_mismatch_with_the_model_is_rejected(tmp_path):
     """DATASET-035."""
     file = write(tmp_path, [f"{n % 7}.5 °F,{n % 3}.5" for n in range(20)], "a,b")
     fahrenheit, celsius = (

@@ -24,13 +24,13 @@ REVIEWS = spec(
 
 
 @pytest.mark.parametrize("case", VECTORS["cases"])
-def test_vectors(case):
+def test_tokenizers_match_the_test_vectors(case):
     """DATASET-020, DATASET-021, DATASET-023, DATASET-024."""
     tokenizer = Tokenizer.from_json(case["tokenizer"])
     assert (tokenizer.encode(case["text"]), tokenizer.digest) == (case["tokens"], case["digest"])
 
 
-def test_words_and_the_published_fnv_value():
+def test_word_splitting_handles_unicode_and_hashing_matches_fnv():
     """DATASET-022, DATASET-023."""
     text = "Don\u2019t 'STOP' e\u0301te\u0301_2 हिन्दी 中文 co\xadop\u2764\ufe0f"
     expected = ["don't", "'", "stop", "'", "été", "_", "2", "हिन्दी", "中", "文", "coop"]
@@ -46,7 +46,7 @@ def test_invalid_vocabularies_are_rejected(lines, words):
         Tokenizer.from_words(lines)
 
 
-def test_a_model_without_a_tokenizer_gets_one_from_its_embedding():
+def test_missing_tokenizer_is_inferred_from_the_embedding():
     """DATASET-001, DATASET-002, DATASET-003."""
     models = [spec(bigram(4, np.zeros(shape))) for shape in ((256, 256), (50, 50), (50, 3))]
     assert [model.tokenizer.digest for model in models] == ["bytes", "hash:50", "hash:50"]
@@ -117,7 +117,7 @@ def test_a_table_and_a_directory_give_the_same_samples(tmp_path):
         import_text(tmp_path / "t.csv", tmp_path / "b", REVIEWS)
 
 
-def test_prompts():
+def test_prompts_are_fitted_to_the_window_and_empty_text_is_rejected():
     """DATASET-027."""
     each, last = (spec(bigram(3, np.zeros((256, 256)), each_position=p)) for p in (True, False))
     assert [bytes(prepare_text(text, each)) for text in ("a", "abcd")] == [b"a", b"bcd"]

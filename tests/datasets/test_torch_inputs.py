@@ -139,7 +139,7 @@ def test_a_module_object_with_weight_normalization_converts(layer):
 
 
 @pytest.mark.parametrize("version", ["2.5.1+cpu", "1.13.0"])
-def test_an_old_pytorch_is_named(monkeypatch, version):
+def test_old_pytorch_version_is_rejected(monkeypatch, version):
     monkeypatch.setattr(torch, "__version__", version)
     with pytest.raises(UsageError, match=r"PyTorch 2\.6 or newer"):
         model_from_torch(dense(2, 2), np.ones((2, 2)), "mse")
