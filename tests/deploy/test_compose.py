@@ -31,8 +31,7 @@ def stage_of(name: str) -> dockerfile.Stage:
     return STAGES[SERVICES[name]["build"].get("target", list(STAGES)[-1])]
 
 
-def test_the_file_is_valid() -> None:
-    """The schema of the compose specification knows every key and value."""
+def test_compose_file_matches_the_compose_schema() -> None:
     told = subprocess.run(
         [sys.executable, "-m", "check_jsonschema", "--builtin-schema", "vendor.compose-spec",
          str(compose.COMPOSE)],
@@ -42,8 +41,7 @@ def test_the_file_is_valid() -> None:
 
 
 @every_service
-def test_a_container_can_do_little(name: str) -> None:
-    """No root, no capabilities, nothing to write but its volumes and /tmp, limits on everything."""
+def test_containers_are_unprivileged_read_only_and_resource_limited(name: str) -> None:
     service = SERVICES[name]
     assert re.fullmatch(r"[1-9]\d*:[1-9]\d*", service["user"])
     assert service["read_only"] is True
@@ -55,7 +53,7 @@ def test_a_container_can_do_little(name: str) -> None:
 
 
 @every_service
-def test_a_container_that_stays_is_probed(name: str) -> None:
+def test_long_running_containers_have_health_checks_and_minimal_dependencies(name: str) -> None:
     """It waits for files, and for no other container.
 
     podman starts none again that depends on one which has ended; Docker's `up --wait` fails if
@@ -69,8 +67,8 @@ def test_a_container_that_stays_is_probed(name: str) -> None:
 
 
 @every_service
-def test_every_setting_is_one(name: str) -> None:
-    """A variable that nobody reads would be a slip of the pen."""
+def test_every_environment_variable_is_a_valid_setting(name: str) -> None:
+    """An unused variable would be a typo."""
     service = SERVICES[name]
     settings = SETTINGS.get("proplet" if name.startswith("proplet-") else name)
     fields = settings.model_fields if settings is not None else {}
@@ -82,7 +80,7 @@ def test_every_setting_is_one(name: str) -> None:
 
 
 @every_service
-def test_volumes_belong_to_who_writes_them(name: str) -> None:
+def test_writable_volumes_are_owned_by_the_container_user(name: str) -> None:
     """Docker gives a new volume the owner of the folder that the image has there."""
     service, made = SERVICES[name], set[str]()
     for words in stage_of(name).all("RUN"):
@@ -95,11 +93,10 @@ def test_volumes_belong_to_who_writes_them(name: str) -> None:
     assert targets <= made
 
 
-def test_nobody_sees_what_is_anothers() -> None:
-    """A volume is its owner's and, before that starts, the set-up's: it holds a password.
+def test_volumes_are_mounted_only_by_services_that_need_them() -> None:
+    """The broker and join server must not see the CA key or other services' passwords.
 
-    Of the broker's folder nobody sees all: mosquitto not what signs, nor others' passwords; and the
-    process that strangers reach, who are to be let in, neither of them as well (BROKER-043).
+    BROKER-043.
     """
     users: dict[str, set[str]] = {}
     for name, service in SERVICES.items():
@@ -116,8 +113,8 @@ def test_nobody_sees_what_is_anothers() -> None:
     }  # fmt: skip
 
 
-def test_the_brokers_folder_is_split_as_it_is_written() -> None:
-    """Set-up writes each secret into the volume that is meant for it (BROKER-043)."""
+def test_each_broker_secret_is_stored_in_its_intended_volume() -> None:
+    """BROKER-043."""
     paths = SitePaths(Path("/roost/broker"))
     mounts = {target: source for source, target, _ in compose.mounts(SERVICES["set-up"])}
     kept = {
@@ -133,8 +130,7 @@ def test_the_brokers_folder_is_split_as_it_is_written() -> None:
     assert ("store", str(paths.store), False) in compose.mounts(SERVICES["broker"])
 
 
-def test_ports_are_this_machines_unless_said() -> None:
-    """Only the broker's two TLS ports, where boards join, and the dashboard, and only here."""
+def test_published_ports_bind_to_loopback_by_default() -> None:
     expected = {"broker": ["8883:8883", "8884:8884"], "join-server": ["8885:8885"],
                 "dashboard": ["8080:8081"]}  # fmt: skip
     for environment, address in (({}, "127.0.0.1"), ({"ROOST_ADDRESS": "0.0.0.0"}, "0.0.0.0")):
@@ -143,8 +139,7 @@ def test_ports_are_this_machines_unless_said() -> None:
         assert ports == {name: [f"{address}:{p}" for p in each] for name, each in expected.items()}
 
 
-def test_images_are_built_of_what_is_locked() -> None:
-    """Every package is a member of the workspace, installed as locked, without tools."""
+def test_images_install_locked_workspace_packages_without_dev_tools() -> None:
     workspace = tomllib.loads((compose.ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     members = workspace["tool"]["uv"]["workspace"]["members"]
     names = set()
@@ -159,8 +154,7 @@ def test_images_are_built_of_what_is_locked() -> None:
     assert not {member.split("/")[0] for member in members} & set(ignored)
 
 
-def test_images_begin_with_a_version_and_end_without_root() -> None:
-    """No base is `latest`, and whoever runs an image alone is no root either."""
+def test_images_pin_base_versions_and_run_as_non_root() -> None:
     for stage in STAGES.values():
         assert stage.base in STAGES or re.fullmatch(r"[a-z]+:[\w.-]+", stage.base)
         assert not stage.base.endswith(":latest")

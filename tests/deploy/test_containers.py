@@ -52,7 +52,6 @@ def order() -> list[str]:
 
 
 def test_the_readmes_round_completes_in_containers(machine: Machine) -> None:
-    """Commands, health checks, volumes and rights suffice for a round of three proplets."""
     machine.exec("broker", *order())
     watch = "mosquitto_sub -V 5 -p 1883 -t fl/rounds/r-0001/complete -C 1 -W 150"
     outcome = json.loads(machine.exec("broker", *watch.split()).stdout)
@@ -62,8 +61,7 @@ def test_the_readmes_round_completes_in_containers(machine: Machine) -> None:
     assert '"outcome":"completed"' in shown
 
 
-def test_a_container_may_do_no_more_than_its_work(machine: Machine) -> None:
-    """It is nobody on the machine, can never be more, and writes to its volume and /tmp alone."""
+def test_running_container_is_unprivileged_with_a_read_only_root(machine: Machine) -> None:
     status = machine.exec("proplet-1", "cat", "/proc/self/status").stdout
     found = dict(line.split(":\t") for line in status.splitlines() if ":\t" in line)
     assert found["Uid"].split() == ["10001"] * 4
@@ -76,8 +74,8 @@ def test_a_container_may_do_no_more_than_its_work(machine: Machine) -> None:
     assert seen.split() == ["/roost/proplets/proplet-1/roost.env"]
 
 
-def test_nobody_but_set_up_sees_what_signs_or_anothers_password(machine: Machine) -> None:
-    """The broker's folder is in volumes of its own, and none has all (BROKER-043)."""
+def test_only_set_up_can_read_the_ca_key_or_other_services_passwords(machine: Machine) -> None:
+    """BROKER-043."""
     assert list((machine.folder / "volumes/authority").iterdir())
     for name in machine.running:
         seen = machine.exec(name, "find", "/roost", "-name", "*.env", "-o", "-name", "ca-key.pem")
@@ -87,8 +85,8 @@ def test_nobody_but_set_up_sees_what_signs_or_anothers_password(machine: Machine
     assert "Read-only file system" in refused.stderr
 
 
-def test_an_invited_board_joins_and_leaves(machine: Machine) -> None:
-    """Invited, let in through the open ports, in a round, revoked (JOIN-001, JOIN-006)."""
+def test_invited_device_enrolls_trains_and_is_revoked(machine: Machine) -> None:
+    """JOIN-001, JOIN-006."""
     told = machine.exec("join-server", "roost", "proplet", "invite", "--name", "attic", "--json")
     line = json.loads(told.stdout)["line"]
     assert line.startswith(f"roost-join://{HOST}:8885/")
@@ -125,8 +123,7 @@ def await_online(machine: Machine) -> None:
         seen = machine.exec("broker", *watch.split(), check=False).stdout
 
 
-def test_setting_up_again_changes_nothing_that_is_in_use(machine: Machine) -> None:
-    """A second `docker compose up` keeps passwords, certificates, rights and data."""
+def test_repeated_set_up_preserves_credentials_acl_and_data(machine: Machine) -> None:
     kept = ("*.env", "*.pem", "*.npy", "acl", "mosquitto.conf", "*.passwd")
     volumes = machine.folder / "volumes"
     files = {each for pattern in kept for each in volumes.rglob(pattern)}
@@ -135,8 +132,8 @@ def test_setting_up_again_changes_nothing_that_is_in_use(machine: Machine) -> No
     assert {file: file.read_bytes() for file in files} == before
 
 
-def test_every_service_ends_when_it_is_told_to(machine: Machine) -> None:
-    """`docker compose stop` needs no SIGKILL; those who have nothing to tidy just end."""
+def test_every_service_exits_on_sigterm(machine: Machine) -> None:
+    """`docker compose stop` needs no SIGKILL."""
     codes = machine.stop()
     assert [codes.pop(name) for name in ("operator", "join-server")] == [-signal.SIGTERM] * 2
     assert codes == dict.fromkeys(codes, 0)

@@ -29,8 +29,8 @@ def settings(file: Path) -> dict[str, str]:
     return dict(line.split("=", 1) for line in file.read_text().splitlines())
 
 
-def test_each_gets_its_own_password_for_the_brokers_name(state: Path) -> None:
-    """Everyone reaches the broker over TLS, as itself, whatever the loopback would allow."""
+def test_each_service_gets_a_unique_password_and_the_broker_host_name(state: Path) -> None:
+    """Every service authenticates over TLS, even where loopback would not require it."""
     assert hand_out(state, 2) == 0
     services = {n: state / n for n in ("manager", "model-server", "coordinator", "operator")}
     places = services | {n: state / "proplets" / n for n in ("proplet-1", "proplet-2")}
@@ -49,10 +49,10 @@ def test_each_gets_its_own_password_for_the_brokers_name(state: Path) -> None:
     assert "user proplet-3" not in acl
 
 
-def test_each_may_call_the_broker_otherwise_than_boards_do(
+def test_host_option_accepts_only_names_in_the_certificate(
     state: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Invitations name the first host; a container knows another one, if the certificate does."""
+    """Containers may reach the broker by a different host name than devices do."""
     words = ["broker", "credentials", "--state", str(state), "--host"]
     assert app.main([*words, "localhost"]) == 0
     assert settings(state / "manager/roost.env")["ROOST_BROKER"] == "mqtts://localhost:8883"
@@ -61,8 +61,7 @@ def test_each_may_call_the_broker_otherwise_than_boards_do(
     assert "roost broker setup --host" in capfd.readouterr().err
 
 
-def test_a_second_time_changes_no_password(state: Path) -> None:
-    """Who runs already can go on, and more proplets may come."""
+def test_rerun_keeps_passwords_and_adds_new_proplets(state: Path) -> None:
     assert hand_out(state, 1) == 0
     first = (state / "proplets/proplet-1/roost.env").read_text()
     assert hand_out(state, 2) == 0
@@ -70,8 +69,9 @@ def test_a_second_time_changes_no_password(state: Path) -> None:
     assert (state / "proplets/proplet-2/roost.env").exists()
 
 
-def test_a_board_keeps_its_name(state: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """A proplet that joined by itself is not given another password."""
+def test_name_of_an_enrolled_device_is_rejected(
+    state: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     user = ["broker", "user", "add", "proplet-1", "--role", "device", "--state", str(state)]
     assert app.main(user) == 0
     assert hand_out(state, 1) == 2
@@ -79,9 +79,8 @@ def test_a_board_keeps_its_name(state: Path, capfd: pytest.CaptureFixture[str]) 
     assert not (state / "proplets").exists()
 
 
-def test_a_broker_that_was_never_set_up_is_named(
+def test_unconfigured_broker_error_suggests_broker_setup(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The message says what to do first."""
     assert hand_out(tmp_path, 1) == 2
     assert "roost broker setup" in capfd.readouterr().err

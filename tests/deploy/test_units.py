@@ -46,14 +46,12 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_every_file_is_tested() -> None:
-    """A new unit is looked at as well."""
+def test_every_unit_file_is_tested() -> None:
     files = {file.name for file in units.FOLDER.glob("*.service")}
     assert files == {unit.file.name for unit in UNITS}
 
 
-def test_systemd_accepts_them(analyze: str, folder: Path) -> None:
-    """`systemd-analyze verify` finds nothing to say about any of them."""
+def test_units_pass_systemd_analyze_verify(analyze: str, folder: Path) -> None:
     files = sorted(map(str, folder.iterdir()))
     told = subprocess.run(
         [analyze, "verify", "--man=no", *files], capture_output=True, text=True, check=False
@@ -62,8 +60,9 @@ def test_systemd_accepts_them(analyze: str, folder: Path) -> None:
 
 
 @every_unit
-def test_a_unit_may_do_little(analyze: str, folder: Path, unit: units.Unit) -> None:
-    """`systemd-analyze security` finds little that a service could do beside its work."""
+def test_unit_security_exposure_is_within_the_limit(
+    analyze: str, folder: Path, unit: units.Unit
+) -> None:
     file = folder / unit.file.name
     if unit.instance:
         file = shutil.copy(file, folder / f"{unit.file.stem}{unit.instance}.service")
@@ -77,8 +76,8 @@ def test_a_unit_may_do_little(analyze: str, folder: Path, unit: units.Unit) -> N
 
 
 @every_unit
-def test_a_unit_is_no_root_and_writes_to_its_own(unit: units.Unit) -> None:
-    """Each has a user of its own, and one folder; only Wasmtime may make code."""
+def test_unit_runs_unprivileged_and_writes_only_to_its_state_directory(unit: units.Unit) -> None:
+    """Only units that run Wasmtime may generate executable code."""
     is_broker = unit.name == "roost-broker"
     assert unit.one("DynamicUser") == (None if is_broker else "yes")
     assert unit.one("User") == ("mosquitto" if is_broker else None)
@@ -96,24 +95,23 @@ def test_a_unit_is_no_root_and_writes_to_its_own(unit: units.Unit) -> None:
 
 
 @every_unit
-def test_a_unit_is_started_again_however_often_it_ends(unit: units.Unit) -> None:
-    """Systemd gives up after five starts within ten seconds, unless the unit says otherwise."""
+def test_unit_always_restarts_without_hitting_the_start_limit(unit: units.Unit) -> None:
+    """By default, systemd gives up after five starts within ten seconds."""
     assert unit.one("Restart") == "always"
     has_no_limit = unit.one("StartLimitIntervalSec") == "0"
     assert has_no_limit or float(unit.one("RestartSec") or 0) * 5 > 10
 
 
 @every_unit
-def test_every_setting_is_one(unit: units.Unit) -> None:
-    """A variable that nobody reads would be a slip of the pen."""
+def test_unit_environment_contains_only_known_settings(unit: units.Unit) -> None:
     settings = SETTINGS.get(unit.file.stem.rstrip("@"))
     names = {key.removeprefix("ROOST_").lower() for key in unit.environment.keys() - MOSQUITTO_ENV}
     fields = settings.model_fields.keys() if settings else {"desk_images", "desk_proplets"}
     assert names <= set(fields)
 
 
-def test_units_may_look_for_the_broker(tmp_path: Path) -> None:
-    """`ROOST_BROKER=auto` lists this machine's addresses, which systemd must let them do."""
+def test_address_family_restrictions_allow_broker_discovery(tmp_path: Path) -> None:
+    """`ROOST_BROKER=auto` must be able to list the host's addresses."""
     code = "from roost.chassis.mqtt.discovery import local_addresses; print(local_addresses('all'))"
     for words in {unit.one("RestrictAddressFamilies") or "" for unit in UNITS}:
         families = [getattr(socket, each) for each in words.split()]

@@ -126,8 +126,7 @@ def host(tmp_path: Path) -> Iterator[Host]:
         subprocess.run(["ip", "netns", "delete", host.space], check=False)
 
 
-def test_a_round_completes_on_units(host: Host) -> None:
-    """Commands, settings, users, folders and what is denied let a round complete."""
+def test_round_completes_with_the_unit_commands_and_restrictions(host: Host) -> None:
     host.roost("broker", "setup", "--listen", "0.0.0.0", "--host", "roost.example",
                "--host", "localhost", "--workloads", "/var/lib/roost/workloads")  # fmt: skip
     host.roost("broker", "credentials", "--proplets", str(len(PROPLETS)), "--host", "localhost")
