@@ -11,7 +11,7 @@ from tests.coordinator.world import version
     ("retains_all", "size_mb", "warns"),
     [(True, 60, True), (None, 60, False), (True, 40, False), (True, 300, False)],
 )
-def test_doctor_names_the_switch_when_it_would_free_memory(
+def test_doctor_suggests_disabling_retain_all_when_it_would_free_memory(
     *, retains_all: bool | None, size_mb: int, warns: bool
 ) -> None:
     """Versions above 64 MiB are served on demand in either mode (MODEL-064)."""

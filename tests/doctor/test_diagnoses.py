@@ -683,14 +683,16 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", SITE)
-def test_the_server_names(name: str, site: list[dict[str, str]]) -> None:
-    """What is wrong anywhere in its site."""
+def test_doctor_on_the_server_diagnoses_each_site_fault(
+    name: str, site: list[dict[str, str]]
+) -> None:
     check(site, SITE[name])
 
 
 @pytest.mark.parametrize("kind", ["mosquitto", "external"])
-def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None:
-    """Regression: a mere warning, and nobody knew since when."""
+def test_stopped_site_is_reported_as_a_problem_with_the_start_command(
+    kind: str, tmp_path: Path, roost: Roost
+) -> None:
     state, url = StateDir.at(tmp_path), f"mqtt://127.0.0.1:{free_port()}"
     state.write_instance(LocalInstance(1, url, kind, port=1, proplets=0))
     written(state.logs / "manager.log")
@@ -722,8 +724,8 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
         "wired",
     ],
 )
-def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:
-    """Regression: the run that failed was named for a week."""
+def test_resolved_faults_are_not_reported(name: str, site: list[dict[str, str]]) -> None:
+    """Regression: a failed run was reported for a week."""
     assert not [each for each in site if name in each["what"]]
 
 
@@ -739,8 +741,8 @@ def test_crash_loops_and_lost_data_are_problems(what, level, site):
 
 
 @pytest.mark.system
-def test_a_service_that_begins_is_not_ill(site: list[dict[str, str]]) -> None:
-    """Regression: for 15 s after `roost up` the services `do not run`."""
+def test_starting_service_is_only_a_warning(site: list[dict[str, str]]) -> None:
+    """Regression: services were reported as down for 15 s after `roost up`."""
     (server,) = [each for each in site if each["what"] == "model-server"]
     assert server["level"] == "warning"
     assert "is starting since" in server["found"]
@@ -1128,8 +1130,9 @@ def joined(hub: SecuredBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", BOARD)
-def test_a_board_names(name: str, joined: Joined, roost: Roost) -> None:
-    """What is wrong with itself, and nothing of a Roost on 127.0.0.1:1883."""
+def test_doctor_on_a_device_diagnoses_each_local_fault(
+    name: str, joined: Joined, roost: Roost
+) -> None:
     BOARD[name].seed(joined)
     doctor = roost("doctor", "--json")
     check(doctor.json, BOARD[name])
@@ -1137,8 +1140,8 @@ def test_a_board_names(name: str, joined: Joined, roost: Roost) -> None:
 
 
 @pytest.mark.system
-def test_a_board_tells_that_it_cannot_begin(joined: Joined) -> None:
-    """Regression: after a restart with a full disk the server saw only that it was away."""
+def test_device_reports_a_startup_failure_in_telemetry(joined: Joined) -> None:
+    """Regression: a device that restarted with a full disk only appeared offline."""
     full_disk(joined)
     env = {**os.environ, **joined.board.read_settings()}
     command = [sys.executable, "-m", "roost.proplet"]
@@ -1154,8 +1157,7 @@ def test_a_board_tells_that_it_cannot_begin(joined: Joined) -> None:
 
 @pytest.mark.system
 @breaks("DEVICE_RUNNING", "DEVICE_BROKER")
-def test_a_board_that_is_well(joined: Joined, roost: Roost) -> None:
-    """Its proplet runs, and the broker is the right one."""
+def test_healthy_device_passes(joined: Joined, roost: Roost) -> None:
     os.close(lock_state(joined.state))
     assert roost("doctor").code == 1
     lock = lock_state(joined.state)
@@ -1252,10 +1254,10 @@ def test_device_exits_with_1_on_a_crash_loop_or_lost_data(seed, expected, joined
 
 
 @pytest.mark.system
-def test_a_line_that_drops_large_packets(
+def test_repeated_disconnects_suggest_an_mtu_check(
     joined: Joined, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: all was well until the fifth time; and in its own folder a board was none."""
+    """The doctor also recognizes a device when --state is the device's own folder."""
     now = datetime.now(UTC)
     lines = [(90, GONE), (89, "[info     ] broker.connected"), (60, GONE)]
     text = (f"{now - timedelta(seconds=s):%Y-%m-%dT%H:%M:%S.%fZ} {line}\n" for s, line in lines)
@@ -1270,7 +1272,7 @@ def test_a_line_that_drops_large_packets(
 
 
 @pytest.mark.system
-def test_a_twin_that_is_gone_is_no_trouble(joined: Joined, roost: Roost) -> None:
+def test_resolved_duplicate_client_is_not_reported(joined: Joined, roost: Roost) -> None:
     """Regression: the warning stayed for an hour after the copy was switched off."""
     connected = "[info     ] broker.connected"
     joined.say(*(connected, GONE) * 6, connected)
@@ -1282,10 +1284,9 @@ def test_a_twin_that_is_gone_is_no_trouble(joined: Joined, roost: Roost) -> None
 
 
 @pytest.mark.parametrize("form", ["console", "json"])
-def test_last_words_are_read_as_they_were_said(
+def test_log_parser_round_trips_quoted_messages_among_other_lines(
     form: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Also with quotation marks, and among lines of something else."""
     why = 'it\'s "full":\n no room'
     configure("proplet", "info", form)
     get_logger().info(log_parser.CONNECTED, generation=1)
@@ -1322,10 +1323,10 @@ def test_last_words_are_read_as_they_were_said(
     ],
     ids=["logged", "traceback"],  # without the time, which each process of a run reads anew
 )
-def test_a_board_s_journal_is_read(
+def test_failure_reason_is_read_from_the_systemd_journal(
     printed: str, why: str, joined: Joined, roost: Roost, tmp_path: Path
 ) -> None:
-    """Where systemd runs the proplet, also if that could not write a line, or not even begin."""
+    """The proplet may have failed before it could write its own log."""
     (tmp_path / "units").mkdir()
     (tmp_path / "units" / board_checks.UNIT).touch()
     (tmp_path / "journalctl").write_text(f'#!/bin/sh\necho "{printed}"\n')
@@ -1337,8 +1338,9 @@ def test_a_board_s_journal_is_read(
     check(roost("doctor", "--json").json, fault)
 
 
-def test_another_user_s_board_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Root's, most often."""
+def test_inaccessible_device_folder_suggests_sudo(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(board_checks, "SYSTEM_DEVICE_DIR", tmp_path)
     monkeypatch.setattr(board_checks.os, "access", lambda *_: False)
     assert ["sudo roost doctor" in each.found for each in board_checks.check_folder_access()] == [

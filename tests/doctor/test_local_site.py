@@ -52,10 +52,10 @@ def named(roost: Roost, state: StateDir, what: str) -> list[str]:
 @pytest.mark.parametrize(
     ("name", "value"), [("TOPIC_PREFIX", "test"), ("BROKER", "mqtt://127.0.0.1:1")]
 )
-def test_settings_left_over_in_a_shell(
+def test_stale_shell_variables_are_reported_with_an_unset_command(
     name: str, value: str, site: StateDir, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: healthy services were said not to answer, and the doctor had them killed."""
+    """Regression: the doctor advised killing healthy services."""
     monkeypatch.setenv(f"ROOST_{name}", value)
     with site.locked():
         (told,) = named(roost, site, "this shell")
@@ -64,10 +64,10 @@ def test_settings_left_over_in_a_shell(
 
 
 @pytest.mark.system
-def test_a_login_left_over_in_a_shell(
+def test_stale_shell_credentials_are_reported_without_the_password(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is named where it keeps commands out, and forgotten by the doctor itself."""
+    """The doctor ignores these credentials for its own connection."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     with running(tmp_path, make_site(tmp_path)) as broker:
         state, port = StateDir.at(tmp_path), broker.site.loopback_port
@@ -83,10 +83,9 @@ def test_a_login_left_over_in_a_shell(
             assert not named(roost, state, "broker")
 
 
-def test_another_program_s_broker(
+def test_foreign_broker_on_the_site_port_is_reported_with_its_pid(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: the services were said never to have told their state."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     with running(tmp_path, make_site(tmp_path)) as broker:
         state, port = StateDir.at(tmp_path), broker.site.loopback_port
@@ -109,8 +108,7 @@ def test_another_program_s_broker(
         ("table.json has no column weight, which the model takes", "`roost data import"),
     ],
 )
-def test_what_helps_a_task(why: str, helps: str) -> None:
-    """Unless the reason says so itself."""
+def test_remedy_matches_the_task_failure_reason(why: str, helps: str) -> None:
     assert helps in task_failures.suggest_remedy(why, "the rest")
 
 
@@ -170,8 +168,7 @@ TROUBLES = {
 
 
 @pytest.mark.parametrize("name", TROUBLES)
-def test_what_a_service_logs_is_told(name: str, site: StateDir, roost: Roost) -> None:
-    """Regression: the reason stood in a log, and nobody looks there."""
+def test_errors_in_service_logs_are_reported(name: str, site: StateDir, roost: Roost) -> None:
     service, lines, wanted = TROUBLES[name]
     log(site, service, *lines)
     with long_running(site):
@@ -197,8 +194,8 @@ USUAL = {
 
 
 @pytest.mark.parametrize("name", USUAL)
-def test_normal_use_is_no_trouble(name: str, site: StateDir) -> None:
-    """Whatever was got over, was somebody's mistake, or came once."""
+def test_routine_log_entries_produce_no_findings(name: str, site: StateDir) -> None:
+    """These include recovered errors, user mistakes and one-off events."""
     log(site, "manager", *USUAL[name])
     with long_running(site):
         assert not [*service_logs.check_site_logs(site, [])]
@@ -218,8 +215,9 @@ def test_outdated_service_with_a_long_log_is_reported_until_restarted(site, runn
         assert not [*service_logs.check_site_logs(site, [])]
 
 
-def test_backups_that_would_find_no_disk(site: StateDir, roost: Roost, tmp_path: Path) -> None:
-    """Regression: it was told when the next one had failed, up to a day later."""
+def test_missing_backup_folder_is_reported_before_the_next_backup(
+    site: StateDir, roost: Roost, tmp_path: Path
+) -> None:
     log(site, "backup", (300, f"[info     ] backups.planned folder={tmp_path / 'usb'}"))
     with long_running(site):
         (told,) = named(roost, site, "backups")
@@ -228,14 +226,12 @@ def test_backups_that_would_find_no_disk(site: StateDir, roost: Roost, tmp_path:
     assert "Is its disk mounted?" in told
 
 
-def test_who_made_room_is_not_told_to(tmp_path: Path) -> None:
-    """Regression: `Make room` until the next try."""
+def test_disk_full_remedy_notes_that_space_is_free_again(tmp_path: Path) -> None:
     why = f"cannot write {tmp_path}/a: No space left on device"
     assert "free space again" in service_logs.suggest_remedy(why, "")
 
 
-def test_the_broker_s_last_words(site: StateDir, roost: Roost) -> None:
-    """Regression: `is Roost running?`, under a line that it is."""
+def test_crash_looping_broker_is_reported_with_its_last_error(site: StateDir, roost: Roost) -> None:
     site.logs.mkdir()
     said = f'{time.time():.0f}: Error: Unable to load server certificate "{site.root}/a.pem".\n'
     end = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ} {ENDS}\n"
@@ -246,8 +242,7 @@ def test_the_broker_s_last_words(site: StateDir, roost: Roost) -> None:
     assert "Unable to load server certificate" in told
 
 
-def test_any_process_of_a_roost_that_is_stopped() -> None:
-    """Regression: only some services were looked at."""
+def test_suspended_child_process_is_reported_with_a_resume_command() -> None:
     began = time.time()
     with subprocess.Popen(["sleep", "60"]) as child:
         child.send_signal(signal.SIGSTOP)
@@ -262,10 +257,9 @@ def test_any_process_of_a_roost_that_is_stopped() -> None:
         child.kill()
 
 
-def test_a_running_roost_whose_file_is_gone(
+def test_missing_instance_file_of_a_running_site_is_reported(
     site: StateDir, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: `is Roost running?`, or nothing where another broker has the usual port."""
     monkeypatch.setattr(
         CommandContext, "connect", lambda _call: pytest.fail("it asks the usual port")
     )
@@ -275,8 +269,7 @@ def test_a_running_roost_whose_file_is_gone(
     assert [f"{site.instance_file} is missing" in each for each in told] == [True]
 
 
-def test_memory_that_is_used_up(tmp_path: Path) -> None:
-    """A program that grew is named by the command that the doctor tells."""
+def test_low_memory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "meminfo").write_text("MemTotal: 4096000 kB\nMemAvailable: 40960 kB\n")
     (found,) = host_checks.check_free_memory(tmp_path / "meminfo")
     assert "40 of 4000 MB are left" in found.found
@@ -284,10 +277,9 @@ def test_memory_that_is_used_up(tmp_path: Path) -> None:
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", ["users.json", "site.json", "ca.pem", "server.pem"])
-def test_a_damaged_file_of_the_broker_s(
+def test_corrupt_broker_file_is_reported_and_other_checks_continue(
     name: str, tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: the doctor ended there."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     with running(tmp_path, make_site(tmp_path)) as broker:
         file = broker.folder.paths.root / name
@@ -299,10 +291,9 @@ def test_a_damaged_file_of_the_broker_s(
     assert "instance" in [each["what"] for each in doctor.json]
 
 
-def test_a_state_folder_left_over_in_a_shell(
+def test_stale_roost_state_variable_is_reported(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A Roost runs in this folder, and commands look into another one."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setenv("ROOST_STATE", str(tmp_path / "other"))
     with StateDir.at(tmp_path / ".roost").locked():
@@ -311,8 +302,8 @@ def test_a_state_folder_left_over_in_a_shell(
     assert "`unset ROOST_STATE`" in found
 
 
-def test_a_service_that_connects_again_is_left_alone(site: StateDir) -> None:
-    """Regression: seconds after a restart of the broker, the doctor had healthy services killed."""
+def test_recently_disconnected_service_is_reported_as_reconnecting(site: StateDir) -> None:
+    """Regression: the doctor advised killing healthy services after a broker restart."""
     site.service("coordinator").mkdir()
     lock = lock_state(site.service("coordinator"))
     try:
@@ -328,8 +319,7 @@ def test_a_service_that_connects_again_is_left_alone(site: StateDir) -> None:
         os.close(lock)
 
 
-def test_a_broker_that_takes_nobody(site: StateDir) -> None:
-    """Regression: only the symptom was told, such as after somebody changed its settings."""
+def test_unreachable_broker_of_a_running_site_suggests_a_restart(site: StateDir) -> None:
     instance = site.read_instance()
     assert instance is not None
     with site.locked():
@@ -340,10 +330,9 @@ def test_a_broker_that_takes_nobody(site: StateDir) -> None:
 
 
 @pytest.mark.system
-def test_rights_that_were_edited_are_written_anew(
+def test_edited_acl_is_regenerated_by_the_suggested_command(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By the command that the doctor names, while the broker runs."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     with running(tmp_path, make_site(tmp_path)) as broker:
         call = SimpleNamespace(state=StateDir.at(tmp_path))

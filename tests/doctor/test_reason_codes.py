@@ -63,14 +63,14 @@ def world() -> World:
         ({}, "all proplets that can run it are busy: it starts when one of them has room", []),
     ],
 )
-def test_when_doctor_reports_a_queued_task(
+def test_queued_task_is_reported_after_a_delay_that_depends_on_the_cause(
     world: World,
     rewrite: Rewrite,
     request_: dict[str, Any],
     sentence: str,
     reported_after_s: list[int],
 ) -> None:
-    """Immediately if somebody must act, never if it is behind other tasks, else after a minute."""
+    """Immediately if action is needed, never if behind other tasks, else after 60 s."""
     world.launch("t", **request_)
     task = task_state(rewrite(world.state("t"), "message", sentence))
     assert [
@@ -80,7 +80,7 @@ def test_when_doctor_reports_a_queued_task(
 
 @both_versions
 def test_doctor_names_the_task_that_holds_the_slot(world: World, rewrite: Rewrite) -> None:
-    """Once another task has waited for five minutes."""
+    """The finding appears after another task has waited for five minutes."""
     world.launch("t")
     queued = rewrite(world.state("t"), "message", "all proplets that can run it are busy")
     states = [task_state(world.state("first")), task_state(queued)]
@@ -99,7 +99,7 @@ def test_doctor_names_the_task_that_holds_the_slot(world: World, rewrite: Rewrit
 def test_doctor_detects_a_correlated_outage(
     rewrite: Rewrite, stopped: bool, sentence: str, outages: int
 ) -> None:
-    """Devices that were shut down cleanly at the same time are no outage."""
+    """Simultaneous clean shutdowns are not an outage."""
     world, site = make_world(), ReadModel()
     for name in ("attic", "roof"):
         world.presence(name)
