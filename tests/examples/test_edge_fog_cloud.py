@@ -47,8 +47,8 @@ def detector() -> ModuleType:
     return importlib.import_module("detector")
 
 
-def test_two_halls_find_what_each_alone_misses(detector: ModuleType) -> None:
-    """Each knows half of the temperatures, their mean all of them."""
+def test_averaged_model_outperforms_each_local_model(detector: ModuleType) -> None:
+    """Each hall sees only about half of the temperature range."""
     halls = [detector.readings(seed, low, low + 0.6) for seed, low in (("a", 0.0), ("b", 0.4))]
     alone, both = [detector.initial_model(), detector.initial_model()], detector.initial_model()
     for _ in range(10):
@@ -61,8 +61,8 @@ def test_two_halls_find_what_each_alone_misses(detector: ModuleType) -> None:
     assert all(detector.evaluate(each)[1] > 0.5 for each in alone)
 
 
-def test_a_reading_counts_once(detector: ModuleType, tmp_path: Path) -> None:
-    """Also when Spark brings its batch again after a restart, or the cloud asks again at once."""
+def test_replayed_batch_is_not_trained_on_twice(detector: ModuleType, tmp_path: Path) -> None:
+    """Spark redelivers a batch after a restart."""
     make = importlib.import_module("node").Node
     rows = [(0.5, 0.9)] * 400
     node = make(tmp_path)
@@ -76,8 +76,9 @@ def test_a_reading_counts_once(detector: ModuleType, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("version", "here"), [(None, ""), ("11.0.2", " (found Java 11)")])
-def test_what_lacks_is_named(tmp_path: Path, version: str | None, here: str) -> None:
-    """With the command that brings it; here Java, which is on no PATH, or is too old."""
+def test_missing_or_old_java_is_reported_with_the_install_command(
+    tmp_path: Path, version: str | None, here: str
+) -> None:
     if version is not None:
         java = tmp_path / "java"
         java.write_text(f"#!/bin/sh\necho 'openjdk version \"{version}\" 2019-01-15' >&2\n")
@@ -110,8 +111,7 @@ print(json.dumps(list(found)))
 @pytest.mark.slow
 @pytest.mark.thorough
 @NEEDS_SPARK
-def test_a_device_whose_load_has_changed_is_reported(tmp_path: Path) -> None:
-    """Minute by minute, as soon as it is far from what was usual."""
+def test_load_anomaly_is_reported_each_minute(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", TELEMETRY],
         cwd=tmp_path,
@@ -149,8 +149,7 @@ def three_rounds(page: str) -> Any:
 @pytest.mark.slow
 @pytest.mark.thorough
 @NEEDS_SPARK
-def test_a_node_is_killed_and_comes_back(folder: Path) -> None:
-    """The others go on meanwhile, the page shows the loss, and the model is good in the end."""
+def test_training_converges_when_a_node_is_killed_and_restarted(folder: Path) -> None:
     told, curve = [], {}
     with subprocess.Popen(
         # `timeout` lets it end what it started, which would outlive a process that is killed.

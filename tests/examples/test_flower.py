@@ -160,7 +160,7 @@ def test_a_new_run_starts_with_empty_state_and_fresh_globals(site, probe):
     assert [(report["count"], report["handled"]) for report in reports] == [(1, 1), (1, 1)]
 
 
-def test_a_device_with_another_version_of_the_app_reports_it(site, tmp_path):
+def test_app_version_mismatch_gets_an_error_reply(site, tmp_path):
     app = Path(shutil.copytree(PROBE, tmp_path / "app"))
     project = app / "pyproject.toml"
     project.write_text(project.read_text().replace("1.0.0", "2.0.0"))

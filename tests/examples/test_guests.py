@@ -61,8 +61,8 @@ def counts(tmp_path: Path, text: str, **env: str) -> dict[str, object]:
     return found
 
 
-def test_words(tmp_path: Path) -> None:
-    """Most frequent first, equals by alphabet, ASCII in lower case, other letters as they are."""
+def test_word_count_sorts_by_frequency_and_lowercases_only_ascii(tmp_path: Path) -> None:
+    """Ties are sorted alphabetically."""
     found = counts(tmp_path, "To be, or not\nto BE: that's 'É' and été!")
     assert (found["words"], found["distinct"]) == (10, 8)
     assert isinstance(found["counts"], dict)
@@ -72,18 +72,16 @@ def test_words(tmp_path: Path) -> None:
     ]  # fmt: skip
 
 
-def test_only_the_most_frequent_words(tmp_path: Path) -> None:
-    """`TOP` limits what is listed, not what is counted."""
+def test_word_count_top_limits_the_list_but_not_the_totals(tmp_path: Path) -> None:
     assert counts(tmp_path, "a b a", TOP="1") == {"words": 3, "distinct": 2, "counts": {"a": 2}}
 
 
-def test_no_words(tmp_path: Path) -> None:
-    """An empty text is a text."""
+def test_word_count_of_text_without_words_is_zero(tmp_path: Path) -> None:
     assert counts(tmp_path, " ...\n") == {"words": 0, "distinct": 0, "counts": {}}
 
 
-def test_many_words(tmp_path: Path) -> None:
-    """Its table grows."""
+def test_word_count_handles_30000_distinct_words(tmp_path: Path) -> None:
+    """The guest's word table has to grow."""
     text = " ".join(f"w{i % 30_000}" for i in range(60_000))
     found = counts(tmp_path, text, TOP="2")
     assert found == {"words": 60_000, "distinct": 30_000, "counts": {"w0": 2, "w1": 2}}
@@ -98,18 +96,17 @@ def test_many_words(tmp_path: Path) -> None:
         ({"in/text": b"a"}, {"TOP": "many"}, "TOP is no number"),
     ],
 )
-def test_words_that_cannot_be_counted(
+def test_word_count_exits_1_without_output_on_invalid_input(
     tmp_path: Path, files: dict[str, bytes], env: dict[str, str], why: str
 ) -> None:
-    """It says why and ends with 1, writing nothing."""
     ended = run("word-count", tmp_path, files, **env)
     assert (ended.exit_code, ended.outputs) == (1, {})
     assert why in ended.stderr
 
 
 @pytest.mark.parametrize("place", ["sensors/readings.csv", "in/readings"])
-def test_readings(tmp_path: Path, place: str) -> None:
-    """From the data mount or from a message; quotes, empty cells and lines, CRLF."""
+def test_sensor_summary_parses_csv_from_a_mount_or_an_input(tmp_path: Path, place: str) -> None:
+    """The CSV has quotes, empty cells, blank lines and CRLF line endings."""
     table = b'time,"t ""C""",x\r\n1,20.5,a\r\n"2,5",,b\r\n\r\n3,-1e1,c\r\n4'
     env = {"COLUMN": 't "C"'}
     if place.startswith("sensors"):
@@ -137,18 +134,17 @@ def test_readings(tmp_path: Path, place: str) -> None:
         (None, {"COLUMN": "t", "CSV": "/data/sensors/x"}, "there is no file /data/sensors/x"),
     ],
 )
-def test_readings_that_cannot_be_summarised(
+def test_sensor_summary_exits_1_without_output_on_invalid_input(
     tmp_path: Path, table: bytes | None, env: dict[str, str], why: str
 ) -> None:
-    """It says why, with the line, and ends with 1, writing nothing."""
     files = {} if table is None else {"in/readings": table}
     ended = run("sensor-summary", tmp_path, files, **env)
     assert (ended.exit_code, ended.outputs) == (1, {})
     assert why in ended.stderr
 
 
-def test_they_are_what_was_built_from_their_source() -> None:
-    """`make guest ARGS=--check` builds them again and compares; here the digests do."""
+def test_checked_in_guests_and_sources_match_recorded_digests() -> None:
+    """`make guest ARGS=--check` does the full rebuild and comparison."""
     build = run_path(str(EXAMPLES / "build.py"))
     lines = (EXAMPLES / "SHA256SUMS").read_text().splitlines()
     assert len(lines) == len(build["GUESTS"])

@@ -24,13 +24,13 @@ PRINTED = [(page, topic) for page in PAGES for topic in OUTPUT.findall(page.read
 @pytest.mark.parametrize(
     ("page", "topic"), PRINTED, ids=[f"{page.name}:{topic}" for page, topic in PRINTED]
 )
-def test_outputs_go_where_every_board_may_write(page: Path, topic: str) -> None:
-    """No workload names them, so they belong below the board's own name (WIRE-081)."""
+def test_documented_job_outputs_use_topics_that_devices_may_write(page: Path, topic: str) -> None:
+    """WIRE-081."""
     rights = proplet_owned_topics("attic-1", WorkloadTopics())
     named = topic.replace("{proplet}", "attic-1")
     assert any(matches(right, named) for right in rights), f"{page}: {topic}"
 
 
-def test_pages_print_such_jobs() -> None:
-    """Else the test above tests nothing."""
+def test_job_examples_are_found_in_the_documentation() -> None:
+    """Guards against an empty parameter list in the test above."""
     assert {page.parent.name for page, _ in PRINTED} >= {"jobs", "tasks"}

@@ -48,8 +48,7 @@ def tiny_model(folder: Path) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", NEEDS)
-def test_a_recipe_learns_in_rounds(tmp_path: Path, name: str) -> None:
-    """It makes the first version, and another device goes on from it."""
+def test_recipe_creates_a_model_that_another_device_trains(tmp_path: Path, name: str) -> None:
     lacking = [each for each in NEEDS[name] if importlib.util.find_spec(each) is None]
     if lacking:
         pytest.skip(f"SKIPPED LOUDLY: `pip install {' '.join(lacking)}` to test this recipe")
@@ -67,8 +66,7 @@ def test_a_recipe_learns_in_rounds(tmp_path: Path, name: str) -> None:
 
 
 @pytest.mark.extra
-def test_forests_vote(tmp_path: Path) -> None:
-    """Each device's forest is a file."""
+def test_voting_across_device_forests_exceeds_90_percent_accuracy(tmp_path: Path) -> None:
     tasks = [ScriptTask(tmp_path / f"t{n}") for n in (1, 2)]
     for task in tasks:
         subprocess.run([sys.executable, RECIPES / "forest.py"], env=environment(task), check=True)

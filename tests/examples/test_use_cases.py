@@ -32,8 +32,7 @@ def run(name: str, state: Path, *options: str) -> dict[str, float]:
 
 
 @pytest.mark.system
-def test_hospitals_learn_together_from_their_tables(tmp_path: Path) -> None:
-    """Better than by tossing a coin after two rounds."""
+def test_heart_example_scores_above_65_after_two_rounds(tmp_path: Path) -> None:
     said = ("--rounds", "2", "--runs", "1", "--only", "together, FedAvg")
     learnt = run("heart", tmp_path, *said)
     assert learnt["together, FedAvg"] > 65
@@ -98,7 +97,7 @@ def test_a_script_fine_tunes_a_pretrained_network(folder: Path) -> None:
     importlib.util.find_spec("peft") is None,
     reason="SKIPPED LOUDLY: `peft` is not installed here; no lock file has it",
 )
-def test_a_language_model_learns_from_four_roles(folder: Path) -> None:
+def test_language_example_lowers_perplexity_in_one_round(folder: Path) -> None:
     """The pretrained model has a perplexity of 186 on the same lines."""
     way = "together"
     assert run("language", folder, "--rounds", "1", "--only", way)[way] < 160
