@@ -102,10 +102,10 @@ class Site:
 @example(steps=["counted", "refused"])
 @example(steps=["counted", "failed there"])
 @example(steps=["counted", "closed", "closed"])
-def test_nothing_is_lost_and_nothing_counts_twice(
+def test_local_progress_reaches_the_global_model_exactly_once(
     tmp_path_factory: pytest.TempPathFactory, steps: list[str]
 ) -> None:
-    """Regression: a site forgot what it owed as soon as a model came from above."""
+    """Regression: a site lost unsent progress when a new upstream model arrived."""
     site = Site(tmp_path_factory.mktemp("home"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HOME", str(site.home))
@@ -124,10 +124,10 @@ def test_nothing_is_lost_and_nothing_counts_twice(
     assert site.common == 10 + learned + 100 * steps.count("refused")
 
 
-def test_a_round_that_begins_again_with_another_model_is_another_one(
+def test_repeated_round_with_a_different_model_gets_a_new_local_id(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: after a restore there a site answered with what it had made before."""
+    """Regression: after an upstream restore, a site returned its earlier update."""
     site = Site(tmp_path)
     monkeypatch.setattr(site_round, "model_index", site.index)
     task = ProgramTask("e:0001:north", (), {"ROUND_ID": "e:0001"}, tmp_path, tmp_path)
