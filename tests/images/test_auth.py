@@ -33,15 +33,15 @@ def write(folder: Path, content: Any) -> Path:
         ({}, None),
     ],
 )
-def test_a_login_is_found_by_its_host(
+def test_credentials_are_matched_by_host_and_port(
     tmp_path: Path, auths: dict[str, Any], login: Login | None
 ) -> None:
-    """As docker writes it; the port is part of the name (IMAGE-011)."""
+    """IMAGE-011."""
     assert find_credentials(write(tmp_path, {"auths": auths}), APP) == login
 
 
-def test_the_most_specific_login_counts(tmp_path: Path) -> None:
-    """As podman does it (IMAGE-011)."""
+def test_most_specific_credentials_entry_is_used(tmp_path: Path) -> None:
+    """This matches Podman's behavior (IMAGE-011)."""
     host = "registry.example:5000"
     entries = {name: {"username": name, "password": "p"} for name in (host, f"{host}/team")}
     found = find_credentials(write(tmp_path, {"auths": entries}), APP)
@@ -49,8 +49,7 @@ def test_the_most_specific_login_counts(tmp_path: Path) -> None:
     assert found.username == f"{host}/team"
 
 
-def test_docker_hub_has_a_name_of_its_own(tmp_path: Path) -> None:
-    """The one that docker login writes; and it is served elsewhere."""
+def test_docker_hub_uses_special_credentials_key_and_api_host(tmp_path: Path) -> None:
     file = write(tmp_path, {"auths": {"https://index.docker.io/v1/": {"auth": PAIR}}})
     hub = parse("oci://docker.io/library/app")
     assert find_credentials(file, hub) == Login("lager", "geheim:1")
@@ -71,35 +70,35 @@ def test_docker_hub_has_a_name_of_its_own(tmp_path: Path) -> None:
         ({"credHelpers": {"registry.example:5000": "ecr"}}, "credential helper 'ecr'"),
     ],
 )
-def test_a_file_that_cannot_be_used(tmp_path: Path, content: Any, said: str) -> None:
-    """The message names it, what is wrong and the setting (IMAGE-011)."""
+def test_invalid_credentials_file_error_names_the_setting(
+    tmp_path: Path, content: Any, said: str
+) -> None:
+    """IMAGE-011."""
     file = write(tmp_path, content)
     with pytest.raises(ImageUnavailableError, match=said) as caught:
         find_credentials(file, APP)
     assert "ROOST_REGISTRY_AUTH" in str(caught.value)
 
 
-def test_a_file_that_is_not_there(tmp_path: Path) -> None:
-    """Whoever names a file wants it used; no name is no login."""
+def test_missing_credentials_file_is_an_error_only_if_configured(tmp_path: Path) -> None:
     with pytest.raises(ImageUnavailableError, match="No such file"):
         find_credentials(tmp_path / "none.json", APP)
     assert find_credentials(None, APP) is None
 
 
-def test_what_is_wrong_can_always_be_sent(tmp_path: Path) -> None:
-    """A name that is no text ends in a task's state like any other (WIRE-060)."""
+def test_error_for_non_utf8_file_name_is_encodable(tmp_path: Path) -> None:
+    """The message is published in the task state (WIRE-060)."""
     with pytest.raises(ImageUnavailableError, match="No such file") as caught:
         find_credentials(tmp_path / os.fsdecode(b"\xff.json"), APP)
     assert str(caught.value).encode().endswith(b"?.json: No such file or directory")
 
 
-def test_an_entry_that_is_none_is_an_empty_login(tmp_path: Path) -> None:
-    """Docker leaves such entries beside its helpers."""
+def test_non_object_entry_gives_empty_credentials(tmp_path: Path) -> None:
+    """Docker leaves placeholder entries when it uses credential helpers."""
     assert find_credentials(write(tmp_path, {"auths": {APP.host: 5}}), APP) == Login()
 
 
-def test_a_password_is_not_shown() -> None:
-    """Neither in logs nor in tracebacks."""
+def test_login_repr_hides_the_password() -> None:
     assert "geheim" not in repr(Login("lager", "geheim", "geheim"))
     assert Login("lager", "geheim:1").basic == f"Basic {PAIR}"
 
@@ -120,6 +119,8 @@ def test_a_password_is_not_shown() -> None:
         ([], None),
     ],
 )  # fmt: skip
-def test_challenges_are_read(headers: list[str], challenge: AuthChallenge | None) -> None:
-    """One header or several, quoted or not; the stronger scheme is chosen (RFC 9110, 11.6.1)."""
+def test_auth_challenge_parser_picks_the_strongest_scheme(
+    headers: list[str], challenge: AuthChallenge | None
+) -> None:
+    """See RFC 9110, section 11.6.1."""
     assert parse_auth_challenge(headers) == challenge

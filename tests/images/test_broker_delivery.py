@@ -69,8 +69,10 @@ def topics_of(*bodies: bytes) -> set[str]:
     }
 
 
-def test_a_tag_is_looked_up(make: Callable[..., ImageCache], registry: FakeRegistry) -> None:
-    """The tag stays in the reference, for people (IMAGE-001)."""
+def test_resolving_a_tag_appends_the_digest(
+    make: Callable[..., ImageCache], registry: FakeRegistry
+) -> None:
+    """IMAGE-001."""
     pin = registry.push("app", "v1", WASM)
     reference = f"oci://{registry.host}/app:v1"
     (found,) = make().resolve(ResolveImage("j", reference, "lane"))
@@ -86,10 +88,10 @@ def test_a_tag_is_looked_up(make: Callable[..., ImageCache], registry: FakeRegis
         ("APP", FailureReason.IMAGE_REFUSED, "not an image reference"),
     ],
 )
-def test_a_tag_that_cannot_be_looked_up(
+def test_unresolvable_tag_reports_reason_and_fix(
     make: Callable[..., ImageCache], registry: FakeRegistry, image: str, reason: str, said: str
 ) -> None:
-    """Why, and what to do (IMAGE-002)."""
+    """IMAGE-002."""
     registry.push(
         "text", "v1", WASM, lambda manifest: manifest["layers"][0].update(mediaType="text/plain")
     )
@@ -99,10 +101,10 @@ def test_a_tag_that_cannot_be_looked_up(
     assert re.search(said, found.message)
 
 
-def test_what_may_pass_is_tried_again(
+def test_http_503_is_retried_three_times(
     make: Callable[..., ImageCache], registry: FakeRegistry
 ) -> None:
-    """A registry that is starting answers 503 for a while (IMAGE-002)."""
+    """IMAGE-002."""
     registry.push("app", "v1", WASM)
     registry.busy["/v2/app/manifests/v1"] = 3
     (found,) = make().resolve(ResolveImage("j", f"oci://{registry.host}/app:v1", "lane"))
@@ -130,10 +132,10 @@ def sign(registry: FakeRegistry, pin: str, payload: bytes) -> None:
     registry.answers[f"/v2/app/blobs/{digest(payload)}"] = (200, payload)
 
 
-def test_an_image_is_offered_with_all_that_belongs_to_it(
+def test_offer_publishes_manifest_module_and_signatures(
     make: Callable[..., ImageCache], registry: FakeRegistry, broker: MemoryBroker, image: str
 ) -> None:
-    """Manifest and program as blobs, signatures beside the manifest (IMAGE-020)."""
+    """IMAGE-020."""
     pin = image.rpartition(":")[2]
     (found,) = make().offer(OfferImage(image))
     program = digest(WASM).removeprefix("sha256:")
@@ -146,10 +148,10 @@ def test_an_image_is_offered_with_all_that_belongs_to_it(
     assert Signatures.decode(bundle).signatures[0].signature == "c2lnbmVk"
 
 
-def test_an_offer_that_stands_is_not_published_again(
+def test_repeated_offer_republishes_only_signatures_and_lost_blobs(
     make: Callable[..., ImageCache], registry: FakeRegistry, broker: MemoryBroker, image: str
 ) -> None:
-    """But for the signatures of now; what the broker forgot is (IMAGE-022)."""
+    """IMAGE-022."""
     make().offer(OfferImage(image))
     pin = image.rpartition(":")[2]
     before = held(broker)
@@ -164,10 +166,10 @@ def test_an_offer_that_stands_is_not_published_again(
     assert len([path for path in registry.asked if digest(WASM) in path]) == 1
 
 
-def test_without_its_registry_an_image_is_offered_as_it_was(
+def test_cached_image_is_offered_without_the_registry_unless_corrupt(
     make: Callable[..., ImageCache], registry: FakeRegistry, broker: MemoryBroker, image: str
 ) -> None:
-    """What is here whole needs no registry; what is damaged does (IMAGE-022)."""
+    """IMAGE-022."""
     make().offer(OfferImage(image))
     before = held(broker)
     broker.forget()
@@ -183,10 +185,10 @@ def test_without_its_registry_an_image_is_offered_as_it_was(
     assert "cannot copy" in lost.message
 
 
-def test_an_image_that_is_none_is_not_offered(
+def test_oversized_image_is_not_downloaded_or_offered(
     make: Callable[..., ImageCache], registry: FakeRegistry, image: str
 ) -> None:
-    """Too large, for example; the message says so (IMAGE-023)."""
+    """IMAGE-023."""
     (found,) = make(max_bytes=100).offer(OfferImage(image))
     assert isinstance(found, ImageNotOffered)
     assert found.reason is FailureReason.IMAGE_REFUSED
@@ -195,10 +197,10 @@ def test_an_image_that_is_none_is_not_offered(
     assert registry.asked == [f"/v2/app/manifests/sha256:{image.rpartition(':')[2]}"]
 
 
-def test_a_folder_that_cannot_be_used_is_told(
+def test_unusable_cache_directory_fails_the_offer(
     make: Callable[..., ImageCache], image: str, tmp_path: Path
 ) -> None:
-    """Else tasks wait for the image until their deadline, and so does each that wants it later."""
+    """Otherwise tasks would wait for the image until their deadline."""
     (tmp_path / "images").touch()
     (found,) = make().offer(OfferImage(image))
     assert isinstance(found, ImageNotOffered)
@@ -206,10 +208,10 @@ def test_a_folder_that_cannot_be_used_is_told(
     assert "Not a directory" in found.message
 
 
-def test_without_a_broker_the_offer_waits(
+def test_offer_raises_broker_unavailable_when_disconnected(
     make: Callable[..., ImageCache], registry: FakeRegistry, image: str
 ) -> None:
-    """The runner tries such an effect again, however long; a broker that refuses ends it."""
+    """The runner retries effects that raise this error indefinitely."""
     assert registry.asked == []
     images = make()
     images.session.drop()  # type: ignore[attr-defined]
@@ -217,10 +219,10 @@ def test_without_a_broker_the_offer_waits(
         images.offer(OfferImage(image))
 
 
-def test_blobs_are_withdrawn_here_and_there(
+def test_withdrawal_removes_listed_blobs_from_broker_and_disk_idempotently(
     make: Callable[..., ImageCache], broker: MemoryBroker, image: str
 ) -> None:
-    """Twice does no harm; what is shared stays (IMAGE-022)."""
+    """IMAGE-022."""
     (found,) = make().offer(OfferImage(image))
     assert isinstance(found, ImageOffered)
     manifest, program = found.blobs
@@ -233,8 +235,9 @@ def test_blobs_are_withdrawn_here_and_there(
     assert list(make().folder.iterdir()) == []
 
 
-def test_what_a_killed_fetch_left_is_swept(make: Callable[..., ImageCache], image: str) -> None:
-    """At the next start; images stay."""
+def test_cleanup_removes_partial_downloads_and_keeps_images(
+    make: Callable[..., ImageCache], image: str
+) -> None:
     make().offer(OfferImage(image))
     left = make().folder / "fetch-1"
     left.mkdir()

@@ -83,8 +83,8 @@ def put_list(registry: FakeRegistry, manifest: str, body: bytes) -> None:
 
 
 @pytest.mark.system
-def test_a_bundle_is_found_where_the_registry_cannot_list_it(tmp_path: Path) -> None:
-    """Under the fallback's tag, at a real registry; another's does not count (IMAGE-035)."""
+def test_bundle_is_found_by_fallback_tag_without_the_referrers_api(tmp_path: Path) -> None:
+    """IMAGE-035."""
     with docker_registry(tmp_path / "registry") as host:
         body = json.dumps({"schemaVersion": 2, "mediaType": MANIFEST, "layers": []}).encode()
         manifest = sha256_of(body)
@@ -98,10 +98,10 @@ def test_a_bundle_is_found_where_the_registry_cannot_list_it(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("notes", [{}, {"annotations": {"a": "b"}}, {"artifactType": None}])
-def test_a_bundle_is_found_where_the_registry_lists_it(
+def test_bundle_is_found_through_the_referrers_api(
     registry: FakeRegistry, notes: dict[str, object]
 ) -> None:
-    """Whatever the list says of it beside its digest (IMAGE-035)."""
+    """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
     holders = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
     put_list(registry, manifest, list_of(*holders, **notes))
@@ -110,8 +110,10 @@ def test_a_bundle_is_found_where_the_registry_lists_it(
 
 
 @pytest.mark.parametrize("what", [{"about": SCANNED}, {"kind": "application/json"}])
-def test_only_a_signature_signs(registry: FakeRegistry, what: dict[str, str]) -> None:
-    """Whoever attests what a scan found in an image does not vouch for it (IMAGE-035)."""
+def test_attestation_does_not_count_as_a_signature(
+    registry: FakeRegistry, what: dict[str, str]
+) -> None:
+    """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
     holders = hold(registry, bundle_of(OURS, manifest, **what), manifest=manifest)
     put_list(registry, manifest, list_of(*holders))
@@ -119,8 +121,8 @@ def test_only_a_signature_signs(registry: FakeRegistry, what: dict[str, str]) ->
     assert (len(found), is_ours(manifest, found)) == (1, False)
 
 
-def test_many_attestations_hide_no_signature(registry: FakeRegistry) -> None:
-    """What says that it is about something else is not even fetched (IMAGE-035)."""
+def test_signature_is_found_among_many_attestations(registry: FakeRegistry) -> None:
+    """Bundles annotated with another predicate type are not fetched (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
     scans = [bundle_of(OURS, manifest, SCANNED) for _ in range(MAX_SIGNATURES)]
     (signed,) = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
@@ -142,7 +144,9 @@ def test_many_attestations_hide_no_signature(registry: FakeRegistry) -> None:
         b"x" * 300_000,
     ],
 )  # fmt: skip
-def test_what_is_no_bundle_hides_no_signature(registry: FakeRegistry, bundle: bytes) -> None:
+def test_malformed_bundle_does_not_hide_a_valid_signature(
+    registry: FakeRegistry, bundle: bytes
+) -> None:
     """Anyone may attach anything to an image (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
     holders = hold(registry, bundle, bundle_of(OURS, manifest), manifest=manifest)
@@ -150,8 +154,8 @@ def test_what_is_no_bundle_hides_no_signature(registry: FakeRegistry, bundle: by
     assert is_ours(manifest, signatures(registry.host, manifest))
 
 
-def test_a_changed_statement_is_not_signed(registry: FakeRegistry) -> None:
-    """A good signature of another image, put around this one's name (IMAGE-035)."""
+def test_signature_copied_from_another_image_is_rejected(registry: FakeRegistry) -> None:
+    """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
     ours, other = (json.loads(bundle_of(OURS, name)) for name in (manifest, "1" * 64))
     ours["dsseEnvelope"]["signatures"] = other["dsseEnvelope"]["signatures"]
@@ -161,8 +165,10 @@ def test_a_changed_statement_is_not_signed(registry: FakeRegistry) -> None:
 
 
 @pytest.mark.parametrize("status", [200, 400, 401, 403, 405])
-def test_a_registry_may_refuse_to_list(registry: FakeRegistry, status: int) -> None:
-    """Registries of all ages refuse the request in their own ways (IMAGE-035)."""
+def test_failed_referrers_request_falls_back_to_the_tag(
+    registry: FakeRegistry, status: int
+) -> None:
+    """Registries without the referrers API respond with various status codes (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
     registry.answers[f"/v2/app/referrers/sha256:{manifest}"] = (
         status,
@@ -174,16 +180,16 @@ def test_a_registry_may_refuse_to_list(registry: FakeRegistry, status: int) -> N
     assert is_ours(manifest, signatures(registry.host, manifest))
 
 
-def test_a_registry_that_is_busy_is_not_one_without_signatures(registry: FakeRegistry) -> None:
-    """Then a task would fail for good that need only wait (IMAGE-035)."""
+def test_busy_registry_raises_instead_of_returning_no_signatures(registry: FakeRegistry) -> None:
+    """Otherwise a transient error would fail the task permanently (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
     registry.busy[f"/v2/app/referrers/sha256:{manifest}"] = 9
     with pytest.raises(ImageUnavailableError, match="returned HTTP 503"):
         signatures(registry.host, manifest)
 
 
-def test_a_file_is_signed_by_the_bundle_beside_it(tmp_path: Path) -> None:
-    """As `cosign sign-blob --bundle` writes it (IMAGE-032)."""
+def test_file_is_verified_by_its_detached_bundle(tmp_path: Path) -> None:
+    """The bundle has the format of `cosign sign-blob --bundle` (IMAGE-032)."""
     program = tmp_path / "app.wasm"
     beside = tmp_path / "app.wasm.sigstore.json"
     beside.write_bytes(blob_bundle_of(OURS, WASM))

@@ -109,8 +109,10 @@ def at(reference: ImageReference, host: str) -> ImageReference:
     return ImageReference(host, reference.name, reference.tag, reference.digest)
 
 
-def test_by_tag_and_by_digest(pushed: ImageReference, tmp_path: Path) -> None:
-    """The same bytes; what is not there is not there (IMAGE-010)."""
+def test_pull_by_tag_or_digest_returns_the_image_or_not_found(
+    pushed: ImageReference, tmp_path: Path
+) -> None:
+    """IMAGE-010."""
     tagged = ImageReference(pushed.host, pushed.name, "v1", None)
     for where in (pushed, tagged):
         assert pull(RegistryOptions(TIMEOUT_S), where, tmp_path / "found") == WASM
@@ -124,8 +126,8 @@ def test_by_tag_and_by_digest(pushed: ImageReference, tmp_path: Path) -> None:
             )
 
 
-def test_a_tag_that_moves_leaves_the_digest(open_host: str, tmp_path: Path) -> None:
-    """What a launch was told stays what it was (IMAGE-001)."""
+def test_pinned_digest_is_unaffected_when_the_tag_moves(open_host: str, tmp_path: Path) -> None:
+    """IMAGE-001."""
     tag = parse(f"oci://{open_host}/moving:latest")
     first = push(RegistryOptions(TIMEOUT_S), tag)
     with RegistryClient(RegistryOptions(TIMEOUT_S), tag, ACTIONS) as talk:
@@ -136,16 +138,16 @@ def test_a_tag_that_moves_leaves_the_digest(open_host: str, tmp_path: Path) -> N
 
 
 def test_an_image_that_is_too_large_is_not_fetched(pushed: ImageReference, tmp_path: Path) -> None:
-    """Its manifest says how large it is (IMAGE-010)."""
+    """IMAGE-010."""
     with pytest.raises(ImageRejectedError, match=f"{len(WASM)} bytes, the limit is 1000"):
         pull(RegistryOptions(TIMEOUT_S), pushed, tmp_path / "found", limit=1000)
     assert not (tmp_path / "found").exists()
 
 
-def test_bytes_that_were_changed_in_the_registry_are_found(
+def test_corrupted_blob_fails_the_digest_check(
     open_host: str, folder: Path, tmp_path: Path
 ) -> None:
-    """The registry serves them; the digest tells (IMAGE-010)."""
+    """IMAGE-010."""
     where = parse(f"oci://{open_host}/damaged:v1")
     with RegistryClient(RegistryOptions(TIMEOUT_S), where, ACTIONS) as talk:
         push_image(talk, WASM + b"damaged")
@@ -156,10 +158,10 @@ def test_bytes_that_were_changed_in_the_registry_are_found(
         pull(RegistryOptions(TIMEOUT_S), where, tmp_path / "found")
 
 
-def test_a_cut_connection_is_taken_up_where_it_broke(
+def test_interrupted_download_resumes_with_range_requests(
     pushed: ImageReference, tmp_path: Path
 ) -> None:
-    """Nothing is sent twice but what was on the line (IMAGE-012)."""
+    """IMAGE-012."""
     line = Wire(pushed.host, [200_000, 300_000, 100_000])
     try:
         access = RegistryOptions(TIMEOUT_S, pause=lambda _s: None)
@@ -172,13 +174,10 @@ def test_a_cut_connection_is_taken_up_where_it_broke(
         line.close()
 
 
-def test_a_registry_that_falls_silent_costs_the_tasks_time(
+def test_stalled_download_stops_at_the_deadline_and_can_resume(
     pushed: ImageReference, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And no more; what came is there to go on with (IMAGE-016).
-
-    The task's time passes when the pull waits to go on, however slow this machine is before.
-    """
+    """The clock jumps during the retry pause, so machine speed does not matter (IMAGE-016)."""
     late = [0.0]
     clock = SimpleNamespace(monotonic=lambda: time.monotonic() + late[0])
     for module in (registry_options, talk_module):
@@ -200,10 +199,10 @@ def test_a_registry_that_falls_silent_costs_the_tasks_time(
     assert pull(RegistryOptions(TIMEOUT_S), pushed, tmp_path / "found") == WASM
 
 
-def test_a_password_is_wanted_and_a_private_authority_trusted(
+def test_private_registry_requires_trusted_ca_and_correct_password(
     locked_host: str, authority: Authority, tmp_path: Path
 ) -> None:
-    """Basic, over TLS; each lack has its own sentence (IMAGE-011, IMAGE-015)."""
+    """IMAGE-011, IMAGE-015."""
     access = RegistryOptions(TIMEOUT_S, ca_file=authority.ca)
     by_tls = parse(f"oci://{locked_host}/team/app:v1")
     known = login_file(tmp_path / "known.json", by_tls.host)
@@ -238,8 +237,8 @@ class Tls(ImageReference):
         return f"https://{self.host}/v2/{self.name}"
 
 
-def test_a_registry_without_tls_is_named_as_such(open_host: str, tmp_path: Path) -> None:
-    """The message says where to name it (IMAGE-014)."""
+def test_registry_without_tls_error_names_the_http_setting(open_host: str, tmp_path: Path) -> None:
+    """IMAGE-014."""
     with pytest.raises(
         ImageUnavailableError, match=r"does not support TLS: .* ROOST_HTTP_REGISTRIES"
     ):
@@ -250,10 +249,10 @@ def test_a_registry_without_tls_is_named_as_such(open_host: str, tmp_path: Path)
         )
 
 
-def test_a_registry_with_tls_on_this_machine_is_named_as_such(
+def test_local_tls_registry_error_suggests_another_host_name(
     locked_host: str, tmp_path: Path
 ) -> None:
-    """It is spoken to without, and the message says how to change that (IMAGE-014)."""
+    """Loopback registries are contacted over plain HTTP (IMAGE-014)."""
     with pytest.raises(
         ImageUnavailableError, match="if the registry uses TLS, use another host name"
     ):
@@ -264,10 +263,10 @@ def test_a_registry_with_tls_on_this_machine_is_named_as_such(
         )
 
 
-def test_tokens_are_had_where_the_registry_says(
+def test_bearer_token_is_requested_with_minimal_scope(
     token_host: str, tokens: TokenServer, tmp_path: Path
 ) -> None:
-    """Bearer: one token for each visit, for no more than it needs (IMAGE-011)."""
+    """IMAGE-011."""
     where = parse(f"oci://{token_host}/team/app:v1")
     known = RegistryOptions(TIMEOUT_S, credentials=login_file(tmp_path / "known.json", token_host))
     push(known, where)
@@ -288,8 +287,8 @@ def test_tokens_are_had_where_the_registry_says(
             pull(access, where, tmp_path / "other")
 
 
-def test_signatures_lie_beside_the_image(pushed: ImageReference) -> None:
-    """A second one is added to the first, as cosign does; none is none (IMAGE-031)."""
+def test_pushed_signatures_accumulate_under_the_cosign_tag(pushed: ImageReference) -> None:
+    """IMAGE-031."""
     sha256 = pushed.digest or ""
     with Registry(RegistryOptions(TIMEOUT_S), LIMIT).open_repository(pushed) as visit:
         assert visit.signatures(sha256) == ()
@@ -301,8 +300,7 @@ def test_signatures_lie_beside_the_image(pushed: ImageReference) -> None:
         assert sorted(visit.tags()) == [f"sha256-{sha256}.sig", "v1"]
 
 
-def test_what_leads_nowhere_is_one_error(tmp_path: Path) -> None:
-    """Of the tree that callers know."""
+def test_unreachable_registry_raises_image_error(tmp_path: Path) -> None:
     access = RegistryOptions(0.5, pause=lambda _s: None)
     with pytest.raises(ImageError, match=r"is the registry 127\.0\.0\.1:1 up"):
         pull(access, parse("oci://127.0.0.1:1/x:y"), tmp_path / "found")

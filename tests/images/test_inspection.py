@@ -84,17 +84,17 @@ def test_an_unexpected_error_still_gives_a_result(
     assert inspect(inspector, f"blob:operator/{0:064x}") is None
 
 
-def test_an_inspection_is_retried_while_the_broker_is_away(
+def test_inspection_raises_a_retryable_error_while_the_broker_is_offline(
     inspector: ImageInspector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An outage says nothing about the image (TASK-115)."""
+    """TASK-115."""
     monkeypatch.setattr(image_inspector, "_CONNECT_TIMEOUT_S", 0.0)
     monkeypatch.setattr(inspector.session, "wait_connected", lambda _timeout_s: False)
     with pytest.raises(BrokerUnavailableError):
         inspect(inspector, f"blob:operator/{0:064x}")
 
 
-def test_imports_and_exports_match_the_engine_s() -> None:
+def test_parsed_imports_and_exports_match_wasmtime() -> None:
     """Every sort of import and export is skipped correctly."""
     wasm = bytes(
         wat2wasm("""(component

@@ -133,8 +133,8 @@ def services(folder: Path, url: str, logins: Path) -> Iterator[None]:
         yield
 
 
-def test_a_launch_runs_what_its_tag_meant(site: Site) -> None:
-    """The state names the digest; the next launch runs what the tag means then (IMAGE-001)."""
+def test_tag_is_resolved_to_a_digest_at_each_launch(site: Site) -> None:
+    """IMAGE-001."""
     first = site.push("moves", "one")
     tag = f"oci://{site.host}/team/app:moves"
     site.launch("t1", "near", tag)
@@ -148,8 +148,8 @@ def test_a_launch_runs_what_its_tag_meant(site: Site) -> None:
     assert site.printed("t2") == b"two"
 
 
-def test_a_tag_that_is_missing_ends_the_task_with_the_cure(site: Site) -> None:
-    """Where whoever launched it looks (IMAGE-002)."""
+def test_missing_tag_fails_the_task_with_a_suggested_fix(site: Site) -> None:
+    """IMAGE-002."""
     site.launch("t3", "near", f"oci://{site.host}/team/app:none")
     state = site.end("t3")
     assert (state["state"], state["reason"]) == ("failed", "image_unavailable")
@@ -157,8 +157,10 @@ def test_a_tag_that_is_missing_ends_the_task_with_the_cure(site: Site) -> None:
     assert "push it, or check name and tag" in state["message"]
 
 
-def test_a_board_that_reaches_only_the_broker_runs_what_is_signed(site: Site, folder: Path) -> None:
-    """Unsigned it is refused, where everybody sees it; signed it runs (IMAGE-020, IMAGE-030)."""
+def test_device_without_registry_access_runs_only_signed_images_via_broker(
+    site: Site, folder: Path
+) -> None:
+    """IMAGE-020, IMAGE-030."""
     image = site.push("far", "far away")
     site.launch("t4", "far", str(image))
     state = site.end("t4")

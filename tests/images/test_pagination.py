@@ -28,24 +28,23 @@ def put(registry: FakeRegistry, path: str, *names: str, then: str | None = None)
         registry.next[path] = f'<{then}>; rel="next"'
 
 
-def test_all_tags_are_listed(registry: FakeRegistry) -> None:
-    """Quay sends 50 at a time. One behind a proxy may give an address that is not its own."""
+def test_tags_are_listed_across_all_pages(registry: FakeRegistry) -> None:
+    """A registry behind a proxy may put an internal host in its next-page link."""
     put(registry, LIST, "a", "b", then="/v2/app/tags/list?last=b")
     put(registry, "/v2/app/tags/list?last=b", "c", then="http://inner.example/v2/app/tags/list?x=c")
     put(registry, "/v2/app/tags/list?x=c", "d")
     assert tags(registry) == ("a", "b", "c", "d")
 
 
-def test_a_list_without_end_ends(registry: FakeRegistry) -> None:
-    """At the limit that is there, or after so many pieces."""
+def test_endless_pagination_stops_at_the_tag_or_page_limit(registry: FakeRegistry) -> None:
     put(registry, LIST, *map(str, range(MAX_TAGS - 1)), then=LIST)
     assert len(tags(registry)) == MAX_TAGS
     put(registry, LIST, then=LIST)
     assert tags(registry) == ()
 
 
-def test_a_signature_in_a_later_piece_is_found(registry: FakeRegistry) -> None:
-    """Else the image would be refused (IMAGE-035)."""
+def test_signature_on_a_later_page_is_found(registry: FakeRegistry) -> None:
+    """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
     (holder,) = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
     put_list(registry, manifest, list_of())

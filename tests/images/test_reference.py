@@ -16,18 +16,17 @@ from roost.protocol.task.field_types import ImageRef
         (f"oci://[::1]:5/n:t@sha256:{'a' * 64}", ImageReference("[::1]:5", "n", "t", "a" * 64)),
     ],
 )
-def test_references_are_read(text: str, reference: ImageReference) -> None:
-    """Host, name, tag and digest; a digest wins over a tag, and ``latest`` is the last resort."""
+def test_reference_is_parsed_into_host_name_tag_and_digest(
+    text: str, reference: ImageReference
+) -> None:
+    """A digest takes precedence over a tag, and the default is `latest`."""
     assert parse(text) == reference
     wanted = f"sha256:{reference.digest}" if reference.digest else reference.tag or "latest"
     assert reference.tag_or_digest == wanted
 
 
-def test_a_reference_fits_into_a_task_with_its_digest() -> None:
-    """The longest that is taken; one more is refused at once (IMAGE-002).
-
-    Regression: a longer one was looked up, and then its task could not be written down.
-    """
+def test_repository_length_limit_leaves_room_for_the_digest() -> None:
+    """Regression: a longer reference resolved, but its task could not be stored (IMAGE-002)."""
     host = "registry.example"
     name = "a" * (MAX_REPOSITORY - len(host) - 1)
     longest = parse(f"oci://{host}/{name}:{'t' * 128}").pinned("0" * 64)
@@ -41,8 +40,7 @@ def test_a_reference_fits_into_a_task_with_its_digest() -> None:
     ["oci://host", "oci://host/", "oci://host/Upper", "oci://host/n@sha256:12", "oci://host/n:t:u",
      "oci:///n", "oci://host/../n", "oci://host/n?x=1", "oci://us er@host/n", "oci://host/n:"],
 )  # fmt: skip
-def test_bad_references_are_refused(text: str) -> None:
-    """What is no reference never becomes a URL."""
+def test_malformed_references_are_rejected(text: str) -> None:
     with pytest.raises(ImageRejectedError, match="not an image reference"):
         parse(text)
 
@@ -59,9 +57,9 @@ def test_bad_references_are_refused(text: str) -> None:
         ("localhost.example.org", (), "https"),
     ],
 )
-def test_only_named_hosts_are_spoken_to_in_plain(
+def test_plain_http_is_used_only_for_loopback_and_listed_hosts(
     host: str, plain: tuple[str, ...], scheme: str
 ) -> None:
-    """TLS is the rule (GUEST-002)."""
+    """GUEST-002."""
     base = parse(f"oci://{host}/n").base_url(frozenset(plain))
     assert base == f"{scheme}://{host}/v2/n"

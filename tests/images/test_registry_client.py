@@ -102,8 +102,8 @@ def wants_basic(path: str, said: str | None) -> Answer:
     return (200, {}, b"in") if said else (401, {"WWW-Authenticate": "Basic"}, b"")
 
 
-def test_a_redirect_is_followed_without_the_login(tmp_path: Path) -> None:
-    """Elsewhere, such as at a store of objects, the password is nobody's business (IMAGE-014)."""
+def test_redirect_to_another_host_omits_credentials(tmp_path: Path) -> None:
+    """IMAGE-014."""
     with serving(lambda _path, _said: (200, {}, b"bytes")) as store:
         place = {"Location": f"http://{store.address}/bucket/1?signed=yes"}
 
@@ -115,8 +115,8 @@ def test_a_redirect_is_followed_without_the_login(tmp_path: Path) -> None:
         assert store.asked == [("/bucket/1?signed=yes", None)]
 
 
-def test_who_is_redirected_to_gets_no_login_by_asking(tmp_path: Path) -> None:
-    """Its 401 is an answer like any other (IMAGE-011)."""
+def test_auth_challenge_from_a_redirect_target_gets_no_credentials(tmp_path: Path) -> None:
+    """IMAGE-011."""
     with serving(wants_basic) as thief:
         place = {"Location": f"http://{thief.address}/"}
         with serving(lambda _path, _said: (307, place, b"")) as registry:
@@ -129,8 +129,8 @@ def test_who_is_redirected_to_gets_no_login_by_asking(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("location", ["ftp://127.0.0.1/x", "file:///etc/passwd"])
-def test_a_redirect_to_something_else_is_refused(location: str) -> None:
-    """Nothing but HTTP is spoken (IMAGE-014)."""
+def test_redirect_to_a_non_http_scheme_is_rejected(location: str) -> None:
+    """IMAGE-014."""
     with (
         serving(lambda _path, _said: (302, {"Location": location}, b"")) as registry,
         pytest.raises(ImageRejectedError, match="redirects from http to"),
@@ -138,8 +138,8 @@ def test_a_redirect_to_something_else_is_refused(location: str) -> None:
         ask(registry.address)
 
 
-def test_redirects_in_circles_end() -> None:
-    """Five are enough (IMAGE-014)."""
+def test_redirect_loop_stops_after_five_redirects() -> None:
+    """IMAGE-014."""
     with serving(lambda _path, _said: (302, {"Location": "/again"}, b"")) as registry:
         with pytest.raises(ImageUnavailableError, match="too many redirects"):
             ask(registry.address)
@@ -157,8 +157,8 @@ def test_redirects_in_circles_end() -> None:
         ("https://r/v2/a", "ftp://auth/t", False),
     ],
 )
-def test_a_login_is_sent_to_places_with_tls_alone(base: str, realm: str, good: bool) -> None:
-    """Where the registry itself has it (IMAGE-011)."""
+def test_https_registry_requires_an_https_token_realm(base: str, realm: str, good: bool) -> None:
+    """IMAGE-011."""
     with RegistryClient(RegistryOptions(1.0), ImageReference("r", "a", None, None)) as talk:
         talk.base = base
         if good:
@@ -168,8 +168,8 @@ def test_a_login_is_sent_to_places_with_tls_alone(base: str, realm: str, good: b
             talk._realm(realm)
 
 
-def test_a_redirect_from_tls_to_plain_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Anyone could listen there (IMAGE-014)."""
+def test_redirect_from_https_to_http_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """IMAGE-014."""
     import httpx  # noqa: PLC0415 - for this test alone
 
     moved = httpx.Response(302, headers={"Location": "http://r/x"})
@@ -179,8 +179,8 @@ def test_a_redirect_from_tls_to_plain_is_refused(monkeypatch: pytest.MonkeyPatch
             talk._follow("GET", "https://r/v2/a", {}, None)
 
 
-def test_an_identity_token_is_exchanged(tmp_path: Path) -> None:
-    """By POST, as the token specification's OAuth2 form says (IMAGE-011)."""
+def test_identity_token_is_exchanged_for_an_access_token(tmp_path: Path) -> None:
+    """The exchange uses the OAuth2 POST form of the token specification (IMAGE-011)."""
     file = tmp_path / "config.json"
 
     def registry(path: str, said: str | None) -> Answer:
@@ -209,8 +209,8 @@ def test_an_identity_token_is_exchanged(tmp_path: Path) -> None:
         (403, b"", "did not issue a token .403."),
     ],
 )
-def test_a_token_that_is_none(status: int, body: bytes, said: str) -> None:
-    """It never becomes a header (IMAGE-011)."""
+def test_invalid_token_response_raises_image_error(status: int, body: bytes, said: str) -> None:
+    """IMAGE-011."""
 
     def registry(path: str, _said: str | None) -> Answer:
         if path.startswith("/token"):
@@ -222,8 +222,8 @@ def test_a_token_that_is_none(status: int, body: bytes, said: str) -> None:
         ask(server.address)
 
 
-def test_a_wrong_password_is_tried_once(tmp_path: Path) -> None:
-    """Registries lock accounts; and it is not shown."""
+def test_wrong_password_is_tried_once_and_not_shown(tmp_path: Path) -> None:
+    """Registries lock accounts after repeated failures."""
     with serving(lambda _path, _said: (401, {"WWW-Authenticate": "Basic"}, b"")) as registry:
         with pytest.raises(ImageUnavailableError, match="denied access to 'lager'") as caught:
             ask(registry.address, with_login(tmp_path, registry.address))
@@ -232,8 +232,7 @@ def test_a_wrong_password_is_tried_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("header", ["Negotiate", ""])
-def test_a_scheme_that_is_unknown_here_is_told(header: str) -> None:
-    """The answer stands."""
+def test_unknown_auth_scheme_reports_that_login_is_required(header: str) -> None:
     with (
         serving(lambda _path, _said: (401, {"WWW-Authenticate": header}, b"")) as registry,
         pytest.raises(ImageUnavailableError, match=r"requires a login .401."),
@@ -241,8 +240,8 @@ def test_a_scheme_that_is_unknown_here_is_told(header: str) -> None:
         ask(registry.address)
 
 
-def test_what_passes_is_tried_again_and_what_lasts_is_not() -> None:
-    """Four times for 503, once for 500 less a moment (IMAGE-002)."""
+def test_only_transient_http_errors_are_retried_with_backoff() -> None:
+    """IMAGE-002."""
     answers = [503, 429, 502, 200]
     pauses: list[float] = []
     with serving(lambda _path, _said: (answers.pop(0), {}, b"in")) as registry:
@@ -257,8 +256,8 @@ LIMIT = b'{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your 
 DATE = "Wed, 21 Oct 2026 07:28:00 GMT"
 
 
-def test_a_registry_that_asks_for_a_pause_gets_it() -> None:
-    """If the task has the time (IMAGE-017)."""
+def test_retry_after_is_honored_within_the_deadline() -> None:
+    """IMAGE-017."""
     headers = {"Retry-After": "40"}
     answers: list[Answer] = [(429, headers, LIMIT), (503, headers, b""), (200, {}, b"in")]
     pauses: list[float] = []
@@ -268,16 +267,16 @@ def test_a_registry_that_asks_for_a_pause_gets_it() -> None:
     assert pauses == [40.0, 40.0]
 
 
-def test_a_pause_until_a_date_counts_from_the_answers_own() -> None:
-    """For boards may have no clock (IMAGE-017)."""
+def test_retry_after_date_is_relative_to_the_response_date() -> None:
+    """Devices may have no real-time clock (IMAGE-017)."""
     assert (
         parse_retry_after({"Retry-After": DATE.replace("00 GMT", "40 GMT"), "Date": DATE}) == 40.0
     )
     assert parse_retry_after({"Retry-After": DATE, "Date": DATE.replace("00 GMT", "40 GMT")}) == 0.0
 
 
-def test_a_limit_of_pulls_is_told_with_its_cure(tmp_path: Path) -> None:
-    """At once, where the task has not the time that the registry asks for (IMAGE-017)."""
+def test_rate_limit_with_long_retry_after_fails_immediately_with_a_hint(tmp_path: Path) -> None:
+    """IMAGE-017."""
     pauses: list[float] = []
     answer = (429, {"Retry-After": "3600"}, LIMIT)
     with serving(lambda _path, _said: answer) as registry:
@@ -299,16 +298,16 @@ def test_a_limit_of_pulls_is_told_with_its_cure(tmp_path: Path) -> None:
     "headers", [{"Retry-After": "soon"}, {"Retry-After": "\u00b2"}, {"Retry-After": DATE}]
 )
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"errors":[]}', b'{"errors":[{"message":5}]}'])
-def test_a_registry_that_says_it_badly_is_tried_as_any(
+def test_malformed_retry_after_and_error_body_are_ignored(
     headers: dict[str, str], body: bytes
 ) -> None:
-    """Without an end in a traceback (IMAGE-017)."""
+    """IMAGE-017."""
     assert parse_retry_after(headers) is None
     assert describe_busy_response(503, body, None, has_login=False) == "503"
 
 
-def test_a_certificate_that_is_not_trusted_is_not_tried_again() -> None:
-    """It will not be trusted in a second (IMAGE-015)."""
+def test_untrusted_certificate_is_a_permanent_error() -> None:
+    """IMAGE-015."""
     import httpx  # noqa: PLC0415 - for this test alone
 
     assert is_permanent_error(httpx.ConnectError("[SSL: CERTIFICATE_VERIFY_FAILED] self-signed"))
@@ -317,8 +316,8 @@ def test_a_certificate_that_is_not_trusted_is_not_tried_again() -> None:
 
 
 @pytest.mark.parametrize("content", [None, "this is no certificate"])
-def test_an_authority_that_cannot_be_read_is_named(tmp_path: Path, content: str | None) -> None:
-    """With its setting (IMAGE-015)."""
+def test_unreadable_ca_file_error_names_the_setting(tmp_path: Path, content: str | None) -> None:
+    """IMAGE-015."""
     file = tmp_path / "ca.pem"
     if content is not None:
         file.write_text(content)
@@ -326,8 +325,7 @@ def test_an_authority_that_cannot_be_read_is_named(tmp_path: Path, content: str 
         ask("127.0.0.1:1", RegistryOptions(1.0, ca_file=file))
 
 
-def test_a_challenge_that_is_bearer_without_a_realm_leads_nowhere() -> None:
-    """No request goes out."""
+def test_bearer_challenge_without_a_realm_is_rejected() -> None:
     with (
         RegistryClient(RegistryOptions(1.0), parse("oci://127.0.0.1:1/a")) as talk,
         pytest.raises(ImageRejectedError),
@@ -335,10 +333,8 @@ def test_a_challenge_that_is_bearer_without_a_realm_leads_nowhere() -> None:
         talk._authorize(AuthChallenge("bearer"))
 
 
-def test_an_authority_that_python_finds_too_plain_is_trusted(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Python 3.13 refuses those without a key identifier, which openssl did not write for long."""
+def test_ssl_context_disables_strict_x509_verification(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python 3.13 rejects CAs without a key identifier, which older OpenSSL omitted."""
     make = ssl.create_default_context
 
     def strict(*args: Any, **more: Any) -> ssl.SSLContext:

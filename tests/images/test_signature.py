@@ -68,8 +68,10 @@ def key_file(folder: Path, body: str) -> Path:
 
 
 @pytest.mark.parametrize(("body", "signature"), RECORDED)
-def test_what_cosign_signed_is_accepted(tmp_path: Path, body: str, signature: str) -> None:
-    """Key, payload and signature were made by cosign (IMAGE-031)."""
+def test_recorded_cosign_signature_verifies_unless_altered(
+    tmp_path: Path, body: str, signature: str
+) -> None:
+    """IMAGE-031."""
     (key,) = load_keys([key_file(tmp_path, body)])
     made = Signature(base64.b64decode(signature), PAYLOAD)
     assert key.verifies(BUSYBOX, made)
@@ -82,14 +84,14 @@ def test_what_cosign_signed_is_accepted(tmp_path: Path, body: str, signature: st
     assert not key.verifies(BUSYBOX, Signature(b"", PAYLOAD))
 
 
-def test_a_key_does_not_accept_what_another_one_signed(tmp_path: Path) -> None:
-    """Each recorded signature is its own key's alone (IMAGE-030)."""
+def test_signature_from_another_key_is_rejected(tmp_path: Path) -> None:
+    """IMAGE-030."""
     (key,) = load_keys([key_file(tmp_path, RECORDED[0][0])])
     assert not key.verifies(BUSYBOX, Signature(base64.b64decode(RECORDED[1][1]), PAYLOAD))
 
 
-def test_the_payload_is_written_as_cosign_writes_it() -> None:
-    """Byte for byte (IMAGE-031)."""
+def test_payload_matches_cosign_byte_for_byte() -> None:
+    """IMAGE-031."""
     assert build_payload(parse("oci://registry-testing.svc.lan/busybox:x"), MANIFEST) == PAYLOAD
 
 
@@ -105,10 +107,10 @@ def trusted(private: ec.EllipticCurvePrivateKey) -> TrustedKey:
     return TrustedKey(Path("ours.pub"), private.public_key())
 
 
-def test_bytes_are_signed_as_sign_blob_does(
+def test_file_signature_is_plain_ecdsa_over_the_content(
     private: ec.EllipticCurvePrivateKey, trusted: TrustedKey
 ) -> None:
-    """Over the file itself: any tool verifies it (IMAGE-032)."""
+    """This matches `cosign sign-blob` (IMAGE-032)."""
     program = b"\0asm program"
     made = sign(private, ImageDigests(sha256_of(program)), None)
     from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - as another tool
@@ -142,15 +144,15 @@ def test_bytes_are_signed_as_sign_blob_does(
         ).encode(),
     ],
 )
-def test_a_signature_for_something_else_is_none(
+def test_signed_payload_that_does_not_name_the_image_is_rejected(
     private: ec.EllipticCurvePrivateKey, trusted: TrustedKey, payload: bytes
 ) -> None:
-    """Whatever this key signed once, it counts for what it names alone (IMAGE-031)."""
+    """IMAGE-031."""
     assert not trusted.verifies(BUSYBOX, sign(private, BUSYBOX, payload))
 
 
-def test_the_refusal_names_keys_and_cure(trusted: TrustedKey) -> None:
-    """Whoever reads the task's state can mend it (IMAGE-030)."""
+def test_missing_signature_error_names_the_keys_and_sign_command(trusted: TrustedKey) -> None:
+    """IMAGE-030."""
     with pytest.raises(ImageRejectedError) as caught:
         require_signature([trusted], BUSYBOX, [], "oci://h/n@sha256:1")
     text = str(caught.value)
@@ -160,10 +162,10 @@ def test_the_refusal_names_keys_and_cure(trusted: TrustedKey) -> None:
         require_signature([trusted], BUSYBOX, [Signature(b"x", PAYLOAD)], "oci://h/n")
 
 
-def test_a_crowd_of_signatures_costs_little(
+def test_signatures_beyond_the_limit_are_not_checked(
     private: ec.EllipticCurvePrivateKey, trusted: TrustedKey
 ) -> None:
-    """Only so many are looked at (IMAGE-031)."""
+    """IMAGE-031."""
     good = sign(private, BUSYBOX, build_payload(parse("oci://h/n"), MANIFEST))
     crowd = [Signature(b"x", PAYLOAD)] * MAX_SIGNATURES
     assert find_signer([trusted], BUSYBOX, [*crowd, good]) is None
@@ -185,10 +187,8 @@ def _pem(key: Any) -> bytes:
         (_pem(ec.generate_private_key(ec.SECP384R1()).public_key()), "not an ECDSA P-256 key"),
     ],
 )
-def test_a_key_that_cannot_be_used_is_named(
-    tmp_path: Path, content: bytes | None, said: str
-) -> None:
-    """Before anything runs without a signature (IMAGE-034)."""
+def test_invalid_key_error_names_the_file(tmp_path: Path, content: bytes | None, said: str) -> None:
+    """IMAGE-034."""
     file = tmp_path / "key.pub"
     if content is not None:
         file.write_bytes(content)
@@ -197,8 +197,10 @@ def test_a_key_that_cannot_be_used_is_named(
     assert str(file) in str(caught.value)
 
 
-def test_a_bundle_comes_back_as_it_went(private: ec.EllipticCurvePrivateKey) -> None:
-    """With and without payload; unknown fields are ignored (IMAGE-032)."""
+def test_signature_bundle_round_trips_and_ignores_unknown_fields(
+    private: ec.EllipticCurvePrivateKey,
+) -> None:
+    """IMAGE-032."""
     both = (sign(private, BUSYBOX, None), sign(private, BUSYBOX, PAYLOAD))
     body = json.loads(encode_signature_bundle(both))
     assert decode_signature_bundle(json.dumps({**body, "later": 1}).encode(), "x") == both
@@ -213,14 +215,13 @@ def test_a_bundle_comes_back_as_it_went(private: ec.EllipticCurvePrivateKey) -> 
         b'{"signatures":[{"signature":"aaaa","payload":"?"}]}', b"x" * 3_000_000,
     ],
 )  # fmt: skip
-def test_a_bundle_that_is_none_is_refused(body: bytes) -> None:
-    """It came from a broker, or lay on a disk."""
+def test_malformed_signature_bundle_is_rejected(body: bytes) -> None:
     with pytest.raises(ImageRejectedError):
         decode_signature_bundle(body, "where")
 
 
-def test_a_signature_beside_a_file_is_there_or_not_or_none(tmp_path: Path) -> None:
-    """Proplet and command line read it alike (IMAGE-032)."""
+def test_detached_signature_is_optional_but_must_be_readable_base64(tmp_path: Path) -> None:
+    """IMAGE-032."""
     program = tmp_path / "app.wasm"
     assert read_detached_signatures(program) == ()
     assert signature_path(program).name == "app.wasm.sig"

@@ -26,8 +26,7 @@ def wat(text: str) -> bytes:
     return bytes(wasmtime.wat2wasm(text))
 
 
-def test_a_command_is_told() -> None:
-    """What it imports, exports and how much memory it begins with."""
+def test_command_module_imports_exports_and_memory_are_parsed() -> None:
     found = read_module(wat(COMMAND))
     assert found.imports == (Import("wasi_snapshot_preview1", "fd_write", "func"),)
     assert found.exports == (Export("memory", "memory"), Export("_start", "func"))
@@ -36,8 +35,8 @@ def test_a_command_is_told() -> None:
     assert str(found.imports[0]) == "wasi_snapshot_preview1.fd_write (func)"
 
 
-def test_a_library_is_no_command() -> None:
-    """Imports of every kind are read; the reason is said (GUEST-001)."""
+def test_library_module_is_reported_as_not_a_wasi_command() -> None:
+    """GUEST-001."""
     found = read_module(wat(LIBRARY))
     assert [each.kind for each in found.imports] == ["table", "memory", "global"]
     assert found.memory_pages is None
@@ -48,8 +47,7 @@ def test_a_library_is_no_command() -> None:
     )
 
 
-def test_a_real_program_is_read() -> None:
-    """The one that comes with Roost; its size and its tools."""
+def test_word_count_example_parses_as_a_wasi_command() -> None:
     found = read_module((EXAMPLES / "word-count/word-count.wasm").read_bytes())
     assert found.wasi_command_error is None
     assert {each.module for each in found.imports} == {"wasi_snapshot_preview1"}
@@ -69,15 +67,13 @@ def test_a_real_program_is_read() -> None:
         (b"\0asm\x01\0\0\0\x07\x7f", "127 bytes at byte 10 are missing"),
     ],
 )
-def test_what_is_none_is_refused(body: bytes, said: str) -> None:
-    """Whatever its lengths say."""
+def test_invalid_wasm_is_rejected(body: bytes, said: str) -> None:
     with pytest.raises(ImageRejectedError, match=said):
         read_module(body)
 
 
 @given(st.binary(max_size=200))
-def test_no_bytes_make_it_fail_otherwise(tail: bytes) -> None:
-    """A module, or one error."""
+def test_arbitrary_bytes_are_parsed_or_rejected(tail: bytes) -> None:
     try:
         read_module(b"\0asm\x01\0\0\0" + tail)
     except ImageRejectedError:
@@ -85,8 +81,7 @@ def test_no_bytes_make_it_fail_otherwise(tail: bytes) -> None:
 
 
 @given(st.data())
-def test_a_changed_command_is_read_or_refused(data: st.DataObject) -> None:
-    """One byte is another one."""
+def test_module_with_a_mutated_byte_is_parsed_or_rejected(data: st.DataObject) -> None:
     body = bytearray(wat(COMMAND))
     at = data.draw(st.integers(8, len(body) - 1))
     body[at] = data.draw(st.integers(0, 255))
