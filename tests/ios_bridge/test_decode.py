@@ -37,8 +37,10 @@ def received(topic: str, body: Any, *, retain: bool = False) -> ReceivedMessage:
 
 
 @pytest.mark.parametrize(("topic", "body", "event"), PLACES)
-def test_each_topic_has_its_event(topic: str, body: Any, event: type[Any]) -> None:
-    """What is subscribed to is read, with the ids of its topic (PHONE-001)."""
+def test_each_subscribed_topic_decodes_to_its_event(
+    topic: str, body: Any, event: type[Any]
+) -> None:
+    """PHONE-001."""
     found: Any = decode(received(topic, body), 5.0)
     assert isinstance(found, event)
     assert found.at == 5.0
@@ -48,8 +50,11 @@ def test_each_topic_has_its_event(topic: str, body: Any, event: type[Any]) -> No
 
 
 @pytest.mark.parametrize(("topic", "body", "event"), PLACES)
-def test_retained_orders_are_refused(topic: str, body: Any, event: type) -> None:
-    """What an operator did wrong is shown to operators (WIRE-007, PHONE-003, PHONE-052)."""
+def test_retained_requests_are_rejected(topic: str, body: Any, event: type) -> None:
+    """A rejected operator request becomes an event so that operators can see it.
+
+    WIRE-007, PHONE-003, PHONE-052.
+    """
     message = received(topic, body, retain=True)
     if topic.startswith("phones/"):
         found = decode(message, 5.0)
@@ -60,8 +65,8 @@ def test_retained_orders_are_refused(topic: str, body: Any, event: type) -> None
             decode(message, 5.0)
 
 
-def test_what_cannot_be_read() -> None:
-    """A bad order of an operator is shown; any other is refused (PHONE-001, PHONE-052)."""
+def test_malformed_payloads_and_unknown_topics_are_rejected() -> None:
+    """PHONE-001, PHONE-052."""
     found = decode(received("phones/invite", b"hello"), 5.0)
     assert isinstance(found, events.OperatorRequestRejected)
     assert found.refusal.name == "malformed"
@@ -81,15 +86,17 @@ def test_what_cannot_be_read() -> None:
         ({"batt": 5}, 5.0, None), ({"batt": 250}, 100.0, None), ({"batt": -1}, 0.0, None),
     ],
 )  # fmt: skip
-def test_owntracks(body: Any, battery: float, on_power: bool | None) -> None:
-    """Its battery status and percent become a reading (PHONE-026)."""
+def test_owntracks_battery_status_becomes_a_sensor_reading(
+    body: Any, battery: float, on_power: bool | None
+) -> None:
+    """PHONE-026."""
     found = decode(received("owntracks/me/phone", {"_type": "location", **body}), 5.0)
     assert isinstance(found, events.SensorReadingReceived)
     assert (found.reading.battery, found.reading.on_power) == (battery, on_power)
 
 
-def test_owntracks_says_other_things_too() -> None:
-    """They are no readings; what is no JSON is refused (PHONE-026)."""
+def test_other_owntracks_messages_are_ignored_and_invalid_json_is_rejected() -> None:
+    """PHONE-026."""
     for body in ({"_type": "transition"}, [1], {"batt": "full"}):
         assert decode(received("owntracks/me/phone", body), 5.0) is None
     with pytest.raises(RejectedError, match="malformed"):
@@ -97,14 +104,15 @@ def test_owntracks_says_other_things_too() -> None:
     assert not any("owntracks" in each for each in subscriptions(owntracks=False))
 
 
-def test_owntracks_of_long_ago() -> None:
-    """The app has its words retained: what a bridge finds may be of last week (PHONE-026)."""
+def test_retained_owntracks_message_is_ignored() -> None:
+    """A retained reading may be days old (PHONE-026)."""
     of_last_week = received("owntracks/me/phone", {"batt": 80, "bs": 2}, retain=True)
     assert decode(of_last_week, 5.0) is None
 
 
-def test_settings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The address that phones are told, and a certificate without its key."""
+def test_settings_derive_the_url_and_require_a_key_with_a_certificate(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     plain = BridgeSettings()
     assert plain.url(8470) == "http://127.0.0.1:8470"
     monkeypatch.setenv("ROOST_PHONE_HOST", "::1")

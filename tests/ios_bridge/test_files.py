@@ -20,7 +20,7 @@ def put(cache: FileCache, content: bytes) -> str:
 
 
 def test_a_file_is_found_by_its_digest(tmp_path: Path) -> None:
-    """What was kept is there, what was not is not (PHONE-041)."""
+    """PHONE-041."""
     cache = FileCache(tmp_path / "files", 1000)
     assert cache.find("0" * 64) is None
     sha256 = put(cache, b"abc")
@@ -30,8 +30,8 @@ def test_a_file_is_found_by_its_digest(tmp_path: Path) -> None:
     assert [path.name for path in cache.folder.iterdir()] == [sha256]
 
 
-def test_the_files_used_longest_ago_go(tmp_path: Path) -> None:
-    """The cache stays within its limit; the newest file stays whatever its size (PHONE-041)."""
+def test_cache_evicts_least_recently_used_files(tmp_path: Path) -> None:
+    """The newest file is kept even if it exceeds the limit (PHONE-041)."""
     cache = FileCache(tmp_path / "files", 10)
     old, used = put(cache, b"a" * 4), put(cache, b"b" * 4)
     os.utime(cache.folder / old, (1, 1))
@@ -43,8 +43,7 @@ def test_the_files_used_longest_ago_go(tmp_path: Path) -> None:
     assert {path.name for path in cache.folder.iterdir()} == {huge}
 
 
-def test_what_a_killed_process_left_is_swept(tmp_path: Path) -> None:
-    """Half of a file is no file."""
+def test_sweep_removes_partial_files(tmp_path: Path) -> None:
     cache, handed_in = FileCache(tmp_path / "files", 10), UploadStore(tmp_path / "outputs")
     cache.sweep()
     handed_in.sweep()
@@ -57,8 +56,8 @@ def test_what_a_killed_process_left_is_swept(tmp_path: Path) -> None:
     assert list(handed_in.folder.iterdir()) == []
 
 
-def test_what_comes_in_is_whole_or_absent(tmp_path: Path) -> None:
-    """A file is in its place when it is put there, and nothing else is left (PHONE-042)."""
+def test_uploads_are_stored_atomically(tmp_path: Path) -> None:
+    """PHONE-042."""
     handed_in = UploadStore(tmp_path / "outputs")
     with handed_in.temporary_upload_path() as path:
         path.write_bytes(b"half")
@@ -72,8 +71,7 @@ def test_what_comes_in_is_whole_or_absent(tmp_path: Path) -> None:
     assert handed_in.attempts("phone", "other") == []
 
 
-def test_lists_are_found_and_attempts_removed(tmp_path: Path) -> None:
-    """What was offered is known after a restart; an empty folder is no folder."""
+def test_blob_lists_are_listed_and_attempt_removal_leaves_no_folders(tmp_path: Path) -> None:
     handed_in = UploadStore(tmp_path / "outputs")
     assert list(handed_in.blob_lists()) == []
     with handed_in.temporary_upload_path() as path:
@@ -85,10 +83,10 @@ def test_lists_are_found_and_attempts_removed(tmp_path: Path) -> None:
     assert list(handed_in.folder.iterdir()) == []
 
 
-def test_an_output_comes_while_others_are_removed(
+def test_upload_survives_concurrent_removal_of_its_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: the phone's folder went, as empty, just when the output was put there."""
+    """Regression: the empty folder was removed just before the output was moved in."""
     handed_in, replace = UploadStore(tmp_path / "outputs"), Path.replace
     removed: list[Path] = []
 

@@ -104,8 +104,10 @@ def phone(house: House) -> tuple[str, str]:
     return house.pair()
 
 
-def test_pairing(house: House, phone: tuple[str, str]) -> None:
-    """A token is good once; the password is nowhere but at the phone (PHONE-050, PHONE-051)."""
+def test_pairing_token_is_single_use_and_secrets_are_not_stored(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-050, PHONE-051."""
     again = house.http.post("/pair", json={"token": TOKEN})
     assert again.status_code == 403
     assert (again.json()["code"], again.json()["name"]) == (401, "unknown_token")
@@ -115,8 +117,10 @@ def test_pairing(house: House, phone: tuple[str, str]) -> None:
     assert TOKEN not in repr(house.world.kinds)
 
 
-def test_leaving(house: House, phone: tuple[str, str]) -> None:
-    """A phone may go as it came; a stranger cannot send it away (PHONE-054)."""
+def test_unpairing_requires_the_password_and_revokes_access(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-054."""
     assert house.http.delete("/pair", auth=(phone[0], "x" * 22)).status_code == 401
     assert house.http.get(f"/images/{SHA}", auth=phone).status_code == 200
     assert house.http.delete("/pair", auth=phone).status_code == 204
@@ -126,16 +130,20 @@ def test_leaving(house: House, phone: tuple[str, str]) -> None:
 @pytest.mark.parametrize(
     ("body", "status"), [(b"hello", 400), (b'{"token": "short"}', 400), (b"x" * 70_000, 413)]
 )
-def test_a_request_that_is_none(house: House, body: bytes, status: int) -> None:
-    """It is refused by name (PHONE-040, PHONE-051)."""
+def test_malformed_or_oversized_pairing_request_is_rejected(
+    house: House, body: bytes, status: int
+) -> None:
+    """PHONE-040, PHONE-051."""
     reply = house.http.post("/pair", content=body)
     assert reply.status_code == status
     assert reply.json()["name"] in {"malformed", "too_large"}
 
 
 @pytest.mark.parametrize("path", ["/images/", "/models/"])
-def test_files_by_digest(house: House, phone: tuple[str, str], path: str) -> None:
-    """Whole, in ranges, and not at all where the phone has it (PHONE-041)."""
+def test_download_by_digest_supports_ranges_and_etags(
+    house: House, phone: tuple[str, str], path: str
+) -> None:
+    """PHONE-041."""
     whole = house.http.get(path + SHA, auth=phone)
     assert (whole.status_code, whole.content) == (200, CONTENT)
     assert whole.headers["etag"] == f'"{SHA}"'
@@ -152,8 +160,10 @@ def test_files_by_digest(house: House, phone: tuple[str, str], path: str) -> Non
 
 
 @pytest.mark.parametrize("name", ["0" * 64, "..%2fstate.sqlite", "x"])
-def test_files_that_are_not_there(house: House, phone: tuple[str, str], name: str) -> None:
-    """Nothing but what is in the cache can be fetched (PHONE-041)."""
+def test_file_outside_the_cache_returns_404(
+    house: House, phone: tuple[str, str], name: str
+) -> None:
+    """PHONE-041."""
     reply = house.http.get(f"/images/{name}", auth=phone)
     assert reply.status_code == 404
 
@@ -166,18 +176,20 @@ def test_files_that_are_not_there(house: House, phone: tuple[str, str], name: st
     [{}, {"authorization": "Basic ?"}, {"authorization": "Basic YWJj"},
      {"authorization": "Bearer cGhvbmU6eA=="}, {"authorization": "Basic cGhvbmU6eA=="}],
 )  # fmt: skip
-def test_nobody_comes_in_without_the_password(
+def test_missing_or_wrong_credentials_return_401(
     house: House, phone: tuple[str, str], method: str, path: str, headers: dict[str, str]
 ) -> None:
-    """Neither without credentials nor with wrong ones (PHONE-050)."""
+    """PHONE-050."""
     assert phone[0] == "phone"
     reply = house.http.request(method, path, headers=headers, content=b"{}")
     assert reply.status_code == 401
     assert reply.json()["name"] == "unknown_phone"
 
 
-def test_a_reading_from_a_shortcut(house: House, phone: tuple[str, str]) -> None:
-    """It counts as one of the phone's own (PHONE-024, PHONE-026)."""
+def test_posted_sensor_reading_is_validated_and_stored(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-024, PHONE-026."""
     reply = house.http.post("/status", auth=phone, json={"battery": 77, "on_power": True})
     assert reply.status_code == 204
     senses = house.world.get(LINK, "phone").senses
@@ -185,8 +197,10 @@ def test_a_reading_from_a_shortcut(house: House, phone: tuple[str, str]) -> None
     assert house.http.post("/status", auth=phone, json={"battery": 101}).status_code == 400
 
 
-def test_handing_in(house: House, phone: tuple[str, str]) -> None:
-    """What the order names is taken, again too; anything else is not (PHONE-042)."""
+def test_upload_accepts_only_requested_outputs_within_the_size_limit(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-042."""
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     for content in (b"one", b"two"):
@@ -207,10 +221,10 @@ def test_handing_in(house: House, phone: tuple[str, str]) -> None:
     assert "ROOST_OUTPUT_MAX_MB" in report["message"]
 
 
-def test_a_phone_that_is_revoked_while_it_hands_in(
+def test_upload_is_discarded_if_the_phone_is_revoked_midway(
     house: House, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it sent is not kept: its tasks are gone, and nobody would ever remove it (PHONE-053)."""
+    """The phone's tasks are gone, so nothing would remove the file later (PHONE-053)."""
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     entered, answer = threading.Event(), house.questions.answer
@@ -232,16 +246,16 @@ def test_a_phone_that_is_revoked_while_it_hands_in(
     assert list(house.handed_in.folder.iterdir()) == []
 
 
-def test_a_phone_that_sends_much_too_much_hears_why(house: House, phone: tuple[str, str]) -> None:
-    """The bridge reads on for a while: who sends cannot hear; then it hangs up (PHONE-046)."""
+def test_upload_of_twice_the_limit_returns_413(house: House, phone: tuple[str, str]) -> None:
+    """The bridge drains part of the body so that the client can read the response (PHONE-046)."""
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     large = house.http.put("/updates/r:t/1/f", auth=phone, content=b"x" * (2 * LIMIT))
     assert large.status_code == 413
 
 
-def test_a_core_that_does_not_answer(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The phone is told to try again (PHONE-040)."""
+def test_unresponsive_core_returns_503(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+    """PHONE-040."""
     monkeypatch.setattr(asking, "TIMEOUT_S", 0.01)
     house.silent = True
     reply = house.http.post("/pair", json={"token": TOKEN})
@@ -262,8 +276,10 @@ def connect(device: bytes, password: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("frame", "code"), [(connect(b"phone", b"wrong"), 1008), (b"\xc0\x00", 1008), ("text", 1008)]
 )
-def test_mqtt_refuses(house: House, phone: tuple[str, str], frame: bytes | str, code: int) -> None:
-    """A wrong password, no CONNECT, a frame of text (PHONE-055)."""
+def test_websocket_closes_on_wrong_password_or_invalid_first_frame(
+    house: House, phone: tuple[str, str], frame: bytes | str, code: int
+) -> None:
+    """PHONE-055."""
     assert phone[0] == "phone"
     with WebSocketClient(house.port) as socket:
         socket.send(frame)
@@ -271,16 +287,18 @@ def test_mqtt_refuses(house: House, phone: tuple[str, str], frame: bytes | str, 
         assert socket.code == code
 
 
-def test_strangers_send_little_at_once(house: House) -> None:
-    """A frame is not collected for ever before anybody has shown a password (PHONE-055)."""
+def test_oversized_frame_before_authentication_closes_the_websocket(house: House) -> None:
+    """PHONE-055."""
     with WebSocketClient(house.port) as socket:
         socket.send(bytes(2 * MAX_PACKET + 1))
         assert socket.receive() is None
         assert socket.code == 1009
 
 
-def test_a_password_comes_before_all_else(house: House, phone: tuple[str, str]) -> None:
-    """What stands behind a stranger's CONNECT is not looked at: it is the password (PHONE-055)."""
+def test_password_is_checked_before_packets_that_follow_connect(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-055."""
     too_long = b"\x30\xff\xff\xff\x7f"
     with WebSocketClient(house.port) as socket:
         socket.send(connect(phone[0].encode(), b"wrong") + too_long)
@@ -288,10 +306,10 @@ def test_a_password_comes_before_all_else(house: House, phone: tuple[str, str]) 
         assert (socket.code, socket.reason) == (1008, "unknown_phone: phone")
 
 
-def test_a_phone_that_is_revoked_while_it_connects(
+def test_phone_revoked_while_connecting_is_disconnected(
     house: House, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its password was right a moment ago; no connection of it stays (PHONE-055)."""
+    """PHONE-055."""
     answer = house.questions.answer
 
     def answer_and_revoke(effect: Answer) -> None:
@@ -307,22 +325,24 @@ def test_a_phone_that_is_revoked_while_it_connects(
         assert socket.receive() is None
 
 
-def test_mqtt_needs_its_subprotocol(house: House) -> None:
-    """Another one is turned away before anything is said (PHONE-055)."""
+def test_websocket_without_the_mqtt_subprotocol_returns_403(house: House) -> None:
+    """PHONE-055."""
     with WebSocketClient(house.port, protocol="chat") as socket:
         assert (socket.accepted, socket.status) == (False, 403)
 
 
-def test_mqtt_without_a_broker(house: House, phone: tuple[str, str]) -> None:
-    """The phone is told that the other side is away, and comes again (PHONE-055)."""
+def test_websocket_closes_with_1001_when_the_broker_is_unreachable(
+    house: House, phone: tuple[str, str]
+) -> None:
+    """PHONE-055."""
     with WebSocketClient(house.port) as socket:
         socket.send(connect(b"phone", phone[1].encode()))
         assert socket.receive() is None
         assert socket.code == 1001
 
 
-def test_refusals_say_what_to_do(house: House) -> None:
-    """Number, name, and a sentence (PHONE-040, WIRE-021)."""
+def test_error_response_has_code_name_and_suggested_fix(house: House) -> None:
+    """PHONE-040, WIRE-021."""
     reply = house.http.post("/pair", json={"token": "B" * 22})
     assert json.loads(reply.content) == {
         "code": 401,

@@ -45,8 +45,10 @@ def is_said(wanted: dict[str, Any], said: dict[str, Any]) -> bool:
     return all(said.get(k) == v or (v == "*" and said.get(k)) for k, v in wanted.items())
 
 
-def test_the_bridge_answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each request of the vectors, in their order, has its reply (PHONE-002, PHONE-040)."""
+def test_bridge_responses_match_the_vectors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PHONE-002, PHONE-040."""
     house = House(tmp_path, limit=8)
     with house.cache.temporary() as path:
         path.write_bytes(FILE)
@@ -95,10 +97,10 @@ def check(reply: httpx.Response, case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("case", MINE, ids=[case["name"] for case in MINE])
-def test_a_phone_understands(
+def test_simulated_phone_interprets_responses_as_the_vectors_specify(
     case: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each reply means to the simulated phone what the vectors say (PHONE-002, PHONE-040)."""
+    """PHONE-002, PHONE-040."""
     wanted = case["reply"]
     reply = httpx.Response(wanted["status"], json=wanted.get("body"))
     if "file" in wanted:
@@ -131,14 +133,14 @@ def understood(case: dict[str, Any], folder: Path) -> str:
     return "taken"
 
 
-def test_the_password_for_readings() -> None:
-    """The bridge makes it of the digest that it keeps, as the phone does (PHONE-047)."""
+def test_derived_sensor_password_matches_the_vector() -> None:
+    """PHONE-047."""
     reader = VECTORS["reader"]
     assert derive_sensor_password(digest(reader["secret"])) == reader["password"]
 
 
-def test_every_address_and_refusal_has_an_exchange() -> None:
-    """None of the page's table is left out but the socket and the page itself (PHONE-002)."""
+def test_vectors_cover_every_route_and_error() -> None:
+    """The WebSocket and the web page are excluded (PHONE-002)."""
     asked = {(c["request"]["method"], c["request"]["path"].split("/")[1]) for c in CASES}
     assert asked == {
         ("POST", "pair"), ("DELETE", "pair"), ("POST", "status"), ("GET", "images"),

@@ -64,8 +64,8 @@ def kinds(decision: Decision, kind: type) -> list[object]:
     return [each for each in decision.effects if isinstance(each, kind)]
 
 
-def test_a_task_from_start_to_record() -> None:
-    """Accepted, prepared, ordered, run, handed in, published, recorded (PHONE-030, PHONE-032)."""
+def test_successful_task_passes_through_all_phases_and_is_discarded() -> None:
+    """PHONE-030, PHONE-032."""
     made = awake()
     decision = made.do(start("t"))
     assert kinds(decision, Prepare) != []
@@ -93,8 +93,8 @@ def test_a_task_from_start_to_record() -> None:
     assert kinds(decision, Discard) == [Discard("t", 2, device="phone")]
 
 
-def test_a_failure_is_handed_on() -> None:
-    """A guest that fails on the phone fails by the same name for the manager (PHONE-032)."""
+def test_guest_failure_is_forwarded_to_the_manager() -> None:
+    """PHONE-032."""
     made = in_phase(Phase.RUNNING)
     made.do(reported("t", FAILED, message="boom", stderr_tail="why", exit_code=3))
     (report,) = made.said(REPORT)
@@ -102,8 +102,8 @@ def test_a_failure_is_handed_on() -> None:
     assert (report["stderr_tail"], report["exit_code"]) == ("why", 3)
 
 
-def test_what_cannot_be_prepared_fails() -> None:
-    """An image that is not to be had fails the task before the phone hears of it (PHONE-031)."""
+def test_preparation_failure_fails_the_task_without_contacting_the_phone() -> None:
+    """PHONE-031."""
     made = in_phase(Phase.PREPARING)
     why = AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "not there")
     made.do(PreparationFailed(2.0, "t", 1, why, device="phone"))
@@ -112,8 +112,8 @@ def test_what_cannot_be_prepared_fails() -> None:
     assert made.said("/order") == []
 
 
-def test_a_pause_is_progress_and_no_end() -> None:
-    """A phone that rests says so, and the task goes on later (PHONE-033)."""
+def test_pause_is_reported_as_progress_and_the_task_stays_running() -> None:
+    """PHONE-033."""
     made = in_phase(Phase.RUNNING)
     made.do(reported("t", PAUSED, pause="low_battery"))
     assert made.said(REPORT)[-1]["progress"] == {"paused": "low_battery"}
@@ -122,8 +122,8 @@ def test_a_pause_is_progress_and_no_end() -> None:
     assert made.phase("phone", "t") is Phase.RUNNING
 
 
-def test_only_the_highest_attempt_counts() -> None:
-    """News of an older attempt changes nothing; a newer start takes its place (PHONE-034)."""
+def test_newer_attempt_replaces_the_old_and_stale_events_are_ignored() -> None:
+    """PHONE-034."""
     made = in_phase(Phase.RUNNING)
     decision = made.do(start("t", attempt=2))
     assert kinds(decision, Discard) == [Discard("t", 2, device="phone")]
@@ -137,8 +137,8 @@ def test_only_the_highest_attempt_counts() -> None:
     assert made.said(REPORT) == []
 
 
-def test_a_stop_before_its_start() -> None:
-    """A tombstone keeps a start that was overtaken from running (PHONE-034)."""
+def test_start_arriving_after_its_stop_is_ignored() -> None:
+    """The stop leaves a tombstone (PHONE-034)."""
     made = awake()
     made.do(stop("t", attempt=2))
     made.do(start("t", attempt=1))
@@ -149,8 +149,8 @@ def test_a_stop_before_its_start() -> None:
 
 
 @pytest.mark.parametrize("phase", [each for each in Phase if each is not Phase.STOPPED])
-def test_a_stop_ends_it_in_every_phase(phase: Phase) -> None:
-    """Whatever it does, a stop ends the attempt and its order (PHONE-034)."""
+def test_stop_terminates_the_attempt_in_every_phase(phase: Phase) -> None:
+    """PHONE-034."""
     made = in_phase(phase)
     made.do(stop("t"))
     assert made.phase("phone", "t") is Phase.STOPPED
@@ -159,8 +159,8 @@ def test_a_stop_ends_it_in_every_phase(phase: Phase) -> None:
 
 
 @pytest.mark.parametrize("phase", [each for each in Phase if each is not Phase.STOPPED])
-def test_the_same_start_is_answered(phase: Phase) -> None:
-    """The manager asks again by starting again; it hears how the attempt stands (PHONE-034)."""
+def test_duplicate_start_reports_the_current_status(phase: Phase) -> None:
+    """The manager polls an attempt by repeating its start request (PHONE-034)."""
     made = in_phase(phase)
     made.published.clear()
     made.do(start("t"))
@@ -173,8 +173,8 @@ def test_the_same_start_is_answered(phase: Phase) -> None:
     assert made.phase("phone", "t") is phase
 
 
-def test_outputs_that_were_delayed_are_sent_again() -> None:
-    """The bridge tries again by itself, and at once after a reconnect (PHONE-032)."""
+def test_delayed_outputs_are_resent_on_timer_and_reconnect() -> None:
+    """PHONE-032."""
     made = in_phase(Phase.SENDING)
     decision = made.do(OutputsDelayed(4.0, "t", 1, device="phone"))
     assert SetTimer("retry/phone/t", 6.0) in decision.effects
@@ -185,16 +185,16 @@ def test_outputs_that_were_delayed_are_sent_again() -> None:
     assert kinds(made.do(Connected(8.0, 2)), SendOutputs) != []
 
 
-def test_an_output_that_is_missing_is_asked_for_again() -> None:
-    """The order names the task again: the phone hands in once more (PHONE-042)."""
+def test_missing_output_is_requested_from_the_phone_again() -> None:
+    """PHONE-042."""
     made = in_phase(Phase.SENDING)
     made.do(OutputsMissing(4.0, "t", 1, device="phone"))
     assert made.phase("phone", "t") is Phase.RUNNING
     assert made.order("phone")["task"]["task_id"] == "t"
 
 
-def test_the_end_is_repeated_until_it_is_recorded() -> None:
-    """With backoff, and at once after a reconnect (PHONE-032)."""
+def test_final_report_is_resent_with_backoff_and_on_reconnect() -> None:
+    """PHONE-032."""
     made = in_phase(Phase.ENDED)
     decision = made.do(TimerFired(6.0, "retry/phone/t"))
     assert SetTimer("retry/phone/t", 10.0) in decision.effects
@@ -206,8 +206,8 @@ def test_the_end_is_repeated_until_it_is_recorded() -> None:
     assert [each["status"] for each in made.said(REPORT)] == ["succeeded"]
 
 
-def test_news_of_a_task_that_nobody_holds() -> None:
-    """It is counted and changes nothing (PHONE-034)."""
+def test_events_for_an_unknown_task_are_ignored() -> None:
+    """PHONE-034."""
     made = awake()
     assert ("event.ignored", "resend") in notes(made.do(ResendRequested(2.0, "x", device="phone")))
     late = TaskFilesPrepared(2.0, "x", 0, IMAGE, (), device="phone")
@@ -215,8 +215,8 @@ def test_news_of_a_task_that_nobody_holds() -> None:
     assert made.all(TASK) == {}
 
 
-def test_reports_say_who_holds_the_task() -> None:
-    """The boot id of reports and presence is the bridge's, not the phone's (PHONE-036)."""
+def test_reports_and_presence_carry_the_bridge_boot_id() -> None:
+    """PHONE-036."""
     made = awake()
     made.do(start("t"))
     assert made.said(REPORT)[0]["boot_id"] == "boot"

@@ -14,10 +14,10 @@ URL = "http://hub.local:8470"
 @pytest.mark.parametrize(
     ("host", "addresses"), [("0.0.0.0", ()), ("10.0.0.5", ("10.0.0.5",)), ("127.0.0.1", None)]
 )
-def test_a_bridge_that_others_reach_is_told_of(
+def test_record_has_site_and_url_unless_bound_to_loopback(
     host: str, addresses: tuple[str, ...] | None
 ) -> None:
-    """By the name of its site, with the address that people open (BROKER-030)."""
+    """BROKER-030."""
     settings = BridgeSettings(phone_host=host, phone_url=URL, site="hub")
     told = build_mdns_record(settings, URL, (host, 8470))
     if addresses is None:
@@ -28,15 +28,17 @@ def test_a_bridge_that_others_reach_is_told_of(
         assert told.addresses == addresses
 
 
-def test_a_host_may_be_a_name() -> None:
-    """As in `roost phone bridge --host localhost`: what counts is where it listens."""
+def test_localhost_by_name_is_not_advertised() -> None:
+    """The bound address decides, not the configured host name."""
     settings = BridgeSettings(phone_host="localhost", phone_port=0)
     with bind(settings) as listening:
         assert build_mdns_record(settings, URL, listening.getsockname()[:2]) is None
 
 
-def test_it_is_told_from_start_to_stop(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And not at all where only this machine reaches it (BROKER-030)."""
+def test_advertiser_starts_and_stops_only_for_non_loopback_hosts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """BROKER-030."""
     said: list[str] = []
 
     class Advertiser:

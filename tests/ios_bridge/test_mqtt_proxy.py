@@ -90,10 +90,8 @@ def code_of(house: House) -> int | None:
 
 
 @pytest.mark.parametrize("url", ["auto", "mqtts://127.0.0.1:1"])
-def test_it_leads_where_the_bridge_found_its_broker(
-    broker: Broker, tmp_path: Path, url: str
-) -> None:
-    """Its address is another one, or was never told; its certificate is its name's (PHONE-056)."""
+def test_proxy_connects_to_the_discovered_broker(broker: Broker, tmp_path: Path, url: str) -> None:
+    """The certificate is checked against the site name, not the address (PHONE-056)."""
     where: Any = {"broker": url, "site": NAME, "ca_file": broker.ca_file}
     assert code_of(House(tmp_path, found=lambda: broker.place, **where)) == 1001
     packet = broker.came.get(timeout=DEADLINE_S)
@@ -104,24 +102,24 @@ def test_it_leads_where_the_bridge_found_its_broker(
 @pytest.mark.parametrize(
     "wrong", [{"site": "barn"}, {"site": None}, {"ca_file": None}, {"least_time": LATER}]
 )
-def test_a_broker_that_is_not_the_one_gets_nothing(
+def test_broker_with_wrong_name_ca_or_expired_certificate_gets_no_data(
     broker: Broker, tmp_path: Path, wrong: dict[str, Any]
 ) -> None:
-    """Another name or authority, or a certificate that has surely ended by now (PHONE-056)."""
+    """PHONE-056."""
     where: Any = {"broker": "auto", "site": NAME, "ca_file": broker.ca_file, **wrong}
     assert code_of(House(tmp_path, found=lambda: broker.place, **where)) == 1001
     assert broker.came.get(timeout=DEADLINE_S) == b""
 
 
-def test_a_broker_that_was_not_found_yet(tmp_path: Path) -> None:
-    """The phone is told that it is away (PHONE-055, PHONE-056)."""
+def test_websocket_closes_with_1001_before_the_broker_is_discovered(tmp_path: Path) -> None:
+    """PHONE-055, PHONE-056."""
     assert code_of(House(tmp_path, broker="auto", site=NAME)) == 1001
 
 
-def test_a_phone_that_oversteps_later_hears_why(
+def test_forbidden_publish_is_logged_and_closes_with_a_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also long after it was let in; what is logged was logged before it hears it (PHONE-055)."""
+    """PHONE-055."""
     logged: list[str] = []
     monkeypatch.setattr(mqtt_proxy, "get_logger", lambda: Log(logged))
     with create_server(("127.0.0.1", 0)) as broker:
@@ -144,8 +142,8 @@ def test_a_phone_that_oversteps_later_hears_why(
             house.server.stop()
 
 
-def test_an_older_connection_hears_that_its_place_is_taken(tmp_path: Path) -> None:
-    """It would come back otherwise, and take the place in its turn, for ever (PHONE-055)."""
+def test_replaced_connection_receives_session_taken_over(tmp_path: Path) -> None:
+    """Otherwise the two connections would keep displacing each other (PHONE-055)."""
     with create_server(("127.0.0.1", 0)) as broker:
         broker.settimeout(DEADLINE_S)
         house = House(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
@@ -166,10 +164,10 @@ def test_an_older_connection_hears_that_its_place_is_taken(tmp_path: Path) -> No
             house.server.stop()
 
 
-def test_a_flood_of_packets_leaves_others_their_turn(
+def test_packet_flood_does_not_block_the_event_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A frame of pings kept all other phones out for a minute (PHONE-059)."""
+    """Regression: one frame full of pings blocked all other phones for a minute (PHONE-059)."""
     pings, passed, turn = 10_000, 0, queue.SimpleQueue[int]()
     check = PacketFilter.check
 
@@ -209,7 +207,7 @@ class Log:
     info = warning
 
 
-def test_an_authority_that_is_none(tmp_path: Path) -> None:
-    """The bridge says at its start which file it is (PHONE-056)."""
+def test_missing_ca_file_fails_startup_and_names_the_setting(tmp_path: Path) -> None:
+    """PHONE-056."""
     with pytest.raises(TLSConfigError, match="ROOST_CA_FILE"):
         House(tmp_path, broker="auto", ca_file=tmp_path / "none")

@@ -204,12 +204,8 @@ class SimulatedPhone:
 
 @pytest.mark.thorough
 @pytest.mark.slow
-def test_a_night() -> None:
-    """Every hour enough phones answer in time, and none works on a low battery.
-
-    What comes after its deadline counts nowhere; who sleeps through one task does the next.
-    (PHONE-012, PHONE-016, PHONE-021, PHONE-022, PHONE-030, PHONE-035, PHONE-037)
-    """
+def test_enough_phones_meet_hourly_deadlines_without_draining_batteries() -> None:
+    """PHONE-012, PHONE-016, PHONE-021, PHONE-022, PHONE-030, PHONE-035, PHONE-037."""
     night = Night(random.Random(1))
     night.run()
     counts = {

@@ -95,8 +95,8 @@ def line(version: MQTTProtocolVersion, **named: Any) -> Iterator[Line]:
 
 
 @BOTH
-def test_who_connects(version: MQTTProtocolVersion) -> None:
-    """User name and password are the phone's; the will is on its own topic (PHONE-055)."""
+def test_connect_packet_yields_credentials_and_will_topic(version: MQTTProtocolVersion) -> None:
+    """PHONE-055."""
     with line(version, will=ASLEEP) as made:
         login = parse_connect_packet(made.first)
     assert (login.device, login.password, login.will_topic) == ("phone", b"secret", ASLEEP)
@@ -104,16 +104,16 @@ def test_who_connects(version: MQTTProtocolVersion) -> None:
     PacketFilter(login, PREFIX)
 
 
-def test_no_phone_is_called_as_a_service() -> None:
-    """A phone named `bridge` took the bridge's own session over, again and again (WIRE-018)."""
+def test_phone_client_id_cannot_collide_with_a_service() -> None:
+    """Regression: a phone named `bridge` kept taking over the bridge's session (WIRE-018)."""
     with line(V5) as made:
         login = replace(parse_connect_packet(made.first), device="bridge")
     assert re.fullmatch(ID_PATTERN, PacketFilter(login, PREFIX).client_id) is None
 
 
 @BOTH
-def test_who_loses_the_place(version: MQTTProtocolVersion) -> None:
-    """A client of MQTT 5 understands why; an older one would not understand it (PHONE-055)."""
+def test_takeover_disconnect_is_sent_only_to_mqtt_5_clients(version: MQTTProtocolVersion) -> None:
+    """PHONE-055."""
     with line(version) as made:
         said = PacketFilter(parse_connect_packet(made.first), PREFIX).session_takeover_disconnect()
         reasons: list[Any] = []
@@ -124,10 +124,10 @@ def test_who_loses_the_place(version: MQTTProtocolVersion) -> None:
 
 @BOTH
 @pytest.mark.parametrize("names", [(None, None), ("phones", None), ("phones", "other")])
-def test_the_broker_sees_the_phones_user(
+def test_forwarded_connect_replaces_only_client_id_and_credentials(
     version: MQTTProtocolVersion, names: tuple[str | None, str | None]
 ) -> None:
-    """Names are replaced; clean start, keep-alive and last will stay (PHONE-055)."""
+    """PHONE-055."""
     with line(version, will=ASLEEP) as made:
         login = parse_connect_packet(made.first)
     (again,) = PacketFramer().feed(PacketFilter(login, PREFIX).connect(*names))
@@ -156,14 +156,16 @@ def test_the_broker_sees_the_phones_user(
         ({"will": ASLEEP, "retain": True}, "not be retained"),
     ],
 )
-def test_who_may_not_connect(version: MQTTProtocolVersion, named: dict[str, Any], why: str) -> None:
-    """Without names, with an old session, with a will that stays (PHONE-055)."""
+def test_connect_requires_user_clean_start_and_non_retained_will(
+    version: MQTTProtocolVersion, named: dict[str, Any], why: str
+) -> None:
+    """PHONE-055."""
     with line(version, **named) as made, pytest.raises(PacketRejectedError, match=why):
         parse_connect_packet(made.first)
 
 
-def test_a_will_on_another_topic() -> None:
-    """It would be published in another's name (PHONE-055)."""
+def test_will_on_another_phones_topic_is_rejected() -> None:
+    """PHONE-055."""
     with line(V5, will=PREFIX + "ios/other/up/asleep") as made:
         login = parse_connect_packet(made.first)
     with pytest.raises(PacketRejectedError, match="last will"):
@@ -172,8 +174,8 @@ def test_a_will_on_another_topic() -> None:
 
 @BOTH
 @pytest.mark.parametrize("ending", ["state", "report", "asleep"])
-def test_own_messages_pass(version: MQTTProtocolVersion, ending: str) -> None:
-    """A phone speaks on its own topics (PHONE-055)."""
+def test_publish_to_own_topics_is_allowed(version: MQTTProtocolVersion, ending: str) -> None:
+    """PHONE-055."""
     with line(version) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
         made.client.publish(PREFIX + f"ios/phone/up/{ending}", b"x" * 300, qos=1)
@@ -187,8 +189,8 @@ def test_own_messages_pass(version: MQTTProtocolVersion, ending: str) -> None:
     ["ios/phone/up/state", PREFIX + "ios/other/up/state", PREFIX + "ios/phone/down/order",
      PREFIX + "tasks/launch", PREFIX + "proplets/phone/presence", PREFIX + "phones/invite"],
 )  # fmt: skip
-def test_other_messages_do_not(version: MQTTProtocolVersion, topic: str) -> None:
-    """Not on another's topics, not on a proplet's, not beside the prefix (PHONE-055)."""
+def test_publish_to_other_topics_is_rejected(version: MQTTProtocolVersion, topic: str) -> None:
+    """PHONE-055."""
     with line(version) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
         made.client.publish(topic, b"x", qos=1)
@@ -196,8 +198,8 @@ def test_other_messages_do_not(version: MQTTProtocolVersion, topic: str) -> None
             guard.check(made.packet())
 
 
-def test_a_retained_message_does_not_pass() -> None:
-    """A phone leaves nothing at the broker (PHONE-003, PHONE-055)."""
+def test_retained_publish_is_rejected() -> None:
+    """PHONE-003, PHONE-055."""
     with line(V5) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
         made.client.publish(PREFIX + "ios/phone/up/state", b"x", qos=1, retain=True)
@@ -206,8 +208,8 @@ def test_a_retained_message_does_not_pass() -> None:
 
 
 @BOTH
-def test_subscriptions(version: MQTTProtocolVersion) -> None:
-    """A phone reads its orders and nothing else (PHONE-055)."""
+def test_phone_may_subscribe_only_to_its_own_requests(version: MQTTProtocolVersion) -> None:
+    """PHONE-055."""
     with line(version) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
         made.client.subscribe(PREFIX + "ios/phone/down/order", qos=1)
@@ -219,8 +221,8 @@ def test_subscriptions(version: MQTTProtocolVersion) -> None:
                 guard.check(made.packet())
 
 
-def test_an_empty_topic_is_an_alias_in_mqtt_5_alone() -> None:
-    """It stands for a topic of this connection that passed before (PHONE-055)."""
+def test_empty_topic_is_allowed_only_in_mqtt_5() -> None:
+    """It is an alias for a topic that has already passed the filter (PHONE-055)."""
     empty = Packet(3, 0, b"\x00\x00\x00payload")
     with line(V5) as made:
         assert PacketFilter(parse_connect_packet(made.first), PREFIX).check(empty) == empty.encode()
@@ -229,16 +231,16 @@ def test_an_empty_topic_is_an_alias_in_mqtt_5_alone() -> None:
 
 
 @pytest.mark.parametrize("kind", [0, 1, 2, 9, 11, 13, 15])
-def test_packets_that_no_phone_sends(kind: int) -> None:
-    """A second CONNECT, packets of brokers, another way to log in (PHONE-055)."""
+def test_unexpected_packet_types_are_rejected(kind: int) -> None:
+    """These include a second CONNECT, broker-only packets and AUTH (PHONE-055)."""
     with line(V5) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
     with pytest.raises(PacketRejectedError, match=f"type {kind}"):
         guard.check(Packet(kind, 0, b""))
 
 
-def test_packets_without_topics_pass() -> None:
-    """Acknowledgements, pings, goodbyes (PHONE-055)."""
+def test_unsubscribe_and_ping_are_allowed() -> None:
+    """PHONE-055."""
     with line(V5) as made:
         guard = PacketFilter(parse_connect_packet(made.first), PREFIX)
         made.client.unsubscribe(PREFIX + "ios/phone/down/order")
@@ -264,14 +266,14 @@ def connect(name: bytes = b"MQTT", level: int = 5, rest: bytes = b"\xc2\x00\x0f\
         (connect(rest=b"\xc2\x00\x0f\x80\x01"), "truncated"),
     ],
 )  # fmt: skip
-def test_packets_that_are_none(packet: Packet, why: str) -> None:
-    """What cannot be read is refused (PHONE-055)."""
+def test_malformed_connect_packet_is_rejected(packet: Packet, why: str) -> None:
+    """PHONE-055."""
     with pytest.raises(PacketRejectedError, match=why):
         parse_connect_packet(packet)
 
 
-def test_lengths() -> None:
-    """A packet that is too long, and a length that never ends (PHONE-055)."""
+def test_framer_rejects_oversized_packets_and_invalid_lengths() -> None:
+    """PHONE-055."""
     assert list(PacketFramer().feed(b"\x30\xff\xff")) == []
     with pytest.raises(PacketRejectedError, match="four bytes"):
         list(PacketFramer().feed(b"\x30\xff\xff\xff\xff\x01"))
@@ -280,8 +282,8 @@ def test_lengths() -> None:
 
 
 @given(st.lists(st.binary(max_size=300), max_size=5), st.integers(1, 50))
-def test_packets_survive_any_cutting(bodies: list[bytes], size: int) -> None:
-    """However the network cuts the stream, the same packets come out (PHONE-055)."""
+def test_framer_reassembles_packets_from_any_fragmentation(bodies: list[bytes], size: int) -> None:
+    """PHONE-055."""
     packets = [Packet(3, 2, body) for body in bodies]
     stream = b"".join(packet.encode() for packet in packets)
     framer = PacketFramer()
@@ -290,8 +292,10 @@ def test_packets_survive_any_cutting(bodies: list[bytes], size: int) -> None:
 
 
 @given(st.binary(max_size=60), st.integers(0, 15), st.integers(0, 15))
-def test_no_bytes_do_more_than_be_refused(body: bytes, kind: int, flags: int) -> None:
-    """Whatever a phone sends, it passes or is refused (PHONE-055)."""
+def test_arbitrary_packets_pass_unchanged_or_are_rejected(
+    body: bytes, kind: int, flags: int
+) -> None:
+    """PHONE-055."""
     with contextlib.suppress(PacketRejectedError):
         parse_connect_packet(Packet(kind, flags, body))
     login = parse_connect_packet(

@@ -35,8 +35,8 @@ def answers(decision: object) -> list[Answer]:
     return [each for each in decision.effects if isinstance(each, Answer)]  # type: ignore[attr-defined]
 
 
-def test_a_token_is_good_once() -> None:
-    """The first who shows it becomes the phone; nobody else does (PHONE-051)."""
+def test_token_is_single_use() -> None:
+    """PHONE-051."""
     made = world()
     made.do(InviteArrived(0.0, invite()))
     assert made.said("phones/state")[-1]["invites"] == [{"invite_id": "i-phone", "device": "phone"}]
@@ -49,8 +49,8 @@ def test_a_token_is_good_once() -> None:
     assert made.said("phones/state")[-1]["phones"][0]["presence"] == "asleep"
 
 
-def test_a_token_is_good_for_a_short_time() -> None:
-    """It expires as it says, and after an hour at the latest (PHONE-051)."""
+def test_token_expires_as_requested_and_within_an_hour() -> None:
+    """PHONE-051."""
     made = world()
     made.do(InviteArrived(0.0, invite(expires_s=10.0)))
     assert (
@@ -63,16 +63,16 @@ def test_a_token_is_good_for_a_short_time() -> None:
     assert made.all(INVITE) == {}
 
 
-def test_a_wrong_token_uses_up_nothing() -> None:
-    """Guessing does not spoil an invitation (PHONE-051)."""
+def test_wrong_token_does_not_invalidate_the_invitation() -> None:
+    """PHONE-051."""
     made = world()
     made.do(InviteArrived(0.0, invite()))
     made.do(PairingRequested(1.0, "q1", "d" * 64, SECRET))
     assert answers(made.do(PairingRequested(2.0, "q2", TOKEN, SECRET))) == [Answer("q2", "phone")]
 
 
-def test_a_new_invitation_of_a_device_replaces_the_old_one() -> None:
-    """Two tokens for one device would be two phones (PHONE-051)."""
+def test_new_invitation_replaces_the_previous_for_the_same_device() -> None:
+    """PHONE-051."""
     made = world()
     made.do(InviteArrived(0.0, invite()))
     again = InvitePhone(invite_id="other", token_sha256="d" * 64, device="phone")
@@ -80,8 +80,8 @@ def test_a_new_invitation_of_a_device_replaces_the_old_one() -> None:
     assert list(made.all(INVITE)) == ["other"]
 
 
-def test_invitations_that_are_refused_are_shown() -> None:
-    """A device that is a phone already, and too many at once (PHONE-052)."""
+def test_rejected_invitations_are_counted_in_the_published_state() -> None:
+    """PHONE-052."""
     made = world("phone")
     made.do(InviteArrived(1.0, invite()))
     assert made.said("phones/state")[-1]["refusals"] == {"device_taken": 1}
@@ -94,16 +94,16 @@ def test_invitations_that_are_refused_are_shown() -> None:
     assert made.said("phones/state")[-1]["last_refusal"].startswith("malformed (101): no JSON")
 
 
-def test_only_digests_are_kept() -> None:
-    """Neither token nor password is in any state or message (PHONE-050)."""
+def test_password_digest_is_stored_but_never_published() -> None:
+    """PHONE-050."""
     made = world("phone")
     made.do(told(1.0))
     assert made.get(PHONE, "phone").secret_sha256 == SHA
     assert not [each for each in made.published if SHA.encode() in each.payload]
 
 
-def test_who_comes_in() -> None:
-    """The right password of a phone, and nothing else (PHONE-050)."""
+def test_authentication_requires_a_known_phone_and_its_password() -> None:
+    """PHONE-050."""
     made = world("phone")
     asked = {
         None: AuthRequested(1.0, "q", "phone", SHA),
@@ -116,8 +116,8 @@ def test_who_comes_in() -> None:
     ]
 
 
-def test_what_may_be_handed_in() -> None:
-    """The outputs of the attempt that the phone works on, and no others (PHONE-042)."""
+def test_upload_is_authorized_only_for_outputs_of_the_active_attempt() -> None:
+    """PHONE-042."""
     made = world("phone")
     made.do(told(1.0))
     made.run_until_ready("phone", "t", 1.0)
@@ -135,8 +135,8 @@ def test_what_may_be_handed_in() -> None:
     assert ask("t", 1, "f") == "not_wanted"
 
 
-def test_revoking_a_phone() -> None:
-    """Its tasks fail, its topics are cleared, its connection is cut, it is gone (PHONE-053)."""
+def test_revocation_fails_tasks_clears_topics_and_disconnects() -> None:
+    """PHONE-053."""
     made = world("phone", "other")
     made.do(told(1.0))
     made.do(start("t1"))
@@ -158,8 +158,8 @@ def test_revoking_a_phone() -> None:
     assert made.said("phones/state")[-1]["refusals"] == {"unknown_phone": 1}
 
 
-def test_an_invitation_is_taken_back() -> None:
-    """A token that got into wrong hands is good no longer; others' stay (PHONE-053)."""
+def test_revoking_an_invitation_invalidates_only_its_token() -> None:
+    """PHONE-053."""
     made = world()
     made.do(InviteArrived(0.0, invite()))
     made.do(InviteArrived(0.0, invite("other", SHA)))
@@ -171,15 +171,15 @@ def test_an_invitation_is_taken_back() -> None:
     assert answers(made.do(PairingRequested(2.0, "q", SHA, SECRET)))[0].refusal is None
 
 
-def test_a_timer_of_a_phone_that_is_gone() -> None:
-    """A timer that was due when its phone was revoked does nothing (PHONE-053)."""
+def test_timer_of_a_revoked_phone_is_ignored() -> None:
+    """PHONE-053."""
     made = world()
     decision = made.do(TimerFired(9.0, "deadline/phone/t"))
     assert (decision.puts, notes(decision)) == ({}, {("event.ignored", "deadline")})
 
 
-def test_a_restart_takes_phones_for_asleep() -> None:
-    """Phones and tasks outlive the process; who is awake says so itself (PHONE-036)."""
+def test_restart_marks_phones_asleep_and_keeps_their_tasks() -> None:
+    """PHONE-036."""
     made = world("phone", "other")
     made.do(told(1.0))
     made.run_until_ready("phone", "t", 1.0)
@@ -190,8 +190,8 @@ def test_a_restart_takes_phones_for_asleep() -> None:
     assert made.order("phone")["task"]["task_id"] == "t"
 
 
-def test_two_phones_may_hold_attempts_of_one_task() -> None:
-    """They do not get in each other's way (PHONE-034)."""
+def test_attempts_of_a_task_on_two_phones_are_independent() -> None:
+    """PHONE-034."""
     made = world("a", "b")
     made.do(told(1.0, device="a"))
     made.do(told(1.0, device="b"))
@@ -201,8 +201,8 @@ def test_two_phones_may_hold_attempts_of_one_task() -> None:
     assert (made.phase("a", "t"), made.phase("b", "t")) == ("stopped", "preparing")
 
 
-def test_a_phone_holds_so_many_tasks_and_no_more() -> None:
-    """One more fails at once with a reason (PHONE-030)."""
+def test_task_beyond_the_per_phone_limit_fails_immediately() -> None:
+    """PHONE-030."""
     made = world("phone")
     for number in range(handle.MAX_HELD_TASKS):
         made.do(start(f"t{number}"))

@@ -55,10 +55,10 @@ def prepare(preparer: TaskFileFetcher, **spec: Any) -> Any:
     return event
 
 
-def test_image_and_inputs_lie_on_the_shelf(
+def test_image_and_inputs_are_cached_by_digest(
     preparer: TaskFileFetcher, transport: MemoryTransport
 ) -> None:
-    """By digest, whatever they came from; an image that is here is not fetched (PHONE-041)."""
+    """PHONE-041."""
     inputs = (
         TaskInput(name="a", topic="some/topic"), TaskInput(name="b", blob=f"op/{SHA}"),
         TaskInput(name="c", text="häh"), TaskInput(name="d", base64="AAE="),
@@ -95,18 +95,20 @@ def test_image_and_inputs_lie_on_the_shelf(
         ({"inputs": (TaskInput(name="a", base64="?"),)}, "input_unavailable", "invalid base64"),
     ],
 )
-def test_what_cannot_be_had(
+def test_unavailable_image_or_input_fails_preparation_with_a_reason(
     preparer: TaskFileFetcher, spec: dict[str, Any], reason: str, why: str
 ) -> None:
-    """The task fails by the name that it has on any proplet (PHONE-031, PHONE-041)."""
+    """PHONE-031, PHONE-041."""
     event = prepare(preparer, **spec)
     assert isinstance(event, PreparationFailed)
     assert event.outcome.reason == reason
     assert why in event.outcome.message
 
 
-def test_an_image_from_a_registry(preparer: TaskFileFetcher, registry: FakeRegistry) -> None:
-    """It is pulled once; phones get the program by its own digest (PHONE-041)."""
+def test_registry_image_is_pulled_once_and_served_by_module_digest(
+    preparer: TaskFileFetcher, registry: FakeRegistry
+) -> None:
+    """PHONE-041."""
     manifest = registry.push("team/guest", "v1", WASM)
     for reference in ("team/guest:v1", f"team/guest@sha256:{manifest}"):
         event = prepare(preparer, image=f"oci://{registry.host}/{reference}")
@@ -119,8 +121,10 @@ def test_an_image_from_a_registry(preparer: TaskFileFetcher, registry: FakeRegis
     assert event.outcome.reason is FailureReason.IMAGE_REFUSED
 
 
-def test_files_that_the_operator_allows(preparer: TaskFileFetcher, tmp_path: Path) -> None:
-    """A file: image below an allowed folder, and one that is not there (PHONE-041)."""
+def test_file_image_in_an_allowed_folder_is_prepared_if_present(
+    preparer: TaskFileFetcher, tmp_path: Path
+) -> None:
+    """PHONE-041."""
     (tmp_path / "allowed" / "my guest.wasm").write_bytes(WASM)
     (tmp_path / "allowed" / "guest.wasm").write_bytes(WASM)
     event = prepare(preparer, image=f"file:{tmp_path}/allowed/guest.wasm")
@@ -158,8 +162,10 @@ def send(outputs: OutputPublisher, *files: str) -> Any:
     return event
 
 
-def test_small_outputs_go_as_they_are(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """Each file's bytes on its topic (PHONE-042)."""
+def test_small_outputs_are_published_verbatim(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """PHONE-042."""
     hand_in(outputs, "a", b"one")
     hand_in(outputs, "b", b"")
     assert send(outputs, "a", "b") == OutputsSent(NOW, "t", 1, device="phone")
@@ -168,10 +174,10 @@ def test_small_outputs_go_as_they_are(outputs: OutputPublisher, transport: Memor
     ]  # fmt: skip
 
 
-def test_a_part_of_a_private_sum_goes_as_it_came(
+def test_masked_input_is_forwarded_verbatim_to_the_sum_server(
     preparer: TaskFileFetcher, outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """To the sum server; plan and program lie where the phone fetches files (SUM-043)."""
+    """SUM-043."""
     transport.topics["tasks/sums/s1/plan"] = plan = plan_for(4).text
     wanted = TaskOutput(file="n", topic="to/all", sum=PrivateSum(id="s1", limit=2.0))
     event = prepare(preparer, outputs=(wanted,))
@@ -191,19 +197,19 @@ def test_a_part_of_a_private_sum_goes_as_it_came(
     )
 
 
-def test_nothing_is_published_while_one_is_missing(
+def test_no_output_is_published_if_any_is_missing(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """All files or none (PHONE-042)."""
+    """PHONE-042."""
     hand_in(outputs, "a", b"one")
     assert send(outputs, "a", "b") == OutputsMissing(NOW, "t", 1, device="phone")
     assert transport.sent == []
 
 
-def test_large_outputs_go_as_blobs_of_the_phone(
+def test_large_output_is_published_as_a_blob_and_withdrawn_on_discard(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """With a manifest; withdrawn when the attempt is over (PHONE-042, BLOB-006)."""
+    """PHONE-042, BLOB-006."""
     hand_in(outputs, "a", b"x" * 1_100_000)
     assert isinstance(send(outputs, "a"), OutputsSent)
     topics = [each.topic for each in transport.sent]
@@ -228,10 +234,10 @@ def test_large_outputs_go_as_blobs_of_the_phone(
         (PacketTooLargeError("large"), OutputsSent),
     ],
 )
-def test_outputs_that_do_not_go(
+def test_broker_timeout_delays_outputs_and_rejection_fails_them(
     outputs: OutputPublisher, transport: MemoryTransport, problem: Exception, event: type
 ) -> None:
-    """Later if the broker is slow; never if it refuses, with the reason (PHONE-032)."""
+    """PHONE-032."""
     hand_in(outputs, "a", b"one")
     transport.problem = problem
     found = send(outputs, "a")
@@ -241,10 +247,9 @@ def test_outputs_that_do_not_go(
         assert str(problem) in found.refused.message
 
 
-def test_blobs_that_cannot_be_withdrawn_expire(
+def test_discard_removes_files_even_if_blob_withdrawal_fails(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """Without a broker the files go all the same."""
     hand_in(outputs, "a", b"x" * 1_100_000)
     send(outputs, "a")
     transport.problem = FetchTimeoutError("away")
@@ -252,13 +257,10 @@ def test_blobs_that_cannot_be_withdrawn_expire(
     assert outputs.upload_store.attempts("phone", "t") == []
 
 
-def test_a_blob_that_another_task_offers_stays(
+def test_blob_shared_by_two_attempts_stays_until_both_are_discarded(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """Two attempts of one phone may make the same bytes (BLOB-006).
-
-    Regression: the end of the first withdrew what the second still offered.
-    """
+    """BLOB-006."""
     for attempt in (1, 2):
         hand_in(outputs, "a", b"x" * 1_100_000, attempt)
         spec = TaskSpec(image=f"blob:op/{SHA}", outputs=(TaskOutput(file="a", topic="to/a"),))
@@ -270,8 +272,8 @@ def test_a_blob_that_another_task_offers_stays(
     assert transport.sent != []
 
 
-def test_a_list_of_blobs_that_was_cut_off_does_no_harm(outputs: OutputPublisher) -> None:
-    """Regression: half a line of a loss of power made every discard of the attempt raise."""
+def test_truncated_blob_list_does_not_break_discard(outputs: OutputPublisher) -> None:
+    """Regression: a partial line left by a power loss made every discard raise."""
     hand_in(outputs, "a", b"x" * 1_100_000)
     send(outputs, "a")
     listed = outputs.upload_store.blob_list("phone", "t", 1)
@@ -281,10 +283,10 @@ def test_a_list_of_blobs_that_was_cut_off_does_no_harm(outputs: OutputPublisher)
     assert outputs.upload_store.attempts("phone", "t") == []
 
 
-def test_an_image_that_would_not_be_kept_is_not_fetched(
+def test_image_larger_than_the_cache_is_not_fetched(
     preparer: TaskFileFetcher, transport: MemoryTransport
 ) -> None:
-    """Its manifest says its size before a byte of it fills the disk (BLOB-009)."""
+    """BLOB-009."""
     sha256 = transport.offer("op", b"x" * (preparer.cache.max_bytes + 1))
     event = prepare(preparer, image=f"blob:op/{sha256}")
     assert isinstance(event, PreparationFailed)

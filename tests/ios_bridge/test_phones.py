@@ -23,8 +23,8 @@ from .world import CHARGING, IMAGE, SPEC, notes, reported, start, stop, told, wo
 ORDER = "/down/order"
 
 
-def test_a_phone_wakes_sleeps_and_is_gone() -> None:
-    """Online while it speaks, asleep after 30 s, offline after a day (PHONE-037)."""
+def test_silent_phone_is_asleep_after_30_s_and_offline_after_a_day() -> None:
+    """PHONE-037."""
     made = world("phone")
     made.do(told(10.0, resources=Resources(cpus=6, memory_mb=4096, arch="arm64"), mounts=("a",)))
     card = made.said("/presence")[-1]
@@ -42,16 +42,16 @@ def test_a_phone_wakes_sleeps_and_is_gone() -> None:
     assert made.said("/presence")[-1]["status"] == "online"
 
 
-def test_model_and_os_are_published() -> None:
-    """They appear in the phone's presence and in the list of phones (PHONE-062)."""
+def test_model_and_os_are_published_in_presence_and_phone_list() -> None:
+    """PHONE-062."""
     made = world("phone")
     made.do(told(10.0, device_model="Pixel 8", os="Android 15"))
     for entry in (made.said("/presence")[-1], made.said("phones/state")[-1]["phones"][0]):
         assert (entry["device_model"], entry["os"]) == ("Pixel 8", "Android 15")
 
 
-def test_the_last_will_puts_it_to_sleep() -> None:
-    """A connection that ends is sleep, unless it is not the present one (PHONE-038)."""
+def test_only_the_current_connections_last_will_marks_the_phone_asleep() -> None:
+    """PHONE-038."""
     made = world("phone")
     made.do(told(10.0, connection_id="c2"))
     late = made.do(PhoneDisconnected(11.0, "phone", "c1"))
@@ -64,8 +64,8 @@ def test_the_last_will_puts_it_to_sleep() -> None:
     assert again.puts == {}
 
 
-def test_a_sleeping_phones_tasks_wait() -> None:
-    """A start for a phone that sleeps is accepted, and runs when it wakes (PHONE-030)."""
+def test_task_for_a_sleeping_phone_is_queued_until_wakeup() -> None:
+    """PHONE-030."""
     made = world("phone")
     made.do(start("t"))
     assert made.phase("phone", "t") is Phase.QUEUED
@@ -74,8 +74,8 @@ def test_a_sleeping_phones_tasks_wait() -> None:
     assert made.phase("phone", "t") is Phase.PREPARING
 
 
-def test_a_phone_that_has_just_fallen_asleep_gets_no_turn() -> None:
-    """Its readings are fresh and good, and nobody is there to work (PHONE-031)."""
+def test_disconnected_phone_starts_no_task_despite_good_readings() -> None:
+    """PHONE-031."""
     made = world("phone")
     made.do(told(1.0))
     made.do(PhoneDisconnected(2.0, "phone", "c1"))
@@ -84,8 +84,8 @@ def test_a_phone_that_has_just_fallen_asleep_gets_no_turn() -> None:
     assert made.phase("phone", "t") is Phase.QUEUED
 
 
-def test_asleep_in_the_middle_of_a_task() -> None:
-    """The task is kept; the phone gets its order when it is back (PHONE-012, PHONE-030)."""
+def test_task_is_resent_when_the_phone_reconnects_mid_task() -> None:
+    """PHONE-012, PHONE-030."""
     made = world("phone")
     made.do(told(1.0))
     made.run_until_ready("phone", "t", 1.0)
@@ -98,8 +98,8 @@ def test_asleep_in_the_middle_of_a_task() -> None:
     assert (order["task"]["task_id"], order["task"]["remaining_s"]) == ("t", 51.0)
 
 
-def test_one_task_at_a_time_in_order() -> None:
-    """A phone gets one task at a time, in the order of their starts (PHONE-031)."""
+def test_tasks_run_sequentially_in_start_order() -> None:
+    """PHONE-031."""
     made = world("phone")
     made.do(told(1.0))
     for name in ("t1", "t2", "t3"):
@@ -110,8 +110,8 @@ def test_one_task_at_a_time_in_order() -> None:
     assert made.phase("phone", "t2") is Phase.PREPARING
 
 
-def test_a_task_whose_time_is_over_gets_no_turn() -> None:
-    """Its deadline is due; the next one is taken (PHONE-035)."""
+def test_queued_task_past_its_deadline_is_skipped() -> None:
+    """PHONE-035."""
     made = world("phone")
     made.do(start("t1", remaining_s=5.0))
     made.do(start("t2"))
@@ -120,8 +120,8 @@ def test_a_task_whose_time_is_over_gets_no_turn() -> None:
     assert made.phase("phone", "t2") is Phase.PREPARING
 
 
-def test_standby_begins_nothing_and_lets_go_on() -> None:
-    """What has not begun waits, what runs goes on (PHONE-021)."""
+def test_standby_blocks_new_tasks_but_continues_the_running_task() -> None:
+    """PHONE-021."""
     idle = Reading(on_power=False, battery=40.0)
     made = world("phone")
     made.do(told(1.0, reading=idle))
@@ -145,8 +145,8 @@ def test_standby_begins_nothing_and_lets_go_on() -> None:
     assert made.get(LINK, "phone").sent == standing
 
 
-def test_a_low_battery_pauses_what_runs() -> None:
-    """The order says to rest, and to go on when there is enough again (PHONE-021, PHONE-022)."""
+def test_low_battery_pauses_the_running_task_until_25_percent() -> None:
+    """PHONE-021, PHONE-022."""
     made = world("phone")
     made.do(told(1.0))
     made.run_until_ready("phone", "t", 1.0)
@@ -162,8 +162,8 @@ def test_a_low_battery_pauses_what_runs() -> None:
     assert order["task"]["task_id"] == "t"
 
 
-def test_readings_from_elsewhere_count() -> None:
-    """What another program knows of the phone decides as well (PHONE-024)."""
+def test_external_sensor_reading_can_make_a_phone_eligible() -> None:
+    """PHONE-024."""
     made = world("phone")
     made.do(told(1.0, reading=Reading()))
     made.do(start("t"))
@@ -172,8 +172,8 @@ def test_readings_from_elsewhere_count() -> None:
     assert made.phase("phone", "t") is Phase.PREPARING
 
 
-def test_an_order_says_what_the_bridge_judged() -> None:
-    """A phone hears of readings that it does not have itself, and when they change (PHONE-028)."""
+def test_request_carries_readiness_and_is_resent_on_change() -> None:
+    """PHONE-028."""
     made = world("phone")
     made.do(told(1.0, reading=Reading()))
     order = made.order("phone")
@@ -190,8 +190,8 @@ def test_an_order_says_what_the_bridge_judged() -> None:
     )  # fmt: skip
 
 
-def test_a_switch_that_is_repeated_gives_way_to_a_newer_reading() -> None:
-    """On the charger, said once and repeated every 10 s; an automation knows better (PHONE-027)."""
+def test_newer_sensor_reading_overrides_a_repeated_manual_setting() -> None:
+    """PHONE-027."""
     made = world("phone")
     made.do(told(100.0, reading=Reading(on_power=True, said_s=0.0)))
     made.do(told(110.0, reading=Reading(on_power=True, said_s=10.0)))
@@ -204,8 +204,8 @@ def test_a_switch_that_is_repeated_gives_way_to_a_newer_reading() -> None:
     assert made.order("phone")["readiness"] == "eligible"
 
 
-def test_old_readings_are_unknown() -> None:
-    """After 15 minutes without a reading nothing begins (PHONE-023)."""
+def test_readings_expire_after_15_minutes() -> None:
+    """PHONE-023."""
     made = world("phone")
     made.do(told(0.0))
     made.do(told(890.0, reading=Reading()))
@@ -215,8 +215,8 @@ def test_old_readings_are_unknown() -> None:
     assert made.said("phones/state")[-1]["phones"][0]["readiness"] == "standby"
 
 
-def test_an_order_is_repeated_until_it_is_followed() -> None:
-    """A state that names another order is answered with the one that stands (PHONE-012)."""
+def test_request_is_resent_until_acknowledged() -> None:
+    """PHONE-012."""
     made = world("phone")
     made.do(told(1.0))
     first = made.order("phone")
@@ -226,8 +226,8 @@ def test_an_order_is_repeated_until_it_is_followed() -> None:
     assert made.said(ORDER) == []
 
 
-def test_news_of_another_attempt_is_answered_with_the_order() -> None:
-    """So a phone that works on something old drops it (PHONE-013)."""
+def test_stale_report_is_answered_with_the_current_request() -> None:
+    """This makes the phone drop the outdated task (PHONE-013)."""
     made = world("phone")
     made.do(told(1.0))
     made.said(ORDER)
@@ -235,15 +235,15 @@ def test_news_of_another_attempt_is_answered_with_the_order() -> None:
     assert "task" not in made.order("phone")
 
 
-def test_a_report_before_any_state_gets_an_order_too() -> None:
+def test_report_before_any_state_is_answered_with_a_request() -> None:
     """After the bridge's restart a report may come first (PHONE-013)."""
     made = world("phone")
     made.do(reported("old", PhoneReportStatus.SUCCEEDED))
     assert "task" not in made.order("phone")
 
 
-def test_orders_expire_and_are_not_retained() -> None:
-    """An order that nobody took in half a minute is nobody's (PHONE-003, PHONE-012)."""
+def test_requests_expire_after_30_s_and_are_not_retained() -> None:
+    """PHONE-003, PHONE-012."""
     made = world("phone")
     decision = made.do(told(1.0))
     said = [each for each in decision.effects if isinstance(each, Publish)]
@@ -251,8 +251,8 @@ def test_orders_expire_and_are_not_retained() -> None:
     assert (order.expiry_s, order.retain) == (30.0, False)
 
 
-def test_telemetry_is_the_proplets() -> None:
-    """Each state of a phone becomes telemetry, with its readiness (PHONE-039)."""
+def test_phone_state_is_published_as_proplet_telemetry() -> None:
+    """PHONE-039."""
     made = world("phone")
     made.do(told(1.0, reading=CHARGING))
     (message,) = made.said("proplets/phone/telemetry")
@@ -261,8 +261,8 @@ def test_telemetry_is_the_proplets() -> None:
     assert "load" not in message
 
 
-def test_after_a_reconnect_everything_is_said_again() -> None:
-    """Card, list, presence; a phone that is awake gets its order again (PHONE-036, PHONE-060)."""
+def test_reconnect_republishes_state_presence_and_requests() -> None:
+    """PHONE-036, PHONE-060."""
     made = world("phone")
     made.do(told(1.0))
     made.do(Disconnected(2.0))
@@ -276,8 +276,8 @@ def test_after_a_reconnect_everything_is_said_again() -> None:
     }  # fmt: skip
 
 
-def test_a_task_that_ends_while_its_order_is_repeated() -> None:
-    """An order whose task was stopped in the same breath names none (PHONE-012)."""
+def test_resent_request_omits_a_stopped_task() -> None:
+    """PHONE-012."""
     made = world("phone")
     made.do(told(1.0))
     made.run_until_ready("phone", "t", 1.0)
@@ -287,8 +287,8 @@ def test_a_task_that_ends_while_its_order_is_repeated() -> None:
     assert "task" not in made.order("phone")
 
 
-def test_silence_of_a_phone_that_is_not_paired() -> None:
-    """Whoever was not paired is not heard (PHONE-050)."""
+def test_events_for_an_unpaired_phone_are_ignored() -> None:
+    """PHONE-050."""
     made = world()
     for event in (told(1.0), start("t"), reported("t", PhoneReportStatus.RUNNING)):
         decision = made.do(event)
@@ -296,15 +296,15 @@ def test_silence_of_a_phone_that_is_not_paired() -> None:
         assert decision.puts == {}
 
 
-def test_the_page_names_every_phase() -> None:
-    """The specification's table of a task has each phase and no other (PHONE-030)."""
+def test_spec_lists_every_task_phase() -> None:
+    """PHONE-030."""
     page = (Path(__file__).parents[2] / "specs" / "phone.md").read_text()
     table = page.split("| phase | meaning |")[1].split("\n\n")[0]
     assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [str(each) for each in Phase]
 
 
-def test_an_order_allows_no_more_output_than_the_bridge_takes() -> None:
-    """So the guest fails at once, and not its phone when it hands in (PHONE-046)."""
+def test_request_output_limits_are_capped_at_the_bridge_limit() -> None:
+    """The guest then fails early instead of the upload failing later (PHONE-046)."""
     made = world("phone").limited(8)
     made.do(told(1.0))
     made.run_until_ready("phone", "t1", 1.0)

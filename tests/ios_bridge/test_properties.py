@@ -99,10 +99,10 @@ def check(made: World, device: str) -> None:
 
 @examples(60)
 @given(st.lists(happenings(), min_size=5, max_size=60))
-def test_histories(events: list[Happens]) -> None:
-    """One task a phone, orders as the policy says, success only after success and sending.
+def test_invariants_hold_for_any_event_sequence(events: list[Happens]) -> None:
+    """A phone runs one task at a time, and success is reported only after sending.
 
-    (PHONE-012, PHONE-021, PHONE-031, PHONE-032, PHONE-034)
+    PHONE-012, PHONE-021, PHONE-031, PHONE-032, PHONE-034.
     """
     made = world(*DEVICES)
     succeeded, sent = set(), set()
@@ -140,15 +140,14 @@ def test_histories(events: list[Happens]) -> None:
 
 @examples(30)
 @given(st.lists(happenings(), max_size=40))
-def test_the_same_history_gives_the_same(events: list[Happens]) -> None:
-    """The core has no clock and no dice of its own: played again, it decides the same."""
+def test_replaying_events_gives_identical_decisions(events: list[Happens]) -> None:
     one, other = world(*DEVICES), world(*DEVICES)
     for number, happens in enumerate(events):
         assert one.do(happens(float(number))) == other.do(happens(float(number)))
 
 
-def test_effects_of_one_task_are_in_one_lane() -> None:
-    """What reads a task's files is never at work while they are removed."""
+def test_effects_of_a_task_share_a_lane() -> None:
+    """This prevents a task's files from being read while they are removed."""
     lanes = {}
     for kind in SERVICE_EFFECTS:
         values: dict[str, Any] = {

@@ -120,13 +120,10 @@ class Ending:
         self._life.stop()
 
 
-def test_a_round_with_phones(
+def test_phone_update_in_a_mixed_round_is_identical_to_a_proplets(
     operator: Operator, services: None, phones: None, places: dict[str, Path]
 ) -> None:
-    """All four answer; a phone's update has the bytes that the same guest makes on a proplet.
-
-    (PHONE-015, PHONE-031, PHONE-032, PHONE-042)
-    """
+    """PHONE-015, PHONE-031, PHONE-032, PHONE-042."""
     operator.publish("fl/models/publish", json.dumps(MODEL).encode())
     operator.wait("fl/models/index", lambda said: said.get("models"))
     start = {

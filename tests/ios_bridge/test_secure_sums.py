@@ -65,8 +65,8 @@ def with_keys(made: World, at: float, card: Card | None = None) -> World:
     return made
 
 
-def test_a_phone_has_keys() -> None:
-    """They are retained, and its presence says that it can hand in to sums (SUM-040)."""
+def test_phone_keys_are_published_survive_restart_and_clear_on_revocation() -> None:
+    """SUM-040."""
     made = with_keys(world("phone"), 1.0)
     (keys,) = made.said("phone/keys")
     assert (keys["sign"], keys["leaves"]) == (KEYS.sign, True)
@@ -79,8 +79,8 @@ def test_a_phone_has_keys() -> None:
     assert made.said("phone/keys") == [{}]
 
 
-def test_a_phone_gets_a_card(tmp_path: Path) -> None:
-    """From the registrar, if the bridge has it; a week later it gets another one (SUM-045)."""
+def test_phone_key_certificate_is_issued_and_renewed(tmp_path: Path) -> None:
+    """SUM-045."""
     (tmp_path / "registrar").write_text(REGISTRAR.encode())
     local_invite_marker(tmp_path / "registrar", TOKEN).write_text("phone")
     vouching = KeyCertifier(lambda: 1.0, tmp_path / "registrar", now=lambda: float(NOW))
@@ -93,8 +93,8 @@ def test_a_phone_gets_a_card(tmp_path: Path) -> None:
     with_keys(made, NOW + RENEW_AFTER_S + 1.0, event.card)
 
 
-def test_only_the_broker_s_machine_invites_phones_that_count(tmp_path: Path) -> None:
-    """Whoever may give orders could pair any number of them himself (SUM-045)."""
+def test_only_locally_invited_phones_are_certified(tmp_path: Path) -> None:
+    """Otherwise any operator could pair arbitrarily many certified phones (SUM-045)."""
     (tmp_path / "registrar").write_text(REGISTRAR.encode())
     local_invite_marker(tmp_path / "registrar", TOKEN).write_text("phone")
     vouching = KeyCertifier(lambda: 1.0, tmp_path / "registrar")
@@ -106,8 +106,8 @@ def test_only_the_broker_s_machine_invites_phones_that_count(tmp_path: Path) -> 
     assert len(vouch.token_sha256) == len(TOKEN)
 
 
-def test_a_phone_judges_who_else_is_in_a_sum(tmp_path: Path) -> None:
-    """By its bridge, which serves its page in any case (SUM-045)."""
+def test_bridge_reports_uncertified_keys_in_a_sum_plan(tmp_path: Path) -> None:
+    """The phone already trusts its bridge, which serves its page (SUM-045)."""
     (tmp_path / "registrar").write_text(REGISTRAR.encode())
     (tmp_path / "ca.pem").write_bytes(create_ca("x", datetime.now(UTC)).certificate)
     (tmp_path / "plan").write_bytes(plan_for(4).text)
@@ -118,8 +118,8 @@ def test_a_phone_judges_who_else_is_in_a_sum(tmp_path: Path) -> None:
     assert KeyCertifier(lambda: 1.0).describe_uncertified_keys(tmp_path / "plan") is None
 
 
-def test_a_phone_without_keys_says_what_helps() -> None:
-    """Safari has none on plain HTTP; it loses those that it had by HTTPS (SUM-041)."""
+def test_phone_without_keys_loses_sum_support_and_gets_an_https_hint() -> None:
+    """Safari has no keys over plain HTTP (SUM-041)."""
     made = with_keys(world("phone"), 1.0)
     made.published.clear()
     made.do(told(2.0))
@@ -128,8 +128,11 @@ def test_a_phone_without_keys_says_what_helps() -> None:
     assert "HTTPS" in made.said("phones/state")[-1]["phones"][0]["lacks"]
 
 
-def test_an_order_names_the_sum_apart() -> None:
-    """What an app does not know it does not hand in (SUM-042, PHONE-061)."""
+def test_request_lists_the_sum_separately_from_outputs() -> None:
+    """An app without secure sum support must not upload the unmasked output.
+
+    SUM-042, PHONE-061.
+    """
     made = with_keys(world("phone"), 1.0)
     made.do(start("t", spec=SUMMED))
     made.do(TaskFilesPrepared(1.0, "t", 1, IMAGE, (), HIDDEN, device="phone"))
@@ -162,12 +165,12 @@ def house(broker: Any, operator: Operator, tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.system
-def test_phones_and_boards_in_one_sum(
+def test_sum_over_phones_and_proplets_reveals_only_the_total(
     operator: Operator, house: Path, start_bridge: Callable[..., Bridge], tmp_path: Path
 ) -> None:
-    """All read 21.5, and of a phone nothing can be read but the total.
+    """With fewer than four other devices, phones help to unmask the sum.
 
-    With fewer than four boards phones help to open it (SUM-043, SUM-044, SUM-046).
+    SUM-043, SUM-044, SUM-046.
     """
     (house / "warm.wasm").write_bytes(build(WARM, 'n21.5\n{"warm":21.5}\n'))
     bridge = start_bridge(ROOST_FILE_IMAGES=str(house))

@@ -134,11 +134,8 @@ def start_task(operator: Operator, device: str = "phone-1") -> None:
     operator.publish(tasks.START.format(proplet_id=device, task_id="t1"), order)
 
 
-def test_a_task_on_a_phone(operator: Operator, bridge: Bridge) -> None:
-    """From pairing to the recorded end, over a real broker.
-
-    (PHONE-030, PHONE-032, PHONE-037, PHONE-041, PHONE-042, PHONE-055, PHONE-060)
-    """
+def test_task_runs_on_a_phone_end_to_end(operator: Operator, bridge: Bridge) -> None:
+    """PHONE-030, PHONE-032, PHONE-037, PHONE-041, PHONE-042, PHONE-055, PHONE-060."""
     offer_image(operator)
     report = tasks.REPORT.format(proplet_id="phone-1", task_id="t1")
     with phone_of(operator, bridge) as phone:
@@ -194,16 +191,20 @@ def test_a_phone_gets_an_input_that_is_served_on_demand(
     server.withdraw(manifest)
 
 
-def test_a_phone_stays_on_its_own_topics(operator: Operator, bridge: Bridge) -> None:
-    """Whatever the broker would allow, the bridge ends the connection (PHONE-055)."""
+def test_publish_to_a_forbidden_topic_disconnects_the_phone(
+    operator: Operator, bridge: Bridge
+) -> None:
+    """PHONE-055."""
     with phone_of(operator, bridge) as phone:
         phone.mqtt.publish("tasks/launch", b"{}", qos=1)
         phone.ended.get(timeout=DEADLINE_S)
     assert "phone-1: may not publish to tasks/launch" in bridge.log.read_text()
 
 
-def test_revoking_cuts_the_connection(operator: Operator, bridge: Bridge) -> None:
-    """A phone that is revoked is out at once, and does not come in again (PHONE-053)."""
+def test_revocation_disconnects_the_phone_and_denies_access(
+    operator: Operator, bridge: Bridge
+) -> None:
+    """PHONE-053."""
     with phone_of(operator, bridge) as phone:
         phone.say_state()
         operator.wait("phones/state", lambda said: said["phones"][0]["presence"] == "awake")
@@ -214,8 +215,8 @@ def test_revoking_cuts_the_connection(operator: Operator, bridge: Bridge) -> Non
         assert reply.status_code == 401
 
 
-def test_the_newest_connection_is_the_only_one(operator: Operator, bridge: Bridge) -> None:
-    """Two programs cannot be one phone at once (PHONE-055)."""
+def test_second_connection_of_a_phone_closes_the_first(operator: Operator, bridge: Bridge) -> None:
+    """PHONE-055."""
     with phone_of(operator, bridge) as first:
         second = Phone(bridge, *first.auth)
         first.ended.get(timeout=DEADLINE_S)
@@ -225,11 +226,10 @@ def test_the_newest_connection_is_the_only_one(operator: Operator, bridge: Bridg
         second.mqtt.loop_stop()
 
 
-def test_killed_and_back(operator: Operator, start_bridge: Callable[..., Bridge]) -> None:
-    """Killed in the middle of a task it goes on; its last will says that it was gone.
-
-    (PHONE-036, PHONE-060)
-    """
+def test_killed_bridge_resumes_its_task_after_restart(
+    operator: Operator, start_bridge: Callable[..., Bridge]
+) -> None:
+    """PHONE-036, PHONE-060."""
     offer_image(operator)
     bridge = start_bridge()
     credentials = pair(operator, bridge, "phone-1")
@@ -249,8 +249,7 @@ def test_killed_and_back(operator: Operator, start_bridge: Callable[..., Bridge]
     operator.wait("phones/bridge", lambda said: said["status"] == "offline")
 
 
-def test_a_port_that_is_taken(bridge: Bridge, tmp_path: Path) -> None:
-    """A second process on the same port says so and ends."""
+def test_port_in_use_exits_with_code_2_and_a_hint(bridge: Bridge, tmp_path: Path) -> None:
     environment = {
         **os.environ, "ROOST_STATE_DIR": str(tmp_path / "other"),
         "ROOST_PHONE_PORT": str(urlsplit(bridge.url).port),

@@ -131,18 +131,20 @@ def status(wanted: str) -> Callable[[Any], bool]:
     return lambda said: said["status"] == wanted
 
 
-def test_a_task(operator: Operator, life: SimulatedPhone) -> None:
-    """Fetched, run, handed in, published (PHONE-015, PHONE-017, PHONE-032)."""
+def test_task_reports_progress_publishes_output_and_succeeds(
+    operator: Operator, life: SimulatedPhone
+) -> None:
+    """PHONE-015, PHONE-017, PHONE-032."""
     report = start(operator)
     assert operator.wait(report, status("progress"))["progress"] == {"step": 1}
     assert operator.wait("results/1") == {"text": "hello", "mounts": ["data"], "NAME": "you"}
     assert operator.wait(report, status("succeeded"))["exit_code"] == 0
 
 
-def test_another_program_becomes_the_phone(
+def test_displaced_simulator_does_not_reconnect(
     operator: Operator, bridge: Bridge, guests: Guests, tmp_path: Path
 ) -> None:
-    """Regression: both came back again and again, and took turns (PHONE-055)."""
+    """Regression: two simulators of the same phone kept displacing each other (PHONE-055)."""
     who, taken = paired(operator, bridge, "phone-1"), queue.SimpleQueue[str]()
 
     def life(name: str) -> SimulatedPhone:
@@ -164,10 +166,10 @@ def test_another_program_becomes_the_phone(
     assert taken.empty()
 
 
-def test_a_low_battery_in_the_middle(
+def test_low_battery_stops_the_guest_and_charging_restarts_the_task(
     operator: Operator, life: SimulatedPhone, guests: Guests
 ) -> None:
-    """The guest is stopped at once, and begins again when there is power (PHONE-016)."""
+    """PHONE-016."""
     guests.play = guests.hang
     report = start(operator)
     _, stop = guests.runs.get(timeout=DEADLINE_S)
@@ -185,8 +187,10 @@ def test_a_low_battery_in_the_middle(
     operator.wait(report, status("succeeded"))
 
 
-def test_asleep_in_the_middle(operator: Operator, life: SimulatedPhone, guests: Guests) -> None:
-    """It wakes, gets its order again, and finishes (PHONE-019, PHONE-030)."""
+def test_task_interrupted_by_sleep_succeeds_after_wakeup(
+    operator: Operator, life: SimulatedPhone, guests: Guests
+) -> None:
+    """PHONE-019, PHONE-030."""
     guests.play = guests.hang
     report = start(operator)
     _, stop = guests.runs.get(timeout=DEADLINE_S)
@@ -198,10 +202,10 @@ def test_asleep_in_the_middle(operator: Operator, life: SimulatedPhone, guests: 
     operator.wait(report, status("succeeded"))
 
 
-def test_the_bridge_is_killed_in_the_middle(
+def test_task_survives_a_bridge_kill_without_rerunning(
     operator: Operator, start_bridge: Callable[..., Bridge], guests: Guests, tmp_path: Path
 ) -> None:
-    """The phone works on, hands in when the bridge is back, and the task succeeds (PHONE-036)."""
+    """PHONE-036."""
     bridge = start_bridge(ROOST_PHONE_PORT=str(free_port()))
     who = paired(operator, bridge, "phone-1")
     life = SimulatedPhone(
@@ -231,13 +235,10 @@ def test_the_bridge_is_killed_in_the_middle(
     life.stop()
 
 
-def test_an_output_that_the_bridge_never_takes(
+def test_output_above_the_bridge_limit_fails_the_task(
     operator: Operator, start_bridge: Callable[..., Bridge], guests: Guests, tmp_path: Path
 ) -> None:
-    """The order allows no more; where a guest writes it anyway, the task fails at once.
-
-    (PHONE-017, PHONE-046)
-    """
+    """PHONE-017, PHONE-046."""
     who = paired(operator, start_bridge(ROOST_OUTPUT_MAX_MB="1"), "phone-1")
     life = SimulatedPhone(
         who,
@@ -275,25 +276,25 @@ def test_an_output_that_the_bridge_never_takes(
         ),
     ],
 )
-def test_failures(
+def test_guest_failure_becomes_the_task_failure_reason(
     operator: Operator, life: SimulatedPhone, guests: Guests, play: Any, reason: str
 ) -> None:
-    """A guest's failure is the task's (PHONE-017, PHONE-032)."""
+    """PHONE-017, PHONE-032."""
     guests.play = play
     assert operator.wait(start(operator), status("failed"))["reason"] == reason
 
 
-def test_data_that_the_phone_has_not(operator: Operator, life: SimulatedPhone) -> None:
-    """A mount that is not optional fails the task (PHONE-015)."""
+def test_missing_required_mount_fails_the_task(operator: Operator, life: SimulatedPhone) -> None:
+    """PHONE-015."""
     report = start(operator, spec=SPEC.model_copy(update={"mounts": ("photos",)}))
     assert operator.wait(report, status("failed"))["reason"] == "mount_unknown"
 
 
 @pytest.mark.parametrize(("missing", "reason"), [("g", "image"), ("text", "input")])
-def test_a_file_that_the_bridge_lost(
+def test_failed_download_reports_image_or_input_unavailable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guests: Guests, missing: str, reason: str
 ) -> None:
-    """It fails the task by the name of what is missing (PHONE-015)."""
+    """PHONE-015."""
 
     def fetch_others(_who: Credentials, file: PhoneFile, folder: Path) -> Path:
         if file.name == missing:
@@ -310,10 +311,10 @@ def test_a_file_that_the_bridge_lost(
     assert told.get(timeout=DEADLINE_S).reason == f"{reason}_unavailable"
 
 
-def test_what_is_stopped_shares_no_folder_with_what_follows(
+def test_restarted_guest_gets_a_separate_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, guests: Guests
 ) -> None:
-    """A guest that is told to rest and begin again at once finds its own files (PHONE-016)."""
+    """PHONE-016."""
 
     def fetched(_who: Credentials, file: PhoneFile, folder: Path) -> Path:
         (folder / file.name).touch()
@@ -340,18 +341,18 @@ def test_what_is_stopped_shares_no_folder_with_what_follows(
     assert not second.folder.exists()
 
 
-def test_a_token_that_is_none(bridge: Bridge) -> None:
-    """The phone is told so; without a bridge it is told that (PHONE-051)."""
+def test_pairing_distinguishes_unknown_token_from_unreachable_bridge(bridge: Bridge) -> None:
+    """PHONE-051."""
     with pytest.raises(BridgeRejectedError, match="unknown_token"):
         pair(bridge.url, make_token())
     with pytest.raises(BridgeUnreachableError):
         pair("http://127.0.0.1:1", make_token())
 
 
-def test_files_and_outputs_that_nobody_wants(
+def test_missing_download_and_unrequested_upload_are_rejected(
     operator: Operator, bridge: Bridge, tmp_path: Path
 ) -> None:
-    """A file that is not there, and an output of no order (PHONE-041, PHONE-042)."""
+    """PHONE-041, PHONE-042."""
     who = paired(operator, bridge, "phone-2")
     missing = PhoneFile(name="x", sha256="0" * 64, size=1)
     with pytest.raises(BridgeRejectedError, match="404"):
@@ -361,8 +362,8 @@ def test_files_and_outputs_that_nobody_wants(
         upload_output(who, ("a:b", 1), "f", tmp_path / "f")
 
 
-def test_a_token_is_128_bits_in_a_link() -> None:
-    """What follows # is not sent to a server; the order has only the digest (PHONE-050)."""
+def test_token_is_in_the_url_fragment_and_the_invite_has_only_its_digest() -> None:
+    """Browsers do not send the fragment to the server (PHONE-050)."""
     token = make_token()
     assert PairRequest(token=token).token == token
     assert invitation_url("https://roost.example", token) == f"https://roost.example/#t={token}"

@@ -53,8 +53,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
         ("2606:4700::1111", True), ("::ffff:8.8.8.8", True), ("172.32.0.1", True),
     ],
 )  # fmt: skip
-def test_public_addresses(address: str, public: bool) -> None:
-    """What a home network hands out is private, also where IPv6 wraps it (PHONE-044)."""
+def test_addresses_are_classified_as_public_or_private(address: str, public: bool) -> None:
+    """PHONE-044."""
     assert is_public(address) is public
 
 
@@ -67,10 +67,10 @@ def test_public_addresses(address: str, public: bool) -> None:
         ("192.168.1.9", "8.8.4.4", False),
     ],
 )
-def test_plain_http_answers_in_private_networks(
+def test_plain_http_is_served_only_between_private_addresses(
     kind: str, client: str, server: str, answers: bool
 ) -> None:
-    """Neither from a public address nor to one, neither a request nor a socket (PHONE-044)."""
+    """PHONE-044."""
     let_in, said = [], []
 
     async def application(scope: Any, _receive: Any, _send: Any) -> None:
@@ -87,10 +87,10 @@ def test_plain_http_answers_in_private_networks(
         assert refused in said[0].items()
 
 
-def test_no_public_address_without_a_certificate(
+def test_binding_a_public_address_requires_a_certificate(
     monkeypatch: pytest.MonkeyPatch, site: dict[str, str]
 ) -> None:
-    """It says what to do instead (PHONE-044)."""
+    """PHONE-044."""
     monkeypatch.setattr("roost.ios_bridge.adapters.http_server.is_public", lambda _address: True)
     with pytest.raises(ChassisError, match="set ROOST_PHONE_CERT_FILE"):
         bind(BridgeSettings(phone_port=0))
@@ -99,8 +99,8 @@ def test_no_public_address_without_a_certificate(
     bind(BridgeSettings(phone_port=0)).close()
 
 
-def test_settings_that_contradict_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An authority without a certificate, all addresses without one to call (PHONE-045)."""
+def test_inconsistent_tls_and_host_settings_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PHONE-045."""
     with pytest.raises(ValueError, match="ROOST_PHONE_CERT_FILE"):
         BridgeSettings(phone_ca_file=Path("ca.pem"))
     with pytest.raises(ValueError, match="ROOST_PHONE_URL"):
@@ -115,8 +115,10 @@ def test_settings_that_contradict_each_other(monkeypatch: pytest.MonkeyPatch) ->
         create_ca_setup(BridgeSettings(phone_ca_file=Path(__file__)), URL)
 
 
-def test_the_profile(site: dict[str, str]) -> None:
-    """One root certificate; the same profile each time, another one for another (PHONE-045)."""
+def test_mobileconfig_contains_the_root_certificate_and_is_deterministic(
+    site: dict[str, str],
+) -> None:
+    """PHONE-045."""
     trust = CaInstallPages.from_pem_file(Path(site["ROOST_PHONE_CA_FILE"]), URL)
     found = plistlib.loads(build_mobileconfig(trust.certificate, trust.host))
     (root,) = found["PayloadContent"]
@@ -136,10 +138,10 @@ def test_the_profile(site: dict[str, str]) -> None:
 
 
 @pytest.mark.system
-def test_https_with_an_authority_of_our_own(
+def test_ca_profile_served_over_http_enables_https_without_hsts(
     start_bridge: Callable[..., Bridge], operator: Any, site: dict[str, str]
 ) -> None:
-    """The profile comes in plain HTTP and makes HTTPS work; no HSTS (PHONE-044, PHONE-045)."""
+    """PHONE-044, PHONE-045."""
     bridge = start_bridge(**site, ROOST_PHONE_TRUST_PORT="0")
     assert bridge.url.startswith("https://127.0.0.1:")
     card = bridge.card

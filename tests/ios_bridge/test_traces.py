@@ -17,11 +17,11 @@ CASES = json.loads((VECTORS / "traces.json").read_text())["cases"]
 
 
 @pytest.mark.parametrize("case", CASES, ids=[case["name"] for case in CASES])
-def test_trace(case: dict[str, Any]) -> None:
-    """Each event of a trace makes the phone want just that.
+def test_handset_actions_match_the_trace(case: dict[str, Any]) -> None:
+    """Several rules.
 
-    (PHONE-002, PHONE-010, PHONE-011, PHONE-014, PHONE-015, PHONE-016, PHONE-017, PHONE-018,
-    PHONE-019)
+    PHONE-002, PHONE-010, PHONE-011, PHONE-014, PHONE-015, PHONE-016, PHONE-017, PHONE-018,
+    PHONE-019.
     """
     handset = Handset(PhoneProfile("test 1", "b1"))
     for found in case["steps"]:
@@ -29,8 +29,8 @@ def test_trace(case: dict[str, Any]) -> None:
         assert [want_of(want) for want in wants] == found["wants"], found["event"]
 
 
-def test_every_event_in_every_stage_is_in_a_trace() -> None:
-    """Whatever can happen to a phone, wherever it is with its task, has a vector (PHONE-002)."""
+def test_traces_cover_every_event_in_every_stage() -> None:
+    """PHONE-002."""
     stages, seen, wanted = {"none", *Stage}, set(), set()
     for case in CASES:
         handset = Handset(PhoneProfile("test 1", "b1"))
@@ -42,16 +42,15 @@ def test_every_event_in_every_stage_is_in_a_trace() -> None:
     assert wanted == {"say", "work", "hand_in", "halt", "drop"}
 
 
-def test_the_page_names_every_stage() -> None:
-    """The specification's table of stages has each one and no other (PHONE-014)."""
+def test_spec_lists_every_stage() -> None:
+    """PHONE-014."""
     page = (VECTORS.parents[1] / "phone.md").read_text(encoding="utf-8")
     table = page.partition("| stage | meaning |")[2].partition("\n\n")[0]
     named = {row.split("|")[1].strip(" `") for row in table.splitlines()[2:]}
     assert named == {"none", *Stage}
 
 
-def test_a_battery_drains_and_charges() -> None:
-    """Faster at work, and never beyond its ends."""
+def test_battery_drains_faster_under_load_and_stays_within_0_to_100() -> None:
     body = HardwareState(50.0)
     assert body.after(3600, working=False, plugged=False).battery == 47.0
     assert body.after(3600, working=True, plugged=False).battery == 20.0
@@ -60,8 +59,7 @@ def test_a_battery_drains_and_charges() -> None:
     assert body.after(36_000, working=False, plugged=True).battery == 100.0
 
 
-def test_a_case_gets_warm_and_cools() -> None:
-    """Long work makes it serious; rest makes it nominal again."""
+def test_thermal_state_rises_under_load_and_recovers_when_idle() -> None:
     body, words = HardwareState(90.0), []
     for _ in range(60):
         body = body.after(60, working=True, plugged=True)
@@ -72,8 +70,8 @@ def test_a_case_gets_warm_and_cools() -> None:
     assert body.after(3600, working=False, plugged=True).thermal == "nominal"
 
 
-def test_a_reading_says_what_the_body_is() -> None:
-    """Percent, charger, mode, warmth, and its own time of day (PHONE-025)."""
+def test_reading_reflects_the_hardware_state() -> None:
+    """PHONE-025."""
     body = HardwareState(61.23, warmth=0.6, low_power=True).after(0, working=False, plugged=True)
     reading = body.reading(24 * 60 + 5.7)
     assert reading.model_dump(exclude_none=True) == {

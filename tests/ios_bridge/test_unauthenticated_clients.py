@@ -112,10 +112,10 @@ def let_time_pass(house: House, outwait: Outwait) -> None:
 
 @pytest.mark.parametrize("begin", [b"", b"GET / HT", HEAD])
 @pytest.mark.parametrize("is_second", [False, True])
-def test_a_request_that_never_ends(
+def test_incomplete_request_head_times_out(
     house: House, outwait: Outwait, begin: bytes, *, is_second: bool
 ) -> None:
-    """Its connection ends, the second request's too (PHONE-058)."""
+    """PHONE-058."""
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as line:
         if is_second:
             line.sendall(HEAD + b"\r\n")
@@ -124,10 +124,10 @@ def test_a_request_that_never_ends(
         assert outwait(line) == b""
 
 
-def test_who_hung_up_is_not_mentioned(
+def test_closed_tls_connection_logs_nothing(
     tmp_path: Path, outwait: Outwait, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Each connection that had ended put a traceback into the log, where phones come by TLS."""
+    """Regression: each closed TLS connection logged a traceback."""
     authority = create_ca("Roost authority of a test", NOW)
     for name, text in zip(
         ("cert", "key"), issue_certificate(authority, ["127.0.0.1"], NOW), strict=True
@@ -148,15 +148,15 @@ def test_who_hung_up_is_not_mentioned(
     assert caplog.text == ""
 
 
-def test_a_head_without_end(house: House) -> None:
-    """It is not collected (PHONE-058)."""
+def test_oversized_request_head_is_rejected(house: House) -> None:
+    """PHONE-058."""
     with_header = answer_to(house, HEAD, b"x: " + b"y" * 1_000_000)
     assert b" 200 " not in with_header
     assert b" 200 " not in answer_to(house, HEAD, b"a: b\r\n" * 100_000)
 
 
-def test_a_body_that_never_ends(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever pairs says all at once; else it is told to try again (PHONE-040)."""
+def test_stalled_pairing_body_returns_503(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+    """PHONE-040."""
     monkeypatch.setattr(phone_api, "BODY_TIMEOUT_S", 0.2)
     head = b"POST /pair HTTP/1.1\r\nhost: bridge\r\ncontent-length: 40\r\n\r\n{"
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as line:
@@ -164,8 +164,10 @@ def test_a_body_that_never_ends(house: House, monkeypatch: pytest.MonkeyPatch) -
         read_until(line, b" 503 ")
 
 
-def test_patience_with_phones(house: House, outwait: Outwait) -> None:
-    """A connection of MQTT, and an output that comes slowly, outlive that time (PHONE-058)."""
+def test_websocket_and_slow_upload_outlive_the_header_timeout(
+    house: House, outwait: Outwait
+) -> None:
+    """PHONE-058."""
     phone = house.pair()
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
@@ -184,11 +186,10 @@ def test_patience_with_phones(house: House, outwait: Outwait) -> None:
         assert line.code == 1008
 
 
-def test_a_phone_is_not_pinged(house: House, outwait: Outwait) -> None:
-    """MQTT has pings of its own (PHONE-055).
+def test_bridge_sends_no_websocket_pings(house: House, outwait: Outwait) -> None:
+    """Regression: paho answers pings with an invalid frame and was dropped every 20 s.
 
-    Regression: simulated phones lost their connection every 20 s. Their library, paho, answers a
-    WebSocket's ping with a frame that no server may take.
+    PHONE-055.
     """
     with WebSocketClient(house.port) as line:
         for _ in range(3):
@@ -197,8 +198,8 @@ def test_a_phone_is_not_pinged(house: House, outwait: Outwait) -> None:
         assert isinstance(line.next(), CloseConnection)
 
 
-def test_patience_with_a_request_that_came_with_another(house: House, outwait: Outwait) -> None:
-    """It began before the first one was answered, and may take its time (PHONE-058)."""
+def test_pipelined_upload_outlives_the_header_timeout(house: House, outwait: Outwait) -> None:
+    """PHONE-058."""
     device, secret = house.pair()
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
@@ -211,8 +212,10 @@ def test_patience_with_a_request_that_came_with_another(house: House, outwait: O
         read_until(line, b" 204 ")
 
 
-def test_an_output_that_stops_coming(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A phone that lost its network holds nothing for ever (PHONE-046)."""
+def test_stalled_upload_returns_503_and_frees_its_slot(
+    house: House, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PHONE-046."""
     phone = house.pair()
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
@@ -226,8 +229,8 @@ def test_an_output_that_stops_coming(house: House, monkeypatch: pytest.MonkeyPat
     assert house.http.put("/updates/r:t/1/f", auth=phone, content=b"ab").status_code == 204
 
 
-def test_many_outputs_at_once(house: House) -> None:
-    """A phone cannot fill the disk with what is still to come (PHONE-046)."""
+def test_uploads_beyond_the_concurrency_limit_return_503(house: House) -> None:
+    """PHONE-046."""
     phone = house.pair()
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
@@ -242,10 +245,10 @@ def test_many_outputs_at_once(house: House) -> None:
     assert house.http.put("/updates/r:t/1/f", auth=phone, content=b"ab").status_code == 204
 
 
-def test_an_output_that_the_disk_takes_slowly(
+def test_slow_disk_sync_does_not_block_other_requests(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Other phones are answered meanwhile, and their connections carried (PHONE-059)."""
+    """PHONE-059."""
     phone = house.pair()
     house.world.do(told(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
@@ -280,13 +283,15 @@ def await_uploads(house: House, number: int) -> bool:
         (f"/images/{SHA}%00", {}), (f"/images/..%2f{SHA}", {}), (f"/updates/t/{'9' * 5000}/f", {}),
     ],
 )  # fmt: skip
-def test_paths_that_lead_nowhere(house: House, path: str, headers: dict[str, str]) -> None:
-    """Neither files of the disk nor another spelling of a digest (PHONE-041, PHONE-043)."""
+def test_path_traversal_and_noncanonical_digests_return_404(
+    house: House, path: str, headers: dict[str, str]
+) -> None:
+    """PHONE-041, PHONE-043."""
     assert house.http.get(path, auth=house.pair(), headers=headers).status_code == 404
 
 
-def test_ranges_of_all_kinds(house: House) -> None:
-    """Never more than the file, and 416 where it has nothing left (PHONE-040, PHONE-041)."""
+def test_range_requests_never_return_more_than_the_file(house: House) -> None:
+    """PHONE-040, PHONE-041."""
     phone, found = house.pair(), {}
     many = ",".join(f"{at}-{at}" for at in range(0, 9_000, 2))
     for asked in ("0-0", "-5", "9999-99999", "10000-", "0-" + ",0-" * 900, many):
@@ -297,11 +302,8 @@ def test_ranges_of_all_kinds(house: House) -> None:
     assert first == second == (200, len(CONTENT))
 
 
-def test_another_page_in_the_same_browser(house: House) -> None:
-    """It is nobody without a password: no cookie lets it in, and no header allows it to read.
-
-    (PHONE-040)
-    """
+def test_cross_origin_request_gets_401_without_cors_headers_or_cookies(house: House) -> None:
+    """PHONE-040."""
     house.pair()
     foreign = {"origin": "http://elsewhere.example"}
     for method, path in (("DELETE", "/pair"), ("POST", "/status"), ("GET", f"/images/{SHA}")):
@@ -312,8 +314,8 @@ def test_another_page_in_the_same_browser(house: House) -> None:
     assert house.http.options("/pair", headers=foreign).status_code == 405
 
 
-def test_a_name_of_any_length() -> None:
-    """The log shows its begin (PHONE-058)."""
+def test_long_user_name_is_truncated_in_the_log() -> None:
+    """PHONE-058."""
     effects = world().do(AuthRequested(1.0, "q", "x" * 60_000, "0" * 64)).effects
     (logged,) = [repr(effect) for effect in effects if "entry.refused" in repr(effect)]
     assert "x" * 64 in logged

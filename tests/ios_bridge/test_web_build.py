@@ -13,8 +13,7 @@ WEB = ROOT / "web" / "phone"
 MAX_BYTES = 1_000_000
 
 
-def test_the_page_is_whole_and_small() -> None:
-    """All that it refers to is there and can be served; it has no inline script or style."""
+def test_built_page_is_complete_and_within_the_size_limit() -> None:
     built = whole(FOLDER)
     assert 0 < sum(map(len, built.values())) < MAX_BYTES
     assert {Path(name).suffix for name in built} <= set(TYPES), "a file that is not served"
@@ -22,8 +21,7 @@ def test_the_page_is_whole_and_small() -> None:
     assert {icon["src"] for icon in icons} <= set(built)
 
 
-def test_what_tests_may_hold_on_to() -> None:
-    """The README names exactly the test ids that the page has."""
+def test_readme_lists_exactly_the_test_ids_of_the_page() -> None:
     source = "".join(path.read_text() for path in (WEB / "src").rglob("*.js"))
     made = set(re.findall(r'"data-testid": "([^"]+)"', source))
     digits = {f"digit-{n}" for n in range(10)}
@@ -34,7 +32,7 @@ def test_what_tests_may_hold_on_to() -> None:
     assert named | digits == read(WEB / "index.html").testids | made | digits
 
 
-def test_the_demo_is_no_test_data() -> None:
-    """The page's demo is what its tool takes from the digits that are dealt to devices."""
+def test_demo_data_matches_its_generator() -> None:
+    """The generator samples the training digits, not the test set."""
     tool = runpy.run_path(str(WEB / "tools" / "make_demo.py"))
     assert (WEB / "src" / "data" / "demo.js").read_text() == tool["source"]()

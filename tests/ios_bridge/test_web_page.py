@@ -56,8 +56,8 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
     made.server.stop()
 
 
-def test_the_page_and_its_types(host: Host) -> None:
-    """`/` is the page; each file comes as what it is, once (PHONE-043)."""
+def test_files_are_served_with_content_type_and_etag(host: Host) -> None:
+    """PHONE-043."""
     first = host.http.get("/")
     assert (first.content, first.headers["content-type"]) == (INDEX, "text/html; charset=utf-8")
     for suffix, kind in TYPES.items():
@@ -69,8 +69,8 @@ def test_the_page_and_its_types(host: Host) -> None:
     assert (again.status_code, again.content, again.headers["etag"]) == (304, b"", etag)
 
 
-def test_the_policy(host: Host) -> None:
-    """The page runs its own scripts and Wasm, and talks to its own bridge (PHONE-043)."""
+def test_content_security_policy_allows_only_the_same_origin(host: Host) -> None:
+    """PHONE-043."""
     for path in ("/", "/assets/file.js", "/nowhere"):
         policy = host.http.get(path).headers["content-security-policy"].split("; ")
         assert "default-src 'none'" in policy
@@ -90,15 +90,15 @@ def test_the_policy(host: Host) -> None:
         b"/assets/", b"/\0",
     ],
 )  # fmt: skip
-def test_nothing_beside_it(host: Host, target: bytes) -> None:
-    """Only the page's own files are there, whatever the address looks like (PHONE-043)."""
+def test_files_outside_the_web_root_are_not_served(host: Host, target: bytes) -> None:
+    """PHONE-043."""
     said = host.raw(target)
     assert said.split()[1] in {b"404", b"400"}
     assert b"secret" not in said
 
 
-def test_a_page_that_was_not_built(tmp_path: Path) -> None:
-    """The bridge says in words what lacks (PHONE-043)."""
+def test_missing_build_returns_404_with_the_build_command(tmp_path: Path) -> None:
+    """PHONE-043."""
     made = Host(tmp_path)
     made.server.start()
     with made.http:
@@ -116,8 +116,8 @@ def size_of(png: bytes) -> str:
     return f"{width}x{height}"
 
 
-def test_what_the_home_screen_needs(tmp_path: Path) -> None:
-    """Name, icons and manifest of the built page are served; no service worker is (PHONE-048)."""
+def test_manifest_and_icons_are_served_without_a_service_worker(tmp_path: Path) -> None:
+    """PHONE-048."""
     made = Host(tmp_path, FOLDER)
     made.server.start()
     with made.http as http:
