@@ -91,13 +91,10 @@ def ask(url: str) -> str:
         return str(error)
 
 
-def test_a_refused_forwarding_connection_is_told(
+def test_rejected_forwarder_login_returns_503_until_fixed(
     half_known: Mosquitto, wait_for: Callable[[str], None], passwords: Path
 ) -> None:
-    """With its user and the settings to look at, until the broker takes it (FWD-008).
-
-    Regression: it said "ok", while nothing was forwarded.
-    """
+    """Regression: the endpoint reported "ok" while nothing was forwarded (FWD-008)."""
     wait_for("503 the broker refuses the forwarding connection of user 'manager-fwd': Not author")
     passwords.write_text(user("manager") + user("manager-fwd"))
     half_known.kill()

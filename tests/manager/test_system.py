@@ -127,8 +127,8 @@ def stop_reason(client: Client, proplet: str, task: str) -> str:
     return reason
 
 
-def test_a_launch_by_a_binding_to_its_end(client: Client, manager: Manager) -> None:
-    """Launch, start, reports, output forwarded, resend (TASK-006 to TASK-022)."""
+def test_binding_launch_runs_end_to_end(client: Client, manager: Manager) -> None:
+    """TASK-006, TASK-022."""
     presence(client, "p1")
     client.publish("jobs/start", b'{"id":"j1","image":"blob:r/i","devices":["p1"],'
                    b'"options":{"rate":0.10,"n":1e2}}')  # fmt: skip
@@ -152,8 +152,10 @@ def test_a_launch_by_a_binding_to_its_end(client: Client, manager: Manager) -> N
     assert manager.stop() == 0
 
 
-def test_launch_and_answer(client: Client, manager: Manager) -> None:
-    """Accepted, accepted again, refused, each with its correlation (TASK-006, TASK-007)."""
+def test_launch_replies_carry_the_result_and_correlation_data(
+    client: Client, manager: Manager
+) -> None:
+    """TASK-006, TASK-007."""
     request = {"task_id": "t", "image": IMAGE}
     for correlation, accepted in ((b"1", True), (b"2", True), (b"3", False)):
         if not accepted:
@@ -166,8 +168,8 @@ def test_launch_and_answer(client: Client, manager: Manager) -> None:
     client.state("t", "queued")
 
 
-def test_cancel(client: Client, manager: Manager) -> None:
-    """The proplet is told and the state shows it (TASK-018)."""
+def test_cancel_sends_a_stop_and_updates_the_state(client: Client, manager: Manager) -> None:
+    """TASK-018."""
     presence(client, "p1")
     client.publish("tasks/launch", {"task_id": "t", "image": IMAGE, "proplet": "p1"})
     client.wait("proplets/p1/tasks/t/start")
@@ -176,8 +178,8 @@ def test_cancel(client: Client, manager: Manager) -> None:
     client.state("t", "cancelled")
 
 
-def test_expire(client: Client, manager: Manager) -> None:
-    """The proplet is told and the state shows it (TASK-017)."""
+def test_expiry_sends_a_stop_and_updates_the_state(client: Client, manager: Manager) -> None:
+    """TASK-017."""
     presence(client, "p1")
     request = {"task_id": "t", "image": IMAGE, "proplet": "p1", "deadline_s": 1}
     client.publish("tasks/launch", request)
@@ -186,8 +188,10 @@ def test_expire(client: Client, manager: Manager) -> None:
     assert client.state("t", "expired")["reason"] == "expired"
 
 
-def test_a_start_that_nobody_heard_comes_again(client: Client, manager: Manager) -> None:
-    """The same attempt with less time (TASK-012)."""
+def test_unaccepted_start_is_resent_with_less_remaining_time(
+    client: Client, manager: Manager
+) -> None:
+    """TASK-012."""
     client.publish("jobs/start", JOB)
     client.state("j1:p1", "queued")
     presence(client, "p1")
@@ -198,8 +202,10 @@ def test_a_start_that_nobody_heard_comes_again(client: Client, manager: Manager)
 
 
 @pytest.mark.parametrize("how", ["kill", "stop"])
-def test_a_restart_keeps_tasks(client: Client, manager: Manager, how: str) -> None:
-    """What came meanwhile is done after it; keys are remembered (TASK-007)."""
+def test_restart_keeps_tasks_and_keys_and_processes_queued_messages(
+    client: Client, manager: Manager, how: str
+) -> None:
+    """TASK-007."""
     presence(client, "p1")
     client.publish("jobs/start", JOB)
     client.wait("proplets/p1/tasks/j1:p1/start")
@@ -221,10 +227,10 @@ def test_a_restart_keeps_tasks(client: Client, manager: Manager, how: str) -> No
     assert "'j1' was already launched with different content" in shown.json["last_refusal"]
 
 
-def test_a_broker_that_forgot_everything_is_told_again(
+def test_retained_states_are_republished_after_broker_data_loss(
     client: Client, broker: Mosquitto, manager: Manager
 ) -> None:
-    """Retained states are a copy of the manager's disk (TASK-021)."""
+    """TASK-021."""
     client.publish("jobs/start", JOB)
     client.state("j1:p2", "queued")
     broker.kill()
@@ -236,8 +242,10 @@ def test_a_broker_that_forgot_everything_is_told_again(
         later.wait("workloads/state")
 
 
-def test_reload(client: Client, manager: Manager) -> None:
-    """New rules at once, a bad file refused with its line, removed rules gone (TASK-050)."""
+def test_reload_adds_and_removes_rules_and_rejects_invalid_files(
+    client: Client, manager: Manager
+) -> None:
+    """TASK-050."""
     (manager.workloads / "more.toml").write_text(
         EACH_BINDING.replace("jobs/", "works/").replace('"results"', '"works"')
     )
@@ -267,16 +275,19 @@ def test_reload(client: Client, manager: Manager) -> None:
     assert "w3" not in manager.logged()
 
 
-def test_what_cannot_be_forwarded_is_shown(client: Client, manager: Manager) -> None:
-    """On `workloads/state`, with topic and size (FWD-006, TASK-051)."""
+def test_oversized_forward_is_reported_in_the_workloads_state(
+    client: Client, manager: Manager
+) -> None:
+    """FWD-006, TASK-051."""
     topic = "jobs/j/results/p"
     client.publish(topic, bytes(4_194_304 - len(topic) - 10))
     shown = client.wait("workloads/state", lambda m: "forward_too_large" in m.json["refusals"])
     assert f"{topic} -> results" in shown.json["last_refusal"]
 
 
-def test_prefix(broker: Mosquitto, make_manager: Callable[..., Manager]) -> None:
-    """On every topic, in no payload."""
+def test_prefix_applies_to_topics_but_not_payloads(
+    broker: Mosquitto, make_manager: Callable[..., Manager]
+) -> None:
     manager = make_manager("site/a")
     manager.start()
     with Client(broker.port) as client:
@@ -290,18 +301,18 @@ def test_prefix(broker: Mosquitto, make_manager: Callable[..., Manager]) -> None
         assert b"site" not in state.payload
 
 
-def test_an_old_client_can_launch(broker: Mosquitto, client: Client, manager: Manager) -> None:
-    """MQTT 3.1.1, as `mosquitto_pub` speaks."""
+def test_mqtt_311_client_can_launch(broker: Mosquitto, client: Client, manager: Manager) -> None:
+    """`mosquitto_pub` uses MQTT 3.1.1 by default."""
     with Client(broker.port, protocol=paho.MQTTv311) as old:
         old.publish("jobs/start", JOB)
         client.state("j1:p1", "queued")
 
 
 @pytest.mark.parametrize("bad", ["x = 1\n", None])
-def test_bad_bindings_end_the_process_at_start(
+def test_invalid_bindings_exit_with_code_2_at_startup(
     make_manager: Callable[..., Manager], bad: str | None
 ) -> None:
-    """With every problem on stderr and exit code 2 (BIND-001)."""
+    """BIND-001."""
     manager = make_manager()
     if bad is None:
         (manager.workloads / "jobs.toml").unlink()
@@ -315,8 +326,8 @@ def test_bad_bindings_end_the_process_at_start(
     assert wanted in manager.logged()
 
 
-def test_credentials_of_the_two_connections() -> None:
-    """One user name for each connection (FWD-008)."""
+def test_forwarder_credentials_are_derived_unless_set_explicitly() -> None:
+    """FWD-008."""
     for given, username, password in (
         ({}, None, None),
         ({"username": "manager", "password": "s"}, "manager-fwd", "s"),
@@ -327,8 +338,7 @@ def test_credentials_of_the_two_connections() -> None:
         assert (found.password and found.password.get_secret_value()) == password
 
 
-def test_the_log_is_one_json_object_a_line(client: Client, manager: Manager) -> None:
-    """For machines, if they ask."""
+def test_json_log_has_one_object_per_line(client: Client, manager: Manager) -> None:
     client.publish("jobs/start", JOB)
     client.state("j1:p2", "queued")
     manager.stop()

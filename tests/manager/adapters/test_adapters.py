@@ -63,8 +63,7 @@ class Launches:
         self.broker.route(Publish(topic, b"x", retain=retain))
 
 
-def test_launch_topics_change() -> None:
-    """Those that are gone, also of an earlier process, are left; the others are not touched."""
+def test_applying_launch_topics_touches_only_changed_subscriptions() -> None:
     launches = Launches("a", "b")
     launches.session.subscribe("old", lambda received, _token: pytest.fail(received.topic))
     launches.under_test.apply(["b", "c"], ["old", "b"])
@@ -89,8 +88,8 @@ class Applied:
         return self._problem
 
 
-def test_the_folder_is_read_again(tmp_path: Path) -> None:
-    """The latest good bindings are applied, whatever the folder holds now (BIND-001)."""
+def test_last_valid_bindings_are_applied_after_a_failed_reload(tmp_path: Path) -> None:
+    """BIND-001."""
     launches, forwards = Applied(), Applied("not authorized")
     folder = WorkloadsFolder(BindingLayers(tmp_path), Bindings(), launches, forwards, lambda: AT)
     (tmp_path / "a.toml").write_text(EACH_BINDING)
@@ -117,8 +116,7 @@ def test_an_unacknowledged_launch_subscription_is_reported(tmp_path: Path) -> No
     assert "timed out" in str(applied.problem)
 
 
-def test_composition(tmp_path: Path) -> None:
-    """Every effect of the core has its function; bindings come before any message."""
+def test_build_wires_every_effect_and_posts_bindings_first(tmp_path: Path) -> None:
     (tmp_path / "a.toml").write_text(EACH_BINDING)
     bindings = load(tmp_path)
     launches = Launches()
@@ -155,10 +153,10 @@ def test_composition(tmp_path: Path) -> None:
     beside.stop()
 
 
-def test_main_refuses_bad_bindings(
+def test_main_exits_on_invalid_bindings_before_creating_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Before it opens anything (BIND-001)."""
+    """BIND-001."""
     (tmp_path / "a.toml").write_text("x = 1")
     monkeypatch.setenv("ROOST_WORKLOADS", str(tmp_path))
     monkeypatch.setenv("ROOST_STATE_DIR", str(tmp_path / "state"))
@@ -167,8 +165,9 @@ def test_main_refuses_bad_bindings(
     assert not (tmp_path / "state").exists()
 
 
-def test_main_serves_what_it_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The chassis gets the service's name, its settings and the parts' builder."""
+def test_main_serves_with_the_loaded_settings_and_bindings(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "a.toml").write_text(EACH_BINDING)
     monkeypatch.setenv("ROOST_WORKLOADS", str(tmp_path))
     monkeypatch.setattr(process, "build", lambda _context, settings, bindings: (settings, bindings))
@@ -178,7 +177,6 @@ def test_main_serves_what_it_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert (name, settings.workloads, bindings) == ("manager", tmp_path, load(tmp_path))
 
 
-def test_the_wall_clock_is_read_beside_the_own() -> None:
-    """Schedules learn both times at one moment."""
+def test_clock_read_returns_service_and_wall_time_together() -> None:
     clock = WallClock(lambda: AT, lambda: 7.0)
     assert clock.read(ReadClock()) == (ClockRead(AT, 7.0),)

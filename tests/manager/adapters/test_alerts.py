@@ -46,8 +46,7 @@ def speak(world: World, seconds: float, *proplets: str, **feels: Any) -> None:
             world.telemetry(each, **feels)
 
 
-def test_a_board_that_is_away_for_long_is_told_once(world: World) -> None:
-    """With since when and why; and once more when it is back."""
+def test_long_offline_device_alerts_once_and_again_on_recovery(world: World) -> None:
     world.presence("roof")
     world.presence("roof", "offline")
     world.wait(AFTER_S - 60)
@@ -70,8 +69,7 @@ def test_a_board_that_is_away_for_long_is_told_once(world: World) -> None:
     assert told(world) == ["roof has recovered"]
 
 
-def test_a_short_absence_is_no_alert(world: World) -> None:
-    """Nor is one after a start of the whole site, or of a board that was drained before."""
+def test_brief_outage_or_drained_device_raises_no_device_alert(world: World) -> None:
     world.presence("roof")
     world.presence("attic", draining=True)
     for name in ("roof", "attic"):
@@ -88,8 +86,7 @@ def test_a_short_absence_is_no_alert(world: World) -> None:
     assert told(world) == []
 
 
-def test_trouble_is_told_at_once(world: World) -> None:
-    """Such as a full disk; then that the board is offline, and that all is well."""
+def test_device_fault_alerts_immediately_and_appears_in_the_offline_alert(world: World) -> None:
     world.presence("roof")
     speak(world, 60, "roof", trouble="cannot write to /var/lib/roost")
     [alert] = world.asked
@@ -104,16 +101,14 @@ def test_trouble_is_told_at_once(world: World) -> None:
     assert told(world) == ["roof has recovered"]
 
 
-def test_what_a_board_says_that_cannot_begin_is_told_at_once(world: World) -> None:
-    """Its disk was full when it started again."""
+def test_startup_fault_of_an_offline_device_alerts_immediately(world: World) -> None:
     world.presence("roof")
     world.presence("roof", "offline")
     speak(world, 60, "roof", trouble="cannot write to /var/lib/roost", ended=True)
     assert told(world) == ["roof reports a fault"]
 
 
-def test_a_broker_that_is_away_is_told(world: World) -> None:
-    """Nobody knows then how the boards do."""
+def test_long_broker_outage_alerts_once_and_again_on_reconnect(world: World) -> None:
     world.disconnect()
     world.wait(AFTER_S - 60)
     assert told(world) == []
@@ -126,16 +121,14 @@ def test_a_broker_that_is_away_is_told(world: World) -> None:
     assert told(world) == []
 
 
-def test_two_boards_with_one_name_are_told(world: World) -> None:
-    """Nobody else would notice for weeks."""
+def test_duplicate_device_id_raises_an_alert(world: World) -> None:
     for turn in range(4):
         world.presence("cellar", boot_id=f"b{turn % 2}")
     speak(world, 60, "cellar")
     assert told(world) == ["cellar is the id of two devices"]
 
 
-def test_nobody_is_told_who_does_not_want_it() -> None:
-    """Nothing is stored for that either."""
+def test_no_alerts_are_raised_unless_configured() -> None:
     world = World()
     world.handle(Started(world.at))
     world.connect()
@@ -176,10 +169,9 @@ def page() -> Iterator[tuple[str, list[str]]]:
         thread.join()
 
 
-def test_it_comes_by_a_command_and_by_a_web_address(
+def test_alert_goes_to_command_and_webhook_without_the_broker_password(
     tmp_path: Path, page: tuple[str, list[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One line with all there is to know; what fails is tried again; no password goes along."""
     monkeypatch.setenv("ROOST_PASSWORD", "secret")
     url, texts = page
     file, pauses = tmp_path / "told", list[float]()
@@ -194,8 +186,8 @@ def test_it_comes_by_a_command_and_by_a_web_address(
     assert os.environ["ROOST_PASSWORD"] == "secret"
 
 
-def test_an_alert_outlives_the_process_but_not_for_ever() -> None:
-    """The journal has it; after a day it is given up."""
+def test_failed_alert_is_retried_until_shutdown_or_the_retry_period_ends() -> None:
+    """An interrupted alert stays in the journal for the next process."""
     with pytest.raises(InterruptedError):
         AlertSender("exit 3", None, lambda: 0.0, lambda _s: True).send(AWAY)
     now, pauses = [0.0], list[float]()

@@ -27,8 +27,7 @@ def message(number: int) -> Publish:
     return Publish("to", bytes([number]) * size, content_type=str(number))
 
 
-def test_all_comes_back_in_order_and_leaves_no_file(tmp_path: Path) -> None:
-    """Also while more comes; files are removed as soon as they were read."""
+def test_spilled_messages_return_in_order_and_leave_no_files(tmp_path: Path) -> None:
     waiting: ForwardQueue[int] = ForwardQueue(tmp_path)
     for number in range(20):
         waiting.put(message(number), number)
@@ -42,16 +41,15 @@ def test_all_comes_back_in_order_and_leaves_no_file(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_without_room_on_the_disk_it_stays_in_memory(tmp_path: Path) -> None:
-    """A full disk, or a folder that is gone, holds up no message."""
+def test_messages_stay_in_memory_if_spilling_fails(tmp_path: Path) -> None:
     waiting: ForwardQueue[int] = ForwardQueue(tmp_path / "gone")
     for number in range(10):
         waiting.put(message(number), number)
     assert [waiting.take()[0] for _ in range(10)] == [message(number) for number in range(10)]
 
 
-def test_what_is_forgotten_leaves_nothing(tmp_path: Path) -> None:
-    """Another connection begins anew: the broker sends all of it again."""
+def test_clear_empties_the_queue_and_closes_its_files(tmp_path: Path) -> None:
+    """The broker redelivers the messages on the next connection."""
     waiting: ForwardQueue[int] = ForwardQueue(tmp_path)
     for number in range(20):
         waiting.put(message(number), number)

@@ -27,10 +27,10 @@ def payloads(rng: random.Random) -> list[bytes]:
 
 
 @pytest.mark.slow
-def test_a_thousand_payloads(
+def test_thousand_payloads_arrive_intact_once_and_in_order_per_source(
     broker: Mosquitto, client: Client, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """Equal digests, in order per source, none lost, none doubled (FWD-001, FWD-004, FWD-005)."""
+    """FWD-001, FWD-004, FWD-005."""
     make_forwarder()
     rng = random.Random(2024)
     sent: dict[str, list[tuple[int, str]]] = defaultdict(list)
@@ -54,8 +54,10 @@ def test_a_thousand_payloads(
     assert len(arrived) == 1000
 
 
-def test_what_goes_along(client: Client, make_forwarder: Callable[..., Forwarder]) -> None:
-    """These properties and no others; a forged source goes (FWD-002, FWD-003)."""
+def test_only_allowed_properties_are_copied_and_forged_source_is_replaced(
+    client: Client, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """FWD-002, FWD-003."""
     make_forwarder()
     client.publish(
         "in/a/out",
@@ -76,18 +78,20 @@ def test_what_goes_along(client: Client, make_forwarder: Callable[..., Forwarder
     assert properties == {"ContentType": "application/x", "CorrelationData": b"\x00\x01"}
 
 
-def test_nothing_but_the_source_where_nothing_was(
+def test_message_without_properties_gains_only_source_topic(
     client: Client, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """Also from a sender without MQTT 5 properties (FWD-003)."""
+    """FWD-003."""
     make_forwarder()
     client.publish("in/a/out", b"x", qos=0)
     message = client.wait("all")
     assert message.properties == {"UserProperty": [("source-topic", "in/a/out")]}
 
 
-def test_retained_messages(client: Client, make_forwarder: Callable[..., Forwarder]) -> None:
-    """What the broker had kept is not forwarded; the flag is not either (FWD-007)."""
+def test_old_retained_messages_and_the_retain_flag_are_not_forwarded(
+    client: Client, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """FWD-007."""
     client.publish("in/a/out", b"old", retain=True)
     make_forwarder()
     client.publish("in/a/out", b"new", retain=True)
@@ -98,16 +102,20 @@ def test_retained_messages(client: Client, make_forwarder: Callable[..., Forward
     assert client.wait("all").payload == b"last"
 
 
-def test_fan_out_and_chains(client: Client, make_forwarder: Callable[..., Forwarder]) -> None:
-    """One source may have two destinations; a copy may be forwarded again (FWD-003)."""
+def test_rules_can_fan_out_and_chain(
+    client: Client, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """FWD-003."""
     make_forwarder(("in/+/out", "all"), ("in/+/out", "x/1"), ("x/+", "all"))
     client.publish("in/a/out", b"x")
     sources = sorted(client.wait("all").user[-1][1] for _ in range(2))
     assert sources == ["in/a/out", "x/1"]
 
 
-def test_prefix(broker: Mosquitto, make_forwarder: Callable[..., Forwarder]) -> None:
-    """The source is told without it (FWD-003, WIRE-006)."""
+def test_source_topic_omits_the_topic_prefix(
+    broker: Mosquitto, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """FWD-003, WIRE-006."""
     make_forwarder(prefix="site/a/")
     with Client(broker.port) as client:
         client.subscribe("#")
@@ -118,13 +126,10 @@ def test_prefix(broker: Mosquitto, make_forwarder: Callable[..., Forwarder]) -> 
         assert message.user == [("source-topic", "in/a/out")]
 
 
-def test_too_large_once_forwarded(
+def test_copy_above_the_broker_limit_is_dropped_and_reported(
     client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """The source fits the broker's 4 MiB and the copy does not: dropped, reported, not tried.
-
-    (FWD-006)
-    """
+    """FWD-006."""
     make_forwarder(("i/+", "all"))
     limit = 4_194_304
     overhead = 1 + 4 + 2 + len("i/a") + 2 + 1
@@ -137,18 +142,19 @@ def test_too_large_once_forwarded(
     assert f"the broker allows {limit}" in why
 
 
-def test_as_large_as_fits(client: Client, make_forwarder: Callable[..., Forwarder]) -> None:
-    """The limit is exact (FWD-006)."""
+def test_copy_exactly_at_the_broker_limit_is_forwarded(
+    client: Client, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """FWD-006."""
     make_forwarder(("i/+", "all"))
     copy = 1 + 4 + 2 + len("all") + 2 + 1 + 5 + len("source-topic") + len("i/a")
     client.publish("i/a", bytes(4_194_304 - copy))
     assert len(client.wait("all").payload) == 4_194_304 - copy
 
 
-def test_rules_that_change(
+def test_changed_rules_update_the_subscriptions(
     client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """A reload subscribes and unsubscribes without losing the connection."""
     forwarder = make_forwarder()
     assert forwarder.apply([("new/+", "all")]) is None
     client.publish("in/a/out", b"no longer")
@@ -160,10 +166,10 @@ def test_rules_that_change(
     assert drops.heard == []
 
 
-def test_what_came_meanwhile_is_forwarded_later(
+def test_messages_sent_during_downtime_are_forwarded_in_order(
     client: Client, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """The broker keeps it, in order (FWD-004, FWD-005)."""
+    """FWD-004, FWD-005."""
     make_forwarder().stop()
     for number in range(50):
         client.publish("in/a/out", str(number).encode())
@@ -172,7 +178,7 @@ def test_what_came_meanwhile_is_forwarded_later(
     assert [int(message.payload) for message in arrived] == list(range(50))
 
 
-def test_filters_of_an_earlier_process_are_left(
+def test_filters_of_an_earlier_process_are_unsubscribed(
     client: Client, make_forwarder: Callable[..., Forwarder]
 ) -> None:
     """An older, wider filter in the session would make the broker deliver two copies."""

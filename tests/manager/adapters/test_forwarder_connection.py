@@ -29,8 +29,10 @@ def session_to(url: str, fatal: Callable[[str], None]) -> Session:
     return session
 
 
-def test_it_comes_back(broker: Mosquitto, make_forwarder: Callable[..., Forwarder]) -> None:
-    """A broker that was killed forgot everything: the filters are subscribed again (WIRE-017)."""
+def test_forwarder_resubscribes_after_a_broker_restart(
+    broker: Mosquitto, make_forwarder: Callable[..., Forwarder]
+) -> None:
+    """WIRE-017."""
     forwarder = make_forwarder()
     for _ in range(2):
         broker.kill()
@@ -67,10 +69,10 @@ def strict_broker(
     return make_broker()
 
 
-def test_a_copy_that_the_broker_refuses(
+def test_copy_rejected_by_the_broker_is_dropped_and_reported(
     strict_broker: Mosquitto, drops: Drops, make_forwarder: Callable[..., Forwarder]
 ) -> None:
-    """It is dropped and told (FWD-006)."""
+    """FWD-006."""
     make_forwarder(("in/+/out", "forbidden"), ("in/last", "all"), port=strict_broker.port)
     with Client(strict_broker.port) as client:
         client.subscribe("all")
@@ -82,10 +84,10 @@ def test_a_copy_that_the_broker_refuses(
     assert why == "in/a/out -> forbidden: the broker refused it: Not authorized"
 
 
-def test_one_that_fails_does_not_come_again(
+def test_message_that_causes_an_exception_is_dropped_and_reported(
     client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder], monkeypatch: Any
 ) -> None:
-    """It is dropped and told (FWD-006)."""
+    """FWD-006."""
     forwarder = make_forwarder()
     plan = forwarder._plan
 
@@ -102,8 +104,7 @@ def test_one_that_fails_does_not_come_again(
     assert drops.wait(1) == [("forward_failed", "RuntimeError('boom')")]
 
 
-def test_no_broker_yet(broker: Mosquitto, drops: Drops) -> None:
-    """It waits for a broker that starts later."""
+def test_forwarder_connects_to_a_broker_that_starts_later(broker: Mosquitto, drops: Drops) -> None:
     broker.kill()
     session = session_to(broker.url, pytest.fail)
     forwarder = Forwarder(session, drops)
@@ -115,8 +116,11 @@ def test_no_broker_yet(broker: Mosquitto, drops: Drops) -> None:
     forwarder.stop()
 
 
-def test_a_session_taken_over_ends_the_process() -> None:
-    """By the reason code of MQTT 5; mosquitto 2.0.11 hangs up without one (WIRE-018, FWD-008)."""
+def test_session_taken_over_reason_code_is_fatal() -> None:
+    """Mosquitto 2.0.11 does not send this code, so the test uses a fake broker.
+
+    WIRE-018, FWD-008.
+    """
     heard: queue.SimpleQueue[str] = queue.SimpleQueue()
     with socket.create_server(("127.0.0.1", 0)) as server:
         session = session_to(f"mqtt://127.0.0.1:{server.getsockname()[1]}", heard.put)
@@ -131,8 +135,10 @@ def test_a_session_taken_over_ends_the_process() -> None:
     assert why.startswith("another process connected with this client id, 'manager-fwd'")
 
 
-def test_two_that_take_turns_end_the_process(broker: Mosquitto, drops: Drops) -> None:
-    """Mosquitto 2.0 says nothing: connections that never last mean the same."""
+def test_repeated_displacement_by_a_duplicate_client_id_is_fatal(
+    broker: Mosquitto, drops: Drops
+) -> None:
+    """Mosquitto 2.0 sends no reason code, so short connections are the only sign."""
     heard: list[str] = []
     ended = threading.Event()
 

@@ -90,10 +90,10 @@ def house(tmp_path: Path) -> Iterator[House]:
     house.store.close()
 
 
-def test_a_launching_message_is_acknowledged_after_its_commit(
+def test_launch_message_is_not_acknowledged_if_the_commit_fails(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """If the commit fails the broker keeps it (WIRE-016)."""
+    """WIRE-016."""
     house.launch()
     put = house.store.put
 
@@ -108,21 +108,18 @@ def test_a_launching_message_is_acknowledged_after_its_commit(
     assert house.unacknowledged() == ["jobs/start"]
 
 
-def test_a_launching_message_is_acknowledged_once_it_is_launched(house: House) -> None:
-    """It need not come again (WIRE-016)."""
+def test_launch_message_is_acknowledged_once_its_task_is_stored(house: House) -> None:
+    """WIRE-016."""
     house.launch()
     house.run()
     assert house.unacknowledged() == []
     assert ("task", "j1:p1") in dict(house.store.load_states())
 
 
-def test_a_launching_message_that_makes_the_core_raise_never_loops(
+def test_launch_message_that_raises_is_dead_lettered_and_acknowledged(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is set aside and acknowledged; unacknowledged, it would hold up all after it (WIRE-030).
-
-    Regression: the core itself asked for the acknowledgement, so one that raised never did.
-    """
+    """Regression: it stayed unacknowledged and blocked later messages (WIRE-030)."""
 
     def planted(changes: Any, order: Any) -> None:
         if order.topic == "jobs/start":

@@ -10,8 +10,8 @@ from roost.manager.core.states import KNOWN_PROPLET, STORED_KINDS, KnownProplet
 from roost.protocol.task.presence import Presence, PresenceStatus
 
 
-def test_who_is_away_is_told_with_for_how_long(tmp_path: Path) -> None:
-    """A phone that sleeps is not away, and of one that was away before all that nobody knows."""
+def test_gauges_report_online_status_and_offline_duration(tmp_path: Path) -> None:
+    """A sleeping phone is not offline, and an unknown duration is omitted."""
     state = tmp_path / "state.sqlite"
     assert read_proplet_gauges(SqliteReader(state), lambda: 0.0) == {}
     store = Store(state, STORED_KINDS, ())

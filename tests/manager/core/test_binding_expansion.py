@@ -75,8 +75,8 @@ def each(**changes: Any) -> Expansion:
     return expanded(bindings_of(EACH_BINDING).launches[0], json.dumps(message).encode())
 
 
-def test_one_task() -> None:
-    """Every text of the task is a template (BIND-012, BIND-013, BIND-017, BIND-022)."""
+def test_templates_are_rendered_in_every_task_field() -> None:
+    """BIND-012, BIND-013, BIND-017, BIND-022."""
     expansion = one()
     (request,) = expansion.requests
     assert expansion.key == request.task_id == "r1-7"
@@ -90,8 +90,8 @@ def test_one_task() -> None:
     assert request.outputs[0].topic == "out/r1"
 
 
-def test_a_task_for_each_element() -> None:
-    """Its id is key and element (BIND-013)."""
+def test_for_each_creates_a_task_per_element() -> None:
+    """BIND-013."""
     expansion = each()
     assert expansion.key == "r1"
     assert [request.task_id for request in expansion.requests] == ["r1:a", "r1:b"]
@@ -130,8 +130,10 @@ def test_a_task_for_each_element() -> None:
         ("time", -1, "launch_task", "field 'deadline_s'"),
     ],
 )
-def test_refused(field: str, value: Any, name: str, why: str) -> None:
-    """With field and line; nothing is launched (BIND-012, BIND-014, BIND-016)."""
+def test_invalid_message_is_rejected_with_field_and_line(
+    field: str, value: Any, name: str, why: str
+) -> None:
+    """BIND-012, BIND-014, BIND-016."""
     with pytest.raises(RejectedError) as caught:
         each(**{field: value})
     assert caught.value.refusal.name == name
@@ -139,48 +141,47 @@ def test_refused(field: str, value: Any, name: str, why: str) -> None:
 
 
 @pytest.mark.parametrize("topic", ["tasks/launch", "proplets/p/x", "workloads/reload", "$SYS/x"])
-def test_an_output_cannot_give_orders(topic: str) -> None:
-    """Not even by the message (TASK-004)."""
+def test_output_to_a_reserved_topic_is_rejected(topic: str) -> None:
+    """TASK-004."""
     with pytest.raises(RejectedError, match="reserved for Roost"):
         one(to=topic)
 
 
 @pytest.mark.parametrize("topic", ["a/+", "a/#", ""])
-def test_an_output_goes_to_one_topic(topic: str) -> None:
-    """No wildcard, whatever the message says."""
+def test_wildcard_or_empty_output_topic_is_rejected(topic: str) -> None:
     with pytest.raises(RejectedError, match=r"outputs\.0\.topic"):
         one(to=topic)
 
 
-def test_a_derived_id_may_be_a_key() -> None:
-    """Experiments have such ids (BIND-012)."""
+def test_key_may_contain_a_colon() -> None:
+    """IDs derived from an experiment contain a colon (BIND-012)."""
     assert [r.task_id for r in each(id="exp:1").requests] == ["exp:1:a", "exp:1:b"]
 
 
-def test_fields_may_be_nested() -> None:
-    """`a.b` is field b of object a (BIND-020)."""
+def test_dotted_placeholder_reads_a_nested_field() -> None:
+    """BIND-020."""
     text = ONE_BINDING.replace('key = "{id}-{n}"', 'key = "{job.id}"')
     payload = json.dumps({**MESSAGE, "job": {"id": "j7"}}).encode()
     assert expanded(bindings_of(text).launches[0], payload).key == "j7"
 
 
-def test_all_tasks_together_are_bounded() -> None:
-    """64 MiB (BIND-015)."""
+def test_expansion_above_the_total_size_limit_is_rejected() -> None:
+    """BIND-015."""
     devices = [f"d{i}" for i in range(1000)]
     with pytest.raises(RejectedError) as caught:
         each(devices=devices, options="x" * 100_000)
     assert caught.value.refusal.name == "too_large"
 
 
-def test_bytes_count_and_not_characters() -> None:
-    """A letter may have four bytes (BIND-015)."""
+def test_size_limit_counts_bytes_not_characters() -> None:
+    """BIND-015."""
     devices = [f"d{i}" for i in range(90)]
     with pytest.raises(RejectedError, match="together exceed"):
         each(devices=devices, options="🪺" * 200_000)
 
 
-def test_inputs_count_too() -> None:
-    """Text and base64 (BIND-015)."""
+def test_size_limit_includes_text_and_base64_inputs() -> None:
+    """BIND-015."""
     text = EACH_BINDING.replace(
         "[[launch.task.outputs]]",
         '[[launch.task.inputs]]\nname = "t"\ntext = "{options}"\n'
@@ -200,8 +201,7 @@ def test_inputs_count_too() -> None:
         ("0x10", None), ("nan", None), ("1_000", None), ("true", None), ("9" * 40, None),
     ],
 )  # fmt: skip
-def test_number(text: str, value: float | None) -> None:
-    """JSON's numbers and nothing else."""
+def test_parse_number_accepts_only_json_numbers(text: str, value: float | None) -> None:
     assert parse_number(text) == value
     assert type(parse_number(text)) is type(value)
 
@@ -228,8 +228,8 @@ only_if = { kind = "short" }
 @pytest.mark.parametrize(
     ("more", "files"), [("", ["a"]), (', "kind": "short"', ["a", "b"]), (', "kind": "both"', [])]
 )
-def test_an_output_may_depend_on_a_field(more: str, files: list[str]) -> None:
-    """Of the message, or its default (BIND-018)."""
+def test_conditional_output_depends_on_a_field_or_its_default(more: str, files: list[str]) -> None:
+    """BIND-018."""
     (rule,) = bindings_of(CHOICE).launches
     message = read_launch_message(rule, f'{{"id": "j"{more}}}'.encode())
     (request,) = expand_launch_message(rule, message)
@@ -237,8 +237,8 @@ def test_an_output_may_depend_on_a_field(more: str, files: list[str]) -> None:
 
 
 @pytest.mark.parametrize("wrong", ['only_if = "short"', "unless = { kind = 3 }"])
-def test_a_condition_compares_a_field_with_a_text(wrong: str) -> None:
-    """Anything else is named with its line (BIND-018)."""
+def test_malformed_condition_is_reported_with_its_line(wrong: str) -> None:
+    """BIND-018."""
     with pytest.raises(InvalidBindingsError, match=r"0\.toml:16"):
         bindings_of(CHOICE.replace('only_if = { kind = "short" }', wrong))
 
@@ -256,7 +256,7 @@ reason = "too slow there"
     + [("cellar", unset, False) for unset in (None, False, 0, 0.0, "", [], {})],
 )
 def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejected):
-    """No task is launched for them (BIND-019)."""
+    """BIND-019."""
     (rule,) = bindings_of(ONE_BINDING + REJECT).launches
     payload = json.dumps({**MESSAGE, "zone": zone, "options": {"fast": fast}}).encode()
     if is_rejected:

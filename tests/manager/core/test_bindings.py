@@ -34,8 +34,7 @@ def forward(source: str, to: str) -> str:
     return f'[[forward]]\nfrom = "{source}"\nto = "{to}"\n'
 
 
-def test_shape_names_every_field_of_a_task_request() -> None:
-    """A field that the request gains must be thought of here."""
+def test_task_schema_covers_every_request_field() -> None:
     assert TASK_SCHEMA.keys() == TaskRequest.model_fields.keys() - {"v", "task_id", "requested_by"}
     assert TASK_SCHEMA["limits"].keys() == Limits.model_fields.keys()
     assert TASK_SCHEMA["health"].keys() == HealthCheck.model_fields.keys()
@@ -44,8 +43,7 @@ def test_shape_names_every_field_of_a_task_request() -> None:
     assert TASK_SCHEMA["outputs"][0].keys() == TaskOutput.model_fields.keys()
 
 
-def test_what_is_read() -> None:
-    """Rules, defaults, templates with their lines, and the file's digest."""
+def test_parsed_bindings_have_rules_defaults_locations_and_digest() -> None:
     bindings = bindings_of(EACH_BINDING)
     (launch,), (rule,) = bindings.launches, bindings.forwards
     assert (launch.topic, launch.for_each, launch.where) == ("jobs/start", "devices", "0.toml:1")
@@ -60,16 +58,14 @@ def test_what_is_read() -> None:
     assert bindings.files[0].sha256 == sha256(EACH_BINDING.encode()).hexdigest()
 
 
-def test_launch_of() -> None:
-    """At most one rule obeys a topic."""
+def test_find_launch_rule_matches_by_topic_filter() -> None:
     bindings = bindings_of(MINIMAL.replace("a/b", "a/+/c"))
     assert bindings.find_launch_rule("a/x/c") is bindings.launches[0]
     assert bindings.find_launch_rule("a/x") is None
     assert Bindings().find_launch_rule("a") is None
 
 
-def test_numbers_need_no_quotes() -> None:
-    """Limits and deadlines may be written as TOML numbers."""
+def test_limits_and_deadlines_accept_toml_numbers() -> None:
     text = MINIMAL + "deadline_s = 1.5\nlimits = { memory_mb = 64, wall_s = '{w}' }\n"
     task = bindings_of(text).launches[0].task
     deadline = task.get("deadline_s")
@@ -77,8 +73,7 @@ def test_numbers_need_no_quotes() -> None:
     assert (deadline.number, deadline.template.parts) == (True, ("1.5",))
 
 
-def test_nested_defaults() -> None:
-    """A default's name may be dotted, as a field's."""
+def test_default_names_may_be_dotted() -> None:
     text = MINIMAL.replace("[launch.task]", '[launch.defaults]\na = "1"\nb.c = "2"\n[launch.task]')
     assert bindings_of(text).launches[0].defaults == (("a", "1"), ("b.c", "2"))
 
@@ -124,8 +119,8 @@ def test_nested_defaults() -> None:
          ["0.toml:4: 'defaults' must be a table of strings"]),
     ],
 )  # fmt: skip
-def test_malformed_files(text: str, problems: list[str]) -> None:
-    """Each problem with file and line (BIND-001, BIND-002, BIND-023)."""
+def test_malformed_file_reports_each_error_with_its_line(text: str, problems: list[str]) -> None:
+    """BIND-001, BIND-002, BIND-023."""
     found = problems_of(text)
     assert len(found) == len(problems)
     for line, begin in zip(found, problems, strict=True):
@@ -133,8 +128,8 @@ def test_malformed_files(text: str, problems: list[str]) -> None:
 
 
 @pytest.mark.parametrize("kind", ["schedule", "service"])
-def test_a_misspelt_field_of_a_task_without_templates(kind: str) -> None:
-    """Regression: `deadline` was passed over, and the task had its 300 seconds (BIND-002)."""
+def test_unknown_task_key_in_a_schedule_or_service_is_rejected(kind: str) -> None:
+    """Regression: `deadline` was ignored, so the task got the default 300 s (BIND-002)."""
     cron = 'cron = "@daily"\n' if kind == "schedule" else ""
     text = f"""[[{kind}]]
 name = "x"
@@ -156,8 +151,8 @@ inputs = [{{ name = "a", text = "b" }}]
     assert "unknown key 'file'; known: name, topic" in others
 
 
-def test_not_utf8() -> None:
-    """The line is told although the text cannot be read (BIND-001)."""
+def test_non_utf8_file_is_rejected_with_the_line_number() -> None:
+    """BIND-001."""
     with pytest.raises(InvalidBindingsError) as caught:
         read_binding("x.toml", b"a = 1\n# \xff")
     assert [str(problem) for problem in caught.value.problems] == [
@@ -184,8 +179,8 @@ def test_not_utf8() -> None:
         ("+/+/state", "is reserved for Roost"),
     ],
 )
-def test_launch_topics(topic: str, why: str) -> None:
-    """Neither control topics nor what MQTT or a launch forbids (BIND-011, WIRE-062)."""
+def test_invalid_or_reserved_launch_topic_is_rejected(topic: str, why: str) -> None:
+    """BIND-011, WIRE-062."""
     found = problems_of(MINIMAL.replace("a/b", topic))
     assert all(line.startswith("0.toml:1: launch topic ") for line in found)
     assert any(why in line for line in found)
@@ -218,15 +213,17 @@ def test_launch_topics(topic: str, why: str) -> None:
          "0.toml:6: task.outputs.0.topic: String should have at least 1 character"),
     ],
 )  # fmt: skip
-def test_tasks_that_no_message_could_make_right(old: str, new: str, problem: str) -> None:
-    """They are refused at once, by line (BIND-012, BIND-013, BIND-023)."""
+def test_statically_invalid_task_template_is_rejected_on_load(
+    old: str, new: str, problem: str
+) -> None:
+    """BIND-012, BIND-013, BIND-023."""
     found = problems_of(MINIMAL.replace(old, new))
     assert len(found) == 1
     assert found[0].startswith(problem)
 
 
-def test_what_a_message_may_still_make_right() -> None:
-    """A text with fields is judged only once they are filled (BIND-016)."""
+def test_fields_with_placeholders_are_not_validated_on_load() -> None:
+    """BIND-016."""
     text = MINIMAL.replace('"oci://h/n:t"', '"{image}"') + (
         'proplet = "{p}"\ndeadline_s = "{d}"\nmounts = ["{m}?"]\nselector = { "a" = "{b}" }\n'
         'outputs = [{ file = "{f}", topic = "{t}" }]\ninputs = [{ name = "{n}", blob = "{b}" }]\n'
@@ -252,15 +249,15 @@ def test_what_a_message_may_still_make_right() -> None:
         ("a/+/c", "a/b/c", "this forward creates a loop"),
     ],
 )
-def test_forwards(source: str, to: str, why: str) -> None:
-    """One destination, no control topic, nothing that feeds itself (FWD-009, FWD-010)."""
+def test_invalid_forward_rule_is_rejected(source: str, to: str, why: str) -> None:
+    """FWD-009, FWD-010."""
     found = problems_of(forward(source, to))
     assert found[0].startswith("0.toml:1: ")
     assert why in found[0]
 
 
-def test_forwards_that_feed_each_other() -> None:
-    """The whole way round is named (FWD-010)."""
+def test_forward_loop_is_rejected_with_the_full_cycle() -> None:
+    """FWD-010."""
     chain = forward("a/+", "b/1") + forward("b/+", "c/1") + forward("c/+", "a/1")
     assert problems_of(chain) == [
         "0.toml:1: this forward creates a loop: a/+ -> b/1; b/+ -> c/1; c/+ -> a/1",
@@ -270,13 +267,13 @@ def test_forwards_that_feed_each_other() -> None:
     assert len(bindings_of(forward("a/+", "b/1") + forward("b/+", "c/1")).forwards) == 2
 
 
-def test_a_loop_beside_a_chain_is_found_and_the_chain_is_not_blamed() -> None:
-    """Only the rules on the loop are named (FWD-010)."""
+def test_only_rules_inside_a_loop_are_reported() -> None:
+    """FWD-010."""
     text = forward("a", "b") + forward("b", "c") + forward("c", "b")
     assert [line.split(":")[1] for line in problems_of(text)] == ["4", "7"]
 
 
-def test_forwards_that_overlap() -> None:
+def test_overlapping_or_duplicate_forwards_are_rejected() -> None:
     """A broker would deliver two copies (FWD-010)."""
     (found,) = problems_of(forward("a/+", "x"), forward("a/b", "y"))
     assert found.startswith("1.toml:1: forward from 'a/b' overlaps 'a/+' (0.toml:1)")
@@ -285,20 +282,20 @@ def test_forwards_that_overlap() -> None:
     assert len(bindings_of(forward("a/+", "x"), forward("a/+", "y")).forwards) == 2
 
 
-def test_launch_topics_that_overlap() -> None:
-    """One message may obey one rule only (BIND-011)."""
+def test_overlapping_launch_topics_are_rejected() -> None:
+    """BIND-011."""
     (found,) = problems_of(MINIMAL, MINIMAL.replace("a/b", "a/+"))
     assert found.startswith("1.toml:1: launch topic 'a/+' overlaps 'a/b' (0.toml:1)")
     assert len(bindings_of(MINIMAL, MINIMAL.replace("a/b", "a/c")).launches) == 2
 
 
 def test_a_topic_may_launch_and_be_forwarded() -> None:
-    """The two have connections of their own, so neither gets two copies."""
+    """Launches and forwards use separate connections, so neither gets duplicates."""
     assert bindings_of(MINIMAL + forward("a/b", "x")).forwards
 
 
-def test_folder(tmp_path: Path) -> None:
-    """All TOML files are one set (BIND-001)."""
+def test_all_toml_files_in_the_folder_are_loaded(tmp_path: Path) -> None:
+    """BIND-001."""
     (tmp_path / "b.toml").write_text(forward("a/+", "x"))
     (tmp_path / "a.toml").write_text(MINIMAL)
     (tmp_path / "notes.txt").write_text("not a binding")
@@ -306,8 +303,8 @@ def test_folder(tmp_path: Path) -> None:
     assert check(tmp_path) == ()
 
 
-def test_folder_with_problems_names_them_all(tmp_path: Path) -> None:
-    """One bad file refuses the set (BIND-001)."""
+def test_check_reports_errors_from_every_file(tmp_path: Path) -> None:
+    """BIND-001."""
     (tmp_path / "a.toml").write_text("x = 1\n" + MINIMAL)
     (tmp_path / "b.toml").write_text(forward("a/+", "a/b"))
     (tmp_path / "c.toml").mkdir()
@@ -320,14 +317,12 @@ def test_folder_with_problems_names_them_all(tmp_path: Path) -> None:
     ]
 
 
-def test_folder_that_is_not_there(tmp_path: Path) -> None:
-    """The message says what to do."""
+def test_missing_folder_error_suggests_a_fix(tmp_path: Path) -> None:
     (problem,) = check(tmp_path / "none")
     assert "does not exist; create it, or set ROOST_WORKLOADS" in str(problem)
 
 
-def test_the_bindings_that_are_shipped() -> None:
-    """They are taken as they are."""
+def test_bundled_workloads_load() -> None:
     folder = Path(__file__).parents[3] / "workloads"
     names = {binding.file for binding in load(folder).files}
     assert {"federated-learning.toml", "word-count.toml", "sensor-summary.toml"} <= names
@@ -347,7 +342,7 @@ AGAIN = '\n[[schedule]]\nname = "n"\ncron = "@daily"\ntask.image = "program:x"'
          "0.toml:6: schedule 'n' is already defined at 0.toml:1"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_with_a_schedule(old: str, new: str, problem: str) -> None:
-    """Each with its line (BIND-001, BIND-030)."""
+def test_invalid_schedule_is_reported_with_its_line(old: str, new: str, problem: str) -> None:
+    """BIND-001, BIND-030."""
     text = '[[schedule]]\nname = "n"\ncron = "0 3 * * *"\n[schedule.task]\nimage = "program:x"\n'
     assert any(problem in each for each in problems_of(text.replace(old, new)))

@@ -4,8 +4,7 @@ from roost.chassis.runner.states import EntityStates
 from roost.manager.core.changes import ManagerChanges
 
 
-def test_what_was_put_or_deleted_is_seen_at_once() -> None:
-    """One by one and all together, in the order in which they came."""
+def test_reads_see_pending_puts_and_deletes() -> None:
     states = EntityStates()
     for id_ in ("kept", "changed", "deleted"):
         states.put(("kind", id_), 1)

@@ -123,7 +123,7 @@ def test_a_group_omits_proplets_that_cannot_run_it(world: World, proplets: objec
     assert world.state("g")["tally"]["proplets"] == 1
 
 
-def test_a_group_that_names_its_proplets_fails_on_the_old_ones(world: World) -> None:
+def test_component_in_an_explicit_group_fails_on_incapable_proplets(world: World) -> None:
     """TASK-114."""
     world.presence("new", runtimes=NEW)
     world.launch("g", image=BLOB, proplets=["old", "new"])

@@ -44,8 +44,10 @@ def states(world: World, *tasks: str) -> list[str]:
         ("ended", "dispatched", "dispatched"),
     ],
 )
-def test_by_how_the_others_ended(world: World, run_if: str, succeeded: str, failed: str) -> None:
-    """A task runs after others on success, on failure or in any case (TASK-130)."""
+def test_run_if_decides_by_the_outcome_of_dependencies(
+    world: World, run_if: str, succeeded: str, failed: str
+) -> None:
+    """TASK-130."""
     for last, wanted in (("succeeded", succeeded), ("failed", failed)):
         first, second, follower = (f"{name}-{last}" for name in ("a", "b", "c"))
         world.launch(first)
@@ -59,8 +61,8 @@ def test_by_how_the_others_ended(world: World, run_if: str, succeeded: str, fail
         assert states(world, follower) == [wanted]
 
 
-def test_what_cannot_run_says_why_and_tells_others(world: World) -> None:
-    """A chain ends with its first link, but what runs after failures runs (TASK-131)."""
+def test_failure_cancels_dependents_transitively_and_runs_failure_handlers(world: World) -> None:
+    """TASK-131."""
     world.launch("a")
     world.launch("b", after=["a"])
     world.launch("c", after=["b"])
@@ -73,8 +75,8 @@ def test_what_cannot_run_says_why_and_tells_others(world: World) -> None:
     assert not world.all("followers")
 
 
-def test_after_tasks_that_have_ended(world: World) -> None:
-    """It makes no difference when they did (TASK-130)."""
+def test_already_finished_dependency_is_evaluated_at_launch(world: World) -> None:
+    """TASK-130."""
     world.launch("a")
     end(world, "a")
     world.launch("b", after=["a"])
@@ -86,8 +88,8 @@ def test_after_tasks_that_have_ended(world: World) -> None:
     ("after", "why"),
     [(["a", "x"], "'c' depends on unknown task 'x'"), (["c"], "cannot depend on itself")],
 )
-def test_the_unknown_is_refused(world: World, after: list[str], why: str) -> None:
-    """A task waits only for those that were launched before it, so never in a circle (TASK-132)."""
+def test_unknown_or_self_dependency_is_rejected(world: World, after: list[str], why: str) -> None:
+    """Dependencies must already exist, which rules out cycles (TASK-132)."""
     world.launch("a")
     world.launch("c", after=after)
     world.wait(1)
@@ -95,8 +97,8 @@ def test_the_unknown_is_refused(world: World, after: list[str], why: str) -> Non
     assert "tasks/c/state" not in world.retained
 
 
-def test_its_time_counts_from_the_end_of_the_wait(world: World) -> None:
-    """A task does not expire while it waits for a long one (TASK-133)."""
+def test_deadline_starts_when_dependencies_finish(world: World) -> None:
+    """TASK-133."""
     world.launch("a", deadline_s=5000.0)
     world.launch("b", after=["a"], deadline_s=10.0)
     for _ in range(40):
@@ -108,8 +110,8 @@ def test_its_time_counts_from_the_end_of_the_wait(world: World) -> None:
     assert states(world, "b") == ["expired"]
 
 
-def test_cancelling_a_waiting_task(world: World) -> None:
-    """It ends at once, and stays so when the others end (TASK-018)."""
+def test_cancelled_task_stays_cancelled_when_its_dependency_finishes(world: World) -> None:
+    """TASK-018."""
     world.launch("a")
     world.launch("b", after=["a"])
     world.receive("tasks/b/cancel")
@@ -117,8 +119,8 @@ def test_cancelling_a_waiting_task(world: World) -> None:
     assert states(world, "b") == ["cancelled"]
 
 
-def test_a_manager_that_is_killed_meanwhile(world: World) -> None:
-    """The next one goes on waiting; then the reference of an image is looked up (TASK-130)."""
+def test_waiting_task_survives_restart_and_resolves_its_image_afterwards(world: World) -> None:
+    """TASK-130."""
     world.launch("a")
     world.launch("b", after=["a"], image="oci://registry.test/guest:1")
     assert world.asked == []
@@ -130,8 +132,8 @@ def test_a_manager_that_is_killed_meanwhile(world: World) -> None:
     assert world.state("b")["state"] == "queued"
 
 
-def test_by_a_binding(world: World) -> None:
-    """A binding says after which tasks its own run; a rerun waits for none (TASK-130, TASK-096)."""
+def test_binding_can_set_dependencies_and_a_rerun_ignores_them(world: World) -> None:
+    """TASK-130, TASK-096."""
     order: dict[str, Any] = {"id": "r1", "image": IMAGE, "after": "a"}
     world.launch("a")
     world.receive("reports/start", order)

@@ -8,8 +8,8 @@ from roost.chassis.core import TimerFired
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world, starts, stops
 
 
-def test_a_pinned_task_goes_to_its_proplet_at_once(world: World) -> None:
-    """Its start says what to run and how long (TASK-001, TASK-012)."""
+def test_pinned_task_is_dispatched_immediately(world: World) -> None:
+    """TASK-001, TASK-012."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=100, env={"A": "b"})
     (order,) = world.take("/start")
@@ -21,8 +21,8 @@ def test_a_pinned_task_goes_to_its_proplet_at_once(world: World) -> None:
     assert world.state("t")["state"] == "dispatched"
 
 
-def test_a_pinned_task_waits_for_its_proplet(world: World) -> None:
-    """Being away is no failure; its time runs from the launch (TASK-002, TASK-015)."""
+def test_pinned_task_waits_for_its_proplet_while_its_deadline_runs(world: World) -> None:
+    """TASK-002, TASK-015."""
     world.presence("other")
     world.launch("t", proplet="p", deadline_s=100)
     state = world.state("t")
@@ -36,8 +36,8 @@ def test_a_pinned_task_waits_for_its_proplet(world: World) -> None:
     assert world.state("t")["durations"]["queued_s"] == 40
 
 
-def test_a_deadline_may_come_before_anything_else(world: World) -> None:
-    """A deadline shorter than the first repetition has its timer too (TASK-017)."""
+def test_deadline_shorter_than_the_resend_interval_expires_on_time(world: World) -> None:
+    """TASK-017."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=1)
     world.report("p", "t", 1, "running")
@@ -47,7 +47,7 @@ def test_a_deadline_may_come_before_anything_else(world: World) -> None:
 
 
 def test_a_pinned_task_expires_without_its_proplet(world: World) -> None:
-    """At its deadline, with a message that names it (TASK-015, TASK-017)."""
+    """TASK-015, TASK-017."""
     world.launch("t", proplet="p", deadline_s=100)
     world.wait(99)
     assert world.state("t")["state"] == "queued"
@@ -59,8 +59,8 @@ def test_a_pinned_task_expires_without_its_proplet(world: World) -> None:
     assert not world.timers.keys() - {"known", "prune"}
 
 
-def test_a_retained_presence_is_reason_enough_to_try(world: World) -> None:
-    """For a pinned task, not for one that looks for a proplet (TASK-025)."""
+def test_retained_presence_suffices_only_for_pinned_tasks(world: World) -> None:
+    """TASK-025."""
     world.presence("p", retain=True)
     world.launch("t", proplet="p")
     world.launch("s")
@@ -69,8 +69,8 @@ def test_a_retained_presence_is_reason_enough_to_try(world: World) -> None:
 
 
 @pytest.mark.parametrize("status", ["offline", "asleep"])
-def test_a_proplet_that_says_it_is_away_is_not_tried(world: World, status: str) -> None:
-    """Retained or not, offline and asleep mean not now (TASK-025)."""
+def test_offline_or_sleeping_proplet_gets_no_start(world: World, status: str) -> None:
+    """TASK-025."""
     for retain in (True, False):
         world.presence("p", status, retain=retain)
         world.launch(f"t{retain}", proplet="p")
@@ -78,16 +78,15 @@ def test_a_proplet_that_says_it_is_away_is_not_tried(world: World, status: str) 
         assert world.state(f"t{retain}")["message"] == "proplet 'p' is not online"
 
 
-def test_a_retained_presence_does_not_undo_what_was_heard(world: World) -> None:
-    """The broker's copy may be older than what came by itself (TASK-025)."""
+def test_retained_presence_does_not_override_live_presence(world: World) -> None:
+    """TASK-025."""
     world.presence("p")
     world.presence("p", "offline", retain=True)
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
 
 
-def test_last_will(world: World) -> None:
-    """Offline at once, whatever was heard before, and no failure of anything."""
+def test_last_will_suspends_dispatch_without_failing_tasks(world: World) -> None:
     world.presence("p")
     world.launch("t", proplet="p")
     world.presence("p", "offline")
@@ -98,8 +97,11 @@ def test_last_will(world: World) -> None:
     assert starts(world) == [("p", 1), ("p", 1)]
 
 
-def test_a_last_will_takes_no_task_away(world: World) -> None:
-    """It lists none, because it was written before there was any (TASK-013, TASK-015)."""
+def test_empty_task_list_in_a_last_will_does_not_mark_tasks_lost(world: World) -> None:
+    """The will is written at connect time, before the proplet has any tasks.
+
+    TASK-013, TASK-015.
+    """
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "running")
@@ -110,8 +112,8 @@ def test_a_last_will_takes_no_task_away(world: World) -> None:
     assert world.state("t")["attempt"] == 1
 
 
-def test_a_task_says_that_its_proplet_has_gone(world: World) -> None:
-    """Until it is back, also if the manager was restarted in between (TASK-015)."""
+def test_task_message_reports_an_offline_proplet_until_reconnect(world: World) -> None:
+    """TASK-015."""
     away = "proplet 'p' is not online"
     world.presence("p")
     for name in "tu":
@@ -135,8 +137,8 @@ def test_a_task_says_that_its_proplet_has_gone(world: World) -> None:
     assert world.take("/state") == []
 
 
-def test_a_last_will_of_an_earlier_process_is_not_believed(world: World) -> None:
-    """It came after the presence of the next one (TASK-028)."""
+def test_last_will_of_an_earlier_process_is_ignored(world: World) -> None:
+    """TASK-028."""
     world.presence("p", boot_id="b1")
     world.presence("p", boot_id="b2")
     world.presence("p", "offline", boot_id="b1")
@@ -152,11 +154,8 @@ def test_a_last_will_of_an_earlier_process_is_not_believed(world: World) -> None
 
 
 @pytest.mark.parametrize("sign", ["telemetry", "report"])
-def test_who_shows_life_after_its_last_will_is_online(world: World, sign: str) -> None:
-    """The will was that of an earlier connection (TASK-028).
-
-    Regression: only a presence ended it, which a proplet sends again when something changes.
-    """
+def test_heartbeat_after_a_last_will_marks_the_proplet_online(world: World, sign: str) -> None:
+    """Regression: only a presence did so, and proplets resend that only on change (TASK-028)."""
     world.presence("p", labels={"zone": "attic"})
     world.presence("p", "offline", labels={"zone": "attic"})
     world.launch("pinned", proplet="p")
@@ -169,8 +168,8 @@ def test_who_shows_life_after_its_last_will_is_online(world: World, sign: str) -
     assert starts(world) == [("p", 1), ("p", 1)]
 
 
-def test_who_is_asleep_is_not_woken_by_a_life_sign(world: World) -> None:
-    """It says so itself, and says when it is awake (TASK-028)."""
+def test_telemetry_does_not_wake_a_sleeping_proplet(world: World) -> None:
+    """TASK-028."""
     world.presence("p", "asleep")
     world.launch("t", proplet="p")
     world.telemetry("p")
@@ -179,13 +178,12 @@ def test_who_is_asleep_is_not_woken_by_a_life_sign(world: World) -> None:
 
 @pytest.mark.parametrize("retain", [True, False])
 @pytest.mark.parametrize("status", ["online", "offline"])
-def test_a_task_waits_for_what_a_proplet_says_of_itself_and_no_longer(
+def test_selector_task_starts_when_labels_arrive_after_telemetry(
     world: World, status: str, *, retain: bool
 ) -> None:
-    """Telemetry may come before the presence, which alone tells the labels (TASK-001, TASK-025).
+    """A retained last will is older than the telemetry, but a live will is newer.
 
-    Regression: the presence then changed nothing, and the task waited until its deadline. A last
-    will that the broker kept is older than the telemetry; one that comes now is newer.
+    TASK-001, TASK-025.
     """
     world.launch("t", selector={"zone": "attic"})
     world.telemetry("p")
@@ -194,8 +192,8 @@ def test_a_task_waits_for_what_a_proplet_says_of_itself_and_no_longer(
     assert starts(world) == expected
 
 
-def test_silence_for_30_s_is_offline(world: World) -> None:
-    """Exactly 30 s of it (TASK-025)."""
+def test_proplet_is_offline_after_30_s_without_a_heartbeat(world: World) -> None:
+    """TASK-025."""
     world.presence("p")
     world.wait(29.5)
     world.launch("t", proplet="p")
@@ -204,8 +202,8 @@ def test_silence_for_30_s_is_offline(world: World) -> None:
     assert [m.topic for m in world.take("/start")] == ["proplets/p/tasks/t/start"]
 
 
-def test_telemetry_is_a_life_sign(world: World) -> None:
-    """As good as a presence (TASK-025)."""
+def test_telemetry_counts_as_a_heartbeat(world: World) -> None:
+    """TASK-025."""
     world.presence("p")
     world.wait(29)
     world.telemetry("p")
@@ -214,16 +212,15 @@ def test_telemetry_is_a_life_sign(world: World) -> None:
     assert starts(world) == [("p", 1)]
 
 
-def test_a_report_is_a_life_sign(world: World) -> None:
-    """As good as a presence (TASK-025)."""
+def test_report_counts_as_a_heartbeat(world: World) -> None:
+    """TASK-025."""
     world.wait(3)  # else its presence may still come
     world.report("p", "unknown", 1, "running")
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
 
 
-def test_a_report_is_not_taken_for_the_attempt_that_it_causes(world: World) -> None:
-    """The proplet's life sign gives it the task that waits; its report was of something else."""
+def test_report_that_triggers_dispatch_is_not_applied_to_the_new_attempt(world: World) -> None:
     world.wait(3)  # else its presence may still come
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "succeeded")
@@ -232,15 +229,15 @@ def test_a_report_is_not_taken_for_the_attempt_that_it_causes(world: World) -> N
     assert world.state("t")["state"] == "dispatched"
 
 
-def test_retained_telemetry_is_none(world: World) -> None:
-    """It may be old (TASK-025)."""
+def test_retained_telemetry_is_not_a_heartbeat(world: World) -> None:
+    """TASK-025."""
     world.telemetry("p", retain=True)
     world.launch("t", proplet="p")
     assert starts(world) == []
 
 
-def test_start_is_sent_again_until_accepted(world: World) -> None:
-    """After 2, 4, 8 s and so on (TASK-012)."""
+def test_start_is_resent_with_backoff_until_accepted(world: World) -> None:
+    """TASK-012."""
     world.presence("p")
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
@@ -255,8 +252,8 @@ def test_start_is_sent_again_until_accepted(world: World) -> None:
     assert starts(world) == []
 
 
-def test_start_is_sent_again_when_the_proplet_starts_again(world: World) -> None:
-    """At once, by its boot id (TASK-027)."""
+def test_start_is_resent_when_the_proplet_boot_id_changes(world: World) -> None:
+    """TASK-027."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "u", 1, "running")
@@ -265,7 +262,7 @@ def test_start_is_sent_again_when_the_proplet_starts_again(world: World) -> None
     assert starts(world) == [("p", 1)]
 
 
-def test_a_long_reason_is_cut(world: World) -> None:
+def test_long_queue_message_is_truncated(world: World) -> None:
     """Regression: with labels of 4,000 characters the launch was lost without an answer."""
     world.launch("t", selector={"a": "x" * 4000, "b": "y" * 4000}, deadline_s=5)
     assert world.state("t")["message"].startswith("no proplet is online with a=xxx")
@@ -273,8 +270,8 @@ def test_a_long_reason_is_cut(world: World) -> None:
     assert world.state("t")["state"] == "expired"
 
 
-def test_a_selector_task_goes_where_the_labels_are(world: World) -> None:
-    """All labels must be there (TASK-001)."""
+def test_selector_task_goes_to_a_proplet_with_matching_labels(world: World) -> None:
+    """TASK-001."""
     world.presence("a", labels={"zone": "attic"})
     world.presence("b", labels={"zone": "cellar", "gpu": "no"})
     world.telemetry("without-presence")
@@ -288,8 +285,8 @@ def test_a_selector_task_goes_where_the_labels_are(world: World) -> None:
     assert [m.topic for m in world.take("/start")] == ["proplets/c/tasks/u/start"]
 
 
-def test_selector_tasks_are_spread(world: World) -> None:
-    """To the proplet with the fewest tasks; among several to each in turn (TASK-001)."""
+def test_tasks_go_to_the_least_loaded_proplet_with_round_robin_ties(world: World) -> None:
+    """TASK-001."""
     for proplet in ("c", "a", "b"):
         world.presence(proplet)
     world.launch("pinned", proplet="a")
@@ -301,8 +298,8 @@ def test_selector_tasks_are_spread(world: World) -> None:
     assert starts(world) == [("c", 1)]
 
 
-def test_one_message_spreads_its_tasks_too() -> None:
-    """The load counts the tasks of the same message (TASK-001)."""
+def test_tasks_from_the_same_message_are_load_balanced() -> None:
+    """TASK-001."""
     world = make_world(EACH_BINDING.replace('proplet = "{each}"\n', ""))
     world.presence("a")
     world.presence("b")

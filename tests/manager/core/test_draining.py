@@ -5,8 +5,8 @@ import pytest
 from tests.manager.world import World, starts, stops
 
 
-def test_no_draining_proplet_is_chosen(world: World) -> None:
-    """Another one is, though it has more to do (TASK-093)."""
+def test_draining_proplet_is_skipped_even_if_less_loaded(world: World) -> None:
+    """TASK-093."""
     world.presence("a", draining=True)
     world.presence("b")
     world.launch("s")
@@ -14,8 +14,8 @@ def test_no_draining_proplet_is_chosen(world: World) -> None:
     assert starts(world) == [("b", 1), ("b", 1)]
 
 
-def test_a_task_waits_for_one_that_takes_tasks(world: World) -> None:
-    """Its state says why; the moment the drain ends it starts (TASK-093)."""
+def test_selector_task_is_queued_until_the_drain_ends(world: World) -> None:
+    """TASK-093."""
     world.presence("a", draining=True, labels={"zone": "roof"})
     world.presence("c", labels={"zone": "cellar"}, draining=True)
     world.launch("t", selector={"zone": "roof"})
@@ -25,8 +25,8 @@ def test_a_task_waits_for_one_that_takes_tasks(world: World) -> None:
     assert starts(world) == [("a", 1)]
 
 
-def test_a_pinned_task_waits_until_its_deadline(world: World) -> None:
-    """As for a proplet that is away (TASK-093)."""
+def test_pinned_task_waits_until_the_drain_ends_or_its_deadline(world: World) -> None:
+    """TASK-093."""
     world.presence("a", draining=True)
     world.launch("t", proplet="a", deadline_s=60)
     world.launch("u", proplet="a", deadline_s=600)
@@ -41,8 +41,8 @@ def test_a_pinned_task_waits_until_its_deadline(world: World) -> None:
 
 
 @pytest.mark.parametrize("retained", [True, False])
-def test_a_start_that_was_not_accepted_goes_elsewhere(world: World, *, retained: bool) -> None:
-    """The manager may also learn it from what the broker kept (TASK-094)."""
+def test_unaccepted_start_is_reassigned_on_drain(world: World, *, retained: bool) -> None:
+    """TASK-094."""
     world.presence("a")
     world.launch("t")
     world.launch("pinned", proplet="a")
@@ -66,8 +66,8 @@ def test_a_start_that_was_not_accepted_goes_elsewhere(world: World, *, retained:
     assert starts(world) == [("a", 2)]
 
 
-def test_what_a_draining_proplet_holds_stays_there(world: World) -> None:
-    """Accepted, or on its way to be heard of: its reports count (TASK-091)."""
+def test_draining_proplet_keeps_its_current_tasks(world: World) -> None:
+    """TASK-091."""
     world.presence("a")
     for task in ("accepted", "crossing"):
         world.launch(task)
@@ -84,7 +84,7 @@ def test_what_a_draining_proplet_holds_stays_there(world: World) -> None:
 
 
 def test_a_last_will_does_not_end_the_drain(world: World) -> None:
-    """It was written before; telemetry after it makes nobody choose the proplet (TASK-094)."""
+    """The will was written before the drain began (TASK-094)."""
     world.presence("a", draining=True)
     world.presence("a", "offline")
     world.telemetry("a")
@@ -96,8 +96,8 @@ def test_a_last_will_does_not_end_the_drain(world: World) -> None:
     assert starts(world) == [("a", 1)]
 
 
-def test_the_time_of_start_orders_is_not_lost_in_a_restarted_proplet(world: World) -> None:
-    """A drained process that starts again gets no start, not even a repeated one (TASK-093)."""
+def test_proplet_that_restarts_draining_gets_no_resent_start(world: World) -> None:
+    """TASK-093."""
     world.presence("a")
     world.launch("t", proplet="a")
     starts(world)
@@ -106,11 +106,8 @@ def test_the_time_of_start_orders_is_not_lost_in_a_restarted_proplet(world: Worl
     assert world.state("t")["state"] == "queued"
 
 
-def test_a_restarted_manager_hears_of_the_drain_first(world: World) -> None:
-    """Queued reports reach it before the presence that the broker keeps (TASK-093).
-
-    Regression: it gave the task away, and took it back a moment later.
-    """
+def test_report_before_retained_presence_does_not_bypass_the_drain(world: World) -> None:
+    """After a manager restart, queued reports arrive before the retained presence (TASK-093)."""
     world.presence("a", draining=True)
     world.restart()
     world.connect()
@@ -121,8 +118,8 @@ def test_a_restarted_manager_hears_of_the_drain_first(world: World) -> None:
     assert (starts(world), world.state("t")["attempt"]) == ([], 0)
 
 
-def test_a_slow_disk_does_not_hide_the_drain(world: World) -> None:
-    """All that came after the connect may be taken in seconds later (TASK-093)."""
+def test_drain_is_respected_when_message_processing_lags(world: World) -> None:
+    """TASK-093."""
     world.presence("a", draining=True)
     world.restart()
     world.connect()
@@ -133,8 +130,8 @@ def test_a_slow_disk_does_not_hide_the_drain(world: World) -> None:
     assert (starts(world), world.state("t")["attempt"]) == ([], 0)
 
 
-def test_a_restarted_manager_waits_no_longer_than_for_the_presence(world: World) -> None:
-    """What the broker keeps is enough to begin (TASK-015)."""
+def test_dispatch_after_startup_waits_only_for_the_retained_presence(world: World) -> None:
+    """TASK-015."""
     world.telemetry("a")
     world.launch("t", proplet="a")
     assert starts(world) == []
@@ -142,8 +139,8 @@ def test_a_restarted_manager_waits_no_longer_than_for_the_presence(world: World)
     assert starts(world) == [("a", 1)]
 
 
-def test_a_proplet_without_a_presence_gets_tasks_too(world: World) -> None:
-    """Once the broker has told all that it keeps (TASK-015)."""
+def test_proplet_without_presence_gets_tasks_after_discovery(world: World) -> None:
+    """TASK-015."""
     world.connect()
     world.telemetry("a")
     world.launch("t", proplet="a")

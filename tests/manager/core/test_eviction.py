@@ -18,8 +18,8 @@ def known(world: World) -> set[str]:
     return set(world.all("proplet"))
 
 
-def test_a_cleared_presence_is_forgotten(world: World) -> None:
-    """Not that of a proplet that is online, or that has a task (TASK-095)."""
+def test_cleared_presence_evicts_a_proplet_unless_online_or_busy(world: World) -> None:
+    """TASK-095."""
     world.presence("gone")
     world.presence("busy")
     world.launch("t", proplet="busy")
@@ -30,8 +30,8 @@ def test_a_cleared_presence_is_forgotten(world: World) -> None:
     assert known(world) == {"busy", "online"}
 
 
-def test_who_never_said_what_it_is_is_forgotten_after_an_hour(world: World) -> None:
-    """All others stay known, however long they are away (TASK-095)."""
+def test_only_proplets_without_presence_are_evicted_after_an_hour(world: World) -> None:
+    """TASK-095."""
     world.presence("kept", retain=True)
     world.presence("left")
     world.presence("left", status="offline")
@@ -47,8 +47,10 @@ def test_who_never_said_what_it_is_is_forgotten_after_an_hour(world: World) -> N
     assert starts(world) == [("kept", 1)]
 
 
-def test_of_too_many_the_longest_silent_go(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """But none that has a task; the rest has its hour (TASK-095)."""
+def test_least_recently_seen_idle_proplet_is_evicted_over_the_limit(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-095."""
     monkeypatch.setattr(eviction, "MAX_KNOWN_PROPLETS", 3)
     monkeypatch.setattr(eviction, "EVICTION_SLACK", 1)
     world.presence("busy")
@@ -67,8 +69,10 @@ HOW = st.sampled_from(["presence", "telemetry", "report", "offline", "kept"])
 
 @examples(40)
 @given(news=st.lists(st.tuples(NAMES, HOW, st.floats(0.01, 5.0)), min_size=15, max_size=120))
-def test_forged_names_do_not_fill_the_memory(news: list[tuple[str, str, float]]) -> None:
-    """However they come; who has a task, and who speaks, stays (TASK-095)."""
+def test_forged_names_are_bounded_and_do_not_evict_active_proplets(
+    news: list[tuple[str, str, float]],
+) -> None:
+    """TASK-095."""
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(eviction, "MAX_KNOWN_PROPLETS", 8)
         patched.setattr(eviction, "EVICTION_SLACK", 2)
@@ -93,7 +97,7 @@ def test_forged_names_do_not_fill_the_memory(news: list[tuple[str, str, float]])
         assert world.state("t")["state"] in {"dispatched", "running"}
 
 
-def test_a_cleared_telemetry_is_neither_refused_nor_a_life_sign(world: World) -> None:
-    """Whoever revokes a board clears what the broker kept of it (WIRE-009)."""
+def test_cleared_telemetry_is_ignored(world: World) -> None:
+    """Revoking a device clears its retained messages (WIRE-009)."""
     world.receive("proplets/gone/telemetry", b"")
     assert not world.all("proplet")

@@ -18,14 +18,14 @@ USER = st.lists(st.tuples(TEXT | st.just("source-topic"), TEXT), max_size=6)
     TEXT, USER, st.none() | TEXT, st.none() | st.binary(max_size=300),
     st.none() | st.integers(1, 2**32 - 1),
 )  # fmt: skip
-def test_what_goes_along(
+def test_forwarded_copy_keeps_payload_and_properties_and_sets_source_topic(
     source: str,
     user: list[tuple[str, str]],
     content_type: str | None,
     correlation: bytes | None,
     expiry: int | None,
 ) -> None:
-    """The payload and these properties; of source-topics only ours is left (FWD-002, FWD-003)."""
+    """FWD-002, FWD-003."""
     came = ReceivedMessage(
         source,
         b"x",
@@ -47,8 +47,7 @@ def test_what_goes_along(
     )
 
 
-def test_plan() -> None:
-    """All destinations of all rules that cover a topic, in their order."""
+def test_table_returns_targets_of_all_matching_rules_in_order() -> None:
     plan = ForwardingTable([("a/+", "x"), ("a/+", "y"), ("b/#", "x")])
     assert plan.sources == ("a/+", "b/#")
     assert plan.targets("a/1") == ("x", "y")
@@ -59,8 +58,7 @@ def test_plan() -> None:
     assert ForwardingTable().targets("a") == ()
 
 
-def test_plan_remembers_a_bounded_number_of_topics(monkeypatch: Any) -> None:
-    """Topics without end do not fill the memory."""
+def test_topic_cache_is_bounded(monkeypatch: Any) -> None:
     monkeypatch.setattr(forwarding, "_CACHED_TOPICS", 3)
     plan = ForwardingTable([("a/+", "x")])
     for _ in range(2):
@@ -69,8 +67,8 @@ def test_plan_remembers_a_bounded_number_of_topics(monkeypatch: Any) -> None:
             assert len(plan._known) <= 3
 
 
-def test_long_topics_are_not_remembered() -> None:
-    """Whoever may write an update chooses its topic: 10,000 of them took 1 GB."""
+def test_long_topics_are_not_cached() -> None:
+    """Regression: publishers choose the topic, and 10,000 long topics used 1 GB."""
     plan = ForwardingTable([("in/+/out", "all")])
     tracemalloc.start()
     try:

@@ -10,8 +10,8 @@ from roost.protocol.task.request import TaskRequest
 from tests.manager.world import World, starts
 
 
-def test_a_task_goes_where_the_memory_is(world: World) -> None:
-    """What a device has promised to others since it spoke counts as taken (TASK-165)."""
+def test_task_goes_to_a_proplet_with_enough_unreserved_memory(world: World) -> None:
+    """TASK-165."""
     for name, free in (("a", 100), ("b", 900)):
         world.presence(name)
         world.telemetry(name, memory_free_mb=free)
@@ -27,8 +27,8 @@ def test_a_task_goes_where_the_memory_is(world: World) -> None:
     assert ("a", 1) in starts(world)
 
 
-def test_a_device_that_says_nothing_of_it_has_none(world: World) -> None:
-    """It may be a phone; other tasks do not care (TASK-165)."""
+def test_unreported_memory_blocks_only_unpinned_tasks_that_require_memory(world: World) -> None:
+    """TASK-165."""
     world.presence("a")
     world.launch("t", memory_free_mb=1)
     assert starts(world) == []
@@ -40,8 +40,10 @@ def test_a_device_that_says_nothing_of_it_has_none(world: World) -> None:
 
 
 @given(st.integers(0, 1000), st.lists(st.tuples(st.integers(0, 500), st.floats(0, 20)), max_size=5))
-def test_no_memory_is_promised_twice(free: int, wishes: list[tuple[int, float]]) -> None:
-    """What older tasks take is in the telemetry already."""
+def test_free_memory_subtracts_reservations_since_the_last_telemetry(
+    free: int, wishes: list[tuple[int, float]]
+) -> None:
+    """Telemetry already reflects the memory use of older tasks."""
     tasks = [
         new_task(TaskRequest(image="program:x", task_id="t", memory_free_mb=wish), None, at)
         for wish, at in wishes

@@ -24,8 +24,8 @@ def end(world: World, task: str, proplet: str, status: str = "succeeded", **more
     world.report(proplet, f"{task}:{proplet}", 1, status, **more)
 
 
-def test_each_proplet_that_matches_gets_a_task(world: World) -> None:
-    """Their ids are derived, and the group succeeds with the last of them (TASK-150, TASK-152)."""
+def test_group_runs_a_task_per_matching_proplet_and_succeeds_with_the_last(world: World) -> None:
+    """TASK-150, TASK-152."""
     world.launch("df", proplets="all", selector={"room": "attic"})
     assert starts(world) == [("attic-1", 1), ("attic-2", 1)]
     assert world.state("df:attic-1")["group"] == "df"
@@ -37,11 +37,8 @@ def test_each_proplet_that_matches_gets_a_task(world: World) -> None:
     assert not world.timers.keys() - {"known", "prune"}
 
 
-def test_all_are_those_that_the_broker_still_tells_of() -> None:
-    """A slow disk holds up their presences, behind a launch that waited (TASK-150).
-
-    Regression: a manager that started again said that there was no proplet.
-    """
+def test_all_includes_proplets_whose_retained_presence_is_delayed() -> None:
+    """Regression: a restarted manager reported that there were no proplets (TASK-150)."""
     world = make_world()
     world.at += 5.0
     world.launch("df", proplets="all")
@@ -51,8 +48,8 @@ def test_all_are_those_that_the_broker_still_tells_of() -> None:
     assert starts(world) == [("attic", 1)]
 
 
-def test_a_group_names_those_that_failed(world: World) -> None:
-    """It goes on at the others (TASK-152)."""
+def test_group_continues_after_a_failure_and_lists_failed_proplets(world: World) -> None:
+    """TASK-152."""
     world.launch("df", proplets="all")
     end(world, "df", "lab", "failed", reason="exit_code")
     assert world.state("df")["state"] == "running"
@@ -63,8 +60,8 @@ def test_a_group_names_those_that_failed(world: World) -> None:
     assert state["message"] == "failed on lab (exit_code), attic-2 (trap)"
 
 
-def test_a_group_names_so_many_and_no_more(world: World) -> None:
-    """The message of thousands that failed stays short (TASK-152)."""
+def test_list_of_failed_proplets_is_truncated(world: World) -> None:
+    """TASK-152."""
     names = [f"p{number:02}" for number in range(25)]
     world.launch("df", proplets=names, deadline_s=10)
     world.wait(10)
@@ -73,8 +70,8 @@ def test_a_group_names_so_many_and_no_more(world: World) -> None:
     assert world.state("df")["tally"]["failed"] == 25
 
 
-def test_a_proplet_that_is_away_has_its_task_too(world: World) -> None:
-    """Until the deadline, which counts from the launch; nobody is left out silently (TASK-151)."""
+def test_offline_proplet_is_included_in_all_but_not_in_online(world: World) -> None:
+    """TASK-151."""
     world.presence("lab", "offline", labels={"room": "lab"}, mounts=["logs"])
     world.launch("df", proplets="all", deadline_s=100)
     world.launch("now", proplets="online", deadline_s=100)
@@ -94,16 +91,18 @@ def test_a_proplet_that_is_away_has_its_task_too(world: World) -> None:
         ({"proplets": "all", "mounts": ["logs", "more?"]}, {"lab"}),
     ],
 )
-def test_who_is_chosen(world: World, wanted: dict[str, object], found: set[str]) -> None:
-    """So many with the fewest tasks, those that are named, or who has the data (TASK-151)."""
+def test_proplets_are_selected_by_count_name_or_mount(
+    world: World, wanted: dict[str, object], found: set[str]
+) -> None:
+    """TASK-151."""
     world.launch("busy", proplet="lab")
     world.launch("g", **wanted)
     topics = {topic.split("/")[1] for topic in world.retained if topic.startswith("tasks/g:")}
     assert topics == {f"g:{name}" for name in found}
 
 
-def test_nobody_to_run_it_on_is_a_failure_at_once(world: World) -> None:
-    """Its message says what is missing (TASK-151)."""
+def test_group_with_too_few_matching_proplets_fails_immediately(world: World) -> None:
+    """TASK-151."""
     world.launch("g", proplets="all", selector={"room": "cellar"})
     world.launch("h", proplets=4)
     assert world.state("g")["reason"] == world.state("h")["reason"] == "no_proplet"
@@ -111,8 +110,8 @@ def test_nobody_to_run_it_on_is_a_failure_at_once(world: World) -> None:
     assert world.state("h")["message"].startswith("4 proplets were requested, but only 3")
 
 
-def test_after_a_start_the_manager_first_hears_who_there_is(world: World) -> None:
-    """Else `all` would be those whose presence the broker sent first (TASK-153)."""
+def test_group_waits_for_proplet_discovery_after_a_restart(world: World) -> None:
+    """TASK-153."""
     world.restart()
     world.launch("g", proplets="all")
     world.connect()
@@ -125,8 +124,8 @@ def test_after_a_start_the_manager_first_hears_who_there_is(world: World) -> Non
     assert world.state("g")["tally"]["proplets"] == 3  # attic-2 was known before
 
 
-def test_a_group_is_never_given_to_one_proplet(world: World) -> None:
-    """News of that proplet may come before the group's own timer (TASK-153)."""
+def test_queued_group_is_not_dispatched_as_an_ordinary_task(world: World) -> None:
+    """A presence can arrive before the group's timer fires (TASK-153)."""
     world.restart()
     world.launch("g", proplets="all")
     world.connect()
@@ -137,8 +136,8 @@ def test_a_group_is_never_given_to_one_proplet(world: World) -> None:
     assert starts(world) == [("attic-1", 1)]
 
 
-def test_cancelling_a_group_ends_all_its_tasks(world: World) -> None:
-    """Also those of proplets that are away (TASK-154)."""
+def test_cancelling_a_group_cancels_all_unfinished_tasks(world: World) -> None:
+    """TASK-154."""
     world.presence("lab", "offline")
     world.launch("g", proplets="all")
     end(world, "g", "attic-1")
@@ -152,8 +151,8 @@ def test_cancelling_a_group_ends_all_its_tasks(world: World) -> None:
     assert starts(world) == []
 
 
-def test_outputs_name_their_proplet(world: World) -> None:
-    """And are sent again by all of them (TASK-155)."""
+def test_group_outputs_use_per_proplet_topics_and_resend_reaches_all(world: World) -> None:
+    """TASK-155."""
     outputs = [{"file": "stdout", "topic": "disk/{proplet}"}]
     world.launch("g", proplets="all", selector={"room": "attic"}, outputs=outputs)
     topics = [body["task"]["outputs"][0]["topic"] for _, body in world.bodies("/start")]
@@ -168,8 +167,10 @@ def test_outputs_name_their_proplet(world: World) -> None:
 
 
 @pytest.mark.parametrize("where", [{"proplet": "lab"}, {"selector": {"room": "lab"}}])
-def test_outputs_name_the_only_proplet_too(world: World, where: dict[str, object]) -> None:
-    """`--on lab` gives the same topic as `--all`; the task's state names it too (TASK-155)."""
+def test_proplet_placeholder_is_expanded_for_a_single_task(
+    world: World, where: dict[str, object]
+) -> None:
+    """TASK-155."""
     outputs = [{"file": "stdout", "topic": "disk/{proplet}/{proplet}-now"}]
     world.launch("df", outputs=outputs, **where)
     ((_, start),) = world.bodies("/start")
@@ -178,8 +179,8 @@ def test_outputs_name_the_only_proplet_too(world: World, where: dict[str, object
     assert world.state("df")["outputs"][0]["topic"] == "disk/lab/lab-now"
 
 
-def test_another_proplet_that_takes_over_writes_under_its_own_name(world: World) -> None:
-    """At the broker it may write nowhere else (TASK-155)."""
+def test_retry_on_another_proplet_uses_that_proplets_output_topic(world: World) -> None:
+    """The broker ACL lets a proplet write only under its own name (TASK-155)."""
     outputs = [{"file": "stdout", "topic": "disk/{proplet}"}]
     world.launch("df", selector={"room": "attic"}, outputs=outputs, retries=1)
     world.report("attic-1", "df", 1, "failed", reason="exit_code")
@@ -192,8 +193,8 @@ def test_another_proplet_that_takes_over_writes_under_its_own_name(world: World)
     assert found == {"attic-1": "disk/attic-1", "attic-2": "disk/attic-2"}
 
 
-def test_a_binding_launches_groups_too() -> None:
-    """Their ids have three parts then; one that is taken is not given away again (TASK-150)."""
+def test_binding_launches_groups_and_detects_task_id_collisions() -> None:
+    """TASK-150."""
     world = make_world(EACH_BINDING.replace('proplet = "{each}"', 'proplets = "all"'))
     world.presence("p")
     world.wait(3)
@@ -216,8 +217,10 @@ def test_a_binding_launches_groups_too() -> None:
         {"proplets": "all", "task_id": "a" * 64 + ":" + "b" * 64 + ":" + "c" * 30},
     ],
 )
-def test_what_is_refused(world: World, wanted: dict[str, object]) -> None:
-    """As `launch_task`, with an answer (TASK-151)."""
+def test_invalid_group_request_is_rejected_with_a_reply(
+    world: World, wanted: dict[str, object]
+) -> None:
+    """TASK-151."""
     body = {"task_id": "g", "image": "file:/x", **wanted}
     world.order("tasks/launch", json.dumps(body).encode(), response_topic="replies/me/launch")
     ((_, reply),) = world.bodies("replies/me/launch")
@@ -225,8 +228,8 @@ def test_what_is_refused(world: World, wanted: dict[str, object]) -> None:
     assert "tasks/g/state" not in world.retained
 
 
-def test_what_a_device_has_by_itself(world: World) -> None:
-    """Its architecture is a label, and a task goes where its data is (TASK-156)."""
+def test_placement_uses_the_implicit_arch_label_and_mounts(world: World) -> None:
+    """TASK-156."""
     device = {"cpus": 4, "memory_mb": 1000, "arch": "aarch64"}
     world.launch("t", mounts=["camera"], selector={"arch": "aarch64"})
     world.presence("pi", resources=device)

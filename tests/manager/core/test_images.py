@@ -39,8 +39,8 @@ def resolve(world: World, effect: ResolveImage) -> None:
     world.handle(ImageResolved(world.at, effect.id, IMAGE))
 
 
-def test_all_tasks_of_a_launch_run_one_digest(world: World) -> None:
-    """The registry is asked once, and what it says then counts for all (IMAGE-001)."""
+def test_tag_is_resolved_once_for_all_tasks_of_a_launch(world: World) -> None:
+    """IMAGE-001."""
     for proplet in ("p", "q"):
         world.presence(proplet)
     launch_many(world, "p", "q", "away")
@@ -60,8 +60,8 @@ def test_all_tasks_of_a_launch_run_one_digest(world: World) -> None:
     assert asked(world) == []
 
 
-def test_each_launch_asks_for_itself(world: World) -> None:
-    """The tag may have moved between two launches; the same launch again asks nothing."""
+def test_each_distinct_launch_resolves_the_tag_again(world: World) -> None:
+    """The tag may have moved between launches."""
     launch_many(world, "p")
     launch_many(world, "p")
     launch_many(world, "p", key="k")
@@ -70,8 +70,7 @@ def test_each_launch_asks_for_itself(world: World) -> None:
     assert first.lane == second.lane
 
 
-def test_a_digest_is_not_looked_up(world: World) -> None:
-    """Nor are blobs and files: they mean the same bytes, or what a device says they are."""
+def test_digest_blob_and_file_images_are_not_resolved(world: World) -> None:
     world.presence("p")
     for number, image in enumerate((IMAGE, f"blob:operator/{'0' * 64}", "file:/x.wasm")):
         world.launch(f"t{number}", proplet="p", image=image)
@@ -79,8 +78,8 @@ def test_a_digest_is_not_looked_up(world: World) -> None:
     assert len(starts(world)) == 3
 
 
-def test_a_proplet_that_comes_meanwhile_gets_no_tag(world: World) -> None:
-    """Neither by its presence nor by chance: the task waits for the digest (IMAGE-001)."""
+def test_task_is_not_dispatched_before_its_tag_is_resolved(world: World) -> None:
+    """IMAGE-001."""
     world.launch("t", image=TAG)
     (effect,) = asked(world)
     world.presence("p")
@@ -90,8 +89,8 @@ def test_a_proplet_that_comes_meanwhile_gets_no_tag(world: World) -> None:
     assert starts(world) == [("p", 1)]
 
 
-def test_a_lost_attempt_runs_the_same_digest(world: World) -> None:
-    """However the tag moves (IMAGE-001)."""
+def test_retry_of_a_lost_attempt_uses_the_same_digest(world: World) -> None:
+    """IMAGE-001."""
     world.presence("p")
     world.launch("t", image=TAG)
     resolve(world, asked(world)[0])
@@ -105,8 +104,10 @@ def test_a_lost_attempt_runs_the_same_digest(world: World) -> None:
 
 
 @pytest.mark.parametrize("reason", [FailureReason.IMAGE_REFUSED, FailureReason.IMAGE_UNAVAILABLE])
-def test_an_image_that_cannot_be_had_ends_the_launch(world: World, reason: FailureReason) -> None:
-    """At once, with what the registry said (IMAGE-002)."""
+def test_unresolvable_image_fails_all_tasks_of_the_launch(
+    world: World, reason: FailureReason
+) -> None:
+    """IMAGE-002."""
     world.presence("p")
     launch_many(world, "p", "q")
     (effect,) = asked(world)
@@ -118,8 +119,7 @@ def test_an_image_that_cannot_be_had_ends_the_launch(world: World, reason: Failu
     assert starts(world) == []
 
 
-def test_an_answer_that_comes_late_or_twice_changes_nothing(world: World) -> None:
-    """Tasks that were cancelled or expired stay ended."""
+def test_late_or_duplicate_resolution_changes_nothing(world: World) -> None:
     world.presence("p")
     launch_many(world, "p", "q")
     (effect,) = asked(world)
@@ -133,8 +133,7 @@ def test_an_answer_that_comes_late_or_twice_changes_nothing(world: World) -> Non
     assert world.retained == before
 
 
-def test_a_registry_that_never_answers_costs_the_deadline(world: World) -> None:
-    """The state says what was waited for."""
+def test_task_expires_if_the_registry_never_responds(world: World) -> None:
     world.presence("p")
     world.launch("t", image=TAG, deadline_s=5)
     world.wait(6)
@@ -143,8 +142,8 @@ def test_a_registry_that_never_answers_costs_the_deadline(world: World) -> None:
     assert "resolving the digest" in state["message"]
 
 
-def test_a_restart_goes_on_waiting(world: World) -> None:
-    """The effect is in the journal, who waits for it in the store (IMAGE-003)."""
+def test_pending_resolution_survives_a_restart(world: World) -> None:
+    """IMAGE-003."""
     launch_many(world, "p")
     (effect,) = asked(world)
     world.restart()
@@ -160,8 +159,8 @@ def far(world: World, proplet: str) -> None:
     world.presence(proplet, image_source="broker")
 
 
-def test_a_device_that_reaches_only_the_broker_waits_for_the_offer(world: World) -> None:
-    """Others do not; the order is the same for both (IMAGE-020, IMAGE-021)."""
+def test_only_broker_only_devices_wait_for_the_image_offer(world: World) -> None:
+    """IMAGE-020, IMAGE-021."""
     far(world, "far")
     world.presence("near")
     launch_many(world, "far", "near", image=IMAGE)
@@ -177,24 +176,22 @@ def test_a_device_that_reaches_only_the_broker_waits_for_the_offer(world: World)
     assert asked(world) == []
 
 
-def test_blobs_and_files_need_no_offer(world: World) -> None:
-    """A device with the broker alone has them already."""
+def test_blob_image_needs_no_offer(world: World) -> None:
     far(world, "far")
     world.launch("t", proplet="far", image=f"blob:operator/{'0' * 64}")
     assert starts(world) == [("far", 1)]
     assert asked(world) == []
 
 
-def test_a_proplet_known_by_its_telemetry_alone_is_taken_for_a_usual_one(world: World) -> None:
-    """It has not said anything else."""
+def test_proplet_without_presence_is_assumed_to_reach_the_registry(world: World) -> None:
     world.wait(3)  # else its presence may still come
     world.telemetry("p")
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
 
 
-def test_an_offer_is_looked_after_before_each_use(world: World) -> None:
-    """But for a minute: it may have been signed meanwhile, or the broker may have forgotten it."""
+def test_stale_offer_is_refreshed_before_dispatch(world: World) -> None:
+    """The image may have been signed since, or the broker may have lost it."""
     far(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
@@ -210,11 +207,10 @@ def test_an_offer_is_looked_after_before_each_use(world: World) -> None:
 
 
 @pytest.mark.parametrize("reason", ["image_refused", "image_unavailable", "exit_code"])
-def test_an_offer_that_was_of_no_use_is_looked_after_at_once(world: World, reason: str) -> None:
-    """Whoever reads that a signature is missing makes it, and launches again (IMAGE-022).
-
-    Regression: for a minute the answer stayed the same.
-    """
+def test_image_failure_forces_an_offer_refresh_on_the_next_launch(
+    world: World, reason: str
+) -> None:
+    """Regression: a newly added signature went unnoticed for a minute (IMAGE-022)."""
     far(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
@@ -230,8 +226,8 @@ def test_an_offer_that_was_of_no_use_is_looked_after_at_once(world: World, reaso
     assert starts(world) == [("far", 1)]
 
 
-def test_a_failed_offer_ends_who_waits_for_it_and_nobody_else(world: World) -> None:
-    """The next task that wants it tries anew (IMAGE-023)."""
+def test_failed_offer_fails_only_dependent_tasks_and_is_not_cached(world: World) -> None:
+    """IMAGE-023."""
     far(world, "far")
     launch_many(world, "far", "near", image=IMAGE)
     world.launch("any", selector={"room": "attic"})
@@ -246,8 +242,8 @@ def test_a_failed_offer_ends_who_waits_for_it_and_nobody_else(world: World) -> N
     assert asked(world) == [OfferImage(IMAGE)]
 
 
-def test_what_the_broker_lost_is_offered_again(world: World) -> None:
-    """After each connect it is looked at; what is on its way is not begun twice (IMAGE-022)."""
+def test_reconnect_repeats_offers_unless_already_in_progress(world: World) -> None:
+    """IMAGE-022."""
     far(world, "far")
     launch_many(world, "far", image=IMAGE)
     asked(world)
@@ -262,8 +258,8 @@ def test_what_the_broker_lost_is_offered_again(world: World) -> None:
     assert world.states["offer"][IMAGE].ready
 
 
-def test_an_image_that_nobody_wants_is_withdrawn(world: World) -> None:
-    """After an hour, without the blobs that another one has too (IMAGE-022)."""
+def test_unused_image_is_withdrawn_except_for_shared_blobs(world: World) -> None:
+    """IMAGE-022."""
     far(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))

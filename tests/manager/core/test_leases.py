@@ -7,8 +7,8 @@ from roost.manager.core.task.transitions import MAX_ATTEMPTS
 from tests.manager.world import World, make_world, starts, stops
 
 
-def test_a_lease_ends_30_s_after_the_last_life_sign(world: World) -> None:
-    """Then another proplet gets the next attempt (TASK-014)."""
+def test_task_is_reassigned_30_s_after_the_last_heartbeat(world: World) -> None:
+    """TASK-014."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -25,8 +25,8 @@ def test_a_lease_ends_30_s_after_the_last_life_sign(world: World) -> None:
     assert (world.state("t")["proplet"], world.state("t")["attempt"]) == ("b", 2)
 
 
-def test_a_lost_task_waits_until_someone_can_take_it(world: World) -> None:
-    """It may be the same proplet, with the next attempt (TASK-014)."""
+def test_lost_task_is_queued_until_a_proplet_is_available(world: World) -> None:
+    """TASK-014."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -42,7 +42,7 @@ def test_a_lost_task_waits_until_someone_can_take_it(world: World) -> None:
 
 
 def test_a_pinned_task_has_no_lease(world: World) -> None:
-    """It waits until its deadline (TASK-015)."""
+    """TASK-015."""
     world.presence("a")
     world.launch("t", proplet="a")
     world.report("a", "t", 1, "running")
@@ -50,8 +50,8 @@ def test_a_pinned_task_has_no_lease(world: World) -> None:
     assert world.state("t")["state"] == "running"
 
 
-def test_nobodys_silence_counts_while_the_manager_is_cut_off(world: World) -> None:
-    """Nobody could be heard (TASK-014)."""
+def test_leases_do_not_expire_while_the_manager_is_disconnected(world: World) -> None:
+    """TASK-014."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -68,8 +68,8 @@ def test_nobodys_silence_counts_while_the_manager_is_cut_off(world: World) -> No
     assert (world.state("t")["attempt"], world.state("t")["proplet"]) == (2, "b")
 
 
-def test_a_restart_begins_leases_anew(world: World) -> None:
-    """Silence counts from the connection, not from before the restart (TASK-014)."""
+def test_manager_restart_resets_leases(world: World) -> None:
+    """TASK-014."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -85,8 +85,8 @@ def test_a_restart_begins_leases_anew(world: World) -> None:
     assert world.state("t")["state"] == "queued"
 
 
-def test_a_proplet_that_no_longer_holds_a_task_gets_it_again(world: World) -> None:
-    """After 5 s of grace, as the next attempt (TASK-013)."""
+def test_task_missing_from_presence_is_retried_after_5_s(world: World) -> None:
+    """TASK-013."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "running")
@@ -99,8 +99,8 @@ def test_a_proplet_that_no_longer_holds_a_task_gets_it_again(world: World) -> No
     assert starts(world) == [("p", 2)]
 
 
-def test_a_proplet_that_does_hold_it_keeps_it(world: World) -> None:
-    """It says so within 5 s (TASK-013)."""
+def test_task_listed_again_within_the_grace_period_is_not_retried(world: World) -> None:
+    """TASK-013."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "accepted")
@@ -111,8 +111,8 @@ def test_a_proplet_that_does_hold_it_keeps_it(world: World) -> None:
     assert stops(world) == []
 
 
-def test_a_task_that_is_lost_too_often_fails(world: World) -> None:
-    """Five times (TASK-016)."""
+def test_task_fails_after_five_lost_attempts(world: World) -> None:
+    """TASK-016."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=1000)
     for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -128,10 +128,9 @@ def test_a_task_that_is_lost_too_often_fails(world: World) -> None:
 @pytest.mark.parametrize(
     ("end", "reason"), [("cancel", "cancelled"), ("expire", "expired"), ("finish", None)]
 )
-def test_a_proplet_that_holds_what_has_ended_is_told_so(
+def test_stop_is_resent_for_a_cancelled_or_expired_task_in_presence(
     world: World, end: str, reason: str | None
 ) -> None:
-    """A stop that was lost is given again; kept outputs are left alone."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=10)
     world.report("p", "t", 1, "running")
@@ -145,8 +144,8 @@ def test_a_proplet_that_holds_what_has_ended_is_told_so(
     assert stops(world) == ([] if reason is None else [("p", 1, reason)])
 
 
-def test_a_proplet_that_holds_what_is_not_its_is_told_so(world: World) -> None:
-    """Attempts that do not count are stopped (TASK-011, TASK-020)."""
+def test_unassigned_attempts_in_presence_are_stopped_as_stale(world: World) -> None:
+    """TASK-011, TASK-020."""
     world.presence("p")
     world.launch("t", proplet="p")
     running = [{"task_id": "t", "attempt": 2}, {"task_id": "unknown", "attempt": 3}]
@@ -158,11 +157,8 @@ def test_a_proplet_that_holds_what_is_not_its_is_told_so(world: World) -> None:
     ]  # fmt: skip
 
 
-def test_a_retained_presence_tells_of_tasks_that_nobody_knows(world: World) -> None:
-    """A manager that lost its state hears nothing else of them (TASK-084).
-
-    Of the others it tells nothing: it may be old.
-    """
+def test_retained_presence_stops_only_unknown_tasks(world: World) -> None:
+    """A manager that lost its state has no other way to learn about these tasks (TASK-084)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "running")
@@ -175,11 +171,8 @@ def test_a_retained_presence_tells_of_tasks_that_nobody_knows(world: World) -> N
 
 
 @pytest.mark.parametrize("retain", [False, True])
-def test_one_presence_brings_a_few_stops(world: World, *, retain: bool) -> None:
-    """One that names thousands of tasks kept the manager busy for minutes (TASK-084).
-
-    What it still holds then is in the next one.
-    """
+def test_presence_triggers_at_most_ten_stops(world: World, *, retain: bool) -> None:
+    """Regression: a presence with thousands of tasks blocked the manager for minutes (TASK-084)."""
     running = [{"task_id": f"unknown-{number}", "attempt": 1} for number in range(15)]
     world.presence("p", running=running, retain=retain)
     assert len(stops(world)) == 10
@@ -187,8 +180,8 @@ def test_one_presence_brings_a_few_stops(world: World, *, retain: bool) -> None:
     assert len(stops(world)) == 5
 
 
-def test_a_proplet_that_lost_a_task_holds_it_in_vain(world: World) -> None:
-    """A task that waits again is nobody's (TASK-011)."""
+def test_attempt_with_an_expired_lease_is_stopped_as_stale(world: World) -> None:
+    """TASK-011."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -198,8 +191,8 @@ def test_a_proplet_that_lost_a_task_holds_it_in_vain(world: World) -> None:
     assert stops(world) == [("a", 1, "stale")]
 
 
-def test_a_proplet_that_holds_what_was_given_up_is_told_so(world: World) -> None:
-    """Its stop may have been lost while it was away (TASK-020)."""
+def test_attempt_of_a_task_that_failed_as_lost_is_stopped(world: World) -> None:
+    """The original stop may have been lost while the proplet was offline (TASK-020)."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=1000)
     for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -212,8 +205,7 @@ def test_a_proplet_that_holds_what_was_given_up_is_told_so(world: World) -> None
     assert stops(world) == [("p", MAX_ATTEMPTS, "stale")]
 
 
-def test_a_proplet_that_repeats_its_failure_is_not_stopped(world: World) -> None:
-    """Its report is recorded; the answer is on its way."""
+def test_task_with_a_reported_failure_gets_no_extra_stop(world: World) -> None:
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "failed", reason="trap")
@@ -222,8 +214,8 @@ def test_a_proplet_that_repeats_its_failure_is_not_stopped(world: World) -> None
     assert stops(world) == []
 
 
-def test_nobody_is_silent_whom_the_manager_has_yet_to_hear() -> None:
-    """Thousands of launches may lie before what a proplet said (TASK-013, TASK-014)."""
+def test_leases_do_not_expire_while_message_processing_lags() -> None:
+    """A heartbeat may be queued behind thousands of launches (TASK-013, TASK-014)."""
     world = make_world()
     world.presence("a")
     world.presence("b")

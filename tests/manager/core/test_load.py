@@ -16,8 +16,8 @@ pytestmark = [
 ROOT = Path(__file__).parents[3]
 
 
-def test_nothing_is_lost_and_nothing_ends_twice_when_proplets_are_killed() -> None:
-    """Read from the retained states and the reports (TASK-010, TASK-013, TASK-161)."""
+def test_no_task_is_lost_or_finishes_twice_when_proplets_are_killed() -> None:
+    """TASK-010, TASK-013, TASK-161."""
     bench = [sys.executable, "-m", "benchmarks.tasks.run"]
     proplets, tasks, guest_s, away_s = "50", "300", "0.2", "1"
     ran = subprocess.run(

@@ -3,8 +3,8 @@
 from tests.manager.world import World, starts
 
 
-def test_a_task_for_anybody_goes_to_who_begins_it(world: World) -> None:
-    """Or waits, and says for whom (TASK-166)."""
+def test_paused_device_gets_only_pinned_tasks(world: World) -> None:
+    """TASK-166."""
     world.presence("phone")
     world.telemetry("phone", readiness="standby")
     world.launch("t1")
@@ -16,8 +16,8 @@ def test_a_task_for_anybody_goes_to_who_begins_it(world: World) -> None:
     assert starts(world) == [("phone", 1)], "where it runs was said"
 
 
-def test_a_device_that_may_begin_again_gets_what_waits(world: World) -> None:
-    """With its next telemetry (TASK-166)."""
+def test_queued_task_starts_when_the_device_becomes_eligible(world: World) -> None:
+    """TASK-166."""
     world.presence("phone")
     world.telemetry("phone", readiness="paused")
     world.launch("t")
@@ -26,8 +26,8 @@ def test_a_device_that_may_begin_again_gets_what_waits(world: World) -> None:
     assert starts(world) == [("phone", 1)]
 
 
-def test_what_was_not_begun_goes_to_another_one(world: World) -> None:
-    """What runs goes on, and so does what is for this device alone (TASK-166)."""
+def test_pause_reassigns_only_unstarted_unpinned_tasks(world: World) -> None:
+    """TASK-166."""
     world.presence("phone")
     for name, more in (("runs", {}), ("waits", {}), ("own", {"proplet": "phone"})):
         world.launch(name, **more)
@@ -40,8 +40,8 @@ def test_what_was_not_begun_goes_to_another_one(world: World) -> None:
     assert world.state("waits")["proplet"] == "board"
 
 
-def test_of_several_those_that_rest_come_last(world: World) -> None:
-    """A task for two of three (TASK-166)."""
+def test_group_selects_paused_devices_last(world: World) -> None:
+    """TASK-166."""
     for name in ("a", "b", "c"):
         world.presence(name)
         world.telemetry(name, readiness="standby" if name == "a" else None)

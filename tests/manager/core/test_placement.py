@@ -34,10 +34,10 @@ def order_of(world: World, tasks: int, **wanted: Any) -> list[str]:
         ({"battery": 5, "on_power": False, "readiness": "eligible"}, {"trouble": "disk is full"}),
     ],
 )
-def test_who_is_on_power_and_cool_is_filled_first(
+def test_powered_cool_devices_are_filled_before_larger_strained_devices(
     world: World, some: dict[str, Any], much: dict[str, Any]
 ) -> None:
-    """The others get what is left, though they are larger (TASK-167)."""
+    """TASK-167."""
     fresh = {"battery": 5, "on_power": True, "thermal": "nominal"}
     for name, cores, feels in (("much", 16, much), ("some", 8, some), ("fresh", 1, fresh)):
         world.presence(name, slots=2, resources=has(cores))
@@ -45,16 +45,16 @@ def test_who_is_on_power_and_cool_is_filled_first(
     assert order_of(world, 7) == ["fresh", "fresh", "some", "some", "much", "much"]
 
 
-def test_of_equally_busy_ones_the_larger_goes_first(world: World) -> None:
-    """By cores, then memory; a GPU is kept for those that need it (TASK-001, TASK-167)."""
+def test_load_ties_prefer_more_cores_then_memory_then_no_gpu(world: World) -> None:
+    """TASK-001, TASK-167."""
     fleet = {"zero": has(1), "gpu": has(gpu=True), "pi": has(), "8gb": has(4, 8192), "pc": has(16)}
     for name, resources in fleet.items():
         world.presence(name, resources=resources)
     assert order_of(world, 6) == ["pc", "8gb", "pi", "gpu", "zero", "pc"]
 
 
-def test_a_task_for_two_takes_the_best_two(world: World) -> None:
-    """By the same order (TASK-167)."""
+def test_group_of_two_uses_the_two_highest_ranked_devices(world: World) -> None:
+    """TASK-167."""
     for name, cores, thermal in (("a", 16, "serious"), ("b", 1, None), ("c", 2, None)):
         world.presence(name, resources=has(cores))
         world.telemetry(name, thermal=thermal)
@@ -71,10 +71,10 @@ def test_a_task_for_two_takes_the_best_two(world: World) -> None:
         ({"readiness": "paused"}, "paused by the device"),
     ],
 )
-def test_any_device_rests_when_it_is_empty_or_too_hot(
+def test_low_battery_or_overheating_pauses_a_device_and_requeues_its_task(
     world: World, feels: dict[str, Any], why: str
 ) -> None:
-    """It gives back what it has not begun, and the next task says why it waits (TASK-166)."""
+    """TASK-166."""
     world.presence("laptop")
     world.launch("t")
     world.telemetry("laptop", **feels)
@@ -86,8 +86,8 @@ def test_any_device_rests_when_it_is_empty_or_too_hot(
     assert starts(world) == [("laptop", 2), ("laptop", 1)]
 
 
-def test_a_task_waits_for_its_hardware_and_says_so(world: World) -> None:
-    """It holds up no other (TASK-168)."""
+def test_task_waits_for_required_hardware_without_blocking_others(world: World) -> None:
+    """TASK-168."""
     world.presence("pi", resources=has())
     world.launch("gpu", gpu=True)
     world.launch("cores", cores=8)
@@ -107,8 +107,8 @@ def test_a_task_waits_for_its_hardware_and_says_so(world: World) -> None:
     assert world.state("both")["message"].endswith("jetson has the most cores: 6")
 
 
-def test_the_owner_knows_better_whether_there_is_a_gpu(world: World) -> None:
-    """Also for a task on all that have one (TASK-168)."""
+def test_gpu_label_overrides_gpu_detection(world: World) -> None:
+    """TASK-168."""
     world.presence("old", labels={"gpu": "a100"})
     world.presence("taken", labels={"gpu": "No"}, resources=has(gpu=True))
     world.presence("found", resources=has(gpu=True))
@@ -119,18 +119,18 @@ def test_the_owner_knows_better_whether_there_is_a_gpu(world: World) -> None:
 @pytest.mark.parametrize(
     ("wanted", "why"), [({"gpu": True}, "reports no GPU"), ({"cores": 8}, "4 of the 8 cores")]
 )
-def test_a_named_proplet_without_it_fails_the_task(
+def test_pinned_task_fails_if_its_proplet_lacks_the_hardware(
     world: World, wanted: dict[str, Any], why: str
 ) -> None:
-    """Waiting would not help (TASK-168)."""
+    """TASK-168."""
     world.presence("pi", resources=has())
     world.launch("t", proplet="pi", **wanted)
     assert world.state("t")["state"] == "failed"
     assert why in world.state("t")["message"]
 
 
-def test_a_binding_can_ask_for_hardware() -> None:
-    """As texts, like all that it fills in (TASK-168)."""
+def test_binding_can_require_a_gpu_and_cores() -> None:
+    """TASK-168."""
     world = make_world(
         '[[launch]]\ntopic = "jobs/start"\nkey = "{id}"\n'
         f'[launch.task]\nimage = "{IMAGE}"\ngpu = "true"\ncores = "{{cores}}"\n'
@@ -151,10 +151,10 @@ def live(world: World, seconds: int, *names: str) -> None:
 
 
 @pytest.mark.parametrize("report", [{}, {"preparing": True}])
-def test_what_a_living_device_does_not_begin_goes_to_another_one(
+def test_unstarted_task_is_reassigned_once_if_another_device_is_available(
     world: World, report: dict[str, Any]
 ) -> None:
-    """Once, and only if there is another one (TASK-169)."""
+    """TASK-169."""
     world.presence("slow", resources=has(16))
     world.launch("t", deadline_s=600)
     world.report("slow", "t", 1, "accepted", **report)
@@ -168,8 +168,8 @@ def test_what_a_living_device_does_not_begin_goes_to_another_one(
     assert world.state("t")["attempt"] == 2
 
 
-def test_what_runs_or_names_its_proplet_stays(world: World) -> None:
-    """However long it takes (TASK-169)."""
+def test_running_or_pinned_task_is_not_reassigned(world: World) -> None:
+    """TASK-169."""
     world.presence("a")
     world.launch("runs")
     world.launch("own", proplet="a")
@@ -181,8 +181,8 @@ def test_what_runs_or_names_its_proplet_stays(world: World) -> None:
 
 
 @pytest.mark.parametrize("wanted", [{}, {"gpu": True}, {"cores": 32}])
-def test_one_more_task_costs_the_same_in_any_fleet(wanted: dict[str, Any]) -> None:
-    """Also where one device alone, the last choice of all, has what it wants (TASK-029)."""
+def test_placement_cost_is_independent_of_fleet_size(wanted: dict[str, Any]) -> None:
+    """TASK-029."""
     costs = []
     for size in (12, 60):
         world = make_world()
@@ -200,8 +200,10 @@ def test_one_more_task_costs_the_same_in_any_fleet(wanted: dict[str, Any]) -> No
     assert costs[0] == costs[1]
 
 
-def test_a_rare_label_is_looked_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And anew when a proplet tells something new; what is noted stays small (TASK-029)."""
+def test_selector_match_cache_is_bounded_and_invalidated_by_presence(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """TASK-029."""
     monkeypatch.setattr(capacity, "SCAN_LIMIT", 3)
     costs, attic = [], {"room": "attic"}
     for size in (5, 25):
@@ -225,7 +227,7 @@ def test_a_rare_label_is_looked_for_once(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_task_stays_on_the_device_that_compiles_its_image(world: World) -> None:
-    """Another device would have to compile it too. The message ends with it (GUEST-035)."""
+    """Another device would have to compile the image too (GUEST-035)."""
     world.presence("slow")
     world.launch("t", deadline_s=600)
     world.report("slow", "t", 1, "accepted", message="compiling its image", compiling=True)

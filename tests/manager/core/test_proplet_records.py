@@ -25,8 +25,8 @@ def speak(world: World, seconds: float, *proplets: str) -> None:
             world.telemetry(each)
 
 
-def test_a_proplet_that_goes_is_told_with_since_when_and_why(world: World) -> None:
-    """The last will names no time."""
+def test_offline_record_has_timestamp_and_reason(world: World) -> None:
+    """The last will carries no timestamp."""
     world.presence("roof", labels={"room": "roof"})
     told = world.health("roof")
     assert (told["status"], told["since"]) == ("online", at(0))
@@ -39,8 +39,7 @@ def test_a_proplet_that_goes_is_told_with_since_when_and_why(world: World) -> No
     assert told["card"]["labels"] == {"room": "roof"}
 
 
-def test_once_it_is_back_it_is_told_why_it_went(world: World) -> None:
-    """Another process, another start of the device, or neither; with or without a goodbye."""
+def test_outage_cause_is_inferred_from_boot_ids_on_return(world: World) -> None:
     found = {}
     ways = {
         "link": ({"boot_id": "b1", "device_boot_id": "d1"}, False),
@@ -70,8 +69,7 @@ def test_once_it_is_back_it_is_told_why_it_went(world: World) -> None:
     }
 
 
-def test_its_last_trouble_stays_told_while_it_is_away(world: World) -> None:
-    """A full disk is the reason for what follows; well again, it says nothing of it."""
+def test_last_fault_is_kept_while_offline_and_cleared_on_recovery(world: World) -> None:
     world.presence("roof")
     said_at = world.at - EPOCH
     world.telemetry("roof", trouble="cannot write")
@@ -85,8 +83,7 @@ def test_its_last_trouble_stays_told_while_it_is_away(world: World) -> None:
     assert "trouble" not in world.health("roof")
 
 
-def test_since_when_it_is_drained(world: World) -> None:
-    """Somebody may have forgotten it; a last will may be from before the order."""
+def test_drained_since_persists_until_the_drain_ends(world: World) -> None:
     world.presence("roof")
     assert "drained_since" not in world.health("roof")
     world.wait(60)
@@ -102,8 +99,8 @@ def test_since_when_it_is_drained(world: World) -> None:
     assert "drained_since" not in world.health("attic")
 
 
-def test_a_proplet_that_cannot_begin_says_why(world: World) -> None:
-    """Regression: after a restart with a full disk it was `offline`, and no more."""
+def test_startup_fault_is_recorded_for_an_offline_proplet(world: World) -> None:
+    """Regression: after a restart with a full disk, the record only showed `offline`."""
     world.presence("roof")
     world.presence("roof", "offline")
     gone = at(world.at - EPOCH)
@@ -114,7 +111,7 @@ def test_a_proplet_that_cannot_begin_says_why(world: World) -> None:
 
 
 def test_a_proplet_stays_known_when_the_broker_has_lost_its_presence(world: World) -> None:
-    """Tasks for all are for it, too: it was in no list after the broker's disk was lost."""
+    """Regression: it was missing from every list after the broker lost its disk."""
     world.presence("roof")
     world.presence("attic")
     speak(world, CHECKPOINT_INTERVAL_S, "roof", "attic")
@@ -130,8 +127,7 @@ def test_a_proplet_stays_known_when_the_broker_has_lost_its_presence(world: Worl
     assert world.health("roof")["since"] == at(CHECKPOINT_INTERVAL_S)
 
 
-def test_who_went_while_nobody_listened_is_missed(world: World) -> None:
-    """Since the manager last heard anybody, not since it looked."""
+def test_proplet_lost_during_manager_downtime_is_offline_since_checkpoint(world: World) -> None:
     for name in ("roof", "attic"):
         world.presence(name)
     speak(world, CHECKPOINT_INTERVAL_S, "roof", "attic")
@@ -149,14 +145,13 @@ def test_who_went_while_nobody_listened_is_missed(world: World) -> None:
     assert world.health("attic")["since"] == at(0)
 
 
-def test_a_proplet_that_was_away_before_it_was_known_has_no_time(world: World) -> None:
-    """An update of Roost finds such at the broker."""
+def test_proplet_first_seen_offline_has_no_timestamp(world: World) -> None:
+    """An upgraded manager finds such presences retained in the broker."""
     world.presence("roof", "offline", retain=True)
     assert "since" not in world.health("roof")
 
 
-def test_a_revoked_proplet_leaves_the_list(world: World) -> None:
-    """Also with a service on it, and when the broker had lost its presence."""
+def test_revoked_proplet_record_is_removed(world: World) -> None:
     world.presence("roof")
     world.launch("s", proplet="roof", restart="always")
     world.presence("roof", "offline")
@@ -170,8 +165,8 @@ def test_a_revoked_proplet_leaves_the_list(world: World) -> None:
     assert world.health("attic") is None
 
 
-def test_two_devices_with_one_name_are_told(world: World) -> None:
-    """Regression: with a copied memory card they took turns, and all seemed well (TASK-216)."""
+def test_two_devices_with_the_same_id_are_flagged(world: World) -> None:
+    """Regression: devices with a cloned SD card displaced each other unnoticed (TASK-216)."""
     world.presence("cellar", boot_id="b1", device_boot_id="d1")
     for turn in range(2, 8):
         world.wait(1)
@@ -185,8 +180,7 @@ def test_two_devices_with_one_name_are_told(world: World) -> None:
     assert "rivals_at" not in told
 
 
-def test_two_that_go_on_taking_turns_stay_told(world: World) -> None:
-    """The warning ends soon after the last turn, and never between two."""
+def test_duplicate_id_flag_persists_while_the_devices_alternate(world: World) -> None:
     for turn in range(int(2 * DUPLICATE_ID_FLAG_S / 10)):
         world.presence("cellar", boot_id=f"b{turn}", device_boot_id=f"d{turn % 2}")
         world.wait(10)
@@ -195,8 +189,7 @@ def test_two_that_go_on_taking_turns_stay_told(world: World) -> None:
     assert "rivals_at" not in world.health("cellar")
 
 
-def test_two_processes_with_one_name_are_told(world: World) -> None:
-    """Of one device; the one that was there first takes its connection back."""
+def test_two_processes_with_the_same_id_are_flagged(world: World) -> None:
     for turn in range(3):
         world.presence("cellar", boot_id="b0", device_boot_id="d")
         world.wait(1)
@@ -204,8 +197,7 @@ def test_two_processes_with_one_name_are_told(world: World) -> None:
     assert world.health("cellar")["rivals_at"] == at(1)
 
 
-def test_a_device_that_starts_often_is_no_rival(world: World) -> None:
-    """Nor is one whose process does, or that loses its connection."""
+def test_frequent_restarts_are_not_flagged_as_a_duplicate_id(world: World) -> None:
     for turn in range(8):
         card = {"boot_id": f"b{turn // 2}", "device_boot_id": f"d{turn // 4}"}
         world.presence("cellar", **card)
@@ -214,8 +206,8 @@ def test_a_device_that_starts_often_is_no_rival(world: World) -> None:
     assert "rivals_at" not in world.health("cellar")
 
 
-def test_a_proplet_that_was_updated_lost_no_power(world: World) -> None:
-    """Regression: its older Roost had not told which start of the device it was."""
+def test_upgrade_is_not_reported_as_a_power_loss(world: World) -> None:
+    """Regression: the older release did not report a device boot ID."""
     world.presence("roof", boot_id="b1")
     world.presence("roof", "offline", boot_id="b1", stopped=True)
     world.wait(5)
@@ -223,8 +215,8 @@ def test_a_proplet_that_was_updated_lost_no_power(world: World) -> None:
     assert world.health("roof")["why"] == "its proplet was stopped"
 
 
-def test_it_is_told_when_a_clock_jumped(world: World) -> None:
-    """A sample that waited at the broker is no jump (TASK-215)."""
+def test_clock_jump_is_recorded_but_delayed_telemetry_is_not(world: World) -> None:
+    """TASK-215."""
     world.presence("roof")
     world.telemetry("roof", clock=world.at - 120)
     assert "clock_since" not in world.health("roof")
@@ -234,8 +226,8 @@ def test_it_is_told_when_a_clock_jumped(world: World) -> None:
     assert world.health("roof")["clock_since"] == at(10)
 
 
-def test_it_is_told_what_a_proplet_has_lost(world: World) -> None:
-    """Until it has it again; a last will is too old to say either (TASK-215)."""
+def test_lost_labels_mounts_and_programs_are_listed_until_restored(world: World) -> None:
+    """TASK-215."""
     whole = {"labels": {"room": "roof"}, "mounts": ["train"], "programs": ["warm"]}
     world.presence("roof", **whole)
     world.wait(10)

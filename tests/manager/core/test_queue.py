@@ -7,8 +7,8 @@ from roost.manager.core.handle import ManagerCore
 from tests.manager.world import IMAGE, World, make_world, starts
 
 
-def test_a_proplet_gets_no_more_than_it_runs_at_once() -> None:
-    """The others wait where the next free proplet finds them (TASK-161)."""
+def test_proplet_gets_no_more_tasks_than_slots() -> None:
+    """TASK-161."""
     world = make_world()
     world.presence("a", slots=1)
     world.presence("b", slots=2)
@@ -22,8 +22,8 @@ def test_a_proplet_gets_no_more_than_it_runs_at_once() -> None:
     assert starts(world) == [("c", 1)]
 
 
-def test_room_comes_in_every_way_that_a_task_can_leave() -> None:
-    """Cancelled, failed and tried again, or late: nothing blocks the next one (TASK-161)."""
+def test_cancellation_retry_and_expiry_each_free_the_slot() -> None:
+    """TASK-161."""
     world = make_world()
     world.presence("a", slots=1)
     world.launch("t0", deadline_s=1000)
@@ -39,8 +39,8 @@ def test_room_comes_in_every_way_that_a_task_can_leave() -> None:
     assert [world.state(name)["state"] for name in ("t1", "t3")] == ["queued", "dispatched"]
 
 
-def test_one_that_is_cancelled_leaves_the_others_in_order() -> None:
-    """Wherever among those that wait it was (TASK-018, TASK-162)."""
+def test_cancelling_queued_tasks_preserves_queue_order() -> None:
+    """TASK-018, TASK-162."""
     world = make_world()
     world.presence("a", slots=1)
     names = ["t0", "t1", "t2", "t3", "t4", "t5"]
@@ -55,8 +55,8 @@ def test_one_that_is_cancelled_leaves_the_others_in_order() -> None:
     assert order == ["t0", "t3", "t4"]
 
 
-def test_more_priority_goes_first() -> None:
-    """Among those that a proplet can run; the same priority in the order of launches (TASK-162)."""
+def test_tasks_are_dispatched_by_priority_then_launch_order() -> None:
+    """TASK-162."""
     world = make_world()
     world.presence("a", slots=1)
     for name, priority in (("t", 0), ("low", 0), ("high", 5), ("higher", 5), ("nobody", 9)):
@@ -69,8 +69,8 @@ def test_more_priority_goes_first() -> None:
     assert len(order) == 4
 
 
-def test_a_full_queue_refuses_what_comes() -> None:
-    """With a number and a cure; when tasks have ended it takes more (TASK-163)."""
+def test_full_queue_rejects_launches_until_a_task_finishes() -> None:
+    """TASK-163."""
     world = make_world()
     world.core = ManagerCore(max_tasks=2)
     for name in ("a", "b", "c"):
@@ -85,8 +85,8 @@ def test_a_full_queue_refuses_what_comes() -> None:
     assert world.state("c")["state"] == "queued"
 
 
-def test_the_reason_names_the_missing_data_and_labels() -> None:
-    """So that nobody has to guess why a task waits (TASK-164)."""
+def test_queue_message_names_missing_mounts_and_labels() -> None:
+    """TASK-164."""
     world: World = make_world()
     world.presence("a", mounts=["logs"])
     world.launch("t", mounts=["camera"])
@@ -100,8 +100,8 @@ def test_the_reason_names_the_missing_data_and_labels() -> None:
     )
 
 
-def test_the_reason_names_the_processors_that_there_are() -> None:
-    """Regression: `arch` is a label of every device, and the reason said that none has it."""
+def test_queue_message_lists_known_architectures() -> None:
+    """Regression: the message claimed that no device had an `arch` label."""
     world: World = make_world()
     world.presence("a", resources={"cpus": 4, "memory_mb": 900, "arch": "aarch64"})
     world.launch("t", selector={"arch": "x86_64"})
@@ -110,8 +110,8 @@ def test_the_reason_names_the_processors_that_there_are() -> None:
     )
 
 
-def test_a_task_that_is_long_in_preparation_leaves_its_place() -> None:
-    """To those with other images; more of its own kind would most likely hang, too (TASK-161)."""
+def test_slow_preparation_yields_its_slot_to_tasks_with_other_images() -> None:
+    """Tasks with the same image would probably hang too (TASK-161)."""
     world = make_world()
     world.presence("a", slots=1)
     other = IMAGE.replace("guest", "other")

@@ -9,8 +9,8 @@ from roost.wire.refusal import RejectedError
 from tests.manager.world import World
 
 
-def test_reports_are_answered(world: World) -> None:
-    """Recorded, or stale, however often they come (TASK-011, TASK-020)."""
+def test_final_and_stale_reports_are_answered_with_a_stop(world: World) -> None:
+    """TASK-011, TASK-020."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.take()
@@ -33,8 +33,10 @@ def test_reports_are_answered(world: World) -> None:
 
 
 @pytest.mark.parametrize(("end", "reason"), [("cancel", "cancelled"), ("expire", "expired")])
-def test_reports_after_an_end_that_the_manager_decided(world: World, end: str, reason: str) -> None:
-    """News is answered with that end, the last news as recorded (TASK-020)."""
+def test_late_report_gets_the_stop_reason_and_final_report_gets_recorded(
+    world: World, end: str, reason: str
+) -> None:
+    """TASK-020."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=10)
     if end == "cancel":
@@ -46,16 +48,16 @@ def test_reports_after_an_end_that_the_manager_decided(world: World, end: str, r
     assert [body["reason"] for _, body in world.bodies("/stop")] == [reason, "recorded"]
 
 
-def test_a_report_of_a_task_that_is_not(world: World) -> None:
-    """It is stale, so its proplet stops repeating it (TASK-020, TASK-084)."""
+def test_report_for_an_unknown_task_gets_a_stale_stop(world: World) -> None:
+    """TASK-020, TASK-084."""
     world.report("p", "t", 3, "succeeded")
     assert world.bodies("/stop") == [
         ("proplets/p/tasks/t/stop", {"v": 1, "attempt": 3, "reason": "stale"})
     ]
 
 
-def test_progress_is_shown(world: World) -> None:
-    """With the durations so far (TASK-021, TASK-022)."""
+def test_task_state_shows_progress_usage_and_durations(world: World) -> None:
+    """TASK-021, TASK-022."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "progress", progress={"step": 3}, usage={"wall_s": 1.5})
@@ -78,13 +80,13 @@ def test_progress_is_shown(world: World) -> None:
         ("proplets/p/telemetry", {"load": -1}),
     ],
 )
-def test_what_a_proplet_says_wrongly_is_refused(world: World, topic: str, body: Any) -> None:
-    """Also a presence under another id (TASK-026)."""
+def test_malformed_report_or_presence_is_rejected(world: World, topic: str, body: Any) -> None:
+    """TASK-026."""
     with pytest.raises(RejectedError):
         world.receive(topic, body)
 
 
-def test_a_presence_that_was_cleared(world: World) -> None:
-    """Nothing is known then (WIRE-009)."""
+def test_cleared_presence_creates_no_proplet(world: World) -> None:
+    """WIRE-009."""
     world.receive("proplets/p/presence", b"")
     assert world.all("proplet") == {}

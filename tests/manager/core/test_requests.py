@@ -20,8 +20,8 @@ def replies(world: World) -> list[Any]:
     return [body for _, body in world.bodies("/launch")]
 
 
-def test_launch_by_a_binding(world: World) -> None:
-    """The state names the launching message (TASK-022)."""
+def test_binding_launch_records_topic_digest_and_key_in_the_task_state(world: World) -> None:
+    """TASK-022."""
     payload = json.dumps(JOB).encode()
     world.presence("a")
     world.receive("jobs/start", payload)
@@ -31,8 +31,8 @@ def test_launch_by_a_binding(world: World) -> None:
     assert (state["state"], world.state("j1:b")["state"]) == ("dispatched", "queued")
 
 
-def test_the_same_bytes_are_ignored(world: World) -> None:
-    """A launch is done once (TASK-007)."""
+def test_identical_launch_is_ignored(world: World) -> None:
+    """TASK-007."""
     world.receive("jobs/start", JOB)
     before = dict(world.states["task"])
     world.take()
@@ -43,8 +43,8 @@ def test_the_same_bytes_are_ignored(world: World) -> None:
     assert "refusals" not in world.retained
 
 
-def test_other_bytes_are_refused_for_ever(world: World) -> None:
-    """Also after the tasks are forgotten, and after a restart (TASK-007)."""
+def test_reused_key_with_new_content_is_rejected_after_pruning_and_restart(world: World) -> None:
+    """TASK-007."""
     world.receive("jobs/start", JOB)
     for _ in range(2):
         world.receive("jobs/start", {**JOB, "devices": ["c"]})
@@ -58,30 +58,30 @@ def test_other_bytes_are_refused_for_ever(world: World) -> None:
     assert "'j1' was already launched with different content" in world.shown()["last_refusal"]
 
 
-def test_one_space_is_other_bytes(world: World) -> None:
-    """Bytes are compared, not meanings (TASK-007)."""
+def test_whitespace_difference_counts_as_different_content(world: World) -> None:
+    """TASK-007."""
     world.receive("jobs/start", json.dumps(JOB).encode())
     world.receive("jobs/start", json.dumps(JOB).encode() + b" ")
     assert world.shown()["refusals"] == {"launch_key_reused": 1}
 
 
-def test_a_refused_launch_may_be_sent_again(world: World) -> None:
-    """Only a launch that was accepted is remembered (TASK-007)."""
+def test_rejected_launch_does_not_consume_its_key(world: World) -> None:
+    """TASK-007."""
     world.receive("jobs/start", {**JOB, "image": "nonsense"})
     assert not world.all("launch")
     world.receive("jobs/start", JOB)
     assert len(world.all("task")) == 2
 
 
-def test_a_refusal_changes_nothing_else(world: World) -> None:
-    """All tasks of a message are launched, or none (BIND-015, WIRE-020)."""
+def test_rejected_launch_creates_no_tasks_or_timers(world: World) -> None:
+    """BIND-015, WIRE-020."""
     world.receive("jobs/start", {**JOB, "devices": ["a", "b", "b"]})
     assert not world.all("task")
     assert world.timers.keys() == {"known", "prune", "settle"}
 
 
-def test_keys_of_two_topics_that_meet_in_a_task() -> None:
-    """A task id is given away once (TASK-008)."""
+def test_task_id_collision_across_launch_topics_is_rejected() -> None:
+    """TASK-008."""
     other = EACH_BINDING.replace("jobs/", "works/").split("[[forward]]")[0]
     world = make_world(EACH_BINDING, other)
     world.receive("jobs/start", JOB)
@@ -92,8 +92,8 @@ def test_keys_of_two_topics_that_meet_in_a_task() -> None:
     assert "j1:x" in world.all("task")
 
 
-def test_a_topic_that_no_binding_names(world: World) -> None:
-    """A subscription that an older session left behind launches nothing."""
+def test_message_on_a_topic_without_a_binding_is_ignored(world: World) -> None:
+    """An older session may have left the subscription behind."""
     world.receive("jobs/other", JOB)
     assert world.noted("order.ignored") == ["no_rule"]
     assert not world.all("task")
@@ -101,8 +101,8 @@ def test_a_topic_that_no_binding_names(world: World) -> None:
 
 @pytest.mark.parametrize("topic", ["jobs/start", "tasks/launch", "tasks/t/cancel", "tasks/t/resend",
                                    "tasks/t/rerun", "workloads/reload"])  # fmt: skip
-def test_an_order_that_the_broker_kept_is_refused(world: World, topic: str) -> None:
-    """Whatever order it is (WIRE-007, BIND-010)."""
+def test_retained_request_is_rejected(world: World, topic: str) -> None:
+    """WIRE-007, BIND-010."""
     world.launch("t", proplet="p")
     world.receive(topic, JOB, retain=True)
     assert world.shown()["refusals"] == {"retained_order": 1}
@@ -115,8 +115,8 @@ def streaming(topics: list[str], to: str) -> dict[str, Any]:
     return {"task_id": "t", "image": IMAGE, "stream": {"topics": topics, "to": to}}
 
 
-def test_launch_one_task_and_answer(world: World) -> None:
-    """With the correlation data of the request (TASK-006, TASK-007)."""
+def test_launch_reply_echoes_correlation_data_and_is_idempotent(world: World) -> None:
+    """TASK-006, TASK-007."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
     world.order("tasks/launch", request, response_topic=REPLY_TO, correlation=b"\x00c")
     (answer,) = world.take(REPLY_TO)
@@ -149,8 +149,10 @@ def test_launch_one_task_and_answer(world: World) -> None:
         ({"v": 2, "task_id": "t", "image": IMAGE}, 103, "supports only v 1"),
     ],
 )  # fmt: skip
-def test_a_launch_that_is_refused_is_answered(world: World, body: Any, code: int, why: str) -> None:
-    """With number and reason (TASK-004, TASK-005, TASK-006, STREAM-006)."""
+def test_rejected_launch_gets_a_reply_with_code_and_reason(
+    world: World, body: Any, code: int, why: str
+) -> None:
+    """TASK-004, TASK-005, TASK-006, STREAM-006."""
     payload = body if isinstance(body, bytes) else json.dumps(body).encode()
     world.order("tasks/launch", payload, response_topic=REPLY_TO)
     (answer,) = replies(world)
@@ -162,8 +164,8 @@ def test_a_launch_that_is_refused_is_answered(world: World, body: Any, code: int
 @pytest.mark.parametrize(
     "topic", ["tasks/launch", "replies/x", "replies/a/b/launch", "fleet/x", "replies/+/launch"]
 )
-def test_answers_go_to_the_place_for_answers_only(world: World, topic: str) -> None:
-    """Nobody makes the manager write elsewhere (TASK-006)."""
+def test_invalid_response_topic_gets_no_reply(world: World, topic: str) -> None:
+    """TASK-006."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
     world.order("tasks/launch", request, response_topic=topic)
     assert [message.topic for message in world.take()] == ["tasks/t/state"]
@@ -183,8 +185,8 @@ def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes)
     assert max(map(len, texts)) < 120
 
 
-def test_cancel(world: World) -> None:
-    """It ends at once, its proplet is told, an ended one stays (TASK-018, TASK-021, TASK-083)."""
+def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> None:
+    """TASK-018, TASK-021, TASK-083."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.take()
@@ -202,8 +204,8 @@ def test_cancel(world: World) -> None:
     assert world.noted("cancel.ignored") == ["task_ended"]
 
 
-def test_cancel_before_any_proplet_has_it(world: World) -> None:
-    """There is nobody to tell (TASK-018)."""
+def test_cancelling_a_queued_task_sends_no_stop_or_start(world: World) -> None:
+    """TASK-018."""
     world.launch("t", proplet="p")
     world.receive("tasks/t/cancel")
     assert world.take("/stop") == []
@@ -213,23 +215,23 @@ def test_cancel_before_any_proplet_has_it(world: World) -> None:
 
 
 @pytest.mark.parametrize("what", ["cancel", "resend", "discard", "rerun"])
-def test_orders_for_a_task_that_is_not(world: World, what: str) -> None:
-    """They are refused where people look (TASK-019, TASK-051)."""
+def test_request_for_an_unknown_task_is_rejected(world: World, what: str) -> None:
+    """TASK-019, TASK-051."""
     world.receive(f"tasks/t/{what}")
     assert world.shown()["refusals"] == {"unknown_task": 1}
     assert world.shown()["last_refusal"].startswith(f"tasks/t/{what}: unknown_task (205)")
 
 
-def test_a_cancel_that_is_malformed(world: World) -> None:
-    """It is refused, not guessed at (TASK-018)."""
+def test_malformed_cancel_is_rejected(world: World) -> None:
+    """TASK-018."""
     world.launch("t")
     world.receive("tasks/t/cancel", b"{")
     assert world.state("t")["state"] == "queued"
     assert world.shown()["refusals"] == {"malformed": 1}
 
 
-def test_resend_is_passed_on(world: World) -> None:
-    """For succeeded tasks only, and not for ever (TASK-019, TASK-083)."""
+def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: World) -> None:
+    """TASK-019, TASK-083."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.receive("tasks/t/resend")
@@ -247,8 +249,8 @@ def test_resend_is_passed_on(world: World) -> None:
     assert world.shown()["refusals"] == {"outputs_gone": 1}
 
 
-def test_outputs_are_deleted_before_the_deadline(world: World) -> None:
-    """By order, once they are there; then they cannot be sent again (TASK-019, TASK-097)."""
+def test_discard_deletes_outputs_of_a_succeeded_task_and_prevents_resend(world: World) -> None:
+    """TASK-019, TASK-097."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.receive("tasks/t/discard")
@@ -268,7 +270,7 @@ def test_outputs_are_deleted_before_the_deadline(world: World) -> None:
 
 
 def test_a_missed_discard_is_repeated_when_the_proplet_returns(world: World) -> None:
-    """Only for a discarded task that its own proplet still serves (TASK-097)."""
+    """TASK-097."""
     world.presence("p")
     for task_id in ("discarded", "wanted"):
         world.launch(task_id, proplet="p", deadline_s=86_400)
@@ -291,16 +293,15 @@ def test_served_outputs_are_not_part_of_a_proplets_record(world: World) -> None:
     assert world.get(KNOWN_PROPLET, "p") == record
 
 
-def test_a_launch_that_lacks_a_field_is_named(world: World) -> None:
-    """By its topic and its key, with the line that needs the field (BIND-016)."""
+def test_missing_field_error_names_topic_key_and_binding_line(world: World) -> None:
+    """BIND-016."""
     world.receive("jobs/start", {"id": "j9", "image": IMAGE, "devices": ["a"]})
     assert world.shown()["last_refusal"].startswith(
         "jobs/start: launch_field (201): launch 'j9': the field 'options' is missing (0.toml:12"
     )
 
 
-def test_what_is_not_known_is_left_out_of_the_log(world: World) -> None:
-    """One wide line ends a task; it says nothing of what there was not."""
+def test_task_end_log_entry_omits_unset_fields(world: World) -> None:
     world.launch("t")
     world.receive("tasks/t/cancel")
     (told,) = [note for note in world.notes if note.event == "task.cancelled"]
@@ -309,8 +310,8 @@ def test_what_is_not_known_is_left_out_of_the_log(world: World) -> None:
     assert dict(told.fields)["message"] == "cancelled"
 
 
-def test_a_task_is_run_once_more(world: World) -> None:
-    """Whoever launched it, while it runs and after its end, as a new one (TASK-096)."""
+def test_rerun_copies_a_running_or_finished_task_under_a_new_id(world: World) -> None:
+    """TASK-096."""
     world.presence("a")
     world.receive("jobs/start", JOB)
     world.receive("tasks/j1:a/rerun", {"task_id": "t1"})
@@ -334,8 +335,8 @@ def test_a_task_is_run_once_more(world: World) -> None:
     assert not world.all("request")
 
 
-def test_a_large_request_is_not_kept(world: World) -> None:
-    """There may be thousands (TASK-096)."""
+def test_large_request_is_not_stored_for_rerun(world: World) -> None:
+    """TASK-096."""
     world.presence("a")
     world.launch("t", env={"TEXT": "x" * 32_768})
     world.receive("tasks/t/cancel")
@@ -344,8 +345,8 @@ def test_a_large_request_is_not_kept(world: World) -> None:
     assert "cannot rerun 't' as 'again'" in world.shown()["last_refusal"]
 
 
-def test_a_task_that_succeeded_says_where_its_outputs_are(world: World) -> None:
-    """Whoever looks at it need not know its request (TASK-022)."""
+def test_succeeded_task_state_lists_its_outputs(world: World) -> None:
+    """TASK-022."""
     world.presence("a")
     world.receive("jobs/start", JOB)
     assert "outputs" not in world.state("j1:a")

@@ -25,8 +25,8 @@ def fail(world: World, proplet: str, attempt: int, reason: str = "exit_code") ->
     world.report(proplet, "t", attempt, "failed", **said)
 
 
-def test_a_failure_is_tried_again_elsewhere(world: World) -> None:
-    """After a pause; the state tells of the attempts before (TASK-160)."""
+def test_failed_task_is_retried_on_another_proplet_after_backoff(world: World) -> None:
+    """TASK-160."""
     world.launch("t", retries=2)
     assert starts(world) == [("a", 1)]
     fail(world, "a", 1)
@@ -48,8 +48,8 @@ def test_a_failure_is_tried_again_elsewhere(world: World) -> None:
     assert state["failures"][0]["message"] == "disk busy"
 
 
-def test_after_so_many_retries_it_has_failed(world: World) -> None:
-    """With the last failure's reason; on its own proplet if it has one (TASK-160)."""
+def test_exhausted_retries_fail_with_the_last_reason(world: World) -> None:
+    """TASK-160."""
     world.launch("t", retries=1, proplet="b")
     fail(world, "b", 1, "time_limit")
     world.wait(2)
@@ -68,25 +68,25 @@ def test_after_so_many_retries_it_has_failed(world: World) -> None:
         ("internal", True, True),
     ],
 )
-def test_only_what_may_pass_is_tried_again(
+def test_only_transient_failures_are_retried(
     world: World, reason: str, *, pinned: bool, again: bool
 ) -> None:
-    """A program that traps does so everywhere; data may be on another device (TASK-160)."""
+    """A trap recurs on every device, but a missing mount may exist on another (TASK-160)."""
     world.launch("t", retries=5, **({"proplet": "a"} if pinned else {}))
     fail(world, "a", 1, reason)
     assert world.state("t")["state"] == ("queued" if again else "failed")
 
 
-def test_a_failure_just_before_the_deadline_is_the_last(world: World) -> None:
-    """It says more than that the time was over (TASK-160)."""
+def test_failure_just_before_the_deadline_is_not_retried(world: World) -> None:
+    """The failure reason is more useful than `expired` (TASK-160)."""
     world.launch("t", retries=5, deadline_s=10)
     world.wait(9)
     fail(world, "a", 1)
     assert world.state("t")["reason"] == "exit_code"
 
 
-def test_cancelling_while_it_pauses(world: World) -> None:
-    """It never begins again (TASK-018)."""
+def test_cancel_during_backoff_prevents_the_retry(world: World) -> None:
+    """TASK-018."""
     world.launch("t", retries=5)
     fail(world, "a", 1)
     world.receive("tasks/t/cancel")
@@ -96,8 +96,8 @@ def test_cancelling_while_it_pauses(world: World) -> None:
     assert starts(world) == []
 
 
-def test_failures_are_not_losses() -> None:
-    """A task may be lost five times, however often it failed (TASK-016, TASK-160)."""
+def test_failures_do_not_count_toward_the_lost_attempt_limit() -> None:
+    """TASK-016, TASK-160."""
     request = TaskRequest(task_id="t", image=IMAGE, retries=7, deadline_s=10_000)
     task = new_task(request, None, 0.0)
     failed = {"boot_id": "b", "status": ReportStatus.FAILED}

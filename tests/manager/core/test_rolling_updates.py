@@ -62,8 +62,8 @@ def world() -> World:
     return made
 
 
-def test_one_device_after_the_other(world: World) -> None:
-    """The next one gets it when the one before has done well for a while (TASK-200, TASK-201)."""
+def test_devices_are_updated_sequentially_after_each_monitoring_period(world: World) -> None:
+    """TASK-200, TASK-201."""
     launch(world, "2")
     began = format_time(world.at, "UTC")
     for number, name in enumerate(NAMES, 1):
@@ -81,8 +81,8 @@ def test_one_device_after_the_other(world: World) -> None:
     assert not [key for key in world.timers if key.startswith("update")]
 
 
-def test_after_the_first_one_several_follow(world: World) -> None:
-    """One whose plug is pulled then holds up nobody, and is watched when it is back (TASK-206)."""
+def test_batch_follows_the_canary_and_an_offline_device_does_not_block(world: World) -> None:
+    """TASK-206."""
     launch(world, "2", update={"then_at_once": 5})
     assert starts(world) == [("a", 2)]
     run(world, "a", 2)
@@ -99,8 +99,8 @@ def test_after_the_first_one_several_follow(world: World) -> None:
     assert world.state("s")["update"]["updated"] == 3
 
 
-def test_a_failure_brings_the_version_before_back(world: World) -> None:
-    """To all that had got the new one, and says why (TASK-202)."""
+def test_failure_rolls_back_all_updated_devices(world: World) -> None:
+    """TASK-202."""
     launch(world, "2", update={"at_once": 2})
     assert starts(world) == [("a", 2), ("b", 2)]
     run(world, "a", 2)
@@ -115,8 +115,8 @@ def test_a_failure_brings_the_version_before_back(world: World) -> None:
     assert ("c", 2) not in starts(world)
 
 
-def test_a_device_that_is_away_gets_it_when_it_is_back(world: World) -> None:
-    """It holds up nobody, and is left alone until others have proven the version (TASK-203)."""
+def test_offline_device_is_skipped_and_updated_on_return(world: World) -> None:
+    """TASK-203."""
     world.presence("a", "offline", runtimes=CAN)
     wait(world, 40, "b", "c")
     launch(world, "2")
@@ -143,8 +143,8 @@ def test_a_device_that_is_away_gets_it_when_it_is_back(world: World) -> None:
     assert world.all("update") == {}
 
 
-def test_a_device_that_was_away_goes_back_alone(world: World) -> None:
-    """Regression: nobody watched it, and a version that ended there was started for ever."""
+def test_late_device_that_fails_is_rolled_back_alone(world: World) -> None:
+    """Regression: it was not monitored, so a crashing version restarted forever."""
     world.presence("a", "offline", runtimes=CAN)
     wait(world, 40, "b", "c")
     launch(world, "2", update={"at_once": 2})
@@ -165,8 +165,8 @@ def test_a_device_that_was_away_goes_back_alone(world: World) -> None:
     assert versions(world) == {"a": "2", "b": "2", "c": "2"}
 
 
-def test_nothing_is_lost_with_the_managers_process(world: World) -> None:
-    """An update goes on where it was, once devices had time to say how they do (TASK-204)."""
+def test_update_resumes_after_a_manager_restart(world: World) -> None:
+    """TASK-204."""
     launch(world, "2")
     run(world, "a", 2)
     wait(world, 20, *NAMES)
@@ -181,8 +181,8 @@ def test_nothing_is_lost_with_the_managers_process(world: World) -> None:
     assert versions(world) == {"a": "2", "b": "2", "c": "1"}
 
 
-def test_a_device_that_does_not_get_well_ends_it(world: World) -> None:
-    """Also one that vanishes with the new version (TASK-202)."""
+def test_health_timeout_rolls_back_the_update(world: World) -> None:
+    """TASK-202."""
     launch(world, "2", health={"interval_s": 60})
     run(world, "a", 2, health="starting")
     wait(world, 90, "b", "c")
@@ -192,8 +192,8 @@ def test_a_device_that_does_not_get_well_ends_it(world: World) -> None:
     assert world.state("s")["update"]["message"] == "a: not healthy within 100 s"
 
 
-def test_a_version_that_cuts_a_device_off_ends_it(world: World) -> None:
-    """It ran well as far as is known, and nothing was heard since (TASK-201)."""
+def test_missing_heartbeat_rolls_back_the_update(world: World) -> None:
+    """TASK-201."""
     launch(world, "2")
     run(world, "a", 2)
     wait(world, 120, "b", "c")
@@ -205,15 +205,15 @@ def test_a_version_that_cuts_a_device_off_ends_it(world: World) -> None:
     )
 
 
-def test_a_version_that_a_device_refuses_touches_none(world: World) -> None:
-    """It is known before the first one gets it (TASK-202)."""
+def test_unrunnable_version_is_rejected_before_any_device_is_updated(world: World) -> None:
+    """TASK-202."""
     launch(world, "2", image="program:display")
     assert starts(world) == []
     assert "a: proplet 'a' cannot run program:display" in world.state("s")["update"]["message"]
 
 
-def test_the_version_before_ends_an_update(world: World) -> None:
-    """Those that have it are left alone (TASK-205)."""
+def test_reverting_mid_update_restarts_only_updated_devices(world: World) -> None:
+    """TASK-205."""
     launch(world, "2")
     run(world, "a", 2)
     assert starts(world) == [("a", 2)]
@@ -226,8 +226,8 @@ def test_the_version_before_ends_an_update(world: World) -> None:
     assert world.state("s")["update"]["id"] == "back"
 
 
-def test_a_cancel_ends_it(world: World) -> None:
-    """Of the service, or on one device (TASK-205)."""
+def test_device_cancel_skips_the_device_and_service_cancel_stops_the_update(world: World) -> None:
+    """TASK-205."""
     launch(world, "2")
     world.receive("tasks/s:a/cancel")
     assert starts(world) == [("a", 2), ("b", 2)]
@@ -239,8 +239,8 @@ def test_a_cancel_ends_it(world: World) -> None:
 
 
 @pytest.mark.parametrize("found", [True, False])
-def test_a_tag_is_looked_up_once(world: World, *, found: bool) -> None:
-    """All devices get the same bytes; without them none is touched (TASK-200)."""
+def test_tag_is_resolved_once_before_any_device_is_updated(world: World, *, found: bool) -> None:
+    """TASK-200."""
     tag = "oci://registry.test/guest:2"
     launch(world, "2", image=tag)
     assert starts(world) == []
@@ -257,8 +257,8 @@ def test_a_tag_is_looked_up_once(world: World, *, found: bool) -> None:
     world.handle(ImageUnresolved(world.at, asked.id, FailureReason.INTERNAL, "late"))
 
 
-def test_a_service_on_one_device(world: World) -> None:
-    """It is replaced as well, and goes back (TASK-200)."""
+def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> None:
+    """TASK-200."""
     world.launch("t", proplet="a", restart="always", env={"VERSION": "1"})
     world.report("a", "t", 1, "running")
     starts(world)
@@ -277,14 +277,14 @@ def test_a_service_on_one_device(world: World) -> None:
     assert "cannot change its devices" in world.shown()["last_refusal"]
 
 
-def test_other_content_alone_is_no_update(world: World) -> None:
-    """It was refused before there were updates, and is still (TASK-007)."""
+def test_changed_request_without_an_update_policy_is_rejected(world: World) -> None:
+    """TASK-007."""
     world.launch("s", proplets=list(NAMES), restart="always", env={"VERSION": "2"})
     assert "launch_key_reused" in world.shown()["last_refusal"]
 
 
-def test_a_newer_version_ends_the_update_before(world: World) -> None:
-    """If that fails as well, the last one that all had comes back (TASK-205)."""
+def test_superseding_update_rolls_back_to_the_last_fully_deployed_version(world: World) -> None:
+    """TASK-205."""
     tag = "oci://registry.test/guest:2"
     launch(world, "1", image=tag)
     launch(world, "2")
@@ -297,8 +297,8 @@ def test_a_newer_version_ends_the_update_before(world: World) -> None:
     assert versions(world) == {"a": "1", "b": "1"}
 
 
-def test_an_image_that_devices_cannot_fetch_ends_it(world: World) -> None:
-    """They get it from the broker, which may refuse it (TASK-202)."""
+def test_failed_image_offer_aborts_the_update(world: World) -> None:
+    """TASK-202."""
     for name in NAMES:
         world.presence(name, runtimes=CAN, image_source="broker")
     other = IMAGE.replace("5", "6")
@@ -320,8 +320,8 @@ env = { VERSION = "%s" }
 """
 
 
-def test_a_file_may_have_a_service(world: World) -> None:
-    """Its next version is an update, and what is read again changes nothing (BIND-031)."""
+def test_changed_service_in_a_binding_file_triggers_an_update(world: World) -> None:
+    """BIND-031."""
     world.presence("a", runtimes=CAN, programs=["x"])
     world.load(bindings_of(SERVICE % 1))
     world.report("a", "s2:a", 1, "running")
@@ -344,8 +344,8 @@ def test_a_file_may_have_a_service(world: World) -> None:
         ('name = "s"\nimage = "program:x"', "unknown key 'image'; known: name, task"),
     ],
 )
-def test_a_service_that_cannot_be_is_refused(text: str, why: str) -> None:
-    """With its line, before anything runs (BIND-031)."""
+def test_invalid_service_table_is_rejected_with_its_line(text: str, why: str) -> None:
+    """BIND-031."""
     with pytest.raises(InvalidBindingsError) as caught:
         bindings_of(f"[[service]]\n{text}\n")
     assert why in "; ".join(map(str, caught.value.problems))

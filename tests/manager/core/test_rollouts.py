@@ -51,7 +51,7 @@ def pass_canary(world):
 
 @pytest.mark.parametrize("start_s", [40, 400])
 def test_the_rollout_waits_for_devices_that_restart(world, start_s):
-    """RELEASE-011: a slow start is not an outage."""
+    """RELEASE-011."""
     pass_canary(world)
     for name in "bc":
         world.presence(name, "offline", stopped=True, **CARD)
@@ -67,8 +67,8 @@ def test_the_rollout_waits_for_devices_that_restart(world, start_s):
 
 
 @pytest.mark.parametrize(("stopped", "seconds"), [(False, 60), (True, 700)])
-def test_a_device_that_stays_offline_is_named(world, stopped, seconds):
-    """RELEASE-011: one that lost power holds nobody up."""
+def test_rollout_completes_and_reports_a_device_that_stays_offline(world, stopped, seconds):
+    """RELEASE-011."""
     pass_canary(world)
     run(world, "b", 2)
     world.presence("c", "offline", stopped=stopped, **CARD)

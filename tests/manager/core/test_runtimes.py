@@ -51,23 +51,22 @@ def images(world: World) -> dict[str, str]:
         ("file:/digits", {"runtimes": ["program"], "programs": ["digits"]}, False),
     ],
 )
-def test_what_a_proplet_can_run(image: str, card: dict[str, Any], able: bool) -> None:
-    """By its presence; one that names neither runtime was written before them (TASK-110).
-
-    Regression: agents that people wrote themselves, with any words in that field, got no task.
-    """
+def test_runnable_images_are_derived_from_presence(
+    image: str, card: dict[str, Any], able: bool
+) -> None:
+    """Regression: custom agents with unknown runtime names got no tasks (TASK-110)."""
     assert can_run_image(image, **card) is able
 
 
-def test_a_task_for_any_proplet_goes_to_one_that_can_run_it(world: World) -> None:
-    """However busy that one is (TASK-111)."""
+def test_unpinned_task_goes_to_a_capable_proplet_regardless_of_load(world: World) -> None:
+    """TASK-111."""
     for number in range(3):
         world.launch(f"t{number}", image=DIGITS)
     assert starts(world) == [("ws", 1)] * 3
 
 
-def test_a_task_that_nobody_can_run_says_who_could(world: World) -> None:
-    """It waits, and runs as soon as an owner allows the program (TASK-111)."""
+def test_task_without_a_capable_online_proplet_waits_with_an_explanation(world: World) -> None:
+    """TASK-111."""
     world.launch("t", image="program:words")
     world.take()
     world.presence("ws", "offline", runtimes=["wasm", "program"])
@@ -87,8 +86,8 @@ def test_a_task_that_nobody_can_run_says_who_could(world: World) -> None:
 
 
 @pytest.mark.parametrize("status", ["online", "asleep"])
-def test_a_task_for_a_proplet_that_cannot_run_it_fails_at_once(world: World, status: str) -> None:
-    """Its state names who can; nobody waits for its deadline (TASK-111)."""
+def test_task_pinned_to_an_incapable_proplet_fails_immediately(world: World, status: str) -> None:
+    """TASK-111."""
     world.presence("phone", status, runtimes=["wasm"])
     launch(world, DIGITS, "ws", "phone", "board")
     assert images(world) == {"ws": DIGITS}
@@ -97,8 +96,8 @@ def test_a_task_for_a_proplet_that_cannot_run_it_fails_at_once(world: World, sta
     assert state["message"] == ("proplet 'phone' cannot run program:digits; only ws can")
 
 
-def test_a_task_waits_for_a_proplet_that_is_away(world: World) -> None:
-    """Its owner may allow the program meanwhile; what it then says decides (TASK-111)."""
+def test_offline_proplet_capability_is_checked_on_return(world: World) -> None:
+    """The device owner may allow the program in the meantime (TASK-111)."""
     world.presence("board", "offline", **BOARD)
     launch(world, DIGITS, "board", "new")
     assert {world.state(f"j:{each}")["state"] for each in ("board", "new")} == {"queued"}
@@ -108,15 +107,15 @@ def test_a_task_waits_for_a_proplet_that_is_away(world: World) -> None:
     assert world.state("j:new")["reason"] == "image_refused"
 
 
-def test_a_phone_that_never_wakes_says_no(world: World) -> None:
-    """Its presence is that of its bridge, which knows what it can run (TASK-111)."""
+def test_sleeping_phone_presence_fails_an_unsupported_task(world: World) -> None:
+    """The bridge publishes the presence and knows the phone's runtimes (TASK-111)."""
     launch(world, DIGITS, "phone")
     world.presence("phone", "asleep", runtimes=["wasm"])
     assert world.state("j:phone")["reason"] == "image_refused"
 
 
-def test_a_proplet_known_by_its_telemetry_is_asked_first(world: World) -> None:
-    """After a restart of the manager its presence may come later: nothing is refused on a guess."""
+def test_program_task_waits_for_presence_if_only_telemetry_is_known(world: World) -> None:
+    """After a manager restart, the presence may arrive after the telemetry."""
     world.telemetry("late")
     launch(world, DIGITS, "late")
     assert world.state("j:late")["state"] == "queued"
@@ -124,8 +123,8 @@ def test_a_proplet_known_by_its_telemetry_is_asked_first(world: World) -> None:
     assert images(world) == {"late": DIGITS}
 
 
-def test_each_proplet_runs_the_first_image_that_it_can(world: World) -> None:
-    """Workstations their program, boards the guest; the state says which (TASK-112)."""
+def test_each_proplet_runs_its_first_supported_image(world: World) -> None:
+    """TASK-112."""
     launch(world, f"{DIGITS} {IMAGE}", "ws", "board", "old", "away")
     assert images(world) == {"ws": DIGITS, "board": IMAGE, "old": IMAGE}
     assert world.state("j:ws")["image"] == DIGITS
@@ -134,8 +133,8 @@ def test_each_proplet_runs_the_first_image_that_it_can(world: World) -> None:
     assert images(world) == {"ws": IMAGE}
 
 
-def test_a_lost_attempt_chooses_anew(world: World) -> None:
-    """The next proplet may run another of the images (TASK-112)."""
+def test_image_is_chosen_again_after_a_lost_attempt(world: World) -> None:
+    """TASK-112."""
     world.launch("t", image=f"{DIGITS} {IMAGE}", selector={"room": "lab"})
     world.presence("ws2", labels={"room": "lab"}, **WORKSTATION)
     assert images(world) == {"ws2": DIGITS}
@@ -149,8 +148,7 @@ def test_a_lost_attempt_chooses_anew(world: World) -> None:
     assert (world.state("t")["image"], world.state("t")["attempt"]) == (IMAGE, 2)
 
 
-def test_a_program_does_not_wait_for_the_registry(world: World) -> None:
-    """Only those that run the guest need its digest, and all of a launch get the same."""
+def test_program_starts_without_waiting_for_tag_resolution(world: World) -> None:
     launch(world, f"{DIGITS} {TAG}", "ws", "board")
     assert images(world) == {"ws": DIGITS}
     [effect] = world.asked
@@ -164,8 +162,8 @@ def test_a_program_does_not_wait_for_the_registry(world: World) -> None:
     assert images(world) == {"ws": IMAGE}
 
 
-def test_an_image_that_cannot_be_had_ends_only_who_would_run_it(world: World) -> None:
-    """A workstation that is away still runs its program when it comes (TASK-112)."""
+def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World) -> None:
+    """TASK-112."""
     world.presence("ws", "offline")
     launch(world, f"{DIGITS} {TAG}", "ws", "board")
     [effect] = world.asked
@@ -186,23 +184,21 @@ def test_an_image_that_cannot_be_had_ends_only_who_would_run_it(world: World) ->
         (f"{DIGITS}, {IMAGE}", "should match pattern"),
     ],
 )
-def test_images_that_are_none_are_refused(world: World, image: str, why: str) -> None:
-    """As any other field that the schema does not allow."""
+def test_invalid_image_list_is_rejected(world: World, image: str, why: str) -> None:
     world.launch("t", image=image)
     assert why in world.shown()["last_refusal"]
     assert starts(world) == []
 
 
-def test_a_stream_goes_where_its_device_may_write(world: World) -> None:
-    """What one program prints on many devices does not mix, nor meet the broker's rights."""
+def test_proplet_placeholder_is_expanded_in_the_stream_output_topic(world: World) -> None:
     world.presence("attic", runtimes=["wasm", "streams"])
     world.launch("hot", proplet="attic", stream={"topics": ["heat"], "to": "alarms/{proplet}"})
     ((_, start),) = world.bodies("/start")
     assert start["task"]["stream"]["to"] == "alarms/attic"
 
 
-def test_only_who_can_read_topics_gets_a_stream(world: World) -> None:
-    """Others would run the program on an empty input, and call that a success (STREAM-009)."""
+def test_stream_task_requires_stream_support(world: World) -> None:
+    """Other proplets would run the program on empty input and report success (STREAM-009)."""
     stream = {"topics": ["sensors/+"], "to": "alarms"}
     world.launch("any", stream=stream)
     assert "do not support streams" in world.state("any")["message"]
@@ -215,8 +211,8 @@ def test_only_who_can_read_topics_gets_a_stream(world: World) -> None:
     assert list(images(world)) == ["new"]
 
 
-def test_only_who_leaves_messages_to_others_shares_them(world: World) -> None:
-    """An older one would answer what others answer as well (STREAM-010)."""
+def test_shared_stream_requires_shared_stream_support(world: World) -> None:
+    """An older proplet would also process messages meant for other readers (STREAM-010)."""
     stream = {"topics": ["ask"], "to": "answers", "readers": "one"}
     for name, more in (("old", []), ("new", ["shares"])):
         world.presence(name, runtimes=["wasm", "streams", *more])

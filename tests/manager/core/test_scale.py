@@ -86,8 +86,8 @@ EVENTS: dict[str, Callable[[float], Any]] = {
 
 
 @pytest.mark.parametrize("name", EVENTS)
-def test_news_of_one_proplet_touches_no_other(name: str) -> None:
-    """As much is read, stored and published among 30 as among 100 (TASK-029)."""
+def test_proplet_event_cost_is_independent_of_fleet_size(name: str) -> None:
+    """TASK-029."""
     costs = []
     for devices in (30, 100):
         world = launched(devices)
@@ -97,8 +97,8 @@ def test_news_of_one_proplet_touches_no_other(name: str) -> None:
     assert costs[0] == costs[1]
 
 
-def test_a_launch_that_comes_again_is_not_expanded() -> None:
-    """It may name thousands, and its sender repeats it while something is missing (TASK-007)."""
+def test_duplicate_launch_is_not_expanded() -> None:
+    """A launch may name thousands of devices, and its sender may repeat it (TASK-007)."""
     world = launched(100)
     view = Watched(world)
     decision = ManagerCore().handle(RequestReceived(world.at, "jobs/start", order(100)), view)
@@ -106,8 +106,8 @@ def test_a_launch_that_comes_again_is_not_expanded() -> None:
     assert {kind for kind, _ in view.reads} == {"bindings", "launch", "workloads"}
 
 
-def test_what_is_where_is_learnt_again_after_a_restart() -> None:
-    """It is not stored; a proplet that comes gets its task all the same (TASK-029)."""
+def test_task_index_is_rebuilt_after_a_restart() -> None:
+    """TASK-029."""
     world = launched(3)
     world.restart()
     world.connect()
@@ -125,8 +125,8 @@ NOBODY = ANYWHERE.replace(
 
 
 @pytest.mark.parametrize("binding", [ANYWHERE, NOBODY], ids=["anybody", "nobody"])
-def test_many_tasks_for_anybody_look_at_the_proplets_once(binding: str) -> None:
-    """Not each of them at all: thousands of both would hold everything up (TASK-029)."""
+def test_placing_many_unpinned_tasks_takes_linear_proplet_reads(binding: str) -> None:
+    """TASK-029."""
     tasks, proplets = 40, 30
     world = make_world(binding)
     for number in range(proplets):
@@ -140,8 +140,8 @@ def test_many_tasks_for_anybody_look_at_the_proplets_once(binding: str) -> None:
     assert sum(kind == "proplet" for kind, _ in view.reads) <= 2 * (tasks + proplets)
 
 
-def test_many_tasks_for_strangers_look_at_the_proplets_once() -> None:
-    """Each says which proplets there are instead (TASK-015, TASK-029)."""
+def test_queueing_tasks_for_unknown_proplets_takes_linear_proplet_reads() -> None:
+    """Each task's message lists the known proplets (TASK-015, TASK-029)."""
     world = make_world(EACH_BINDING)
     for number in range(30):
         world.presence(f"other{number:02d}")
@@ -180,8 +180,8 @@ ONE_MORE: dict[str, Callable[[float], Any]] = {
 
 
 @pytest.mark.parametrize("name", ONE_MORE)
-def test_one_more_task_costs_the_same_however_many_wait(name: str) -> None:
-    """As much is read and stored with 10 proplets and 10 waiting tasks as with 40 (TASK-029)."""
+def test_per_task_cost_is_independent_of_queue_length(name: str) -> None:
+    """TASK-029."""
     costs = []
     for size in (10, 40):
         world = waiting(size, size)
@@ -191,8 +191,8 @@ def test_one_more_task_costs_the_same_however_many_wait(name: str) -> None:
     assert costs[0] == costs[1]
 
 
-def test_proplets_that_fell_silent_are_passed_over_once() -> None:
-    """They are found again when they speak (TASK-025, TASK-029)."""
+def test_silent_proplets_are_not_rescanned_until_their_next_heartbeat() -> None:
+    """TASK-025, TASK-029."""
     world = make_world()
     for number in range(20):
         world.presence(f"p{number:03d}", labels={"room": "attic"})
@@ -208,8 +208,8 @@ def test_proplets_that_fell_silent_are_passed_over_once() -> None:
     assert world.state("last")["proplet"] == "p000"
 
 
-def test_the_one_with_the_fewest_is_found_among_the_busiest() -> None:
-    """However many tasks each of them runs (TASK-001)."""
+def test_least_loaded_proplet_is_chosen_when_all_are_heavily_loaded() -> None:
+    """TASK-001."""
     world = make_world()
     for name, tasks in (("a", 12), ("b", 9), ("c", 10)):
         world.presence(name)

@@ -87,8 +87,8 @@ def make_timed() -> Timed:
     return made
 
 
-def test_a_run_at_its_time(world: Timed) -> None:
-    """The state tells next run, last run and its outcome, in the schedule's zone (TASK-120)."""
+def test_run_launches_on_time_and_state_shows_next_and_last_run(world: Timed) -> None:
+    """TASK-120."""
     world.schedule()
     assert world.job()["next_run"] == "2026-01-06T03:00:00+01:00"
     world.wait(7 * HOUR - 1)
@@ -113,8 +113,8 @@ def test_a_run_at_its_time(world: Timed) -> None:
         {"selector": {}},
     ],
 )
-def test_where_it_runs(world: Timed, where: dict[str, Any]) -> None:
-    """The state says so as the order did (TASK-120)."""
+def test_schedule_state_shows_the_placement(world: Timed, where: dict[str, Any]) -> None:
+    """TASK-120."""
     world.schedule(task={"image": IMAGE, **where})
     job = world.job()
     assert {name: job[name] for name in ("proplet", "proplets", "selector") if name in job} == where
@@ -137,8 +137,10 @@ def test_where_it_runs(world: Timed, where: dict[str, Any]) -> None:
          "is reserved for Roost"),
     ],
 )  # fmt: skip
-def test_a_bad_schedule_is_refused(world: Timed, fields: Any, culprit: str) -> None:
-    """The message names culprit and cure, and the schedule before stays (TASK-121)."""
+def test_invalid_schedule_is_rejected_and_the_previous_is_kept(
+    world: Timed, fields: Any, culprit: str
+) -> None:
+    """TASK-121."""
     world.schedule()
     before = world.job()
     world.schedule(**fields)
@@ -147,8 +149,8 @@ def test_a_bad_schedule_is_refused(world: Timed, fields: Any, culprit: str) -> N
     assert world.job() == before
 
 
-def test_the_same_order_changes_nothing(world: Timed) -> None:
-    """An order that is repeated shows the state again; another one changes the plan (TASK-121)."""
+def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: Timed) -> None:
+    """TASK-121."""
     world.schedule()
     before = dict(world.states["schedule"])
     world.schedule()
@@ -157,8 +159,8 @@ def test_the_same_order_changes_nothing(world: Timed) -> None:
     assert world.job()["next_run"] == "2026-01-05T21:00:00+01:00"
 
 
-def test_a_paused_schedule(world: Timed) -> None:
-    """It launches nothing and makes up for nothing, also if it is changed (TASK-123)."""
+def test_paused_schedule_neither_runs_nor_catches_up(world: Timed) -> None:
+    """TASK-123."""
     world.schedule(missed="once")
     for _ in range(2):
         world.receive(f"{AT}/pause")
@@ -172,8 +174,8 @@ def test_a_paused_schedule(world: Timed) -> None:
     assert not world.job()["paused"]
 
 
-def test_running_it_now(world: Timed) -> None:
-    """Once for each id, paused or not, and the plan stays (TASK-127)."""
+def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: Timed) -> None:
+    """TASK-127."""
     world.schedule()
     world.receive(f"{AT}/pause")
     before = world.job()
@@ -189,8 +191,8 @@ def test_running_it_now(world: Timed) -> None:
     assert "no schedule 'other'" in world.shown()["last_refusal"]
 
 
-def test_removing(world: Timed) -> None:
-    """What runs goes on, the state is cleared, and nobody waits for the clock (TASK-123)."""
+def test_removing_a_schedule_clears_its_state_and_timer(world: Timed) -> None:
+    """TASK-123."""
     world.schedule()
     world.wait(7 * HOUR + 1)
     world.presence("a")
@@ -205,8 +207,8 @@ def test_removing(world: Timed) -> None:
 
 
 @pytest.mark.parametrize("event", ["set", "run"])
-def test_killed_at_any_moment(world: Timed, event: str) -> None:
-    """A manager that starts again launches what is due once (TASK-122)."""
+def test_restart_around_the_due_time_launches_exactly_once(world: Timed, event: str) -> None:
+    """TASK-122."""
     world.schedule()
     world.wait(7 * HOUR - 1 if event == "set" else 7 * HOUR + 1)
     world.at += 100
@@ -217,8 +219,8 @@ def test_killed_at_any_moment(world: Timed, event: str) -> None:
 
 
 @given(st.lists(st.tuples(st.floats(0, 4000), st.floats(0, MISFIRE_GRACE_S - 1)), max_size=8))
-def test_no_run_is_lost_or_doubled(spells: list[tuple[float, float]]) -> None:
-    """However often the manager is killed and comes back within minutes (TASK-122)."""
+def test_short_outages_neither_lose_nor_duplicate_runs(spells: list[tuple[float, float]]) -> None:
+    """TASK-122."""
     world = make_timed()
     world.schedule(cron="@hourly")
     for up_s, down_s in spells:
@@ -232,8 +234,10 @@ def test_no_run_is_lost_or_doubled(spells: list[tuple[float, float]]) -> None:
 
 
 @pytest.mark.parametrize(("missed", "runs"), [("skip", []), ("once", ["20260106T0200Z"])])
-def test_a_manager_that_was_away(world: Timed, missed: str, runs: list[str]) -> None:
-    """Times that passed meanwhile are forgotten, or run once, as the schedule says (TASK-124)."""
+def test_runs_missed_during_downtime_follow_the_missed_policy(
+    world: Timed, missed: str, runs: list[str]
+) -> None:
+    """TASK-124."""
     world.schedule(missed=missed)
     world.at += 3 * DAY
     world.restart()
@@ -245,16 +249,16 @@ def test_a_manager_that_was_away(world: Timed, missed: str, runs: list[str]) -> 
     assert ("was not running" in skipped.get("reason", "")) == (missed == "skip")
 
 
-def test_only_the_last_of_several_short_ones(world: Timed) -> None:
-    """What was due every minute of a short absence runs once, as on time (TASK-124)."""
+def test_only_the_latest_run_missed_within_the_grace_period_launches(world: Timed) -> None:
+    """TASK-124."""
     world.schedule(cron="* * * * *")
     world.at += MISFIRE_GRACE_S - 10
     world.restart()
     assert world.runs() == ["20260105T1904Z"]
 
 
-def test_a_run_that_takes_long(world: Timed) -> None:
-    """A run does not begin beside the one before (TASK-125)."""
+def test_run_is_skipped_while_the_previous_run_is_active(world: Timed) -> None:
+    """TASK-125."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "a", "deadline_s": 700.0})
     for minutes, runs in ((11, ["20260105T1905Z"]), (10, ["20260105T1905Z", "20260105T1920Z"])):
         for _ in range(minutes * 6):
@@ -264,19 +268,18 @@ def test_a_run_that_takes_long(world: Timed) -> None:
         assert "task 'job:20260105T1905Z', had not ended" in world.job()["last_skipped"]["reason"]
 
 
-def test_a_run_keeps_its_place_in_the_queue(world: Timed) -> None:
-    """It waits for whichever device has room; a newer one would go to the end (TASK-125)."""
+def test_queued_run_is_not_replaced_by_the_next_run(world: Timed) -> None:
+    """A newer run would go to the end of the queue (TASK-125)."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "deadline_s": 3000.0})
     world.wait(11 * MINUTE)
     assert world.runs() == ["20260105T1905Z"]
 
 
 @pytest.mark.parametrize("drained", [False, True])
-def test_a_device_that_takes_none_costs_the_others_no_run(world: Timed, *, drained: bool) -> None:
-    """What waits for it alone makes way for the next run (TASK-125).
-
-    Regression: with one board off, each run of all boards stood there until its deadline.
-    """
+def test_offline_or_draining_device_does_not_block_the_next_run(
+    world: Timed, *, drained: bool
+) -> None:
+    """Regression: one offline device held every group run open until its deadline (TASK-125)."""
     task = {"image": IMAGE, "proplets": ["a", "off"], "deadline_s": 3000.0}
     world.schedule(cron="*/5 * * * *", task=task)
     first, second = "job:20260105T1905Z", "job:20260105T1910Z"
@@ -296,8 +299,8 @@ def test_a_device_that_takes_none_costs_the_others_no_run(world: Timed, *, drain
     assert "last_skipped" not in world.job()
 
 
-def test_a_run_that_expires_when_the_next_is_due(world: Timed) -> None:
-    """Every 5 minutes with 300 s each: a device that is away costs no run (TASK-125)."""
+def test_run_expiring_at_the_next_due_time_causes_no_skip(world: Timed) -> None:
+    """TASK-125."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "away"})
     for _ in range(8):
         world.wait(2 * MINUTE)
@@ -306,8 +309,8 @@ def test_a_run_that_expires_when_the_next_is_due(world: Timed) -> None:
     assert "last_skipped" not in world.job()
 
 
-def test_a_clock_that_is_set_forth(world: Timed) -> None:
-    """The plan follows within a minute; what was left out counts as missed (TASK-126)."""
+def test_forward_clock_jump_reschedules_within_a_minute(world: Timed) -> None:
+    """TASK-126."""
     world.schedule()
     world.set_clock("2026-02-05T20:00:00+01:00")
     world.wait(61)
@@ -315,8 +318,8 @@ def test_a_clock_that_is_set_forth(world: Timed) -> None:
     assert world.job()["next_run"] == "2026-02-06T03:00:00+01:00"
 
 
-def test_a_clock_that_is_set_back(world: Timed) -> None:
-    """What ran does not run again because it is that time again (TASK-126)."""
+def test_backward_clock_jump_does_not_repeat_a_daily_run(world: Timed) -> None:
+    """TASK-126."""
     world.schedule()
     world.wait(7 * HOUR + 1)
     world.set_clock("2026-01-06T02:30:00+01:00")
@@ -325,8 +328,8 @@ def test_a_clock_that_is_set_back(world: Timed) -> None:
     assert world.job()["next_run"] == "2026-01-07T03:00:00+01:00"
 
 
-def test_a_clock_that_was_years_ahead(world: Timed) -> None:
-    """Runs do not wait until that time comes (TASK-126)."""
+def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: Timed) -> None:
+    """TASK-126."""
     world.set_clock("2036-01-05T20:00:00+01:00")
     world.schedule()
     world.wait(8 * HOUR)
@@ -335,8 +338,8 @@ def test_a_clock_that_was_years_ahead(world: Timed) -> None:
     assert world.runs() == ["20260107T0200Z", "20360106T0200Z"]
 
 
-def test_what_runs_often_does_not_pause(world: Timed) -> None:
-    """A clock that is set back by an hour does not stop what runs every 5 minutes (TASK-126)."""
+def test_frequent_schedule_continues_after_a_backward_clock_jump(world: Timed) -> None:
+    """TASK-126."""
     world.schedule(cron="*/5 * * * *")
     world.wait(5 * MINUTE)
     world.report("a", "job:20260105T1905Z", 1, "succeeded")
@@ -345,8 +348,8 @@ def test_what_runs_often_does_not_pause(world: Timed) -> None:
     assert world.runs() == ["20260105T1905Z", "20260105T1905Z-2"]
 
 
-def test_a_clock_that_is_not_set_yet(world: Timed) -> None:
-    """A board without a clock waits for the time, and says so (TASK-126)."""
+def test_unset_clock_suspends_runs_and_is_reported(world: Timed) -> None:
+    """TASK-126."""
     world.schedule(missed="once")
     world.set_clock("1970-01-01T01:00:00+00:00")
     world.restart()
@@ -359,8 +362,8 @@ def test_a_clock_that_is_not_set_yet(world: Timed) -> None:
     assert (world.job()["next_run"], world.runs()) == ("2026-01-06T03:00:00+01:00", [])
 
 
-def test_daylight_saving(world: Timed) -> None:
-    """An hour that is left out, or comes twice, neither loses nor doubles a run (TASK-120)."""
+def test_daylight_saving_changes_neither_lose_nor_duplicate_runs(world: Timed) -> None:
+    """TASK-120."""
     world.schedule(cron="30 2 * * *")
     for night, runs in (("2026-03-29", 1), ("2026-10-25", 2)):
         world.set_clock(f"{night}T00:00:00+00:00")
@@ -378,15 +381,17 @@ def test_daylight_saving(world: Timed) -> None:
     ]
 
 
-def test_the_second_time_of_an_hour_that_comes_twice() -> None:
-    """What ran in the first one is due the next day (TASK-120)."""
+def test_daily_run_is_not_due_again_in_the_repeated_dst_hour() -> None:
+    """TASK-120."""
     second = moment("2026-10-25T02:10:00+01:00")
     due = cron.next_run_after("30 2 * * *", "Europe/Berlin", second)
     assert due == moment("2026-10-26T02:30:00+01:00")
 
 
-def test_a_zone_that_is_gone(world: Timed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An update without a schedule's zone stops that schedule alone (TASK-120)."""
+def test_missing_time_zone_stops_only_the_affected_schedule(
+    world: Timed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-120."""
     world.schedule()
     world.wait(8 * HOUR)
     world.receive("tasks/schedules/other/set", {**NIGHTLY, "zone": "UTC"})
@@ -404,8 +409,8 @@ def _only_utc(name: str) -> ZoneInfo:
     return ZoneInfo(name)
 
 
-def test_their_number_is_bounded(world: Timed) -> None:
-    """One more than is allowed is refused; those that are there can be changed (TASK-121)."""
+def test_schedule_beyond_the_limit_is_rejected(world: Timed) -> None:
+    """TASK-121."""
     world.schedule()
     known = world.states["schedule"]["job"]
     world.states["schedule"].update({f"s{i}": known for i in range(MAX_SCHEDULES - 1)})
@@ -427,8 +432,8 @@ outputs = [{{ file = "f", topic = "backups/{{proplet}}" }}]
 """
 
 
-def test_schedules_of_files(world: Timed) -> None:
-    """They come and go with their files, and leave alone what was set by messages (BIND-030)."""
+def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(world: Timed) -> None:
+    """BIND-030."""
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one"), NIGHT.format(name="two")))
     assert world.job("one")["next_run"] == "2026-01-06T03:00:00+01:00"
@@ -443,8 +448,10 @@ def test_schedules_of_files(world: Timed) -> None:
     assert set(world.all("schedule")) == {"job"}
 
 
-def test_a_file_with_too_many_schedules(world: Timed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first ones are there, and the log tells of the others (BIND-030)."""
+def test_file_schedule_beyond_the_limit_is_rejected_and_logged(
+    world: Timed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """BIND-030."""
     monkeypatch.setattr(schedules, "MAX_SCHEDULES", 1)
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one")))

@@ -48,8 +48,8 @@ def decoded(payload: bytes) -> Any:
     return json.loads(payload)
 
 
-def test_the_sum_server_hears_which_devices_will_hand_in() -> None:
-    """Before they begin; each knows which sum its output is for (SUM-002, SUM-023)."""
+def test_launch_sends_the_contributing_devices_to_the_sum_server() -> None:
+    """SUM-002, SUM-023."""
     world = rooms()
     world.launch("warm", proplets="all", outputs=[OUTPUT], deadline_s=50)
     orders, begun = told(world)
@@ -60,8 +60,8 @@ def test_the_sum_server_hears_which_devices_will_hand_in() -> None:
     assert {each["task"]["outputs"][0]["sum"]["id"] for each in begun} == {"warm"}
 
 
-def test_a_cancelled_sum_is_ordered_no_more() -> None:
-    """A sum server that was away would begin it, and wait until the deadline (SUM-052)."""
+def test_cancel_clears_the_retained_sum_request() -> None:
+    """Otherwise a returning sum server would start it and wait until the deadline (SUM-052)."""
     world = rooms()
     world.launch("warm", proplets="all", outputs=[OUTPUT])
     world.launch("other", proplets="all")
@@ -74,8 +74,8 @@ def test_a_cancelled_sum_is_ordered_no_more() -> None:
     ]
 
 
-def test_a_binding_launches_a_sum() -> None:
-    """For the devices of its list; the launch's key names it (SUM-002)."""
+def test_binding_launches_a_sum_named_after_the_launch_key() -> None:
+    """SUM-002."""
     world = rooms(EACH)
     devices = ["room-0", "room-2", "room-3"]
     world.receive("warm/start", {"id": "w1", "devices": devices})
@@ -86,16 +86,16 @@ def test_a_binding_launches_a_sum() -> None:
 
 
 @pytest.mark.parametrize("where", [{"proplet": "room-1"}, {"proplets": ["room-1", "room-2"]}])
-def test_too_few_devices_are_refused_at_once(where: dict[str, Any]) -> None:
-    """What a sum of two would tell is each one's numbers (SUM-002)."""
+def test_sum_of_fewer_than_three_devices_is_rejected(where: dict[str, Any]) -> None:
+    """A sum of two would reveal each device's values to the other (SUM-002)."""
     world = rooms()
     world.launch("warm", outputs=[OUTPUT], **where)
     assert starts(world) == []
     assert "secure sum of at least 3" in str(world.shown()["last_refusal"])
 
 
-def test_an_older_proplet_does_not_run_it() -> None:
-    """It would publish the numbers as they are (SUM-001)."""
+def test_task_fails_on_a_proplet_without_sum_support() -> None:
+    """An older proplet would publish its values unmasked (SUM-001)."""
     world = rooms()
     world.presence("room-1", runtimes=["wasm", "program"])
     world.launch("warm", proplets="all", outputs=[OUTPUT])
@@ -105,7 +105,7 @@ def test_an_older_proplet_does_not_run_it() -> None:
     assert "update Roost there" in state["message"]
 
 
-def test_a_sum_of_more_devices_than_there_are_fails_at_once() -> None:
+def test_sum_requiring_more_devices_than_available_fails_immediately() -> None:
     """Regression: each device waited until the deadline for a sum that never began (SUM-002)."""
     world = rooms()
     wanted = {**OUTPUT, "sum": {"at_least": 9}}
@@ -116,8 +116,7 @@ def test_a_sum_of_more_devices_than_there_are_fails_at_once() -> None:
     assert "needs at least 9 devices, but only 4 can contribute: run it on more" in state["message"]
 
 
-def test_devices_that_cannot_be_in_a_sum_do_not_count() -> None:
-    """The others would wait for them in vain, so the message names them."""
+def test_devices_without_sum_support_do_not_count_toward_the_minimum() -> None:
     world = rooms()
     for name in ("room-1", "room-3"):
         world.presence(name, runtimes=["wasm", "program"])

@@ -15,8 +15,8 @@ def serve(world: World, **more: Any) -> None:
     world.launch("s", **{"restart": "always", **more})
 
 
-def test_a_service_outlives_everything_but_a_cancel(world: World) -> None:
-    """No deadline, and however often its device lost it (TASK-171)."""
+def test_service_has_no_deadline_or_attempt_limit_until_cancelled(world: World) -> None:
+    """TASK-171."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     for attempt in range(1, 9):
@@ -40,15 +40,15 @@ def test_a_service_outlives_everything_but_a_cancel(world: World) -> None:
         ({"proplet": "a", "outputs": [{"file": "f", "topic": "t"}]}, "so it has no outputs"),
     ],
 )
-def test_what_makes_no_sense_is_refused(world: World, more: Any, why: str) -> None:
-    """A service has a place, and nothing to publish in the end (TASK-173)."""
+def test_invalid_service_request_is_rejected(world: World, more: Any, why: str) -> None:
+    """TASK-173."""
     serve(world, **more)
     world.wait(1)
     assert why in world.shown()["last_refusal"]
 
 
-def test_a_proplet_that_cannot_is_given_none(world: World) -> None:
-    """An older one would run it once (TASK-173)."""
+def test_service_fails_on_a_proplet_without_service_support(world: World) -> None:
+    """An older proplet would run it only once (TASK-173)."""
     serve(world, proplet="a")
     world.presence("a", runtimes=["wasm"])
     state = world.state("s")
@@ -56,8 +56,8 @@ def test_a_proplet_that_cannot_is_given_none(world: World) -> None:
     assert "does not support services: update Roost there" in state["message"]
 
 
-def test_it_is_told_since_when_a_service_ends_again_and_again(world: World) -> None:
-    """Regression: the doctor gave the service's start, and warned long after the last end."""
+def test_state_records_the_first_and_last_exit_of_a_restarting_service(world: World) -> None:
+    """Regression: the doctor showed the start time and warned long after the last exit."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     world.report("a", "s", 1, "running", service={"restarts": 0})
@@ -72,8 +72,8 @@ def test_it_is_told_since_when_a_service_ends_again_and_again(world: World) -> N
     assert again == [first, last]
 
 
-def test_health_is_shown_as_its_device_says(world: World) -> None:
-    """The message is over when it is well again; an older device has no checks (TASK-192)."""
+def test_health_status_is_shown_and_requires_health_check_support(world: World) -> None:
+    """TASK-192."""
     world.presence("a", runtimes=["wasm", "services", "health"])
     serve(world, proplet="a", health={"interval_s": 60})
     ill = {"restarts": 1, "health": "unhealthy"}
@@ -89,8 +89,8 @@ def test_health_is_shown_as_its_device_says(world: World) -> None:
     assert "does not support health checks: update Roost there" in world.state("t")["message"]
 
 
-def test_a_service_leaves_the_slot_to_others(world: World) -> None:
-    """A device with one slot is not full because a service runs there (TASK-172)."""
+def test_service_does_not_occupy_a_slot(world: World) -> None:
+    """TASK-172."""
     world.presence("a", runtimes=["wasm", "services"], slots=1)
     serve(world, proplet="a")
     world.launch("t")
@@ -99,8 +99,8 @@ def test_a_service_leaves_the_slot_to_others(world: World) -> None:
     assert "busy" in world.state("u")["message"]
 
 
-def test_a_service_that_has_ended_can_be_launched_again(world: World) -> None:
-    """Its device goes on counting attempts, and ignores those that it knows (TASK-174)."""
+def test_cancelled_service_relaunches_with_the_next_attempt_number(world: World) -> None:
+    """The device ignores attempt numbers that it has already seen (TASK-174)."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     for attempt, version in ((1, {}), (2, {}), (3, {"env": {"VERSION": "2"}})):
@@ -119,8 +119,8 @@ def test_a_service_that_has_ended_can_be_launched_again(world: World) -> None:
     assert len(starts(world)) == 1, "also when its end is forgotten"
 
 
-def test_only_a_service_can_have_the_id_of_one(world: World) -> None:
-    """Other tasks end by themselves, and their ids stay theirs (TASK-008)."""
+def test_task_id_cannot_be_reused_between_a_service_and_an_ordinary_task(world: World) -> None:
+    """TASK-008."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     world.receive("tasks/s/cancel")
@@ -133,8 +133,8 @@ def test_only_a_service_can_have_the_id_of_one(world: World) -> None:
     assert world.state("t")["state"] == "cancelled"
 
 
-def test_a_service_for_several_devices_can_be_launched_again(world: World) -> None:
-    """On other devices too (TASK-174)."""
+def test_group_service_can_be_relaunched_on_different_devices(world: World) -> None:
+    """TASK-174."""
     for name in "abc":
         world.presence(name, runtimes=["wasm", "services"])
     world.wait(3)
@@ -159,8 +159,8 @@ def reload(world: World, *texts: str) -> None:
     world.handle(BindingsRead(world.at, bindings_of(*texts), "r"))
 
 
-def test_files_say_which_services_run() -> None:
-    """One that is in no file any more ends, and comes back with its table (BIND-032)."""
+def test_file_service_stops_when_removed_and_restarts_when_restored() -> None:
+    """BIND-032."""
     world = make_world(FILE)
     world.presence("a", runtimes=["program", "services"], programs=["s", "other"])
     world.launch("other", image="program:other", proplet="a", restart="always")
@@ -173,8 +173,8 @@ def test_files_say_which_services_run() -> None:
     assert starts(world) == [("a", 2)]
 
 
-def test_a_cancelled_service_of_a_file_waits_for_somebody_who_reads_the_files_again() -> None:
-    """Not for a manager that was restarted: to cancel is to cancel (BIND-032)."""
+def test_cancelled_file_service_relaunches_on_reload_but_not_on_restart() -> None:
+    """BIND-032."""
     world = make_world(FILE)
     world.presence("a", runtimes=["program", "services"], programs=["s"])
     assert starts(world) == [("a", 1)]

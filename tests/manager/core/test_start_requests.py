@@ -24,12 +24,8 @@ def launch(world: World, devices: int) -> None:
     world.order("jobs/start", json.dumps(body).encode())
 
 
-def test_an_order_is_not_repeated_while_it_waits_to_be_sent(world: World) -> None:
-    """Its time begins with the broker's answer (TASK-012).
-
-    Regression: thousands of orders were repeated while the first ones were still in the queue of
-    the manager's own connection, and the repetitions made that longer.
-    """
+def test_start_is_not_resent_before_the_broker_acknowledges(world: World) -> None:
+    """Regression: resends piled up behind thousands of unsent start requests (TASK-012)."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
@@ -43,8 +39,8 @@ def test_an_order_is_not_repeated_while_it_waits_to_be_sent(world: World) -> Non
     assert starts(world) == [("p", 1)]
 
 
-def test_the_backoff_counts_from_each_answer(world: World) -> None:
-    """2, 4, 8, 16, then every 30 s (TASK-012)."""
+def test_backoff_counts_from_each_broker_acknowledgement(world: World) -> None:
+    """TASK-012."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=3600)
@@ -58,8 +54,8 @@ def test_the_backoff_counts_from_each_answer(world: World) -> None:
     assert resend_delay_s(6) == START_BACKOFF_S[-1] == 30.0
 
 
-def test_an_answer_after_the_acceptance_changes_nothing(world: World) -> None:
-    """Nor does one of an attempt that is over (TASK-012)."""
+def test_broker_ack_after_acceptance_or_cancellation_schedules_no_resend(world: World) -> None:
+    """TASK-012."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
@@ -75,8 +71,8 @@ def test_an_answer_after_the_acceptance_changes_nothing(world: World) -> None:
     assert starts(world) == []
 
 
-def test_a_restart_gives_every_order_again_that_was_not_accepted(world: World) -> None:
-    """The queue that it was in ended with the process (TASK-012)."""
+def test_restart_resends_unaccepted_starts(world: World) -> None:
+    """The send queue is lost with the process (TASK-012)."""
     world.answers = False
     for proplet in ("p", "q", "late"):
         world.presence(proplet)
@@ -96,8 +92,8 @@ def test_a_restart_gives_every_order_again_that_was_not_accepted(world: World) -
     assert starts(world) == [("p", 1)]
 
 
-def test_a_new_connection_gives_the_orders_again_that_the_broker_had(world: World) -> None:
-    """It may have forgotten them; those that are still queued here go by themselves (TASK-012)."""
+def test_reconnect_resends_only_starts_that_the_broker_acknowledged(world: World) -> None:
+    """The broker may have lost them; unacknowledged starts are still queued locally (TASK-012)."""
     world.answers = False
     for proplet in ("p", "q"):
         world.presence(proplet)
@@ -113,10 +109,10 @@ def test_a_new_connection_gives_the_orders_again_that_the_broker_had(world: Worl
 @pytest.mark.parametrize(
     ("each_s", "due_s"), [(WAIT_PER_PENDING_S, 2 + 100 * WAIT_PER_PENDING_S), (1.0, MAX_WAIT_S)]
 )
-def test_the_orders_of_a_large_launch_are_not_repeated_before_they_can_be_answered(
+def test_resend_delay_grows_with_pending_starts_up_to_a_limit(
     monkeypatch: pytest.MonkeyPatch, each_s: float, due_s: float
 ) -> None:
-    """Each that is still awaited gives all of them 20 ms more, at most a minute (TASK-012)."""
+    """TASK-012."""
     monkeypatch.setattr(start_requests, "WAIT_PER_PENDING_S", each_s)
     world = make_world(EACH_BINDING)
     launch(world, 100)
@@ -127,8 +123,8 @@ def test_the_orders_of_a_large_launch_are_not_repeated_before_they_can_be_answer
     assert len(starts(world)) == 100
 
 
-def test_orders_are_not_repeated_while_answers_to_earlier_ones_still_come_in() -> None:
-    """Who reads thousands of acceptances has not read the last ones after 2 s (TASK-012)."""
+def test_starts_are_not_resent_while_earlier_acceptances_keep_arriving() -> None:
+    """TASK-012."""
     world = make_world(EACH_BINDING)
     launch(world, 60)
     world.take()
@@ -140,8 +136,8 @@ def test_orders_are_not_repeated_while_answers_to_earlier_ones_still_come_in() -
     assert {proplet for proplet, _ in starts(world)} == {f"p{n:03d}" for n in range(50, 60)}
 
 
-def test_an_order_that_later_ones_overtook_is_repeated(world: World) -> None:
-    """What was sent after it was accepted: its own acceptance would have come (TASK-012)."""
+def test_start_is_resent_when_later_starts_are_accepted_first(world: World) -> None:
+    """TASK-012."""
     for proplet in ("deaf", "p", "q"):
         world.presence(proplet)
         world.launch(f"t-{proplet}", proplet=proplet)
@@ -154,8 +150,8 @@ def test_an_order_that_later_ones_overtook_is_repeated(world: World) -> None:
     assert starts(world) == [("deaf", 1)]
 
 
-def test_when_no_more_answers_come_the_orders_are_repeated(world: World) -> None:
-    """The last one was read long enough ago (TASK-012)."""
+def test_starts_are_resent_once_acceptances_stop_arriving(world: World) -> None:
+    """TASK-012."""
     for proplet in ("p", "q"):
         world.presence(proplet)
         world.launch(f"t-{proplet}", proplet=proplet)
@@ -168,8 +164,8 @@ def test_when_no_more_answers_come_the_orders_are_repeated(world: World) -> None
     assert starts(world) == [("q", 1)]
 
 
-def test_a_proplet_that_restarted_gets_it_at_once_and_then_by_the_clock(world: World) -> None:
-    """The time of the order before it is forgotten (TASK-012, TASK-027)."""
+def test_restarted_proplet_gets_the_start_immediately_then_with_backoff(world: World) -> None:
+    """TASK-012, TASK-027."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
@@ -184,10 +180,10 @@ def test_a_proplet_that_restarted_gets_it_at_once_and_then_by_the_clock(world: W
     assert starts(world) == [("p", 1)]
 
 
-def test_a_task_given_to_another_proplet_is_watched_there_too(world: World) -> None:
-    """Its order is repeated, and its lease ends (TASK-012, TASK-014).
+def test_reassigned_task_has_resend_and_lease_timers(world: World) -> None:
+    """Regression: the lost attempt's timer replaced the next attempt's timer.
 
-    Regression: the timer of the task that was lost replaced that of the next attempt.
+    TASK-012, TASK-014.
     """
     world.presence("a")
     world.launch("t", deadline_s=1000)
@@ -207,8 +203,8 @@ def test_a_task_given_to_another_proplet_is_watched_there_too(world: World) -> N
     assert stops(world)[-1] == ("b", 2, "stale")
 
 
-def test_an_answer_to_an_earlier_attempts_order_begins_no_wait(world: World) -> None:
-    """The present one's order is still queued (TASK-011, TASK-012)."""
+def test_broker_ack_for_an_earlier_attempt_starts_no_resend_timer(world: World) -> None:
+    """TASK-011, TASK-012."""
     world.answers = False
     world.presence("a")
     world.launch("t", deadline_s=1000)

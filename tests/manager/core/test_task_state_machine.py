@@ -104,8 +104,8 @@ def events(at: float) -> Iterator[TaskEvent]:
 
 
 @pytest.mark.parametrize("status", list(TaskStatus))
-def test_nothing_happens_that_the_table_does_not_say(status: TaskStatus) -> None:
-    """The table decides: a row moves to its target, no row changes nothing at all (TASK-010)."""
+def test_state_changes_only_as_the_transition_table_specifies(status: TaskStatus) -> None:
+    """TASK-010."""
     table = {(row.source, row.trigger): row.target for row in TRANSITIONS}
     assert len(table) == len(TRANSITIONS)
     task = at_state(status)
@@ -133,8 +133,8 @@ def lost_often(status: TaskStatus) -> Task:
     return task
 
 
-def test_every_row_can_happen() -> None:
-    """No row of the table, and so no arrow of the diagram, is only decoration (TASK-010)."""
+def test_every_transition_is_reachable() -> None:
+    """TASK-010."""
     going = [status for status in TaskStatus if not status.final]
     tasks = [at_state(status) for status in going] + [lost_often(status) for status in going]
     tasks += [
@@ -151,20 +151,20 @@ def test_every_row_can_happen() -> None:
     assert seen == {(row.source, row.trigger) for row in TRANSITIONS}
 
 
-def test_ended_states_have_no_way_out() -> None:
-    """A final state is never left (TASK-010)."""
+def test_final_states_have_no_transitions() -> None:
+    """TASK-010."""
     assert not any(row.source.final for row in TRANSITIONS)
 
 
-def test_deadline_counts_from_receipt() -> None:
-    """Of the launching message (TASK-002)."""
+def test_deadline_counts_from_receipt_of_the_launch() -> None:
+    """TASK-002."""
     task = at_state(TaskStatus.QUEUED)
     assert task.deadline_at == AT + 100
     assert task.wake_at == AT + 100
 
 
-def test_times_are_booked_by_state() -> None:
-    """Each second in one state (TASK-022)."""
+def test_durations_are_accumulated_per_state() -> None:
+    """TASK-022."""
     task = new_task(REQUEST, None, AT)
     task = apply_event(task, PropletAssigned(AT + 1, "p", IMAGE)).task
     task = apply_event(task, AttemptReported(AT + 3, "p", report("accepted"))).task
@@ -174,14 +174,14 @@ def test_times_are_booked_by_state() -> None:
     assert task.since == AT + 9
 
 
-def test_a_clock_that_goes_back_books_nothing() -> None:
-    """Durations are never negative (TASK-022)."""
+def test_backward_clock_jump_gives_no_negative_duration() -> None:
+    """TASK-022."""
     task = apply_event(new_task(REQUEST, None, AT), PropletAssigned(AT - 50, "p", IMAGE)).task
     assert task.queued_s == 0
 
 
-def test_absence_counts_after_accepted_only() -> None:
-    """And after 5 s without better news (TASK-013)."""
+def test_missing_from_presence_counts_only_after_acceptance() -> None:
+    """TASK-013."""
     task = at_state(TaskStatus.DISPATCHED)
     assert apply_event(task, ListedInPresence(AT, "p", None)).trigger is TransitionTrigger.STALE
     task = apply_event(task, AttemptReported(AT, "p", report("accepted"))).task
@@ -196,8 +196,8 @@ def test_absence_counts_after_accepted_only() -> None:
     assert apply_event(task, ListedInPresence(AT, "q", None)).trigger is TransitionTrigger.STALE
 
 
-def test_lost_is_a_new_attempt_until_it_was_too_often() -> None:
-    """Five attempts (TASK-011, TASK-016)."""
+def test_lost_task_is_retried_until_the_attempt_limit() -> None:
+    """TASK-011, TASK-016."""
     task = at_state(TaskStatus.QUEUED)
     for attempt in range(1, MAX_ATTEMPTS + 1):
         task = apply_event(task, PropletAssigned(AT, "p", IMAGE)).task
@@ -209,8 +209,8 @@ def test_lost_is_a_new_attempt_until_it_was_too_often() -> None:
     assert task.message == f"gone; that was attempt {MAX_ATTEMPTS} of {MAX_ATTEMPTS}"
 
 
-def test_a_new_attempt_forgets_the_old_ones_news() -> None:
-    """Progress and usage belong to an attempt (TASK-011)."""
+def test_new_attempt_resets_progress_usage_and_message() -> None:
+    """TASK-011."""
     task = at_state(TaskStatus.RUNNING)
     task = apply_event(task, AttemptReported(AT, "p", report("progress", progress={"x": 1}))).task
     task = apply_event(
@@ -219,14 +219,14 @@ def test_a_new_attempt_forgets_the_old_ones_news() -> None:
     assert (task.progress, task.usage, task.message, task.accepted) == (None, None, None, False)
 
 
-def test_only_a_task_that_may_move_has_a_lease() -> None:
-    """A pinned one waits (TASK-014, TASK-015)."""
+def test_only_unpinned_tasks_have_a_lease() -> None:
+    """TASK-014, TASK-015."""
     assert at_state(TaskStatus.DISPATCHED).lease_at is None
     assert at_state(TaskStatus.DISPATCHED, MOVABLE).lease_at == AT + 30
 
 
-def test_a_failure_tells_all() -> None:
-    """Reason, exit code, end of stderr, message and usage are kept (TASK-021)."""
+def test_failure_keeps_reason_exit_code_stderr_message_and_usage() -> None:
+    """TASK-021."""
     task = at_state(TaskStatus.RUNNING)
     said = Report.decode(
         b'{"attempt":1,"boot_id":"b","status":"failed","reason":"exit_code","exit_code":3,'
@@ -241,7 +241,6 @@ def test_a_failure_tells_all() -> None:
 
 
 def test_a_failure_without_a_reason_is_internal() -> None:
-    """Every failure has a name."""
     assert at_state(TaskStatus.FAILED).reason == "internal"
     assert at_state(TaskStatus.SUCCEEDED).reason is None
 
@@ -259,8 +258,8 @@ def test_a_failure_without_a_reason_is_internal() -> None:
          "not finished within 100 s on proplet 'p'"),
     ],
 )  # fmt: skip
-def test_an_expired_task_says_what_it_waited_for(way: list[TaskEvent], why: str) -> None:
-    """Nobody has to guess which wait it was (TASK-017)."""
+def test_expiry_message_names_the_stage_that_timed_out(way: list[TaskEvent], why: str) -> None:
+    """TASK-017."""
     task = new_task(REQUEST, None, AT)
     for event in (*way, DeadlinePassed(AT + 100)):
         task = apply_event(task, event).task
@@ -268,8 +267,7 @@ def test_an_expired_task_says_what_it_waited_for(way: list[TaskEvent], why: str)
 
 
 @pytest.mark.parametrize("status", list(TaskStatus))
-def test_states_survive_the_store(status: TaskStatus) -> None:
-    """What is written as JSON is read as the same."""
+def test_task_round_trips_through_json(status: TaskStatus) -> None:
     adapter = TypeAdapter(Task)
     task = apply_event(
         at_state(status), AttemptReported(AT, "p", report("progress", progress={"a": [1]}))
@@ -279,11 +277,8 @@ def test_states_survive_the_store(status: TaskStatus) -> None:
         assert adapter.validate_json(adapter.dump_json(each)) == each
 
 
-def test_little_is_kept_of_a_task_that_has_ended() -> None:
-    """Thousands of them stay in memory: what answers its proplet, and no more (TASK-021).
-
-    Regression: outputs, labels and limits stayed, 3 KB for each task that ever ran.
-    """
+def test_compacted_task_request_keeps_only_id_and_image() -> None:
+    """Regression: outputs, labels and limits used 3 KB for every finished task (TASK-021)."""
     task = apply_event(
         at_state(TaskStatus.DISPATCHED, MOVABLE), AttemptReported(AT, "p", report("failed"))
     ).task
@@ -293,7 +288,7 @@ def test_little_is_kept_of_a_task_that_has_ended() -> None:
         assert getattr(first, name) is getattr(second, name)
 
 
-def test_wake_at_is_the_first_of_what_is_due() -> None:
+def test_wake_at_is_the_earliest_pending_timeout() -> None:
     """One timer serves all of a task's waits."""
     task = at_state(TaskStatus.DISPATCHED, MOVABLE)
     assert task.wake_at == task.lease_at == AT + 30
@@ -305,13 +300,13 @@ def test_wake_at_is_the_first_of_what_is_due() -> None:
 
 
 @pytest.mark.parametrize("status", TaskStatus)
-def test_only_the_state_of_an_ended_task_leaves_the_broker(status: TaskStatus) -> None:
-    """A task may run for longer than that."""
+def test_only_final_state_messages_expire(status: TaskStatus) -> None:
+    """A task may run for longer than the retention period."""
     kept = state_message(at_state(status), AT).expiry_s
     assert kept == (STATE_RETENTION_S if status.final else None)
 
 
-def test_an_order_that_is_repeated_gives_the_time_that_is_left() -> None:
-    """Else a device that gets it late would go on beyond the task's deadline."""
+def test_resent_start_carries_the_remaining_time() -> None:
+    """Otherwise a device that receives it late would run past the deadline."""
     task = at_state(TaskStatus.DISPATCHED)
     assert StartTask.decode(start_request(task, AT + 40).payload).remaining_s == 60

@@ -41,22 +41,22 @@ def filled(text: str, message: Mapping[str, object], **more: object) -> str:
         ("{a.b}", "not an object"),
     ],
 )
-def test_fill(text: str, result: str) -> None:
-    """Message first, then defaults; braces by doubling (BIND-020)."""
+def test_placeholders_are_filled_from_the_message_then_defaults(text: str, result: str) -> None:
+    """BIND-020."""
     message = {"a": "1", "b": {"c": "deep"}, "x-y_z": "dashed"}
     defaults = {"a": "unused", "d": "by default", "b.none": "inner default",
                 "a.b": "not an object"}  # fmt: skip
     assert filled(text, message, defaults=defaults) == result
 
 
-def test_each_is_the_present_element() -> None:
-    """It hides a field of that name (BIND-020)."""
+def test_each_element_shadows_a_field_named_each() -> None:
+    """BIND-020."""
     assert filled("{each}", {"each": "a field"}, each="p1") == "p1"
     assert filled("{each}", {"each": "a field"}) == "a field"
 
 
-def test_a_field_that_is_missing_is_named_with_the_line() -> None:
-    """Field and line (BIND-016)."""
+def test_missing_field_error_names_field_and_line() -> None:
+    """BIND-016."""
     with pytest.raises(RejectedError) as caught:
         filled("x {a.b}", {"a": {}})
     assert caught.value.refusal.name == "launch_field"
@@ -80,34 +80,33 @@ def test_a_field_that_is_missing_is_named_with_the_line() -> None:
         ("{a:>10}", "is not a valid field name"),
     ],
 )
-def test_malformed(text: str, why: str) -> None:
-    """No conversions, indices or formats: there is no code (BIND-020, BIND-022)."""
+def test_malformed_template_is_rejected(text: str, why: str) -> None:
+    """BIND-020, BIND-022."""
     with pytest.raises(TemplateError, match=why.replace("{", r"\{").replace("}", r"\}")):
         parse(text, "x:1")
 
 
 @given(PLAIN, PLAIN, st.text())
-def test_text_goes_in_unchanged(before: str, after: str, value: str) -> None:
-    """What a field holds is never read as a template itself (BIND-022)."""
+def test_field_values_are_not_expanded_as_templates(before: str, after: str, value: str) -> None:
+    """BIND-022."""
     assert filled(before + "{f}" + after, {"f": value}) == before + value + after
 
 
 @given(st.text())
 def test_doubled_braces_are_literal(text: str) -> None:
-    """Any text can be written (BIND-020)."""
+    """BIND-020."""
     escaped = text.replace("{", "{{").replace("}", "}}")
     assert filled(escaped, {}) == text
 
 
-def test_fields() -> None:
-    """A template tells what it needs."""
+def test_template_lists_its_fields() -> None:
     template = parse("{a} {b.c} {a}", "x:1")
     assert template.fields == ("a", "b.c", "a")
     assert template.parts[0] == FieldPlaceholder("a")
 
 
-def test_look_up() -> None:
-    """Dots go into objects, not into lists (BIND-020)."""
+def test_dotted_lookup_traverses_objects_but_not_lists() -> None:
+    """BIND-020."""
     assert get_field({"a": {"b": None}}, "a.b") == (True, None)
     assert get_field({"a": [1]}, "a.0") == (False, None)
     assert get_field({"a.b": 1}, "a.b") == (False, None)
@@ -122,14 +121,16 @@ def test_look_up() -> None:
         ({}, "by default"),
     ],
 )
-def test_each_element_has_a_value_of_its_own(message: Mapping[str, object], result: str) -> None:
-    """Or the default; a dot in its name leads nowhere (BIND-024)."""
+def test_each_subscript_selects_the_elements_value_or_the_default(
+    message: Mapping[str, object], result: str
+) -> None:
+    """A dot in the element's name is not a path separator (BIND-024)."""
     assert filled("{a[each]}", message, defaults={"a": "by default"}, each="p.1") == result
     assert parse("{a[each]}", "f.toml:7").uses_for_each_element
 
 
-def test_a_list_can_be_counted():
-    """Anything else is rejected with the binding's line (BIND-025)."""
+def test_count_subscript_gives_list_length_and_rejects_other_types():
+    """BIND-025."""
     assert filled("{a.b[count]}", {"a": {"b": ["x", "y"]}}) == "2"
     with pytest.raises(RejectedError, match=r"'a' must be a list \(f.toml:7 counts it\)"):
         filled("{a[count]}", {"a": "xy"})

@@ -65,8 +65,9 @@ FATES = st.builds(
 
 
 @given(st.lists(FATES, min_size=1, max_size=6), st.integers(1, 3))
-def test_an_update_ends_well_or_as_before(fates: list[Fate], at_once: int) -> None:
-    """With all devices on one version, and so many at most on one that nobody has proven."""
+def test_update_completes_or_rolls_back_within_the_concurrency_limit(
+    fates: list[Fate], at_once: int
+) -> None:
     policy = UpdatePolicy(at_once=at_once, monitor_s=MONITOR_S, timeout_s=TIMEOUT_S)
     request = TaskRequest(
         image="program:x", task_id="s", proplets="all", restart=Restart.ALWAYS, update=policy

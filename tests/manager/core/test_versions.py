@@ -26,8 +26,8 @@ def why(theirs: int) -> str:
 
 @pytest.mark.parametrize("theirs", [OURS - 1, OURS, OURS + 1])
 @pytest.mark.parametrize("retain", [False, True])
-def test_one_step_apart_they_work_together(world: World, theirs: int, retain: bool) -> None:
-    """So a site is updated machine by machine, whichever side is first (TASK-101)."""
+def test_adjacent_protocol_versions_are_compatible(world: World, theirs: int, retain: bool) -> None:
+    """This lets a site be upgraded one machine at a time, in any order (TASK-101)."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
@@ -36,8 +36,10 @@ def test_one_step_apart_they_work_together(world: World, theirs: int, retain: bo
 
 @pytest.mark.parametrize("theirs", [1, OURS - 2, OURS + 2, 2**53 - 1])
 @pytest.mark.parametrize("retain", [False, True])
-def test_further_apart_it_gets_no_task(world: World, theirs: int, retain: bool) -> None:
-    """Number, versions and cure stand on the task's state, and in its end (TASK-102)."""
+def test_proplet_two_or_more_versions_apart_gets_no_task(
+    world: World, theirs: int, retain: bool
+) -> None:
+    """TASK-102."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
     world.launch("t", proplet="p", deadline_s=100)
     assert starts(world) == []
@@ -49,8 +51,10 @@ def test_further_apart_it_gets_no_task(world: World, theirs: int, retain: bool) 
     assert world.state("t")["message"] == f"not started within 100 s: {why(theirs)}"
 
 
-def test_who_does_not_say_speaks_the_first(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An absent version means 1 (TASK-100)."""
+def test_missing_protocol_version_defaults_to_1(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-100."""
     world.presence("p", protocols={"other": OURS})
     world.launch("t", proplet="p")
     assert world.state("t")["message"] == why(1)
@@ -62,8 +66,8 @@ def test_who_does_not_say_speaks_the_first(world: World, monkeypatch: pytest.Mon
     assert starts(world) == [("q", 1)]
 
 
-def test_another_one_is_chosen(world: World) -> None:
-    """A task that may run anywhere goes to who understands it, and says who does not (TASK-102)."""
+def test_unpinned_task_skips_incompatible_proplets(world: World) -> None:
+    """TASK-102."""
     world.presence("p", protocols={"task": OURS + 2}, labels={"a": "b"})
     world.launch("t", selector={"a": "b"})
     assert world.state("t")["message"] == f"no proplet is online with a=b; {why(OURS + 2)}"
@@ -71,8 +75,8 @@ def test_another_one_is_chosen(world: World) -> None:
     assert starts(world) == [("q", 1)]
 
 
-def test_a_task_that_waits_learns_why(world: World) -> None:
-    """The message changes when the proplet shows what it is, once (TASK-102)."""
+def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
+    """TASK-102."""
     world.launch("t", proplet="p")
     assert "never seen" in world.state("t")["message"]
     world.take()
@@ -85,8 +89,8 @@ def test_a_task_that_waits_learns_why(world: World) -> None:
     assert world.noted("proplet.refused") == [PROTOCOL_VERSION.name]
 
 
-def test_an_update_lets_it_go_on(world: World) -> None:
-    """What waits is given at once when the versions fit (TASK-103)."""
+def test_queued_task_starts_after_a_compatible_upgrade(world: World) -> None:
+    """TASK-103."""
     world.presence("p", protocols={"task": OURS - 2})
     world.launch("t", proplet="p")
     assert starts(world) == []
@@ -95,8 +99,8 @@ def test_an_update_lets_it_go_on(world: World) -> None:
     assert starts(world) == [("p", 1)]
 
 
-def test_an_update_too_far_takes_no_more(world: World) -> None:
-    """What it had not accepted waits again; what it had accepted goes on (TASK-102)."""
+def test_incompatible_upgrade_requeues_only_unaccepted_tasks(world: World) -> None:
+    """TASK-102."""
     world.presence("p", protocols={"task": OURS})
     for task in ("kept", "sent"):
         world.launch(task, proplet="p")
@@ -113,6 +117,6 @@ def test_an_update_too_far_takes_no_more(world: World) -> None:
     assert world.state("kept")["state"] == "succeeded"
 
 
-def test_the_presence_can_always_be_read() -> None:
-    """Its own version stays, whatever the protocol's is (TASK-100)."""
+def test_presence_schema_stays_at_version_1() -> None:
+    """Every protocol version must be able to read the presence (TASK-100)."""
     assert Presence.VERSION == 1

@@ -20,8 +20,8 @@ from tests.manager.world import EACH_BINDING, IMAGE, World, bindings_of
 JOB = {"id": "j1", "image": IMAGE, "devices": ["a", "b"], "options": {}}
 
 
-def test_reload(world: World) -> None:
-    """Shown once messages on the new topics arrive (TASK-050, BIND-003)."""
+def test_reload_switches_bindings_and_publishes_state_once_applied(world: World) -> None:
+    """TASK-050, BIND-003."""
     world.receive("workloads/reload", {"reload_id": "x1"})
     assert world.asked == [ReadBindings("x1")]
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING.replace("jobs/", "w/")), "x1"))
@@ -40,8 +40,8 @@ def test_reload(world: World) -> None:
     assert len(world.all("task")) == 2
 
 
-def test_what_the_clock_launches_and_what_stays_up_is_shown(world: World) -> None:
-    """Regression: a file with nothing else looked as if it were empty."""
+def test_state_lists_schedules_and_services(world: World) -> None:
+    """Regression: a file with only schedules or services appeared empty."""
     text = (
         '[[schedule]]\nname = "nightly"\ncron = "@daily"\ntask = { image = "program:backup" }\n'
         '[[service]]\nname = "show"\ntask = { image = "program:show", proplet = "attic" }\n'
@@ -52,8 +52,8 @@ def test_what_the_clock_launches_and_what_stays_up_is_shown(world: World) -> Non
     assert (shown["schedules"], shown["services"]) == (["nightly"], ["show"])
 
 
-def test_a_refused_reload_leaves_the_old_in_force(world: World) -> None:
-    """And says why (TASK-050, BIND-001)."""
+def test_rejected_reload_keeps_the_previous_bindings(world: World) -> None:
+    """TASK-050, BIND-001."""
     world.handle(BindingsRefused(world.at, "a.toml:3: wrong", "x2"))
     assert (world.shown()["refused"], world.shown()["reload_id"]) == ("a.toml:3: wrong", "x2")
     world.receive("jobs/start", JOB)
@@ -63,28 +63,28 @@ def test_a_refused_reload_leaves_the_old_in_force(world: World) -> None:
     assert "refused" not in world.shown()
 
 
-def test_subscriptions_that_the_broker_refuses_are_shown(world: World) -> None:
-    """A binding whose messages cannot come is no secret (TASK-050)."""
+def test_rejected_subscription_is_shown_in_the_state(world: World) -> None:
+    """TASK-050."""
     world.handle(BindingsApplied(world.at, "x1", "not authorized"))
     assert world.shown()["refused"] == "not authorized"
 
 
-def test_a_reload_order_that_is_malformed(world: World) -> None:
-    """Nothing is read (TASK-050)."""
+def test_malformed_reload_request_is_rejected(world: World) -> None:
+    """TASK-050."""
     world.receive("workloads/reload", b"")
     assert world.asked == []
     assert world.shown()["refusals"] == {"malformed": 1}
 
 
-def test_forwards_that_were_dropped_are_shown(world: World) -> None:
-    """By name (TASK-051)."""
+def test_dropped_forward_is_counted_in_refusals(world: World) -> None:
+    """TASK-051."""
     world.handle(ForwardDropped(world.at, "forward_too_large", "a -> b: 5 MB"))
     assert world.shown()["refusals"] == {"forward_too_large": 1}
     assert world.shown()["last_refusal"] == "a -> b: 5 MB"
 
 
-def test_what_was_set_aside_is_shown(world: World) -> None:
-    """Among the refusals (WIRE-030)."""
+def test_dead_lettered_message_is_counted_in_refusals(world: World) -> None:
+    """WIRE-030."""
     world.handle(DeadLettered(world.at, "topic=jobs/start: KeyError()"))
     assert world.shown()["refusals"] == {"set_aside": 1}
     assert "set_aside (106): topic=jobs/start: KeyError(). " in world.shown()["last_refusal"]
@@ -95,8 +95,8 @@ def digest_of(message: dict[str, Any]) -> str:
     return sha256(json.dumps(message).encode()).hexdigest()
 
 
-def test_refused_launches_are_listed_by_their_digests(world: World) -> None:
-    """The last twenty, each once; of other orders, and of retained ones, none (TASK-052)."""
+def test_last_20_rejected_launches_are_listed_by_digest(world: World) -> None:
+    """TASK-052."""
     bad = [{**JOB, "id": f"j{number}", "image": "no image"} for number in range(22)]
     for message in (*bad, bad[5]):
         world.receive("jobs/start", message)
@@ -112,8 +112,8 @@ def test_refused_launches_are_listed_by_their_digests(world: World) -> None:
     assert len(world.shown()["last_refusal"]) > 0
 
 
-def test_a_launch_after_all_is_listed_no_more(world: World) -> None:
-    """Neither the first time nor when it is repeated (TASK-052)."""
+def test_accepted_launch_is_removed_from_the_rejected_list(world: World) -> None:
+    """TASK-052."""
     other = {**JOB, "id": "other", "image": "no image"}
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING.replace("{id}", "{name}", 1))))
     world.handle(BindingsApplied(world.at))
@@ -129,8 +129,8 @@ def test_a_launch_after_all_is_listed_no_more(world: World) -> None:
     assert len(world.all("task")) == 2
 
 
-def test_a_flood_of_bad_orders_is_no_flood_of_states(world: World) -> None:
-    """One a second (TASK-051)."""
+def test_rejections_publish_at_most_one_state_per_second(world: World) -> None:
+    """TASK-051."""
     for _ in range(100):
         world.receive("jobs/start", b"")
     assert len(world.take("workloads/state")) == 1
@@ -139,8 +139,8 @@ def test_a_flood_of_bad_orders_is_no_flood_of_states(world: World) -> None:
     assert world.shown()["refusals"] == {"malformed": 100}
 
 
-def test_ended_tasks_are_forgotten_after_a_week(world: World) -> None:
-    """Their states leave the broker too (TASK-021)."""
+def test_finished_tasks_and_their_retained_states_are_pruned_after_a_week(world: World) -> None:
+    """TASK-021."""
     world.launch("t", proplet="p", deadline_s=1)
     world.launch("u", proplet="p", deadline_s=604_800)
     world.wait(1)
@@ -151,8 +151,8 @@ def test_ended_tasks_are_forgotten_after_a_week(world: World) -> None:
     assert world.retained["tasks/t/state"] == b""
 
 
-def test_ended_tasks_are_bounded(world: World) -> None:
-    """The oldest go (TASK-021)."""
+def test_oldest_finished_tasks_are_pruned_above_the_limit(world: World) -> None:
+    """TASK-021."""
     for i in range(MAX_ENDED + 2):
         task = new_task(TaskRequest(task_id=f"t{i}", image=IMAGE), None, world.at)
         world.states.setdefault("ended", {})[task.id] = task
@@ -162,10 +162,10 @@ def test_ended_tasks_are_bounded(world: World) -> None:
     assert "t2" in world.all("ended")
 
 
-def test_ended_tasks_are_bounded_between_two_hours_too(
+def test_finished_tasks_stay_bounded_between_hourly_prunes(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However many end in one (TASK-021)."""
+    """TASK-021."""
     monkeypatch.setattr(core, "MAX_ENDED", 5)
     monkeypatch.setattr(core, "PRUNE_SLACK", 3)
     for number in range(20):
@@ -175,7 +175,7 @@ def test_ended_tasks_are_bounded_between_two_hours_too(
     assert "t19" in world.all("ended")
 
 
-def test_timers_of_tasks_that_are_gone_do_nothing(world: World) -> None:
+def test_timer_of_a_finished_task_is_ignored(world: World) -> None:
     """A timer may be fired just as its task ends."""
     world.launch("t", proplet="p", deadline_s=10)
     world.receive("tasks/t/cancel")
@@ -185,7 +185,7 @@ def test_timers_of_tasks_that_are_gone_do_nothing(world: World) -> None:
     assert world.take() == []
 
 
-def test_a_timer_that_comes_early_is_set_again(world: World) -> None:
+def test_early_timer_is_rescheduled(world: World) -> None:
     """Otherwise its task would never be woken."""
     world.launch("t", proplet="p", deadline_s=10)
     deadline = world.timers["task t"]
