@@ -158,8 +158,8 @@ def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
     return Bench(tmp_path)
 
 
-def test_it_subscribes_to_what_it_understands() -> None:
-    """The states before requests, so that the bases in use are known."""
+def test_state_topics_are_subscribed_before_request_topics() -> None:
+    """The base models in use must be known before requests are handled."""
     assert [row.filter for row in SUBSCRIPTIONS] == [
         "fl/experiments/+/state",
         "fl/rounds/+/state",
@@ -171,7 +171,6 @@ def test_it_subscribes_to_what_it_understands() -> None:
 
 
 def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
-    """All that touches topics is done in order."""
     assert set(bench.performers.table()) == set(SERVICE_EFFECTS) == set(ModelServerCore.effects)
     _, version = bench.version(JSON)
     effects = (
@@ -198,8 +197,9 @@ def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(("payload", "form"), [(JSON, "json"), (BINARY, "safetensors")])
-def test_a_model_is_on_disk_when_its_event_exists(bench: Bench, payload: bytes, form: str) -> None:
-    """With its label, and its digest as computed."""
+def test_submitted_model_is_written_to_disk_before_its_event(
+    bench: Bench, payload: bytes, form: str
+) -> None:
     event = bench.publish(payload)
     assert isinstance(event, ModelSubmitted)
     assert (event.label.name, event.label.version, event.label.parent) == ("m", 3, 2)
@@ -216,8 +216,7 @@ def test_a_model_is_on_disk_when_its_event_exists(bench: Bench, payload: bytes, 
 @pytest.mark.parametrize(
     "payload", [b"", b"{}", b"rubbish", b'{"w":[NaN]}', b'{"w":1,"version":-1}']
 )
-def test_an_unusable_model_leaves_nothing(bench: Bench, payload: bytes) -> None:
-    """Inline or as a blob, it is refused with its reason."""
+def test_invalid_model_is_rejected_and_leaves_no_file(bench: Bench, payload: bytes) -> None:
     assert isinstance(bench.publish(payload), InvalidModelSubmitted)
     (event,) = bench.perform(FetchSubmission(bench.blob(payload)))
     assert isinstance(event, InvalidModelSubmitted)
@@ -231,8 +230,7 @@ def test_a_retained_request_is_refused(bench: Bench) -> None:
     assert event.refusal.name == "retained_order"
 
 
-def test_a_manifest_is_fetched(bench: Bench) -> None:
-    """And taken in as if it had come whole."""
+def test_model_submitted_by_manifest_is_downloaded(bench: Bench) -> None:
     manifest = bench.blob(LARGE)
     event = bench.publish(manifest.encode(), content_type=MANIFEST_CONTENT_TYPE)
     assert event == ModelManifestArrived(5.0, manifest)
@@ -248,8 +246,8 @@ def test_a_manifest_is_fetched(bench: Bench) -> None:
     assert isinstance(event, InvalidModelSubmitted)
 
 
-def test_open_rounds_are_read_from_their_states(bench: Bench) -> None:
-    """Their base models stay (MODEL-035)."""
+def test_round_state_yields_its_base_model_only_while_open(bench: Bench) -> None:
+    """MODEL-035."""
     for status, base in ((RoundStatus.OPEN, "fl/models/m_v1"), (RoundStatus.FAILED, None)):
         state = RoundState(
             round_id="r",
@@ -270,8 +268,8 @@ def test_open_rounds_are_read_from_their_states(bench: Bench) -> None:
         bench.decode(ReceivedMessage("fl/rounds/r/state", b"{}"), 5.0)
 
 
-def test_running_experiments_are_read_from_their_states(bench: Bench) -> None:
-    """What their next round begins with stays (MODEL-035)."""
+def test_experiment_state_yields_its_base_model_only_while_active(bench: Bench) -> None:
+    """MODEL-035."""
     told = {"rounds": 3, "rounds_completed": 1, "model_topic": "fl/models/m_v1"}
     topic = "fl/experiments/e/state"
     for status, base in ((ExperimentStatus.STOPPING, "fl/models/m_v1"), ("failed", None)):
@@ -283,8 +281,9 @@ def test_running_experiments_are_read_from_their_states(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("payload", [JSON, BINARY], ids=["json", "safetensors"])
-def test_a_small_model_is_retained_as_it_is(bench: Bench, payload: bytes) -> None:
-    """Twice does no harm."""
+def test_small_model_is_retained_inline_and_cleared_idempotently(
+    bench: Bench, payload: bytes
+) -> None:
     release, version = bench.version(payload)
     for _ in range(2):
         assert bench.perform(release) == [VersionReleased(7.0, "m", 0)]
@@ -309,8 +308,8 @@ def test_a_large_model_is_retained_as_a_manifest(bench: Bench) -> None:
     assert (manifest.v, manifest.on_demand, manifest.retained) == (1, True, True)
 
 
-def test_nobody_of_this_machine_waits_for_chunks(tmp_path: Path) -> None:
-    """Readers elsewhere get them after the index, also from the next process (BLOB-016)."""
+def test_release_shares_the_blob_locally_before_chunks_are_published(tmp_path: Path) -> None:
+    """BLOB-016."""
     bench = Bench(tmp_path, BlobFolder(tmp_path / "blobs"))
     release, version = bench.version(LARGE)
     bench.perform(release)
@@ -323,10 +322,10 @@ def test_nobody_of_this_machine_waits_for_chunks(tmp_path: Path) -> None:
         assert names == ["manifest", *map(str, range(5)), "manifest"]
 
 
-def test_what_refers_to_a_blob_goes_before_it(bench: Bench) -> None:
-    """The version's topic, its chunks, the blob's manifest, the file (MODEL-033, MODEL-061).
+def test_clear_removes_topics_then_chunks_then_manifest_then_file(bench: Bench) -> None:
+    """This order leaves no orphan chunks and loses nothing if the broker is offline.
 
-    No chunk is left without a manifest, and a broker that is away loses nothing.
+    MODEL-033, MODEL-061.
     """
     release, version = bench.version(LARGE)
     bench.perform(release)
@@ -345,8 +344,8 @@ def test_what_refers_to_a_blob_goes_before_it(bench: Bench) -> None:
     assert len(cleared) > 3
 
 
-def test_only_the_index_that_the_broker_kept_is_read() -> None:
-    """What comes by itself is this server's own (MODEL-036)."""
+def test_only_the_retained_index_is_decoded() -> None:
+    """A live index message is this server's own echo (MODEL-036)."""
     decode: Any = MessageDecoder
     decoded = decode(None)
     kept = ReceivedMessage("fl/models/index", b'{"v":1}', retain=True)
@@ -355,7 +354,7 @@ def test_only_the_index_that_the_broker_kept_is_read() -> None:
     assert decoded(ReceivedMessage("fl/models/index", b"\xff", retain=True), 5.0).text == "\ufffd"
 
 
-def test_a_broker_that_forgot_gets_everything_and_the_index_last(bench: Bench) -> None:
+def test_refresh_republishes_all_versions_with_the_index_last(bench: Bench) -> None:
     """A refresh sends no chunks, which are reconciled separately (MODEL-036)."""
     (small, one), (large, two) = bench.version(JSON, 0), bench.version(LARGE, 1)
     bench.perform(small)
@@ -378,8 +377,10 @@ def test_a_broker_that_forgot_gets_everything_and_the_index_last(bench: Bench) -
 
 
 @pytest.mark.parametrize("kind", [Release, PublishIndex, Refresh, Clear])
-def test_without_a_broker_nothing_is_lost(bench: Bench, kind: type[Any]) -> None:
-    """Nothing waits in memory either: all of it is told again (MODEL-052)."""
+def test_effects_fail_without_queueing_while_the_broker_is_offline(
+    bench: Bench, kind: type[Any]
+) -> None:
+    """MODEL-052."""
     release, version = bench.version(JSON)
     effects = {
         Release: release,
@@ -396,10 +397,10 @@ def test_without_a_broker_nothing_is_lost(bench: Bench, kind: type[Any]) -> None
 
 
 @pytest.mark.parametrize("kind", [Release, Refresh, Clear])
-def test_a_disk_that_fails_is_tried_again(
+def test_disk_error_gives_a_retryable_publish_failure(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, kind: type[Any]
 ) -> None:
-    """What it has not taken is told again, as what the broker has not (MODEL-052)."""
+    """MODEL-052."""
     release, version = bench.version(JSON)
     if kind is not Release:
         bench.perform(release)
@@ -421,10 +422,10 @@ def test_a_disk_that_fails_is_tried_again(
     assert not isinstance(event, PublishFailed)
 
 
-def test_files_and_their_names_survive_a_loss_of_power(
+def test_files_and_directories_are_synced_before_publishing(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What came before it is acknowledged, a version before it is told, a copy (MODEL-033)."""
+    """MODEL-033."""
     synced: list[str] = []
     monkeypatch.setattr(model_files, "sync", lambda path: synced.append(path.name))
     release, version = bench.version(JSON)
@@ -441,8 +442,8 @@ def test_files_and_their_names_survive_a_loss_of_power(
 
 
 @pytest.mark.parametrize("damage", ["missing", "torn"])
-def test_a_damaged_file_is_mended_from_the_brokers_copy(bench: Bench, damage: str) -> None:
-    """A new process looks at each file before it publishes it (MODEL-053)."""
+def test_damaged_file_is_restored_from_the_broker(bench: Bench, damage: str) -> None:
+    """MODEL-053."""
     versions = []
     for number, payload in enumerate([JSON, LARGE]):
         release, version = bench.version(payload, number)
@@ -462,8 +463,10 @@ def test_a_damaged_file_is_mended_from_the_brokers_copy(bench: Bench, damage: st
 
 
 @pytest.mark.parametrize("copy", ["none", "damaged", "no manifest"])
-def test_a_damaged_file_is_never_published(bench: Bench, copy: str) -> None:
-    """Its error names the file; the others are told (MODEL-053)."""
+def test_damaged_file_is_reported_and_only_intact_versions_are_published(
+    bench: Bench, copy: str
+) -> None:
+    """MODEL-053."""
     (small, one), (large, two) = bench.version(JSON, 0), bench.version(BINARY, 1)
     bench.perform(small)
     bench.perform(large)
@@ -488,10 +491,10 @@ def test_a_damaged_file_is_never_published(bench: Bench, copy: str) -> None:
     assert later.incoming() == []
 
 
-def test_a_large_file_is_hashed_once_in_a_process(
+def test_large_file_is_hashed_once_per_process(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """While it is fetched; before it is published only by the next process (MODEL-053)."""
+    """MODEL-053."""
     hashed: list[str] = []
 
     def note(path: Path, _manifest: Manifest) -> bool:
@@ -517,13 +520,10 @@ def test_a_version_whose_file_was_lost_is_not_released(bench: Bench) -> None:
     assert bench.topics() == []
 
 
-def test_a_full_disk_refuses_a_blob_and_the_next_is_fetched(
+def test_full_disk_rejects_a_blob_with_no_disk_space(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its sender may offer it again.
-
-    Regression: the effect raised, and the blob counted as being fetched for ever.
-    """
+    """Regression: the effect raised, and the blob stayed marked as downloading."""
     manifest = bench.blob(LARGE)
     with monkeypatch.context() as patched:
 
@@ -536,10 +536,10 @@ def test_a_full_disk_refuses_a_blob_and_the_next_is_fetched(
     assert "No space left" in event.detail
 
 
-def test_a_model_that_finds_no_room_leaves_nothing(
+def test_full_disk_leaves_no_partial_model_file(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not half a file either: it comes again until there is room (WIRE-067)."""
+    """WIRE-067."""
     path = bench.files.temporary_path()
     path.symlink_to("/dev/full")
     monkeypatch.setattr(bench.files, "temporary_path", lambda: path)
@@ -548,8 +548,8 @@ def test_a_model_that_finds_no_room_leaves_nothing(
     assert bench.incoming() == []
 
 
-def test_only_this_process_is_ended(bench: Bench) -> None:
-    """Whatever ended an earlier one may be mended by now (MODEL-051)."""
+def test_fatal_effect_from_an_earlier_process_is_ignored(bench: Bench) -> None:
+    """Its cause may have been fixed since (MODEL-051)."""
     told: list[str] = []
     bench.session.on_fatal = told.append
     bench.perform(Refuse(6.0, "earlier"))
@@ -557,8 +557,7 @@ def test_only_this_process_is_ended(bench: Bench) -> None:
     assert told == ["now"]
 
 
-def test_what_a_killed_process_left_is_deleted(bench: Bench) -> None:
-    """But nothing that came since the start."""
+def test_cleanup_deletes_only_unreferenced_files_from_before_startup(bench: Bench) -> None:
     event = bench.publish(JSON)
     old = bench.folder / "incoming" / "old"
     old.write_bytes(b"x")
@@ -603,8 +602,10 @@ def test_an_uncommitted_download_is_reused_if_intact(
 
 
 @pytest.mark.parametrize("payload", [JSON, BINARY, LARGE])
-def test_a_round_that_wants_a_short_copy_gets_one(bench: Bench, payload: bytes) -> None:
-    """It is there as long as its version, also after the broker forgot all (MODEL-005)."""
+def test_quantized_copy_is_created_on_request_and_lasts_as_long_as_its_version(
+    bench: Bench, payload: bytes
+) -> None:
+    """MODEL-005."""
     start = RoundStart(
         round_id="r", model_uri="fl/models/I8/m_v0", task_wasm_image="oci://x", participants=("a",),
         k_of_n=1, update_type="I8",
@@ -638,8 +639,7 @@ def test_a_round_that_wants_a_short_copy_gets_one(bench: Bench, payload: bytes) 
     assert not list((bench.folder / "models").iterdir())
 
 
-def test_other_starts_ask_for_no_copy(bench: Bench) -> None:
-    """Nor does one that nobody can read: the coordinator says what is wrong with it."""
+def test_unquantized_or_malformed_round_start_requests_no_copy(bench: Bench) -> None:
     start = RoundStart(
         round_id="r", model_uri="fl/models/m_v0", task_wasm_image="oci://x", participants=("a",),
         k_of_n=1,

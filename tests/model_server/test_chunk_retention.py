@@ -42,7 +42,10 @@ def of_type(effects: Any, kind: type[Any]) -> list[Any]:
 
 
 def test_only_the_newest_versions_within_the_budget_are_retained() -> None:
-    """Room is made first, and readers are told to request what was cleared (MODEL-060)."""
+    """Old chunks are cleared first, and their manifests switch to on-demand transfer.
+
+    MODEL-060.
+    """
     core = CoreHarness()
     core.add(40 * MB, 40 * MB)
     earlier = len(core.effects)
@@ -194,7 +197,7 @@ def test_a_new_site_does_not_count_as_upgraded_after_a_restart() -> None:
 
 @pytest.mark.parametrize(("size", "kept"), [(100, [0, 1, 6, 7, 8, 9]), (900, [0, 1, 7, 8, 9])])
 def test_the_oldest_versions_are_evicted_to_fit_the_disk_limit(size: int, kept: list[int]) -> None:
-    """Version 0, those in use and the newest three always stay (MODEL-038)."""
+    """Version 0, versions in use and the newest three are never evicted (MODEL-038)."""
     core = CoreHarness(disk_bytes=600 * MB)
     core.happen(RoundStateReceived(1.0, "open", topic(1)))
     core.add(*[size * MB] * 10)

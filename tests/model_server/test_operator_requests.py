@@ -174,7 +174,7 @@ def test_a_slow_check_of_a_deleted_file_does_not_affect_a_new_model() -> None:
     assert core.version(0).released
 
 
-def test_only_a_reused_request_id_is_blamed() -> None:
+def test_rejection_mentions_request_id_only_when_reused() -> None:
     """Users of `roost model delete` never see a request id."""
     core = CoreHarness()
     core.fill(3)

@@ -36,8 +36,8 @@ def cleared(effects: Any) -> list[str]:
     return [each.topic for e in effects if isinstance(e, Clear) for each in e.versions]
 
 
-def test_nothing_is_told_before_the_brokers_copies_are_known() -> None:
-    """The index that it kept comes first, and then everything in order (MODEL-036)."""
+def test_nothing_is_published_before_the_retained_index_is_read() -> None:
+    """MODEL-036."""
     core = CoreHarness(connected=False)
     core.happen(Started(1.0))
     core.hold = True
@@ -51,8 +51,8 @@ def test_nothing_is_told_before_the_brokers_copies_are_known() -> None:
     assert release.version.version == 0
 
 
-def test_the_present_index_means_that_blobs_are_there() -> None:
-    """Small topics are told in any case (MODEL-036)."""
+def test_current_retained_index_skips_republishing_blobs() -> None:
+    """MODEL-036."""
     core = CoreHarness()
     core.fill(2)
     (refresh,) = reconnect(core, core.text)
@@ -61,8 +61,8 @@ def test_the_present_index_means_that_blobs_are_there() -> None:
 
 
 @pytest.mark.parametrize("kept", [None, "{", ModelIndex().encode().decode()])
-def test_another_index_means_that_the_broker_forgot(kept: str | None) -> None:
-    """None, no index at all, or an older one: blobs are published as well (MODEL-036)."""
+def test_missing_invalid_or_outdated_index_republishes_blobs(kept: str | None) -> None:
+    """MODEL-036."""
     core = CoreHarness()
     core.fill(2)
     (refresh,) = reconnect(core, kept)
@@ -70,8 +70,8 @@ def test_another_index_means_that_the_broker_forgot(kept: str | None) -> None:
     assert core.numbers() == [0, 1]
 
 
-def test_an_index_that_comes_late_is_still_looked_at() -> None:
-    """Everything was told meanwhile; what it lists too many goes (MODEL-050)."""
+def test_late_retained_index_still_clears_evicted_versions() -> None:
+    """MODEL-050."""
     core = CoreHarness(keep=1)
     core.fill(2)
     old = core.text
@@ -83,11 +83,8 @@ def test_an_index_that_comes_late_is_still_looked_at() -> None:
     assert core.happen(RetainedIndexReceived(3.0, core.text)).effects == ()
 
 
-def test_a_broker_that_forgot_is_owed_its_blobs_until_it_has_them() -> None:
-    """Also after the next connect, and after a restart (MODEL-036).
-
-    The index may have reached it although the blobs before it did not.
-    """
+def test_pending_blob_refresh_survives_reconnect_and_restart() -> None:
+    """The index may have reached the broker although the blobs did not (MODEL-036)."""
     core = CoreHarness()
     core.fill(1)
     core.hold = True
@@ -102,8 +99,8 @@ def test_a_broker_that_forgot_is_owed_its_blobs_until_it_has_them() -> None:
     assert not refresh.blobs
 
 
-def test_what_an_older_broker_still_has_is_cleared() -> None:
-    """A broker that came back from a snapshot holds versions evicted since (MODEL-050)."""
+def test_evicted_versions_on_a_restored_broker_are_cleared() -> None:
+    """MODEL-050."""
     core = CoreHarness(keep=1)
     core.fill(3)
     old = core.text
@@ -116,8 +113,8 @@ def test_what_an_older_broker_still_has_is_cleared() -> None:
     assert core.states.all("clearing") == {}
 
 
-def test_what_could_not_be_cleared_is_remembered() -> None:
-    """However long the broker is away, and over a restart (MODEL-052)."""
+def test_pending_clear_survives_a_restart() -> None:
+    """MODEL-052."""
     core = CoreHarness(keep=1)
     core.fill(2)
     core.hold = True
@@ -136,8 +133,8 @@ def test_what_could_not_be_cleared_is_remembered() -> None:
     assert kinds(reconnect(core, core.text)) == ["Refresh"]
 
 
-def test_evictions_without_a_broker_wait_for_it() -> None:
-    """They come after the index that does not list them (MODEL-033)."""
+def test_eviction_while_disconnected_is_cleared_after_the_refresh() -> None:
+    """MODEL-033."""
     core = CoreHarness(keep=1)
     core.fill(2)
     core.hold = True
@@ -149,8 +146,8 @@ def test_evictions_without_a_broker_wait_for_it() -> None:
 
 
 @pytest.mark.parametrize("change", ["a later version", "other tensors", "another model"])
-def test_an_index_of_another_folder_ends_the_process(change: str) -> None:
-    """Nothing of the broker's is overwritten, and nothing is told (MODEL-051)."""
+def test_index_from_another_state_directory_is_fatal(change: str) -> None:
+    """MODEL-051."""
     theirs = CoreHarness()
     theirs.fill(3)
     core = CoreHarness()
@@ -169,8 +166,8 @@ def test_an_index_of_another_folder_ends_the_process(change: str) -> None:
     assert kinds(core.submit(2, A, "r9").effects) == []
 
 
-def test_an_empty_folder_does_not_take_a_brokers_models_over() -> None:
-    """Version 0 would be overwritten by another one (MODEL-051)."""
+def test_empty_state_directory_does_not_overwrite_models_on_the_broker() -> None:
+    """MODEL-051."""
     theirs = CoreHarness()
     theirs.fill(1)
     core = CoreHarness(connected=False)
@@ -181,8 +178,8 @@ def test_an_empty_folder_does_not_take_a_brokers_models_over() -> None:
     assert "Release" not in kinds(effects)
 
 
-def test_what_the_broker_did_not_take_is_told_again() -> None:
-    """All of it, after a while (MODEL-052)."""
+def test_failed_publish_is_retried_after_a_delay() -> None:
+    """MODEL-052."""
     core = CoreHarness()
     core.fill(1)
     core.hold = True
@@ -196,8 +193,8 @@ def test_what_the_broker_did_not_take_is_told_again() -> None:
     assert core.happen(TimerFired(7.0, "again")) == Decision(), "the next connect does it"
 
 
-def test_a_version_that_was_lost_before_it_was_told_may_be_sent_again() -> None:
-    """Its number is free; whoever sent it repeats it until the index lists it (MODEL-053)."""
+def test_version_lost_before_release_can_be_resubmitted() -> None:
+    """MODEL-053."""
     core = CoreHarness()
     core.hold = True
     core.submit(0, A, "r")
@@ -214,8 +211,7 @@ def test_a_version_that_was_lost_before_it_was_told_may_be_sent_again() -> None:
     assert core.happen(VersionDamaged(2.0, "global_model", 9, "x", "file1")) == Decision()
 
 
-def test_a_start_deletes_what_an_earlier_process_left() -> None:
-    """But not what is on its way."""
+def test_startup_cleanup_spares_files_of_pending_releases() -> None:
     core = CoreHarness()
     core.fill(2)
     core.hold = True
@@ -226,8 +222,8 @@ def test_a_start_deletes_what_an_earlier_process_left() -> None:
     assert core.numbers() == [0, 1]
 
 
-def test_news_are_told_by_themselves_once_everything_was_told() -> None:
-    """A refusal, a repetition (MODEL-034)."""
+def test_rejection_or_duplicate_republishes_the_index() -> None:
+    """MODEL-034."""
     core = CoreHarness()
     core.fill(1)
     for news in (

@@ -76,7 +76,7 @@ def test_the_retained_manifest_shows_whether_the_chunks_are_complete(tmp_path: P
     assert bench.decode(ReceivedMessage(first.topic, first.payload), 1.0) is None
 
 
-def test_chunks_that_the_broker_does_not_take_are_reported(
+def test_failed_chunk_publish_or_withdrawal_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The core then retries them (MODEL-052)."""
@@ -175,7 +175,7 @@ def test_a_long_upload_has_its_own_lane() -> None:
     assert len({FetchSubmission(manifest).lane for manifest in manifests}) == 3
 
 
-def test_a_request_is_told_apart_from_a_model(tmp_path: Path) -> None:
+def test_operator_request_is_distinguished_from_a_model(tmp_path: Path) -> None:
     """A model may have a metadata key named action (MODEL-070)."""
     bench = Bench(tmp_path)
     request = b'{"action":"delete","request_id":"q","name":"m"}'

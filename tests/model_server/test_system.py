@@ -30,8 +30,7 @@ def labelled(number: int) -> bytes:
     ).encode()
 
 
-def test_models_are_kept_listed_and_never_overwritten(stage: SystemHarness) -> None:
-    """Version 0 as ``mosquitto_pub -f`` sends it, then others; old ones leave the broker."""
+def test_versions_are_stored_indexed_evicted_and_never_overwritten(stage: SystemHarness) -> None:
     stage.send("fl/models/publish", MODEL)
     stage.index(lambda index: "global_model" in index.models)
     stage.send("fl/models/publish", b'{"w":[9.0],"version":0}')
@@ -48,8 +47,10 @@ def test_models_are_kept_listed_and_never_overwritten(stage: SystemHarness) -> N
     assert stage.retained("fl/models/global_model_v3").payload == labelled(3)
 
 
-def test_a_broker_that_forgot_is_told_everything_again(stage: SystemHarness, broker: Any) -> None:
-    """A killed broker comes back empty: models, blobs and the index come back too (MODEL-036)."""
+def test_models_and_index_are_republished_after_broker_data_loss(
+    stage: SystemHarness, broker: Any
+) -> None:
+    """MODEL-036."""
     stage.send("fl/models/publish", MODEL)
     stage.offer_model(LARGE)
     stage.index(lambda index: set(index.models) == {"global_model", "large"})
@@ -64,8 +65,7 @@ def test_a_broker_that_forgot_is_told_everything_again(stage: SystemHarness, bro
     )
 
 
-def test_a_killed_model_server_comes_back_with_everything(stage: SystemHarness) -> None:
-    """What was listed is on its disk."""
+def test_killed_model_server_republishes_its_models_from_disk(stage: SystemHarness) -> None:
     stage.send("fl/models/publish", MODEL)
     stage.index(lambda index: "global_model" in index.models)
     stage.kill("model_server")

@@ -37,8 +37,8 @@ WEEK_S = 7 * 86_400.0
 """No round is open for longer (WIRE-015)."""
 
 
-def test_a_version_is_released_before_the_index_lists_it() -> None:
-    """On disk, on its topic, then in the index (MODEL-033)."""
+def test_version_is_released_before_being_indexed() -> None:
+    """MODEL-033."""
     core = CoreHarness()
     core.hold = True
     decision = core.submit(0, publish_id=None, metrics={"acc": 0.5}, architecture="mlp")
@@ -57,8 +57,8 @@ def test_a_version_is_released_before_the_index_lists_it() -> None:
     assert len(core.effects) == before
 
 
-def test_the_next_version_is_accepted() -> None:
-    """Names have lines of their own (MODEL-030)."""
+def test_consecutive_versions_are_accepted_per_model_name() -> None:
+    """MODEL-030."""
     core = CoreHarness()
     core.fill(3)
     core.fill(2, "other")
@@ -85,8 +85,10 @@ def test_the_next_version_is_accepted() -> None:
         ({"version": 1, "publish_id": "x", "name": "new"}, "version_gap"),
     ],
 )
-def test_a_wrong_request_is_refused(request_: dict[str, Any], reason: str) -> None:
-    """It is named in the index, its file goes, and nothing else changes (MODEL-030, MODEL-032)."""
+def test_invalid_submission_is_rejected_and_its_file_dropped(
+    request_: dict[str, Any], reason: str
+) -> None:
+    """MODEL-030, MODEL-032."""
     core = CoreHarness()
     core.fill(3)
     before = core.index.models
@@ -101,8 +103,8 @@ def test_a_wrong_request_is_refused(request_: dict[str, Any], reason: str) -> No
     assert notes == [reason]
 
 
-def test_the_same_again_makes_no_other_version() -> None:
-    """Whatever number it names; the index is told again (MODEL-031)."""
+def test_duplicate_submission_creates_no_version_and_republishes_the_index() -> None:
+    """MODEL-031."""
     core = CoreHarness()
     core.fill(2)
     for number in (1, 2, 9):
@@ -112,8 +114,8 @@ def test_the_same_again_makes_no_other_version() -> None:
     assert core.refused() == []
 
 
-def test_the_same_again_while_it_is_on_its_way_waits_for_its_index() -> None:
-    """No index must list what is not released; no number is given twice."""
+def test_duplicate_of_a_pending_version_does_not_publish_the_index() -> None:
+    """The index must not list a version before it is released."""
     core = CoreHarness()
     core.hold = True
     core.submit(0, A, "r")
@@ -125,8 +127,8 @@ def test_the_same_again_while_it_is_on_its_way_waits_for_its_index() -> None:
     assert core.numbers() == [0, 1]
 
 
-def test_a_version_is_measured_by_those_made_from_it() -> None:
-    """On the most samples by which any did, and what a rollback made is as good (MODEL-021)."""
+def test_version_takes_the_parent_evaluation_with_the_most_samples() -> None:
+    """A rollback inherits the evaluation of the version that it restores (MODEL-021)."""
     core = CoreHarness(keep=3)
     core.fill(2)
     loss = [{"loss": 1.0, "num_samples": 30}, {"loss": 2.0, "num_samples": 10}]
@@ -148,8 +150,8 @@ def test_a_version_is_measured_by_those_made_from_it() -> None:
     assert core.index.models["global_model"].versions == versions
 
 
-def test_old_versions_go_but_not_the_first_nor_open_rounds_bases() -> None:
-    """The index stops listing them before they are cleared (MODEL-033, MODEL-035)."""
+def test_eviction_spares_version_0_and_base_models_of_open_rounds() -> None:
+    """Versions are removed from the index before they are cleared (MODEL-033, MODEL-035)."""
     core = CoreHarness(keep=2)
     core.fill(2)
     core.happen(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
@@ -167,11 +169,8 @@ def test_old_versions_go_but_not_the_first_nor_open_rounds_bases() -> None:
     assert core.numbers() == [0, 4, 5], "other models' versions do not count"
 
 
-def test_the_best_version_stays() -> None:
-    """However many worse ones follow, until there is a better one (MODEL-035).
-
-    Regression: after fifty more rounds the best one was deleted, and `best` meant a worse one.
-    """
+def test_best_version_is_not_evicted() -> None:
+    """Regression: fifty rounds later, `best` pointed to a worse version (MODEL-035)."""
     core = CoreHarness(keep=2)
     core.fill(1)
     for number, accuracy in enumerate([0.1, 0.2, 0.9, 0.3, 0.4, 0.5, 0.6], start=1):
@@ -183,11 +182,8 @@ def test_the_best_version_stays() -> None:
     assert core.numbers() == [0, 7, 8]
 
 
-def test_a_version_from_which_many_rounds_begin_hides_no_better_one() -> None:
-    """The same samples again are not more samples (MODEL-022).
-
-    Regression: who tried ten learning rates on one version was told that this is the best one.
-    """
+def test_repeated_evaluations_of_a_version_do_not_outweigh_a_better_version() -> None:
+    """Regression: trying ten learning rates on a version made it rank as the best (MODEL-022)."""
     core = CoreHarness()
     core.fill(1)
     for number in range(1, 12):
@@ -200,11 +196,8 @@ def test_a_version_from_which_many_rounds_begin_hides_no_better_one() -> None:
     assert (best.version, best.evaluation) == (11, measured)
 
 
-def test_a_version_that_was_dropped_still_is_a_parent() -> None:
-    """A round whose base went just before its start was heard would be sent for ever (MODEL-032).
-
-    Regression: found by the simulation.
-    """
+def test_evicted_version_is_still_a_valid_parent() -> None:
+    """Regression: a round whose base was just evicted resubmitted its model forever (MODEL-032)."""
     core = CoreHarness(keep=1)
     core.fill(3)
     assert core.numbers() == [0, 2]
@@ -213,11 +206,8 @@ def test_a_version_that_was_dropped_still_is_a_parent() -> None:
     assert core.refused() == []
 
 
-def test_a_version_stays_until_its_round_has_seen_it() -> None:
-    """Else the round would send it again, and two versions be made of it (MODEL-035).
-
-    Regression: found by the simulation.
-    """
+def test_version_is_kept_until_its_round_closes() -> None:
+    """Otherwise the round would resubmit it and create a duplicate version (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(1)
     core.happen(RoundStateReceived(1.0, "r1", "fl/models/global_model_v0"))
@@ -229,11 +219,10 @@ def test_a_version_stays_until_its_round_has_seen_it() -> None:
     assert core.numbers() == [0, 3]
 
 
-def test_a_version_stays_until_its_rollback_has_seen_it() -> None:
-    """Else it would be made again, above what a round made of a newer one (MODEL-035).
+def test_rollback_version_is_kept_until_ten_newer_versions_exist() -> None:
+    """A rollback reports no completion, and a retry would recreate an evicted version.
 
-    Regression: found by the simulation. Who rolls back tells nobody when that is over, so ten newer
-    versions have to do.
+    MODEL-035.
     """
     core = CoreHarness(keep=1)
     core.fill(1)
@@ -245,11 +234,8 @@ def test_a_version_stays_until_its_rollback_has_seen_it() -> None:
     assert core.numbers() == [0, 11]
 
 
-def test_an_open_rounds_base_outlives_a_restart() -> None:
-    """The broker may have forgotten the round, and the next version comes first (MODEL-035).
-
-    Regression: bases were kept in memory, so a version could be evicted before they were heard.
-    """
+def test_open_round_base_stays_pinned_across_a_restart() -> None:
+    """Regression: pins were held only in memory, so a base could be evicted (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(2)
     core.happen(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
@@ -266,11 +252,8 @@ def test_an_open_rounds_base_outlives_a_restart() -> None:
 
 
 @pytest.mark.parametrize("state_first", [False, True])
-def test_what_an_experiment_goes_on_from_stays(*, state_first: bool) -> None:
-    """Though others publish before its next round begins, whichever state comes first (MODEL-035).
-
-    Regression: with few kept versions, two experiments on one model dropped each other's next base.
-    """
+def test_experiment_base_is_not_evicted_between_rounds(*, state_first: bool) -> None:
+    """Regression: two experiments on one model evicted each other's next base (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(1)
     core.happen(ExperimentStateReceived(1.0, "e", "fl/models/global_model_v0"))
@@ -294,8 +277,8 @@ def test_what_an_experiment_goes_on_from_stays(*, state_first: bool) -> None:
     assert not core.states.all("round")
 
 
-def test_what_late_participants_train_from_stays() -> None:
-    """An experiment's state names it, also while its next rounds run (MODEL-035)."""
+def test_base_models_of_stragglers_are_not_evicted() -> None:
+    """MODEL-035."""
     core = CoreHarness(keep=1)
     core.fill(2)
     uri = "fl/models/global_model_v{}".format
@@ -316,8 +299,8 @@ def test_what_late_participants_train_from_stays() -> None:
     assert core.numbers() == [0, 5]
 
 
-def test_what_was_set_aside_is_told() -> None:
-    """Among the refusals of the index (WIRE-030)."""
+def test_dead_lettered_message_is_listed_in_the_index_refusals() -> None:
+    """WIRE-030."""
     core = CoreHarness()
     core.happen(DeadLettered(1.0, "topic=fl/models/publish: KeyError()"))
     (refused,) = core.index.refusals
@@ -327,8 +310,8 @@ def test_what_was_set_aside_is_told() -> None:
     )
 
 
-def test_only_the_last_refusals_are_told() -> None:
-    """Twenty (MODEL-034)."""
+def test_index_lists_only_the_latest_refusals() -> None:
+    """MODEL-034."""
     core = CoreHarness()
     for number in range(25):
         core.happen(InvalidModelSubmitted(1.0, BAD_MODEL, f"number {number}"))
@@ -341,18 +324,14 @@ def test_only_the_last_refusals_are_told() -> None:
     assert (last.name, last.version, last.publish_id) == ("m", 3, "r")
 
 
-def test_a_manifest_is_fetched() -> None:
-    """And judged when it is there."""
+def test_manifest_triggers_a_download() -> None:
     manifest = Manifest(owner="a", sha256=A, size=3)
     decision = CoreHarness().happen(ModelManifestArrived(1.0, manifest))
     assert decision.effects == (FetchSubmission(manifest),)
 
 
-def test_a_blob_is_fetched_once() -> None:
-    """A sender that repeats itself may clear the blob before a second fetch would begin.
-
-    Regression: the second fetch waited 10 s for cleared chunks and held the next model up.
-    """
+def test_repeated_manifest_is_fetched_once() -> None:
+    """Regression: a second fetch waited 10 s for cleared chunks, delaying the next model."""
     core = CoreHarness()
     manifest = Manifest(owner="a", sha256="cc" * 32, size=100)
     assert core.happen(ModelManifestArrived(1.0, manifest)).effects == (FetchSubmission(manifest),)
@@ -376,8 +355,7 @@ def test_a_blob_is_fetched_once_across_a_restart() -> None:
     assert [type(effect) for effect in redelivered] == [Note]
 
 
-def test_a_blob_that_could_not_be_fetched_may_be_offered_again() -> None:
-    """Its owner publishes the chunks and says so once more."""
+def test_failed_blob_is_fetched_again_when_reoffered() -> None:
     core = CoreHarness()
     manifest = Manifest(owner="a", sha256=A, size=100)
     core.happen(ModelManifestArrived(1.0, manifest))
@@ -398,11 +376,10 @@ REQUESTS = st.lists(
 
 
 @given(REQUESTS, st.integers(1, 3))
-def test_nothing_is_ever_overwritten(requests: list[Any], keep: int) -> None:
-    """In every history: one publish_id one kept version, numbers grow by one, all is released.
+def test_no_request_sequence_overwrites_a_version(requests: list[Any], keep: int) -> None:
+    """A publish_id may recur only after its version has been evicted.
 
-    Proves MODEL-030, MODEL-031. An evicted version's publish_id may come again: only its round
-    would send it, and until that has ended the version is kept (MODEL-035).
+    MODEL-030, MODEL-031, MODEL-035.
     """
     core = CoreHarness(keep)
     core.submit(0, A, "first")
@@ -425,8 +402,8 @@ def test_nothing_is_ever_overwritten(requests: list[Any], keep: int) -> None:
     assert all(each.released for each in core.states.all("version").values())
 
 
-def test_what_a_round_measured_stands_with_the_version() -> None:
-    """What others measure by the way does not change it then (MODEL-021)."""
+def test_evaluation_round_result_is_not_overwritten_by_parent_evaluations() -> None:
+    """MODEL-021."""
     core = CoreHarness()
     core.fill(2)
     topic = "fl/models/global_model_v1"
@@ -444,8 +421,8 @@ def test_what_a_round_measured_stands_with_the_version() -> None:
     core.happen(RoundStateReceived(3.0, "m", "fl/models/gone_v1", MeasureOn.HELD_OUT, mean))
 
 
-def test_a_copy_is_made_of_a_version_that_there_is() -> None:
-    """The coordinator says if there is none (MODEL-005)."""
+def test_quantized_copy_is_made_only_for_an_existing_version() -> None:
+    """The coordinator reports a missing version (MODEL-005)."""
     core = CoreHarness()
     core.fill(1)
     told = core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v0")).effects

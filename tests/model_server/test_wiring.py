@@ -17,22 +17,21 @@ def wired(folder: Path, seed: int) -> ServiceComponents:
     return build(settings, unconnected(settings, seed))
 
 
-def test_every_effect_of_the_core_is_performed(tmp_path: Path) -> None:
-    """The folder of the state is the only one it writes to."""
+def test_every_core_effect_has_a_performer(tmp_path: Path) -> None:
     wiring = wired(tmp_path, 1)
     assert set(wiring.performers) == set(wiring.core.effects)
     assert {path.name for path in tmp_path.iterdir()} == {"models", "incoming"}
 
 
-def test_publish_requests_are_orders(tmp_path: Path) -> None:
-    """So their retain flag is seen as it was published (WIRE-007)."""
+def test_publish_and_round_start_topics_are_request_filters(tmp_path: Path) -> None:
+    """Request filters preserve the retain flag as it was published (WIRE-007)."""
     wiring = wired(tmp_path, 1)
     assert wiring.request_filters == ["fl/models/publish", "fl/rounds/start"]
     assert set(wiring.request_filters) < set(wiring.subscriptions)
 
 
-def test_what_an_earlier_process_took_in_is_not_overwritten(tmp_path: Path) -> None:
-    """Its version may have been accepted, and wait for the broker (MODEL-033)."""
+def test_incoming_files_of_an_earlier_process_are_not_overwritten(tmp_path: Path) -> None:
+    """They may belong to accepted versions that are still waiting for the broker (MODEL-033)."""
     payloads = [b'{"w":[1.0]}', b'{"w":[2.0]}', b'{"w":[3.0]}']
     for seed, payload in enumerate(payloads):
         wired(tmp_path, seed).decode(ReceivedMessage("fl/models/publish", payload), 1.0)
@@ -40,10 +39,9 @@ def test_what_an_earlier_process_took_in_is_not_overwritten(tmp_path: Path) -> N
     assert sorted(kept) == payloads
 
 
-def test_a_wrong_setting_ends_it_with_its_name(
+def test_invalid_setting_exits_and_names_the_variable(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The message names the variable."""
     monkeypatch.setenv("ROOST_KEEP_VERSIONS", "0")
     with pytest.raises(SystemExit):
         main()
