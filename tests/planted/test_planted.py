@@ -39,15 +39,13 @@ PLANTED = [read(patch) for patch in sorted(HERE.glob("*.patch"))]
 each_bug = pytest.mark.parametrize("bug", PLANTED, ids=lambda bug: bug.patch.stem)
 
 
-def test_there_are_enough() -> None:
-    """Also enough that `make test` finds."""
+def test_planted_bug_counts_meet_the_minimums() -> None:
     assert len(PLANTED) >= LEAST
     assert sum(bug.is_quick for bug in PLANTED) >= LEAST_QUICK
 
 
 @each_bug
-def test_it_can_be_planted(bug: Planted) -> None:
-    """The code that it changes is still there, and so is the test."""
+def test_patch_applies_and_its_test_exists(bug: Planted) -> None:
     done = subprocess.run(
         ["git", "apply", "--check", str(bug.patch)],
         cwd=ROOT, capture_output=True, text=True, check=False,
@@ -72,8 +70,7 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.slow
 @pytest.mark.thorough
 @each_bug
-def test_it_is_found(bug: Planted, copy: Path) -> None:
-    """With the bug the test fails that is to find it, and `make test` runs it if that is said."""
+def test_planted_bug_fails_its_designated_test(bug: Planted, copy: Path) -> None:
     apply = ["git", "apply", str(bug.patch)]
     part = ["--part", "quick"] if bug.is_quick else []
     sources = [*copy.glob("*/src"), *copy.glob("libs/*/src")]
