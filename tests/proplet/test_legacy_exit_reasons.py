@@ -153,7 +153,7 @@ def test_hints_about_scripts_are_translated(tmp_path):
     ],
 )
 def test_other_translations_are_in_the_source(old, module):
-    """These need a worker process to occur, so compare with the literals around the number."""
+    """These errors need a worker process, so compare with source literals instead."""
     source = (Path(roost.proplet.__file__).parent / module).read_text(encoding="utf-8")
     values = [node.value for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Constant)]
     literals = {value.decode() if isinstance(value, bytes) else value for value in values}

@@ -21,8 +21,8 @@ print(run_guest(run, ModuleCache(folder / "modules")).message, (folder / "text")
 """
 
 
-def test_a_guest_runs_from_such_a_folder(tmp_path: Path) -> None:
-    """Regression: its compiled code could not be mapped from there (GUEST-030)."""
+def test_guest_runs_from_a_noexec_state_folder(tmp_path: Path) -> None:
+    """Regression: the compiled module could not be mapped from that folder (GUEST-030)."""
     mount = f"mount -t tmpfs -o noexec tmpfs '{tmp_path}' && cd '{tmp_path}'"
     if subprocess.run([*IN_A_SPACE, mount], capture_output=True, check=False).returncode != 0:
         pytest.skip("SKIPPED LOUDLY: nothing may be mounted here")

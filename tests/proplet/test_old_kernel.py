@@ -6,8 +6,8 @@ from pathlib import Path
 from tests.support.seccomp import PIDFD_OPEN, run_without
 
 
-def test_a_guest_runs_and_is_stopped(tmp_path: Path) -> None:
-    """Its end is told all the same (GUEST-030)."""
+def test_guest_exit_and_timeout_are_detected_without_pidfd_open(tmp_path: Path) -> None:
+    """GUEST-030."""
     code = """
 from pathlib import Path
 folder = Path.cwd()
@@ -27,8 +27,8 @@ for then, wall_s in (("", 60.0), (guests.SLEEP, 0.5)):
     ]
 
 
-def test_a_program_runs_and_is_ended(tmp_path: Path) -> None:
-    """Its end is found, though nothing tells of it (PROG-020)."""
+def test_program_exit_and_timeout_are_detected_without_pidfd_open(tmp_path: Path) -> None:
+    """PROG-020."""
     code = """
 from pathlib import Path
 folder = Path.cwd()

@@ -20,10 +20,10 @@ HERE = platform.machine()
         (HERE, "glibc 3.0", WASM, None), ("armv7l", "glibc 2.36", PROGRAM, WASM),
     ],
 )  # fmt: skip
-def test_a_proplet_says_what_it_can_run(
+def test_presence_lists_only_runtimes_that_the_platform_supports(
     monkeypatch: pytest.MonkeyPatch, machine: str, libc: str, runs: str, lacks: str | None
 ) -> None:
-    """Regression: it took guests, and each failed when its process ended at once."""
+    """Regression: the proplet accepted guests, and every worker exited immediately."""
     if machine != HERE:
         monkeypatch.setattr("platform.machine", lambda: machine)
     monkeypatch.setattr(

@@ -104,13 +104,10 @@ def ended(operator: Listener, round_id: str, state: str) -> tuple[dict[str, Any]
     return came[task], came[complete]
 
 
-def test_a_foreign_program_reads_nothing_in_a_round(
+def test_unauthorized_image_cannot_read_private_data_in_a_round(
     operator: Listener, tmp_path: Path, home: Path
 ) -> None:
-    """The trainer's round completes, silently; a thief's fails, and its outcome says why.
-
-    So does a task of the trainer itself that would write elsewhere (GUEST-042, -043, -048, -050).
-    """
+    """The allowed trainer is also refused if it publishes to another topic (GUEST-042)."""
     operator.publish("fl/rounds/start", order("r1", guest_path()))
     state, outcome = ended(operator, "r1", "succeeded")
     assert "progress" not in {name for name, value in state.items() if value is not None}

@@ -209,8 +209,7 @@ def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Proc
         made.log.close()
 
 
-def test_a_task_from_order_to_output(running: Process, operator: Operator) -> None:
-    """Accepted, running, progress, output, succeeded, recorded; small again afterwards."""
+def test_task_runs_from_start_request_to_output(running: Process, operator: Operator) -> None:
     image = running.image("a.wasm", guests.say('{"n": 1}\n'))
     operator.start("t:1", image=image, outputs=[{"file": "f", "topic": "out/1"}])
     operator.report("t:1", "accepted")
@@ -243,10 +242,10 @@ def _resident_kb(running: Process) -> int:
     return int(line.split()[1])
 
 
-def test_every_failure_has_its_name_and_the_next_task_runs(
+def test_each_failure_reports_its_reason_and_the_next_task_runs(
     running: Process, operator: Operator
 ) -> None:
-    """One after the other on the same proplet (TASK-040)."""
+    """TASK-040."""
     bad = {
         "trap": guests.TRAPS,
         "time_limit": guests.SLEEPS,
@@ -276,10 +275,9 @@ def test_every_failure_has_its_name_and_the_next_task_runs(
     operator.report("good", "succeeded")
 
 
-def test_image_and_input_come_over_the_broker(
+def test_image_and_inputs_are_fetched_from_the_broker(
     running: Process, operator: Operator, tmp_path: Path
 ) -> None:
-    """A device that reaches only the broker needs nothing else; large inputs come in chunks."""
     body = random.Random(1).randbytes(3_000_000)
     files = {"image": guests.copies(4, "x"), "reader": guests.copies(4, "big"), "input": body}
     manifests = {}
@@ -307,7 +305,7 @@ def test_image_and_input_come_over_the_broker(
 def test_a_large_input_is_fetched_once(
     running: Process, operator: Operator, tmp_path: Path
 ) -> None:
-    """The second task has it, though the broker has lost its chunks by then (BLOB-017)."""
+    """The second task succeeds even after the broker has lost the chunks (BLOB-017)."""
     path = tmp_path / "input"
     path.write_bytes(random.Random(2).randbytes(600_000))
     manifest = build_manifest("operator", path)
@@ -325,13 +323,10 @@ def test_a_large_input_is_fetched_once(
         publish_all(operator.session, clear_blob_messages(manifest), WAIT_S)
 
 
-def test_a_large_output_goes_as_a_blob_and_is_withdrawn(
+def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
     running: Process, operator: Operator, tmp_path: Path
 ) -> None:
-    """Fetched whole by its manifest, sent again on demand, gone after a stop.
-
-    Proves TASK-037, BLOB-001.
-    """
+    """TASK-037, BLOB-001."""
     writes = guests.build(
         f"""(local $fd i32) (local $n i32)
         (local.set $fd (call $open (i32.const 3) (i32.const 1024) (i32.const 3)
@@ -369,8 +364,7 @@ def test_a_large_output_goes_as_a_blob_and_is_withdrawn(
     assert gone.wait(WAIT_S)
 
 
-def test_a_stop_kills_the_guest(running: Process, operator: Operator) -> None:
-    """And frees its slot."""
+def test_stop_kills_the_guest_and_frees_its_slot(running: Process, operator: Operator) -> None:
     image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     operator.report("t:1", "progress")
@@ -384,11 +378,10 @@ def test_a_stop_kills_the_guest(running: Process, operator: Operator) -> None:
     operator.until(lambda _heard: True if not workers(running.process.pid) else None)
 
 
-def test_a_killed_proplet_goes_on(running: Process, operator: Operator) -> None:
-    """Its last will says offline, its guest dies with it, the same attempt runs again.
-
-    Proves TASK-023, TASK-027.
-    """
+def test_killed_proplet_goes_offline_and_reruns_the_attempt_after_restart(
+    running: Process, operator: Operator
+) -> None:
+    """TASK-023, TASK-027."""
     image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     first = operator.report("t:1", "progress")
@@ -402,10 +395,10 @@ def test_a_killed_proplet_goes_on(running: Process, operator: Operator) -> None:
     operator.until(lambda _heard: True if workers(running.process.pid) else None)
 
 
-def test_a_proplet_contradicts_whoever_says_that_it_is_away(
+def test_proplet_republishes_online_presence_after_a_late_last_will(
     running: Process, broker: Broker
 ) -> None:
-    """As a last will does that comes after the presence of the next connection (TASK-028)."""
+    """TASK-028."""
     later = Operator(broker.url, "later")
     card = later.presence(lambda card: card.status is PresenceStatus.ONLINE)
     will = card.model_copy(update={"status": PresenceStatus.OFFLINE})
@@ -417,8 +410,10 @@ def test_a_proplet_contradicts_whoever_says_that_it_is_away(
     later.session.stop()
 
 
-def test_a_clean_end_says_offline(running: Process, operator: Operator) -> None:
-    """With exit code 0, and without waiting for guests (TASK-023)."""
+def test_sigterm_exits_zero_and_reports_offline_without_waiting_for_guests(
+    running: Process, operator: Operator
+) -> None:
+    """TASK-023."""
     image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     operator.report("t:1", "progress")
@@ -426,10 +421,10 @@ def test_a_clean_end_says_offline(running: Process, operator: Operator) -> None:
     operator.presence(lambda card: card.status is PresenceStatus.OFFLINE)
 
 
-def test_an_unrecorded_report_outlives_the_broker(
+def test_unrecorded_report_is_resent_after_a_broker_restart(
     running: Process, operator: Operator, broker: Broker
 ) -> None:
-    """A broker that forgot everything hears presence and final report again (TASK-036)."""
+    """TASK-036."""
     operator.start("t:1", image=running.image("a.wasm", guests.say("x")))
     operator.report("t:1", "succeeded")
     broker.kill()

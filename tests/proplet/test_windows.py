@@ -41,21 +41,21 @@ def _on_windows(code: str, file: Path) -> None:
 
 
 def test_a_file_keeps_its_last_byte(tmp_path: Path) -> None:
-    """Else an output is damaged, and a device forgets keys that it has used up."""
+    """Losing the byte would corrupt outputs and the record of used keys."""
     _on_windows(DONE_ONCE, tmp_path / "once")
 
 
-def test_a_program_is_allowed_whatever_the_files_mode(tmp_path: Path) -> None:
-    """There it says of each file that everybody may change it."""
+def test_programs_file_mode_is_not_checked(tmp_path: Path) -> None:
+    """Windows reports every file as world-writable."""
     file = tmp_path / "programs.toml"
     file.write_text("[program.count]\ncommand = ['/bin/true']\nfolder = '/'\n")
     _on_windows(ALLOWED, file)
 
 
-def test_a_junction_is_removed_and_not_what_it_leads_to(
+def test_removing_a_junction_keeps_its_target(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It passes for a folder there, and leads to the owner's data."""
+    """A junction looks like a folder but points to the owner's data."""
     junction, data = tmp_path / "run/data/ward", tmp_path / "ward"
     junction.mkdir(parents=True)
     (junction / "patients.csv").touch()
@@ -74,8 +74,7 @@ def test_a_junction_is_removed_and_not_what_it_leads_to(
     assert sorted(tmp_path.rglob("*")) == [data, data / "patients.csv"]
 
 
-def test_no_two_ids_have_one_folder(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nor one that Windows refuses; and the name of a folder that was found leads to it."""
+def test_safe_filename_is_unique_valid_and_idempotent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "sys", WINDOWS)
     ids = ["a", "A", "a.", "r-1:pc", "R-1:pc", "aux", "NUL", "com1.x", ":".join(["x" * 64] * 4)]
     names = [files.safe_filename(each) for each in ids]
@@ -84,8 +83,8 @@ def test_no_two_ids_have_one_folder(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [files.safe_filename(name) for name in names] == names
 
 
-def test_logs_at_a_terminal_need_no_colorama(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without it structlog refuses colours there, and no command would run."""
+def test_terminal_logging_does_not_require_colorama(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On Windows, structlog raises if colors are enabled without colorama."""
     terminal = SimpleNamespace(isatty=lambda: True, write=sys.stderr.write, flush=lambda: None)
     monkeypatch.setattr(logs, "sys", SimpleNamespace(platform="win32", stderr=terminal))
     asked: list[bool] = []

@@ -25,8 +25,8 @@ def wired(folder: Path, **more: Any) -> ServiceComponents:
     return build(settings, build_presence(settings, "boot"), unconnected(settings))
 
 
-def test_every_effect_of_the_core_is_performed(tmp_path: Path) -> None:
-    """And each order is read with its retain flag as published (WIRE-007)."""
+def test_every_effect_has_a_performer_and_every_request_a_subscription(tmp_path: Path) -> None:
+    """WIRE-007."""
     wiring = wired(tmp_path)
     assert set(wiring.performers) == set(wiring.core.effects)
     orders = {
@@ -39,8 +39,8 @@ def test_every_effect_of_the_core_is_performed(tmp_path: Path) -> None:
     assert len(wiring.background) == 11
 
 
-def test_a_proplet_keeps_its_newest_large_input(tmp_path: Path) -> None:
-    """Also for its next process: a run that was killed fetches nothing again (BLOB-017)."""
+def test_newest_large_input_stays_cached_across_restarts(tmp_path: Path) -> None:
+    """BLOB-017."""
     settings = PropletSettings(proplet_id="p1", state_dir=tmp_path / "state")
     before, after = unconnected(settings), unconnected(settings)
     for context in (before, after):
@@ -52,20 +52,20 @@ def test_a_proplet_keeps_its_newest_large_input(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("slots", [1, 4])
-def test_a_stop_never_waits_for_the_runs(tmp_path: Path, slots: int) -> None:
-    """While every slot has a run, somebody is left to end one, and to sweep (TASK-032)."""
+def test_worker_pool_has_two_threads_more_than_run_slots(tmp_path: Path, slots: int) -> None:
+    """Stops and sweeps need a free thread while every slot is busy (TASK-032)."""
     wiring = wired(tmp_path, slots=slots)
     assert wiring.workers >= slots + 2
 
 
-def test_the_card_says_which_versions_it_speaks(tmp_path: Path) -> None:
-    """Without that the manager would take it for one of the first (TASK-100)."""
+def test_presence_lists_supported_protocol_versions(tmp_path: Path) -> None:
+    """Otherwise the manager would assume the first protocol version (TASK-100)."""
     settings = PropletSettings(proplet_id="p1", state_dir=tmp_path)
     assert build_presence(settings, "boot").protocols == protocol_versions.supported_protocols()
 
 
-def test_what_comes_after_the_start_is_not_swept(tmp_path: Path) -> None:
-    """The sweep may be done late, when an attempt that is new has its files (TASK-080)."""
+def test_sweep_keeps_attempts_created_after_startup(tmp_path: Path) -> None:
+    """TASK-080."""
     old, new = (tmp_path / "tasks" / name / "1" for name in ("old", "new"))
     old.mkdir(parents=True)
     wiring = wired(tmp_path)
@@ -76,8 +76,10 @@ def test_what_comes_after_the_start_is_not_swept(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("shared", [False, True])
-def test_what_a_killed_process_was_fetching_goes(tmp_path: Path, *, shared: bool) -> None:
-    """At once; in a folder that others use as well only what is old (TASK-080, IMAGE-013)."""
+def test_startup_removes_partial_downloads_unless_recent_and_shared(
+    tmp_path: Path, *, shared: bool
+) -> None:
+    """TASK-080, IMAGE-013."""
     folder = tmp_path / ("shared" if shared else "images")
     left = [folder / "fetch-young", folder / "fetch-old", folder / "modules/compile-young"]
     for path in left:
@@ -87,8 +89,10 @@ def test_what_a_killed_process_was_fetching_goes(tmp_path: Path, *, shared: bool
     assert [path.exists() for path in left] == [shared, False, shared]
 
 
-def test_its_last_will_is_its_farewell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The broker says it if the process cannot; both go by the proplet's own name (TASK-023)."""
+def test_last_will_is_an_offline_presence_with_a_fresh_boot_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-023."""
     served: dict[str, Any] = {}
 
     def serve(name: str, settings: PropletSettings, _build: Any, **more: Any) -> int:
@@ -108,8 +112,8 @@ def test_its_last_will_is_its_farewell(tmp_path: Path, monkeypatch: pytest.Monke
     assert Presence.decode(served["will"].payload).boot_id != first.boot_id, "TASK-027"
 
 
-def test_programs_do_not_see_a_boards_password(tmp_path: Path) -> None:
-    """`roost proplet join` writes it beside the state, perhaps where a program runs (PROG-031)."""
+def test_device_credentials_folder_is_hidden_from_programs(tmp_path: Path) -> None:
+    """`roost proplet join` stores the password beside the state folder (PROG-031)."""
     settings = PropletSettings(
         proplet_id="p1", state_dir=tmp_path / "board/state", data_dir=tmp_path / "board/data"
     )
@@ -120,11 +124,8 @@ def test_programs_do_not_see_a_boards_password(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["blobs", "/dev/null"])
-def test_programs_do_not_see_what_others_learned(tmp_path: Path, name: str) -> None:
-    """Of a folder of blobs that is none there is nothing to hide, and bubblewrap would refuse to.
-
-    Regression: it was also refused before the first blob had come, which made the folder.
-    """
+def test_blob_folder_is_hidden_from_programs_only_if_a_directory(tmp_path: Path, name: str) -> None:
+    """Regression: bubblewrap failed until the first blob had created the folder."""
     blobs = tmp_path / name
     BlobFolder(blobs)
     settings = PropletSettings(proplet_id="p1", state_dir=tmp_path / "state", blobs_dir=blobs)
@@ -132,8 +133,8 @@ def test_programs_do_not_see_what_others_learned(tmp_path: Path, name: str) -> N
 
 
 @pytest.mark.parametrize("folder", ["/", "/etc"])
-def test_programs_see_the_system_beside_their_owners_file(tmp_path: Path, folder: str) -> None:
-    """Its folder is hidden, unless programs could not run without that (PROG-031)."""
+def test_programs_file_folder_is_hidden_unless_a_system_folder(tmp_path: Path, folder: str) -> None:
+    """PROG-031."""
     own = tmp_path / "own"
     files = (Path(folder, "programs.toml"), own / "programs.toml")
     settings = PropletSettings(proplet_id="p1", state_dir=tmp_path / "state", programs=files)

@@ -35,16 +35,16 @@ _AS_A_USER = (
 )  # fmt: skip
 _NOT_EMULATED = (
     # The emulator's own memory would count, and its words at a crash.
-    "guest/test_guest.py::test_a_guest_that_prints_succeeds",
-    "guest/test_memory.py::test_all_of_32_bit_memory_can_be_had",
-    "runtimes/test_programs.py::test_a_signal_has_its_name",
+    "guest/test_guest.py::test_successful_guest_has_stdout_and_usage_recorded",
+    "guest/test_memory.py::test_guest_can_grow_to_4_gib_without_committing_memory",
+    "runtimes/test_programs.py::test_fatal_signal_is_named_in_the_message",
     # It has no limit of address space, no seccomp, and lets nobody adopt orphans.
-    "guest/test_memory.py::test_a_board_with_little_address_space_runs_guests",
+    "guest/test_memory.py::test_limited_address_space_runs_the_guest_or_reports_the_limit",
     "test_old_kernel.py",
-    "runtimes/test_programs.py::test_nothing_of_a_program_is_left[bare-pass",
+    "runtimes/test_programs.py::test_detached_children_and_workspace_are_removed_when_a_program_ends[bare-pass",
     # These need bubblewrap.
-    "adapters/test_budgets.py::test_who_says_nothing_of_its_cost_gets_no_data",
-    "adapters/test_sum_only_data.py::test_what_it_keeps_is_not_there_without_the_data",
+    "adapters/test_budgets.py::test_program_that_declares_no_cost_is_denied_data",
+    "adapters/test_sum_only_data.py::test_persistent_files_are_hidden_from_a_later_task_without_the_mount",
 )
 _ROUNDS = 3
 _LEARNT = 0.8

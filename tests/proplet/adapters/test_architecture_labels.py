@@ -15,7 +15,7 @@ def device(arch: str, /, **labels: str) -> Presence:
 @pytest.mark.parametrize(
     "names", [("x86_64", "AMD64", "amd64"), ("aarch64", "arm64", "ARM64")], ids=lambda n: n[0]
 )
-def test_any_name_selects_devices_that_report_any_other(names, monkeypatch):
+def test_architecture_aliases_match_each_other(names, monkeypatch):
     """Released devices and the Swift package report their system's name."""
     for reported in names:
         assert all(device(reported).has_labels({"arch": selector}) for selector in names)

@@ -81,8 +81,8 @@ def device(tmp_path: Path, modules: ModuleCache) -> Budgeted:
     return Budgeted(tmp_path, modules)
 
 
-def test_a_budget_holds_for_all_entries_of_its_mount() -> None:
-    """Without `*` and reports; alone it lets nobody in (BUDGET-001, BUDGET-002)."""
+def test_budget_applies_to_all_grants_of_a_mount_and_drops_wildcard_and_reports() -> None:
+    """A budget without an allow entry grants no access (BUDGET-001, BUDGET-002)."""
     entry = "[[allow]]\nmount = '{}'\nimages = ['*', 'program:x']\ntopics = []\nreports = true\n"
     limit, named = PrivacyBudgetLimit(3, 1e-5), frozenset({"program:x"})
     grants = read_grants("m", (entry.format("attic") + BUDGET + entry.format("b")).encode())
@@ -108,19 +108,19 @@ def test_a_budget_holds_for_all_entries_of_its_mount() -> None:
         (BUDGET.replace("[[budget]]", "[budget]"), r"m:1: 'budget' must be .* \[\[budget\]\]"),
     ],
 )
-def test_a_budget_that_cannot_be_read_is_an_error(text: str, why: str) -> None:
-    """With its line (BUDGET-001)."""
+def test_invalid_budget_is_rejected_with_its_line(text: str, why: str) -> None:
+    """BUDGET-001."""
     with pytest.raises(InvalidRulesError, match=why):
         read_grants("m", text.encode())
 
 
-def test_a_run_takes_nothing_from_another_one(device: Budgeted) -> None:
-    """Each is charged for what it does itself, so it has no checkpoint (GUEST-072)."""
+def test_budgeted_run_has_no_checkpoint(device: Budgeted) -> None:
+    """Each run is charged only for its own work, so it must not inherit state (GUEST-072)."""
     assert device.run(f"assert not os.environ['ROOST_CHECKPOINT']; {WORKS}").reason is None
 
 
-def test_the_task_that_would_make_it_3_1_reads_no_row(device: Budgeted) -> None:
-    """New rows change nothing, and whoever ordered is told why (BUDGET-012, BUDGET-020)."""
+def test_task_exceeding_the_budget_is_rejected_before_reading_data(device: Budgeted) -> None:
+    """Changing the data does not reset the budget (BUDGET-012, BUDGET-020)."""
     for rows in "abc":
         (device.data / "attic/x").write_text(rows)
         assert device.run(inputs=[{"name": "i", "text": "both runs get it"}]).reason is None
@@ -132,8 +132,8 @@ def test_the_task_that_would_make_it_3_1_reads_no_row(device: Budgeted) -> None:
     assert [each.payload for each in device.transport.sent] == [b"noise"] * 3
 
 
-def test_asked_it_has_its_inputs_and_no_data(device: Budgeted) -> None:
-    """Whatever the order says of the variable (BUDGET-010)."""
+def test_cost_query_gets_inputs_but_no_data(device: Budgeted) -> None:
+    """The request cannot override `ROOST_COST` (BUDGET-010)."""
     has_input = "assert open(os.environ['ROOST_IN'] + '/i').read() == 'x'"
     outcome = device.run(
         f"{has_input}; {WORKS}",
@@ -153,16 +153,18 @@ def test_asked_it_has_its_inputs_and_no_data(device: Budgeted) -> None:
         ("os.symlink('/etc/hostname', OUT + '/cost')", "it wrote no output 'cost'"),
     ],
 )
-def test_who_says_nothing_of_its_cost_gets_no_data(device: Budgeted, asked: str, why: str) -> None:
-    """And is told in its own words (BUDGET-010, BUDGET-011)."""
+def test_program_that_declares_no_cost_is_denied_data(
+    device: Budgeted, asked: str, why: str
+) -> None:
+    """BUDGET-010, BUDGET-011."""
     refused = device.run(asked=asked)
     assert (refused.reason, device.steps) == (REFUSED, [])
     # Without a sandbox it could have kept something of the data, to say it now.
     assert (why in refused.message) == (find_bubblewrap() is not None)
 
 
-def test_a_guest_is_asked_as_well(device: Budgeted) -> None:
-    """One that knows nothing of costs, as the released ones, is refused (BUDGET-010)."""
+def test_wasm_guest_must_also_declare_its_cost(device: Budgeted) -> None:
+    """BUDGET-010."""
     said = json.dumps({"gaussian": [{"noise": 5, "rate": 1, "steps": 2}]})
     name = "(i32.const 1024) (i32.const 4)"
     opened = f"(call $open (i32.const 3) {name} {guests.CREATE} {guests.WRITE})"
@@ -189,8 +191,10 @@ def test_a_guest_is_asked_as_well(device: Budgeted) -> None:
         ("write('cost', json.dumps({found: 1})); write('answer', found)", REFUSED, 2),
     ],
 )
-def test_what_it_did_cost_counts(device: Budgeted, script: str, reason: Any, steps: int) -> None:
-    """If that is less; else the first stands, and with more nothing leaves (BUDGET-013)."""
+def test_lower_actual_cost_is_charged_and_higher_cost_blocks_outputs(
+    device: Budgeted, script: str, reason: Any, steps: int
+) -> None:
+    """BUDGET-013."""
     outcome = device.run(script, asked="cost(2)", limits={"stdout_mb": 1})
     assert (outcome.reason, device.steps) == (reason, [steps])
     assert len(device.transport.sent) == (reason is None)
@@ -209,8 +213,10 @@ WAYS = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_nothing_leaves_but_its_outputs(device: Budgeted, way: str) -> None:
-    """Although an entry has `reports` (BUDGET-003)."""
+def test_only_outputs_leave_the_device_even_if_reports_are_allowed(
+    device: Budgeted, way: str
+) -> None:
+    """BUDGET-003."""
     outcome, seen = told(device, WAYS[way])
     assert device.steps == [1]
     assert not [place for place, text in seen.items() if SHORT in text]
@@ -222,8 +228,10 @@ def test_nothing_leaves_but_its_outputs(device: Budgeted, way: str) -> None:
     [{"outputs": []}, {"outputs": [], "restart": "always"},
      {"stream": {"topics": ["a"], "to": "b"}}],
 )  # fmt: skip
-def test_a_task_that_would_go_on_telling_does_not_begin(device: Budgeted, spec: Any) -> None:
-    """Nor does a health check (BUDGET-003)."""
+def test_streams_services_and_health_checks_are_denied_budgeted_mounts(
+    device: Budgeted, spec: Any
+) -> None:
+    """BUDGET-003."""
     assert "streams and services are not allowed" in device.run(**spec).message
     device.run(allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
@@ -231,8 +239,8 @@ def test_a_task_that_would_go_on_telling_does_not_begin(device: Budgeted, spec: 
     assert "has a privacy budget" in (said or "")
 
 
-def test_what_was_made_before_the_budget_stays(device: Budgeted) -> None:
-    """Somebody may want outputs again that the proplet kept (BUDGET-003)."""
+def test_outputs_created_before_the_budget_are_not_resent(device: Budgeted) -> None:
+    """BUDGET-003."""
     device.run()
     spec = device.order(b"", mounts=["attic"], outputs=[ANSWER]).spec
     wish = SendOutputs("t:1", 2, spec, NOW + 60, DataAccess(("attic",), "program:x"))
@@ -241,16 +249,15 @@ def test_what_was_made_before_the_budget_stays(device: Budgeted) -> None:
     assert len(device.transport.sent) == 1
 
 
-def test_a_part_of_a_sum_is_counted_too(device: Budgeted) -> None:
-    """Both rules hold at once."""
+def test_secure_sum_contribution_is_charged_to_the_budget(device: Budgeted) -> None:
     device.rule(f"sum_of = 3\n{BUDGET}")
     assert device.run().reason is REFUSED
     assert device.run("cost(); write('numbers', '7')", outputs=[NUMBERS]).reason is None
     assert device.steps == [1]
 
 
-def test_only_programs_that_the_owner_knows_are_believed(device: Budgeted) -> None:
-    """Not any, and not one that runs what a task brings (BUDGET-002)."""
+def test_wildcard_images_and_task_supplied_scripts_are_denied(device: Budgeted) -> None:
+    """BUDGET-002."""
     assert "task-supplied scripts" in device.run(allowed={"script": True}).message
     device.rule(BUDGET, images=("*",))
     assert "may not be read by program:x" in device.run().message
@@ -258,23 +265,25 @@ def test_only_programs_that_the_owner_knows_are_believed(device: Budgeted) -> No
 
 
 @pytest.mark.parametrize("place", ["attic", "attic/inner", "."])
-def test_another_name_is_charged_all_the_same(device: Budgeted, place: str) -> None:
-    """For the same folder, one in it, and one around it (BUDGET-004)."""
+def test_symlinked_mount_overlapping_a_budgeted_folder_is_charged(
+    device: Budgeted, place: str
+) -> None:
+    """BUDGET-004."""
     (device.data / "attic/inner").mkdir()
     (device.data / "other").symlink_to(device.data / place)
     device.run(mounts=["other"])
     assert device.steps == [1]
 
 
-def test_who_is_not_shut_in_is_held_to_it_in_all_tasks(device: Budgeted) -> None:
-    """And is not heard when it is asked: it may have kept a row (BUDGET-004)."""
+def test_unsandboxed_program_is_subject_to_the_budget_without_mounts(device: Budgeted) -> None:
+    """Its error text is withheld because it may have stored private data (BUDGET-004)."""
     refused = device.run(asked=f"sys.exit('{SECRET}')", mounts=[], allowed={"network": True})
     assert refused.reason is REFUSED
     assert SECRET not in refused.message
 
 
-def test_two_tasks_at_once_do_not_both_get_the_rest(device: Budgeted) -> None:
-    """Each would fit alone (BUDGET-012)."""
+def test_concurrent_tasks_cannot_overspend_the_budget(device: Budgeted) -> None:
+    """Either task would fit on its own (BUDGET-012)."""
     device.run(WORKS.replace("cost()", "cost(2)"), asked="cost(2)")
     device.ledgers.reset("attic")
     executor = replace(device.executor, slots=threading.Semaphore(2))
@@ -292,8 +301,8 @@ def test_two_tasks_at_once_do_not_both_get_the_rest(device: Budgeted) -> None:
     assert ({each.outcome.reason for each in ended}, device.steps) == ({None, REFUSED}, [2])
 
 
-def test_whoever_orders_learns_what_is_left(device: Budgeted) -> None:
-    """From the presence, as soon as a task was charged (BUDGET-023)."""
+def test_presence_reports_the_spent_budget_after_a_charge(device: Budgeted) -> None:
+    """BUDGET-023."""
     news: list[PrivacyBudgetsReported] = []
     PrivacyBudgetWatcher(device.executor.mounts, 3600, lambda: NOW, news.append).poll()
     device.run(WORKS.replace("cost()", "cost(2)"), asked="cost(2)")

@@ -29,8 +29,8 @@ def order(bench: Bench, script: str, allowed: dict[str, Any] | None = None, **sp
     return Execute("t:1", 2, TaskSpec.model_validate(wanted, strict=False), bench.now + 60)
 
 
-def test_a_killed_program_finds_what_it_saved(bench: Bench) -> None:  # noqa: F811
-    """And its inputs. Its usage says so, and nothing is left at its end (GUEST-070, GUEST-071)."""
+def test_killed_program_resumes_from_its_checkpoint(bench: Bench) -> None:  # noqa: F811
+    """GUEST-070, GUEST-071."""
     outcome = bench.outcome(order(bench, DIES_TWICE))
     assert (outcome.reason, bench.stdout.split()) == (None, ["3", "input"])
     assert outcome.usage.resumed
@@ -41,19 +41,19 @@ def test_a_killed_program_finds_what_it_saved(bench: Bench) -> None:  # noqa: F8
     ("script", "runs"),
     [("kill -9 $$", 1), (COUNTS + "exit 1", 1), (COUNTS + "kill -9 $$", 1 + MAX_KILLS)],
 )
-def test_only_what_was_killed_and_has_saved_runs_again(
+def test_only_killed_runs_with_a_checkpoint_are_resumed_up_to_a_limit(
     bench: Bench,  # noqa: F811
     script: str,
     runs: int,
 ) -> None:
-    """And not for ever (GUEST-071)."""
+    """GUEST-071."""
     assert bench.outcome(order(bench, script)).reason is FailureReason.EXIT_CODE
     assert len(bench.posted) == runs
     assert not list(bench.data.parent.rglob("checkpoint*"))
 
 
-def test_all_runs_together_have_the_owners_time(tmp_path: Path) -> None:
-    """Else a program would get more by killing itself (GUEST-072)."""
+def test_owner_time_limit_covers_all_resumed_runs(tmp_path: Path) -> None:
+    """Otherwise a program could gain time by killing itself (GUEST-072)."""
     program = programs.find(tmp_path, ["/bin/sleep", "5"], wall_s=50)
     ended = program.run(programs.order(tmp_path, ran_s=49.99), Stopper(), None)
     assert ended.reason is FailureReason.TIME_LIMIT
@@ -61,14 +61,14 @@ def test_all_runs_together_have_the_owners_time(tmp_path: Path) -> None:
 
 
 def test_a_service_has_no_checkpoint(bench: Bench) -> None:  # noqa: F811
-    """It is started again by other rules (GUEST-072)."""
+    """GUEST-072."""
     script = '[ -z "$ROOST_CHECKPOINT" ]'
     assert bench.outcome(order(bench, script, restart="always")).reason is None
     assert bench.outcome(order(bench, script)).reason is FailureReason.EXIT_CODE
 
 
-def test_other_programs_and_other_data_have_other_checkpoints(tmp_path: Path) -> None:
-    """What was saved of guarded data would leave by a run that has no guard (GUEST-072)."""
+def test_checkpoints_are_separate_per_program_and_mounts(tmp_path: Path) -> None:
+    """Otherwise guarded data could leak through an unguarded run (GUEST-072)."""
     folder, run = AttemptFolder(tmp_path), programs.order(tmp_path)
     guarded = replace(run, mounts={"attic": tmp_path})
     found = [open_checkpoint(folder, *each) for each in (("a", run), ("b", run), ("a", guarded))]
@@ -78,8 +78,8 @@ def test_other_programs_and_other_data_have_other_checkpoints(tmp_path: Path) ->
     assert not open_checkpoint(folder, "a", run).is_symlink()
 
 
-def test_a_programs_checkpoint_outlives_its_proplet(tmp_path: Path) -> None:
-    """The next proplet removes the folders of the process, and this one first (GUEST-071)."""
+def test_checkpoint_survives_the_workspace_sweep(tmp_path: Path) -> None:
+    """GUEST-071."""
     runtime, run = programs.runtime(tmp_path), programs.order(tmp_path)
     run = replace(run, checkpoint=open_checkpoint(AttemptFolder(tmp_path), "program:x", run))
     place = Workspace.create(runtime.folder, "x", None, ())

@@ -39,8 +39,7 @@ def put(root: Path, **files: str) -> None:
         path.write_text(text + "\n")
 
 
-def test_this_device_has_something() -> None:
-    """The real one, whatever it is."""
+def test_host_resources_and_telemetry_are_detected() -> None:
     has = detect_resources()
     assert has.cpus >= 1
     assert has.memory_mb > 100
@@ -51,15 +50,15 @@ def test_this_device_has_something() -> None:
     assert sample.memory_free_mb > 0
 
 
-def test_a_machine_may_have_any_number_of_processors(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: with more than 64 no proplet started, unless ROOST_SLOTS was set."""
+def test_default_slots_are_capped_at_64_on_large_machines(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression: with more than 64 CPUs, startup failed unless ROOST_SLOTS was set."""
     monkeypatch.setattr("os.sched_getaffinity", lambda _process: set(range(96)))
     assert PropletSettings(proplet_id="attic").slots == 64
     assert detect_resources().cpus == 96
 
 
-def test_a_container_has_what_it_may_use(tmp_path: Path) -> None:
-    """Regression: a task that needs more was sent there, and the kernel ended it."""
+def test_resources_respect_cgroup_limits(tmp_path: Path) -> None:
+    """Regression: an oversized task was sent to a container and killed by the kernel."""
     put(tmp_path, proc__meminfo="MemAvailable: 8000000 kB", proc__self__cgroup="1:cpu:/x\n0::/a/b")
     whole = detect_resources()
     assert (detect_resources(tmp_path), sample_telemetry(0, tmp_path).memory_free_mb) == (
@@ -75,13 +74,11 @@ def test_a_container_has_what_it_may_use(tmp_path: Path) -> None:
     assert (has.cpus, has.memory_mb, sample_telemetry(0, tmp_path).memory_free_mb) == (1, 64, 14)
 
 
-def test_a_bare_device_says_little(tmp_path: Path) -> None:
-    """What it does not know is left out."""
+def test_telemetry_omits_unavailable_readings(tmp_path: Path) -> None:
     assert sample_telemetry(0, tmp_path) == Telemetry(load=0.0, memory_free_mb=0)
 
 
-def test_a_laptop_says_more(tmp_path: Path) -> None:
-    """Load, memory, the system's battery but not a mouse's, the charger."""
+def test_telemetry_reads_load_memory_system_battery_and_charger(tmp_path: Path) -> None:
     put(
         tmp_path,
         proc__loadavg="0.52 0.40 0.30 1/200 999",
@@ -107,8 +104,7 @@ def test_a_laptop_says_more(tmp_path: Path) -> None:
     ("temp", "state"),
     [("40000", "nominal"), ("71000", "fair"), ("80000", "serious"), ("100000", "critical")],
 )
-def test_heat_is_judged_by_the_zone_s_own_limits(tmp_path: Path, temp: str, state: str) -> None:
-    """Near throttling, throttling, about to switch off."""
+def test_thermal_state_follows_the_zone_trip_points(tmp_path: Path, temp: str, state: str) -> None:
     zone = "sys__class__thermal__thermal_zone0__"
     put(tmp_path, **{zone + "temp": temp, zone + "trip_point_0_type": "passive",
         zone + "trip_point_0_temp": "80000", zone + "trip_point_1_type": "critical",
@@ -117,8 +113,8 @@ def test_heat_is_judged_by_the_zone_s_own_limits(tmp_path: Path, temp: str, stat
 
 
 @pytest.mark.parametrize("unset", ["0", "-274000"])
-def test_a_limit_that_is_not_set_is_none(tmp_path: Path, unset: str) -> None:
-    """Linux has such on each Intel processor, whose zone else would always be too hot."""
+def test_unset_trip_points_are_ignored(tmp_path: Path, unset: str) -> None:
+    """Intel CPUs have unset trip points and would otherwise always appear too hot."""
     zone = "sys__class__thermal__thermal_zone0__"
     put(tmp_path, **{zone + "temp": "45000", zone + "trip_point_0_type": "passive",
         zone + "trip_point_0_temp": unset, zone + "trip_point_1_type": "passive",
@@ -126,8 +122,8 @@ def test_a_limit_that_is_not_set_is_none(tmp_path: Path, unset: str) -> None:
     assert sample_telemetry(0, tmp_path).thermal is None
 
 
-def test_the_hottest_zone_counts(tmp_path: Path) -> None:
-    """Zones without limits or without a temperature say nothing."""
+def test_hottest_zone_determines_the_thermal_state(tmp_path: Path) -> None:
+    """Zones without trip points or a temperature are ignored."""
     zones = "sys__class__thermal__thermal_zone"
     point = "trip_point_0"
     put(tmp_path, **{f"{zones}0__temp": "20000", f"{zones}0__{point}_type": "critical",
@@ -138,7 +134,7 @@ def test_the_hottest_zone_counts(tmp_path: Path) -> None:
     assert sample_telemetry(0, tmp_path).thermal == "serious"
 
 
-def test_mounts_are_folders_of_the_data_folder(tmp_path: Path) -> None:
+def test_mounts_are_subdirectories_of_the_data_directory(tmp_path: Path) -> None:
     """Links to folders count; files, hidden folders and odd names do not (GUEST-012)."""
     (tmp_path / "data/train").mkdir(parents=True)
     (tmp_path / "elsewhere").mkdir()
@@ -160,7 +156,6 @@ def settings(monkeypatch: pytest.MonkeyPatch, **values: str) -> PropletSettings:
 
 
 def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Labels as pairs or JSON, folders by colon, hosts by comma."""
     found = settings(
         monkeypatch, LABELS="room=attic, kind=pi", FILE_IMAGES="/a:/b", STATE_DIR="/s",
         HTTP_REGISTRIES="registry:5000, other", SLOTS="3",
@@ -180,19 +175,22 @@ def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
     [("LABELS", "attic"), ("LABELS", "{"), ("LABELS", "=x"), ("PROPLET_ID", "a/b"),
      ("SLOTS", "0"), ("TELEMETRY_S", "60")],
 )  # fmt: skip
-def test_bad_settings_are_refused(monkeypatch: pytest.MonkeyPatch, name: str, value: str) -> None:
-    """Before anything is connected."""
+def test_invalid_settings_are_rejected(
+    monkeypatch: pytest.MonkeyPatch, name: str, value: str
+) -> None:
     with pytest.raises(ValidationError):
         settings(monkeypatch, **{name: value})
 
 
 def test_every_setting_is_described() -> None:
-    """The table in the README is made from these."""
+    """The README table is generated from the descriptions."""
     assert all(each.description for each in PropletSettings.model_fields.values())
 
 
-def test_the_last_will_is_the_whole_card(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Offline, and otherwise what was said online (TASK-023)."""
+def test_last_will_is_the_full_presence_with_offline_status(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """TASK-023."""
     online = build_presence(settings(monkeypatch, LABELS="a=b"), "boot")
     will = offline_presence(online)
     assert will.retain
@@ -202,8 +200,8 @@ def test_the_last_will_is_the_whole_card(monkeypatch: pytest.MonkeyPatch) -> Non
     assert offline.model_copy(update={"status": PresenceStatus.ONLINE}) == online
 
 
-def test_the_last_will_names_what_the_device_has(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: nobody could tell what a board had that was switched off (TASK-023)."""
+def test_last_will_tracks_current_programs_and_mounts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression: the capabilities of an offline device were unknown (TASK-023)."""
     online = build_presence(settings(monkeypatch), "boot")
     left, posted = list[Publish](), list[object]()
     will = LastWill(online, left.append, posted.append)
@@ -220,8 +218,7 @@ def test_the_last_will_names_what_the_device_has(monkeypatch: pytest.MonkeyPatch
     assert (offline.mounts, offline.runtimes[-1]) == (("data",), "program")
 
 
-def test_orders_are_read() -> None:
-    """Start, stop, resend."""
+def test_start_stop_and_resend_requests_are_decoded() -> None:
     start = StartTask(attempt=2, remaining_s=5.0, task=SPEC).encode()
     stop = StopTask(attempt=1, reason=StopReason.STALE).encode()
     place = "proplets/p1/tasks/t:1/"
@@ -233,8 +230,10 @@ def test_orders_are_read() -> None:
     assert decode(ReceivedMessage(place + "resend"), 1.0) == ResendRequested(1.0, "t:1")
 
 
-def test_its_own_presence_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only news that it is away matters; what the broker kept is replaced anyway (TASK-028)."""
+def test_own_presence_yields_an_event_only_if_live_and_offline(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """TASK-028."""
     topic = own_presence_topic("p1")
     online = build_presence(settings(monkeypatch), "boot")
     away = offline_presence(online).payload
@@ -257,15 +256,16 @@ def test_its_own_presence_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
         (ReceivedMessage("proplets/p1/tasks/.t/resend"), "bad_topic"),
     ],
 )
-def test_bad_orders_are_refused(received: ReceivedMessage, reason: str) -> None:
-    """By the name of the rule they break (WIRE-007)."""
+def test_invalid_requests_are_rejected_with_a_named_reason(
+    received: ReceivedMessage, reason: str
+) -> None:
+    """WIRE-007."""
     with pytest.raises(RejectedError) as refused:
         decode(received, 1.0)
     assert refused.value.refusal.name == reason
 
 
-def test_only_orders_to_this_proplet_are_subscribed() -> None:
-    """One filter an order, none of which covers another proplet's."""
+def test_subscriptions_match_only_this_proplets_requests() -> None:
     filters = subscriptions("p1")
     assert len(filters) == 4
     for order in ("start", "stop", "resend"):
@@ -273,8 +273,8 @@ def test_only_orders_to_this_proplet_are_subscribed() -> None:
         assert not any(matches(each, f"proplets/p2/tasks/t:1/{order}") for each in filters)
 
 
-def test_lanes_keep_a_task_in_order_and_let_stops_pass() -> None:
-    """A stop waits for no run; a discard waits for the run that still writes."""
+def test_task_effects_share_a_lane_except_for_stops() -> None:
+    """A stop must not wait for the run, but a discard must."""
     lanes = {
         each.lane
         for each in (Execute("t", 1, SPEC, 0), SendOutputs("t", 1, SPEC, 0), Discard("t", 2))
@@ -345,13 +345,10 @@ def test_an_unchanged_data_directory_is_not_listed_between_samples(sampled, monk
     sampled.sampler.poll_rules()
 
 
-def test_the_sampler_tells_mounts_and_telemetry(
+def test_sampler_reports_mount_changes_and_sends_telemetry_only_if_connected(
     sampled: Sampled, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Mounts at the start and when they change; telemetry while connected.
-
-    Proves TASK-024.
-    """
+    """TASK-024."""
     sampler = sampled.sampler
     sampler.start()
     assert sampled.posted == [DataMountsReported(7.0, ())]
@@ -369,8 +366,8 @@ def test_the_sampler_tells_mounts_and_telemetry(
     sampler.stop()
 
 
-def test_the_sampler_tells_what_is_guarded(sampled: Sampled) -> None:
-    """Mounts and readers but no topics, as soon as they change (GUEST-050)."""
+def test_sampler_reports_guarded_mounts_and_readers_but_no_topics(sampled: Sampled) -> None:
+    """GUEST-050."""
     (sampled.folder / "attic").mkdir()
     entry = '[[allow]]\nmount = "attic"\nimages = []\ntopics = ["secret/place"]\n'
     (sampled.folder / RULES_FILE_NAME).write_text(entry)
@@ -378,8 +375,8 @@ def test_the_sampler_tells_what_is_guarded(sampled: Sampled) -> None:
     assert sampled.posted == [DataMountsReported(7.0, ("attic",), ("attic",), (), {"attic": {}})]
 
 
-def test_the_sampler_tells_of_what_only_sums_leave(sampled: Sampled) -> None:
-    """As soon as the owner says so (SUM-035)."""
+def test_sampler_reports_mounts_restricted_to_secure_sums(sampled: Sampled) -> None:
+    """SUM-035."""
     entry = "[[allow]]\nmount = 'attic'\nimages = ['program:x']\ntopics = []\nsum_of = 5"
     (sampled.folder / RULES_FILE_NAME).write_text(entry)
     sampled.sampler.poll_mounts()
@@ -387,8 +384,8 @@ def test_the_sampler_tells_of_what_only_sums_leave(sampled: Sampled) -> None:
     assert sampled.posted == [DataMountsReported(7.0, (), ("attic",), (("attic", 5),), readers)]
 
 
-def test_telemetry_tells_what_is_wrong(sampled: Sampled) -> None:
-    """Also when the disk takes nothing; what is no more is said no more (GUEST-049)."""
+def test_telemetry_reports_faults_until_resolved(sampled: Sampled) -> None:
+    """GUEST-049."""
     sampled.session.start()
     assert sampled.sample().trouble is None
     sampled.trouble = "cannot write to /state: make room there" + "x" * 5000

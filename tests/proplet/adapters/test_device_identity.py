@@ -32,20 +32,19 @@ def write_files(root: Path, files: dict[str, str]) -> Path:
         ({}, None),
     ],
 )
-def test_linux_model(files: dict[str, str], expected: str | None, tmp_path: Path) -> None:
-    """The model comes from the device tree or DMI, without firmware placeholders."""
+def test_linux_model_comes_from_device_tree_or_dmi_without_placeholders(
+    files: dict[str, str], expected: str | None, tmp_path: Path
+) -> None:
     assert detect_model(write_files(tmp_path, files)) == expected
 
 
-def test_linux_distribution(tmp_path: Path) -> None:
-    """The kernel's version is the fallback for a system without os-release."""
+def test_linux_os_name_comes_from_os_release_or_the_kernel_version(tmp_path: Path) -> None:
     assert detect_os(tmp_path) == f"Linux {platform.release()}"
     write_files(tmp_path, {"usr/lib/os-release": 'ID=debian\nPRETTY_NAME="Debian 13 (trixie)"\n'})
     assert detect_os(tmp_path) == "Debian 13 (trixie)"
 
 
-def test_macos_and_windows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Other systems report their own version, not that of a Linux distribution."""
+def test_macos_and_windows_report_their_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform, "mac_ver", lambda: ("15.5", ("", "", ""), "arm64"))
     monkeypatch.setattr(platform, "win32_ver", lambda: ("11", "10.0.26100", "SP0", ""))
     monkeypatch.setattr(subprocess, "check_output", lambda *_, **__: "Mac14,2\n")

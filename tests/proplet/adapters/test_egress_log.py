@@ -39,8 +39,8 @@ def lines(folder: Path, boot: str = "a") -> list[Any]:
     ]
 
 
-def test_it_goes_on_over_restarts(tmp_path: Path) -> None:
-    """Also of a killed process, whose lines the system has (SUM-034)."""
+def test_entries_persist_across_restarts(tmp_path: Path) -> None:
+    """SUM-034."""
     assert lines(tmp_path) == []
     first, summed = log(tmp_path), replace(ONE, sum="s", devices=5)
     first.add(ONE)
@@ -49,8 +49,8 @@ def test_it_goes_on_over_restarts(tmp_path: Path) -> None:
     assert list(read_egress_log(tmp_path, lambda: "a")) == [(7.0, ONE), (7.0, summed), (7.0, ONE)]
 
 
-def test_a_loss_of_power_is_a_gap(tmp_path: Path) -> None:
-    """Unless the proplet had ended before; half a line is none (SUM-034)."""
+def test_power_loss_is_recorded_as_a_gap_and_partial_lines_are_skipped(tmp_path: Path) -> None:
+    """SUM-034."""
     ended = log(tmp_path)
     ended.add(ONE)
     ended.stop()
@@ -64,8 +64,8 @@ def test_a_loss_of_power_is_a_gap(tmp_path: Path) -> None:
     assert lines(tmp_path, "c") == [ONE, ONE, gap, ONE]
 
 
-def test_it_stays_small(tmp_path: Path) -> None:
-    """And says how much it had to forget (SUM-034)."""
+def test_log_size_is_bounded_and_dropped_entries_are_counted(tmp_path: Path) -> None:
+    """SUM-034."""
     for _ in range(2):
         process = log(tmp_path, max_bytes=2000)
         for _ in range(100):
@@ -78,16 +78,16 @@ def test_it_stays_small(tmp_path: Path) -> None:
     assert isinstance(lines(tmp_path, "b")[-1], EgressLogGap)
 
 
-def test_what_cannot_be_listed_does_not_leave(tmp_path: Path) -> None:
-    """The caller hears of it before it sends."""
+def test_add_raises_if_the_log_cannot_be_written(tmp_path: Path) -> None:
+    """The error stops the caller from sending unlogged data."""
     with pytest.raises(FileNotFoundError):
         log(tmp_path / "gone").add(ONE)
 
 
-def test_what_programs_print_is_listed_where_it_leaves(
+def test_printed_output_is_logged_on_every_egress_path(
     tmp_path: Path, modules: ModuleCache
 ) -> None:
-    """With the report, as progress, on a topic, to followers, and out of the kept log (SUM-034)."""
+    """SUM-034."""
     bench, noted = Bench(tmp_path, modules), list[EgressRecord]()
     followers, session = bench.executor.followers, bench.broker.session()
     followers.record_egress = noted.append

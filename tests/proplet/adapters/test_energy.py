@@ -54,8 +54,10 @@ def measured(root: Path, during: Callable[[], None], busy_s: int = 2) -> tuple[o
 
 
 @pytest.mark.parametrize(("busy_s", "joules"), [(2, 80), (8, 20), (0, 80)])
-def test_a_run_gets_its_share_of_each_package(tmp_path: Path, busy_s: int, joules: int) -> None:
-    """Though a counter begins anew, and other zones tell the same again (TASK-230)."""
+def test_run_is_attributed_its_cpu_share_of_package_energy(
+    tmp_path: Path, busy_s: int, joules: int
+) -> None:
+    """Counter wraparound is handled, and overlapping zones are not counted twice (TASK-230)."""
     zones = {
         "intel-rapl:0": ("package-0", 100, 150),
         "intel-rapl:1": ("package-1", 990, 20),
@@ -72,8 +74,8 @@ def test_a_run_gets_its_share_of_each_package(tmp_path: Path, busy_s: int, joule
     assert measured(tmp_path, lambda: counters(1), busy_s) == (joules, "powercap")
 
 
-def test_batteries_tell_the_whole_device(tmp_path: Path) -> None:
-    """By power, or by current and voltage; that of a mouse does not count (TASK-230)."""
+def test_battery_energy_sums_system_batteries_and_ignores_peripherals(tmp_path: Path) -> None:
+    """TASK-230."""
     zone(tmp_path, "intel-rapl:0", "package-0", 0)
     battery(tmp_path, power_now=4_000_000)
     battery(tmp_path, "BAT1", current_now=-500_000, voltage_now=4_000_000)
@@ -92,19 +94,19 @@ def test_batteries_tell_the_whole_device(tmp_path: Path) -> None:
     ],
     ids=["no meter", "plugged in", "no number", "stands still", "not readable"],
 )
-def test_what_was_not_measured_is_not_told(
+def test_unmeasurable_energy_is_reported_as_none(
     tmp_path: Path, before: Callable[[Path], None], during: Callable[[Path], None]
 ) -> None:
-    """The run ends as ever (TASK-230)."""
+    """TASK-230."""
     before(tmp_path)
     assert measured(tmp_path, lambda: during(tmp_path)) == (None, None)
 
 
 @pytest.mark.parametrize("guarded", [False, True])
-def test_a_task_tells_its_joules_unless_it_read_guarded_data(
+def test_task_reports_joules_unless_reading_guarded_data(
     tmp_path: Path, modules: ModuleCache, *, guarded: bool
 ) -> None:
-    """They would tell of that data (TASK-230)."""
+    """Energy use could reveal information about the data (TASK-230)."""
     battery(tmp_path, power_now=3_000_000)
     bench = Bench(tmp_path, modules)
     meter = TaskEnergyMeter(tmp_path, count(step=10).__next__, period_s=3600)
@@ -123,7 +125,9 @@ def test_a_task_tells_its_joules_unless_it_read_guarded_data(
 @pytest.mark.parametrize(
     ("file", "found"), [("nvidia0", True), ("kfd", True), ("nvidiactl", None), ("dri", None)]
 )
-def test_a_gpu_to_compute_with_is_found(tmp_path: Path, file: str, found: object) -> None:
-    """A driver without a card, or what draws the screen, is none (TASK-168)."""
+def test_gpu_is_detected_only_from_compute_device_nodes(
+    tmp_path: Path, file: str, found: object
+) -> None:
+    """TASK-168."""
     put(tmp_path / "dev", **{file: ""})
     assert detect_resources(tmp_path).gpu is found

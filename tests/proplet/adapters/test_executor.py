@@ -111,8 +111,7 @@ def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
     return Bench(tmp_path, modules)
 
 
-def test_a_guest_runs_and_its_start_is_told(bench: Bench) -> None:
-    """The start is told when everything is there."""
+def test_guest_runs_and_posts_a_started_event(bench: Bench) -> None:
     assert bench.outcome(bench.order(guests.say("hi"))).reason is None
     assert bench.posted == [GuestStarted(NOW, "t:1", 2)]
     assert bench.stdout == "hi"
@@ -127,8 +126,8 @@ def test_a_stream_is_subscribed_before_the_task_is_reported_as_running(bench: Be
     assert events[:2] == [["sensors/+"], GuestStarted(NOW, "t:1", 2)]
 
 
-def test_a_task_that_is_ready_waits_for_a_slot(bench: Bench) -> None:
-    """And can be stopped there (TASK-038)."""
+def test_task_waiting_for_a_slot_can_be_stopped(bench: Bench) -> None:
+    """TASK-038."""
     bench.executor.slots.acquire()
     order = bench.order(guests.say("hi"))
     stop = threading.Timer(0.1, lambda: bench.executor.stop(StopGuest("t:1", 2)))
@@ -137,16 +136,16 @@ def test_a_task_that_is_ready_waits_for_a_slot(bench: Bench) -> None:
     assert bench.posted == []
 
 
-def test_a_service_waits_for_no_slot(bench: Bench) -> None:
-    """Nor does it keep one: else it would hold up every other task for ever (TASK-172)."""
+def test_service_runs_without_a_slot(bench: Bench) -> None:
+    """A service that held a slot would block other tasks indefinitely (TASK-172)."""
     no_slots: Any = None
     bench.executor = replace(bench.executor, slots=no_slots)
     assert bench.outcome(bench.order(guests.say("hi"), restart="always")).reason is None
     assert bench.outcome(bench.order(guests.say("hi"))).reason is FailureReason.INTERNAL
 
 
-def test_what_a_task_prints_is_told_unless_it_has_outputs(bench: Bench) -> None:
-    """Standard output may be one of those, and they go to their topics alone (TASK-158)."""
+def test_stdout_tail_is_reported_only_for_tasks_without_outputs(bench: Bench) -> None:
+    """Stdout may itself be an output, which must go only to its topic (TASK-158)."""
     assert bench.outcome(bench.order(guests.say("hi"))).stdout_tail == "hi"
     outputs = [{"file": "x", "topic": "results/x"}]
     assert bench.outcome(bench.order(guests.say("hi"), outputs=outputs)).stdout_tail == ""
@@ -161,8 +160,10 @@ def test_what_a_task_prints_is_told_unless_it_has_outputs(bench: Bench) -> None:
         {"base64": base64.b64encode(b"content").decode()},
     ],
 )
-def test_an_input_comes_from_each_source(bench: Bench, source: dict[str, str]) -> None:
-    """And lies below ``/in`` under its name (GUEST-011)."""
+def test_input_can_come_from_topic_blob_text_or_base64(
+    bench: Bench, source: dict[str, str]
+) -> None:
+    """GUEST-011."""
     bench.transport.topics["some/topic"] = b"content"
     sha256 = bench.transport.offer("ops", b"content")
     source = {name: text.replace("{sha256}", sha256) for name, text in source.items()}
@@ -180,8 +181,10 @@ def test_an_input_comes_from_each_source(bench: Bench, source: dict[str, str]) -
         ({"base64": "not base64!"}, "invalid base64"),
     ],
 )
-def test_a_missing_input_is_named(bench: Bench, source: dict[str, str], said: str) -> None:
-    """The guest does not begin (TASK-040)."""
+def test_missing_input_fails_before_the_guest_starts(
+    bench: Bench, source: dict[str, str], said: str
+) -> None:
+    """TASK-040."""
     effect = bench.order(guests.NOTHING, inputs=[{"name": "x", **source}])
     outcome = bench.outcome(effect)
     assert outcome.reason is FailureReason.INPUT_UNAVAILABLE
@@ -190,16 +193,16 @@ def test_a_missing_input_is_named(bench: Bench, source: dict[str, str], said: st
     assert bench.posted == []
 
 
-def test_a_mount_is_there_if_wanted(bench: Bench) -> None:
-    """An optional mount that is there is there; one that is not is not (GUEST-012)."""
+def test_only_requested_mounts_are_exposed_and_optional_mounts_may_be_absent(bench: Bench) -> None:
+    """GUEST-012."""
     effect = bench.order(guests.copies(5, "x"), mounts=["attic?", "cellar?"])
     assert bench.outcome(effect).reason is None
     assert bench.stdout == "private"
     assert bench.outcome(bench.order(guests.copies(5, "x"))).reason is FailureReason.EXIT_CODE
 
 
-def test_an_unknown_mount_is_named(bench: Bench) -> None:
-    """Together with those that are there (TASK-040)."""
+def test_unknown_mount_error_lists_available_mounts(bench: Bench) -> None:
+    """TASK-040."""
     outcome = bench.outcome(bench.order(guests.NOTHING, mounts=["cellar"]))
     assert outcome.reason is FailureReason.MOUNT_UNKNOWN
     assert "cellar" in outcome.message
@@ -209,18 +212,18 @@ def test_an_unknown_mount_is_named(bench: Bench) -> None:
     assert "available mounts: none" in outcome.message
 
 
-def test_a_missing_image_is_named(bench: Bench) -> None:
-    """It is not refused: it may come yet (TASK-040)."""
+def test_missing_image_fails_with_image_unavailable(bench: Bench) -> None:
+    """TASK-040."""
     effect = bench.order(guests.NOTHING)
     bench.transport.blobs.clear()
     assert bench.outcome(effect).reason is FailureReason.IMAGE_UNAVAILABLE
 
 
 @pytest.mark.parametrize(("left_s", "waited"), [(60.0, "1"), (15.0, "1"), (1.0, "0.8")])
-def test_a_missing_image_is_told_before_the_deadline(
+def test_image_fetch_times_out_before_the_task_deadline(
     bench: Bench, left_s: float, waited: str
 ) -> None:
-    """Nobody listens any more afterwards (TASK-040)."""
+    """A failure reported after the deadline would be ignored (TASK-040)."""
     effect = bench.order(guests.NOTHING, left_s=left_s)
     bench.transport.blobs.clear()
     message = bench.outcome(effect).message
@@ -230,23 +233,21 @@ def test_a_missing_image_is_told_before_the_deadline(
 
 @pytest.mark.parametrize(("left_s", "waited"), [(60.0, "1"), (15.0, "1"), (1.0, "0.8")])
 @pytest.mark.parametrize("source", [{"topic": "nothing/here"}, {"blob": f"ops/{'0' * 64}"}])
-def test_a_missing_input_is_told_before_the_deadline(
+def test_input_fetch_times_out_before_the_task_deadline(
     bench: Bench, source: dict[str, str], left_s: float, waited: str
 ) -> None:
-    """As a missing image is: its wait ends before the task's time does (TASK-081)."""
+    """TASK-081."""
     effect = bench.order(guests.NOTHING, left_s=left_s, inputs=[{"name": "x", **source}])
     outcome = bench.outcome(effect)
     assert outcome.reason is FailureReason.INPUT_UNAVAILABLE
     assert f"timed out after {waited} s" in outcome.message
 
 
-def test_an_image_that_is_none_is_refused(bench: Bench) -> None:
-    """By the same name as everywhere."""
+def test_invalid_image_fails_with_image_refused(bench: Bench) -> None:
     assert bench.outcome(bench.order(b"garbage")).reason is FailureReason.IMAGE_REFUSED
 
 
-def test_the_deadline_limits_the_run(bench: Bench) -> None:
-    """Whatever ``wall_s`` says."""
+def test_run_stops_at_the_earlier_of_deadline_and_wall_limit(bench: Bench) -> None:
     effect = bench.order(guests.SLEEPS, left_s=0.2, limits={"wall_s": 50.0})
     outcome = bench.outcome(effect)
     assert outcome.reason is FailureReason.TIME_LIMIT
@@ -262,8 +263,7 @@ def test_the_deadline_limits_the_run(bench: Bench) -> None:
     assert "preparation" in late.message
 
 
-def test_limits_are_passed_on(bench: Bench) -> None:
-    """Memory, ``/out`` and printing."""
+def test_memory_output_and_stdout_limits_are_enforced(bench: Bench) -> None:
     memory = bench.order(guests.grows(1000, "unreachable"), limits={"memory_mb": 4})
     assert bench.outcome(memory).reason is FailureReason.MEMORY_LIMIT
     out = bench.order(guests.fills_out(), limits={"out_mb": 1})
@@ -282,8 +282,10 @@ def test_limits_are_passed_on(bench: Bench) -> None:
     ],
     ids=["file", "stdout", "neither", "link"],
 )
-def test_an_output_is_a_file_or_stdout(bench: Bench, guest: bytes, *, missing: bool) -> None:
-    """A guest that made neither has failed, though it says it has not (GUEST-021)."""
+def test_output_is_missing_unless_written_to_a_file_or_stdout(
+    bench: Bench, guest: bytes, *, missing: bool
+) -> None:
+    """GUEST-021."""
     effect = bench.order(guest, outputs=[{"file": "update", "topic": "to"}])
     outcome = bench.outcome(effect)
     assert outcome.exit_code == 0
@@ -291,8 +293,10 @@ def test_an_output_is_a_file_or_stdout(bench: Bench, guest: bytes, *, missing: b
     assert outcome.usage is not None
 
 
-def test_outputs_survive_a_loss_of_power(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are on disk, by their names, when it is committed that the run ended (TASK-082)."""
+def test_only_outputs_of_successful_runs_are_synced_to_disk(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Outputs must be durable before the end of the run is committed (TASK-082)."""
     synced: list[str] = []
     monkeypatch.setattr(run_outcome.os, "fsync", lambda handle: synced.append(_name(handle)))
     outputs = [{"file": "update", "topic": "to"}]
@@ -308,10 +312,8 @@ def test_outputs_survive_a_loss_of_power(bench: Bench, monkeypatch: pytest.Monke
     assert set(synced) <= {"module"}, "nobody reads what these wrote"
 
 
-def test_a_disk_that_does_not_keep_an_output_ends_the_process(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Not as a full disk, which is waited for: a second sync would hide the loss (TASK-082)."""
+def test_output_sync_failure_is_fatal(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Retrying the sync would hide the data loss (TASK-082)."""
     outputs = [{"file": "update", "topic": "to"}]
     bench.outcome(bench.order(guests.writes("update", "x"), outputs=outputs))
 
@@ -327,19 +329,16 @@ def _name(handle: int) -> str:
     return Path(f"/proc/self/fd/{handle}").readlink().name
 
 
-def test_progress_is_told(bench: Bench) -> None:
-    """The first at once, the rest at most once a second, the last in any case.
-
-    Proves TASK-034, GUEST-023.
-    """
+def test_throttled_progress_includes_the_first_and_last_report(bench: Bench) -> None:
+    """TASK-034, GUEST-023."""
     lines = "".join(f'{{"n": {n}}}\n' for n in range(5))
     assert bench.outcome(bench.order(guests.say(lines))).reason is None
     told = [event.progress for event in bench.posted if isinstance(event, GuestProgressed)]
     assert told == [{"n": 0}, {"n": 4}]
 
 
-def test_what_a_program_warns_of_is_in_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each text once, whichever task says it (PROG-013)."""
+def test_program_warnings_are_logged_once_across_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PROG-013."""
     log, warned = Mock(), WarningLogger()
     monkeypatch.setattr("roost.proplet.adapters.logs.program_warnings.get_logger", lambda: log)
     for task, said in (("t:1", ["odd"]), ("t:2", ["odd", "slow", 3]), ("t:3", "odd")):
@@ -348,8 +347,7 @@ def test_what_a_program_warns_of_is_in_the_log(monkeypatch: pytest.MonkeyPatch) 
     assert told == [("t:1", "odd"), ("t:2", "slow")]
 
 
-def test_progress_goes_on_as_time_does() -> None:
-    """A second later the next one is let through."""
+def test_throttle_passes_one_progress_report_per_second() -> None:
     now = [0.0]
     told: list[dict[str, Any]] = []
     throttle = _Throttle(lambda: now[0], told.append)
@@ -360,8 +358,7 @@ def test_progress_goes_on_as_time_does() -> None:
     assert told == [{"n": 0}, {"n": 3}, {"n": 5}]
 
 
-def test_a_stop_ends_the_run(bench: Bench) -> None:
-    """Nothing comes of it: the core knows already."""
+def test_stop_terminates_the_run_without_an_outcome(bench: Bench) -> None:
     effect = bench.order(guests.SLEEPS)
     stopping = StopGuest("t:1", 2)
     bench.on_post = lambda _event: threading.Timer(
@@ -371,8 +368,8 @@ def test_a_stop_ends_the_run(bench: Bench) -> None:
     assert bench.executor.running == 0
 
 
-def test_a_stop_before_the_run_holds(bench: Bench) -> None:
-    """As after a restart, when both wait in the journal; other attempts are not meant."""
+def test_stop_before_the_run_cancels_only_that_attempt(bench: Bench) -> None:
+    """After a restart, both effects may be pending in the journal."""
     effect = bench.order(guests.NOTHING)
     bench.executor.stop(StopGuest("t:1", 2))
     assert list(bench.executor.execute(effect)) == []
@@ -384,7 +381,7 @@ def test_a_stop_before_the_run_holds(bench: Bench) -> None:
 def test_a_stop_frees_a_task_that_hangs_in_preparation(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its image may never come, and the thread that waits for it is wanted (TASK-018)."""
+    """TASK-018."""
     asked, answers = threading.Event(), threading.Event()
 
     def find(*_: Any) -> None:
@@ -403,10 +400,10 @@ def test_a_stop_frees_a_task_that_hangs_in_preparation(
     answers.set()
 
 
-def test_a_preparation_that_is_put_off_begins_anew(
+def test_defer_interrupts_preparation_but_not_a_running_guest(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And a guest that runs already is left alone (TASK-039)."""
+    """TASK-039."""
     order, find = bench.order(guests.say("hi")), RuntimeRegistry.find
 
     def put_off(*_: Any) -> None:
@@ -421,26 +418,22 @@ def test_a_preparation_that_is_put_off_begins_anew(
     assert ended.outcome.reason is None
 
 
-def test_remembered_stops_are_bounded(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A stop for a run that had ended leaves little behind."""
+def test_pending_stops_are_bounded(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("roost.proplet.adapters.executor._MAX_PENDING_STOPS", 2)
     for n in range(5):
         bench.executor.stop(StopGuest(f"t{n}", 1))
     assert list(bench.executor._stopped) == [("t3", 1), ("t4", 1)]
 
 
-def test_a_stop_while_compiling_ends_it(bench: Bench) -> None:
-    """Nothing comes of it either."""
+def test_stop_during_compilation_yields_no_outcome(bench: Bench) -> None:
     bench.on_post = lambda _event: bench.executor.stop(StopGuest("t:1", 2))
     fresh = guests.build(guests.leave(77))
     assert list(bench.executor.execute(bench.order(fresh))) == []
 
 
-def test_a_failure_of_the_device_is_an_outcome(
+def test_disk_error_fails_the_task_instead_of_the_proplet(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A full disk fails the task; it does not stop the proplet."""
-
     def full(_self: Path, _content: bytes) -> int:
         raise OSError(28, "No space left on device")
 
@@ -452,8 +445,7 @@ def test_a_failure_of_the_device_is_an_outcome(
     assert str(bench.folders.root) in outcome.message, "where to make room"
 
 
-def test_a_run_again_finds_nothing_of_the_first(bench: Bench) -> None:
-    """After a restart the same attempt begins from nothing: fresh inputs, fresh ``/out``."""
+def test_rerun_of_an_attempt_starts_with_clean_folders(bench: Bench) -> None:
     assert bench.outcome(bench.order(guests.writes("old", "x"))).reason is None
     folder = bench.folders.attempt("t:1", 2)
     folder.inputs.mkdir(exist_ok=True)
@@ -464,16 +456,16 @@ def test_a_run_again_finds_nothing_of_the_first(bench: Bench) -> None:
     assert [path.name for path in folder.out.iterdir()] == ["new"]
 
 
-def test_inputs_go_with_the_end_of_the_run(bench: Bench) -> None:
-    """Outputs stay until the deadline, which may be days; nobody reads inputs again (TASK-037)."""
+def test_inputs_are_deleted_when_the_run_finishes(bench: Bench) -> None:
+    """TASK-037."""
     effect = bench.order(guests.copies(4, "x"), inputs=[{"name": "x", "text": "given"}])
     assert bench.outcome(effect).reason is None
     assert bench.stdout == "given"
     assert not bench.folders.attempt("t:1", 2).inputs.exists()
 
 
-def test_a_service_may_print_as_much_as_it_likes(bench: Bench) -> None:
-    """It would reach any limit some day, and be ended for it (TASK-170)."""
+def test_service_is_exempt_from_the_stdout_limit(bench: Bench) -> None:
+    """A long-running task would eventually reach any limit (TASK-170)."""
     wasm, limits = guests.amounts("stdout", 16, 1), {"stdout_mb": 1}
     assert bench.outcome(bench.order(wasm, limits=limits)).reason is FailureReason.STDOUT_LIMIT
     bench.posted.clear()
@@ -481,10 +473,10 @@ def test_a_service_may_print_as_much_as_it_likes(bench: Bench) -> None:
     assert bench.stdout == ""
 
 
-def test_nobody_follows_a_task_that_reads_guarded_data(
+def test_log_streaming_on_guarded_data_requires_the_reports_permission(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who reads along would read the data (TASK-181)."""
+    """TASK-181."""
     followed: list[str] = []
     follow = LogStreamer.stream_task
 
@@ -500,8 +492,8 @@ def test_nobody_follows_a_task_that_reads_guarded_data(
         assert followed == expected
 
 
-def test_a_task_is_followed(bench: Bench) -> None:
-    """While it runs (TASK-180)."""
+def test_running_task_output_is_streamed_to_followers(bench: Bench) -> None:
+    """TASK-180."""
     follow = Publish(FOLLOW.format(proplet_id="p", task_id="t:1"))
     bench.executor.followers.start()
     bench.on_post = lambda _event: None
@@ -522,15 +514,15 @@ def test_a_task_is_followed(bench: Bench) -> None:
     other.join()
 
 
-def test_a_guest_is_not_running_while_it_is_compiled(bench: Bench) -> None:
-    """Only the first run compiles it (GUEST-035)."""
+def test_compiling_event_precedes_started_only_on_the_first_run(bench: Bench) -> None:
+    """GUEST-035."""
     order = bench.order(guests.large(3200))
     assert bench.outcome(order).reason is bench.outcome(order).reason is None
     assert [*map(type, bench.posted)] == [GuestCompiling, GuestStarted, GuestStarted]
 
 
 def test_a_guest_can_be_compiled_ahead_of_time(bench: Bench) -> None:
-    """This one would trap if it ran (GUEST-036)."""
+    """The guest would trap if it ran (GUEST-036)."""
     wasm = guests.large(3200, "unreachable")
     assert bench.outcome(bench.order(wasm, env={"ROOST_COMPILE_ONLY": "1"})).reason is None
     assert bench.outcome(bench.order(wasm)).reason is FailureReason.TRAP

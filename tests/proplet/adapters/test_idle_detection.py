@@ -12,8 +12,8 @@ from roost.proplet.device_resources import DISK_RESERVE_MB
 from roost.proplet.idle.__main__ import reclaimable_disk_mb
 
 
-def test_only_a_process_that_lives_keeps_it_awake() -> None:
-    """Regression: the one that had started a guest stayed in the list after its end."""
+def test_zombie_child_does_not_count_as_activity() -> None:
+    """Regression: a process that had started a guest stayed listed after it exited."""
     before = _has_children()
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
         assert any(_has_children() for _ in range(10_000)), "the kernel may leave one out at times"

@@ -94,10 +94,10 @@ def put_signature(registry: FakeRegistry, reference: str, key: ec.EllipticCurveP
     registry.answers[f"/v2/app/blobs/{digest(made.payload)}"] = (200, made.payload)
 
 
-def test_what_is_not_signed_does_not_run(
+def test_image_without_a_trusted_signature_is_rejected_before_download(
     make: Callable[..., ImageStore], registry: FakeRegistry
 ) -> None:
-    """Nor is it fetched; signed by somebody else is not signed (IMAGE-030, IMAGE-031)."""
+    """IMAGE-030, IMAGE-031."""
     reference = push(registry)
     with pytest.raises(
         ImageRefusedError, match=r"must be signed by ours\.pub .*but has no signature"
@@ -116,7 +116,7 @@ def test_what_is_not_signed_does_not_run(
 def test_a_signature_of_another_image_does_not_count(
     make: Callable[..., ImageStore], registry: FakeRegistry
 ) -> None:
-    """Ours, and good, and for something else (IMAGE-031)."""
+    """IMAGE-031."""
     reference = push(registry)
     other = f"oci://{registry.host}/app@sha256:{'1' * 64}"
     put_signature(registry, other, OURS)
@@ -127,10 +127,9 @@ def test_a_signature_of_another_image_does_not_count(
 
 
 @pytest.mark.parametrize("annotations", [None, {}, {ANNOTATION: 5}, {ANNOTATION: "?"}])
-def test_a_signature_that_is_none_is_refused(
+def test_malformed_signature_annotation_is_rejected(
     make: Callable[..., ImageStore], registry: FakeRegistry, annotations: Any
 ) -> None:
-    """With what is wrong with it."""
     reference = push(registry)
     layer = {"mediaType": PAYLOAD_TYPE, "digest": digest(b"x"), "size": 1}
     body = json.dumps({"layers": [{**layer, "annotations": annotations}]}).encode()
@@ -140,10 +139,10 @@ def test_a_signature_that_is_none_is_refused(
         make().fetch(reference)
 
 
-def test_a_signature_that_is_too_large_names_no_setting(
+def test_oversized_signature_error_suggests_no_setting(
     make: Callable[..., ImageStore], registry: FakeRegistry
 ) -> None:
-    """The bound of programs is not that of what is signed: raising it would mend nothing."""
+    """Raising the image size limit would not affect the signature limit."""
     reference = push(registry)
     layer = {"mediaType": PAYLOAD_TYPE, "digest": digest(b"x"), "size": MAX_PAYLOAD_BYTES + 1}
     tag = signature_tag(parse(reference).digest or "")
@@ -153,8 +152,10 @@ def test_a_signature_that_is_too_large_names_no_setting(
         make().fetch(reference)
 
 
-def test_a_good_signature_is_kept(make: Callable[..., ImageStore], registry: FakeRegistry) -> None:
-    """So the image runs without its registry, while its key counts (IMAGE-033)."""
+def test_valid_signature_is_cached_and_rechecked_against_current_keys(
+    make: Callable[..., ImageStore], registry: FakeRegistry
+) -> None:
+    """IMAGE-033."""
     reference = push(registry)
     put_signature(registry, reference, OURS)
     make().fetch(reference)
@@ -169,20 +170,20 @@ def test_a_good_signature_is_kept(make: Callable[..., ImageStore], registry: Fak
     assert make().fetch(reference).sha256 == SHA256
 
 
-def test_an_image_from_before_the_demand_is_held_to_it(
+def test_image_cached_before_keys_were_configured_needs_a_signature(
     make: Callable[..., ImageStore], registry: FakeRegistry
 ) -> None:
-    """Being on the disk is no signature (IMAGE-030)."""
+    """IMAGE-030."""
     reference = push(registry)
     make(keys=()).fetch(reference)
     with pytest.raises(ImageRefusedError, match="must be signed"):
         make().fetch(reference)
 
 
-def test_a_blob_is_signed_beside_it(
+def test_blob_is_verified_by_its_signatures_topic(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """By a signature over its bytes (IMAGE-032)."""
+    """IMAGE-032."""
     transport.offer("operator", WASM)
     reference = f"blob:operator/{SHA256}"
     topic = f"blobs/operator/{SHA256}/signatures"
@@ -199,8 +200,10 @@ def test_a_blob_is_signed_beside_it(
     assert make().fetch(reference).sha256 == SHA256
 
 
-def test_a_file_is_signed_beside_it(make: Callable[..., ImageStore], tmp_path: Path) -> None:
-    """As cosign sign-blob writes it; a changed file is signed no more (IMAGE-032)."""
+def test_file_is_verified_by_its_detached_signature(
+    make: Callable[..., ImageStore], tmp_path: Path
+) -> None:
+    """IMAGE-032."""
     file = tmp_path / "a.wasm"
     file.write_bytes(WASM)
     store = make(file_folders=(tmp_path,))
@@ -224,10 +227,10 @@ def offer(transport: MemoryTransport, registry: FakeRegistry, reference: str) ->
         transport.offer("manager", blob)
 
 
-def test_over_the_broker_the_same_is_checked(
+def test_broker_source_verifies_signatures_without_the_registry(
     make: Callable[..., ImageStore], transport: MemoryTransport, registry: FakeRegistry
 ) -> None:
-    """Digests, signatures; the registry is not asked (IMAGE-021)."""
+    """IMAGE-021."""
     reference = push(registry)
     store = make(source=BrokerImageProvider(transport, 5.0, LIMIT))
     with pytest.raises(ImageUnavailableError, match="cannot fetch it from the manager"):
@@ -244,19 +247,19 @@ def test_over_the_broker_the_same_is_checked(
     assert len(transport.fetched) == fetched
 
 
-def test_over_the_broker_a_tag_says_nothing(
+def test_broker_source_requires_a_digest(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """Nobody there could say what it means (IMAGE-021)."""
+    """IMAGE-021."""
     store = make(source=BrokerImageProvider(transport, 5.0, LIMIT), keys=())
     with pytest.raises(ImageRefusedError, match="a digest is required"):
         store.fetch("oci://h/n:v1", 1.0)
 
 
-def test_over_the_broker_manifests_are_bounded(
+def test_broker_source_rejects_oversized_manifests(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """As a registry's are: it is read into memory (IMAGE-021, BLOB-009)."""
+    """Manifests are read into memory (IMAGE-021, BLOB-009)."""
     store = make(source=BrokerImageProvider(transport, 5.0, LIMIT), keys=())
     sha256 = transport.offer("manager", b"x" * (MAX_MANIFEST_BYTES + 1))
     with pytest.raises(ImageUnavailableError, match=f"the limit is {MAX_MANIFEST_BYTES}"):
@@ -266,7 +269,7 @@ def test_over_the_broker_manifests_are_bounded(
 def test_an_image_in_use_is_not_evicted(
     tmp_path: Path, make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """By no proplet that shares the folder; when it ends, it may go (IMAGE-013)."""
+    """This also holds for other proplets that share the folder (IMAGE-013)."""
     programs = [WASM + bytes([n]) * 4000 for n in range(4)]
     references = [f"blob:ops/{transport.offer('ops', each)}" for each in programs]
     store = make(keys=())
@@ -285,10 +288,10 @@ def test_an_image_in_use_is_not_evicted(
     assert not used.path.exists()
 
 
-def test_an_image_that_is_evicted_while_it_is_found_is_looked_for_again(
+def test_cache_lookup_retries_if_the_file_changes_before_locking(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Between opening and locking another process may replace it, or remove it (IMAGE-013)."""
+    """IMAGE-013."""
     path = tmp_path / f"{SHA256}.wasm"
     then = [lambda: path.write_bytes(WASM), lambda: None]
 
@@ -310,10 +313,10 @@ def test_an_image_that_is_evicted_while_it_is_found_is_looked_for_again(
     assert path.samefile(f"/proc/self/fd/{found.lock.handle}")
 
 
-def test_an_image_that_is_replaced_while_it_is_evicted_stays(
+def test_image_replaced_during_eviction_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The new file may be in use: what was locked is the old one (IMAGE-013)."""
+    """The lock covers only the old file, and the new file may be in use (IMAGE-013)."""
     path = tmp_path / f"{SHA256}.wasm"
     path.write_bytes(WASM)
     then = [lambda: path.write_bytes(WASM), lambda: None]
@@ -330,13 +333,10 @@ def test_an_image_that_is_replaced_while_it_is_evicted_stays(
     assert image_cache._evict(path), "another proplet did it"
 
 
-def test_waiting_for_somebody_elses_fetch_ends_with_the_task(
+def test_wait_for_a_concurrent_fetch_times_out_at_the_task_deadline(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """Another task may fetch the same image with an hour to go (TASK-081).
-
-    Regression: it was waited for without an end.
-    """
+    """Regression: the wait had no timeout (TASK-081)."""
     reference = f"blob:ops/{transport.offer('ops', WASM)}"
     store = make(keys=())
     with (
@@ -349,10 +349,10 @@ def test_waiting_for_somebody_elses_fetch_ends_with_the_task(
     assert store.fetch(reference, 5.0).sha256 == SHA256
 
 
-def test_whoever_waits_for_a_fetch_goes_on_when_it_ends(
+def test_waiting_task_wakes_when_the_concurrent_fetch_finishes(
     make: Callable[..., ImageStore], transport: MemoryTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At once, and not when its own patience is over (TASK-081)."""
+    """TASK-081."""
     reference = f"blob:ops/{transport.offer('ops', WASM)}"
     store = make(keys=())
     condition = store._fetch_locks._changed
@@ -380,14 +380,10 @@ def waits(store: ImageStore) -> None:
 
 
 @pytest.mark.parametrize(("left_s", "asked"), [(60.0, 1), (0.0, 2)])
-def test_whoever_waits_for_a_fetch_hears_that_it_is_in_vain(
+def test_fetch_failure_is_shared_with_waiters_unless_its_deadline_had_passed(
     make: Callable[..., ImageStore], transport: MemoryTransport, left_s: float, asked: int
 ) -> None:
-    """Unless it had too little time itself: then the next one tries (TASK-039).
-
-    Regression: each task for an image of a registry that took connections and never answered
-    waited for that anew, one after the other.
-    """
+    """Regression: each task waited in turn for the same unresponsive registry (TASK-039)."""
     reference, store = f"blob:ops/{'0' * 64}", make(keys=())
     with ThreadPoolExecutor() as pool:
         with suppress(ImageUnavailableError), store._fetch_locks.acquire(reference, left_s):
@@ -404,8 +400,8 @@ def settings(tmp_path: Path, **more: Any) -> PropletSettings:
     return PropletSettings(proplet_id="p", state_dir=tmp_path / "state", **more)
 
 
-def test_a_key_that_cannot_be_used_lets_nothing_start(tmp_path: Path) -> None:
-    """It would else run what it must not (IMAGE-034)."""
+def test_invalid_signing_key_prevents_startup(tmp_path: Path) -> None:
+    """IMAGE-034."""
     transport: Any = SimpleNamespace()
     (tmp_path / "key.pub").write_text("nonsense")
     with pytest.raises(
@@ -414,8 +410,8 @@ def test_a_key_that_cannot_be_used_lets_nothing_start(tmp_path: Path) -> None:
         create_image_store(settings(tmp_path, image_keys=(tmp_path / "key.pub",)), transport)
 
 
-def test_settings_make_the_store(tmp_path: Path) -> None:
-    """Keys, source, logins, certificates (IMAGE-011, IMAGE-015, IMAGE-020)."""
+def test_image_store_is_configured_from_settings(tmp_path: Path) -> None:
+    """IMAGE-011, IMAGE-015, IMAGE-020."""
     transport: Any = SimpleNamespace()
     key = tmp_path / "key.pub"
     public = OURS.public_key()

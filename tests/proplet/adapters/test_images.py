@@ -57,7 +57,7 @@ def stored(store: ImageStore) -> set[str]:
 
 
 def test_a_blob_is_fetched_once(store: ImageStore, transport: MemoryTransport) -> None:
-    """The second time it is on disk (GUEST-003)."""
+    """GUEST-003."""
     sha256 = transport.offer("ops", WASM)
     first = store.fetch(f"blob:ops/{sha256}")
     assert first.path.read_bytes() == WASM
@@ -68,7 +68,6 @@ def test_a_blob_is_fetched_once(store: ImageStore, transport: MemoryTransport) -
 
 
 def test_a_missing_blob_is_unavailable(store: ImageStore) -> None:
-    """The message says what to do, and where it was looked for."""
     with pytest.raises(
         ImageUnavailableError, match=r"publish the image again with .*for blob ops/"
     ):
@@ -77,8 +76,9 @@ def test_a_missing_blob_is_unavailable(store: ImageStore) -> None:
 
 
 @pytest.mark.parametrize("reference", ["blob:ops", "blob:ops/123", "blob:"])
-def test_a_bad_blob_reference_is_refused(store: ImageStore, reference: str) -> None:
-    """The message shows the form."""
+def test_malformed_blob_reference_error_shows_the_expected_format(
+    store: ImageStore, reference: str
+) -> None:
     with pytest.raises(ImageRefusedError, match="blob:OWNER/SHA256"):
         store.fetch(reference)
 
@@ -86,7 +86,6 @@ def test_a_bad_blob_reference_is_refused(store: ImageStore, reference: str) -> N
 def test_a_damaged_image_on_disk_is_fetched_again(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """The next process checks the digest before it believes the disk."""
     sha256 = transport.offer("ops", WASM)
     image = make().fetch(f"blob:ops/{sha256}")
     image.path.write_bytes(OTHER)
@@ -94,10 +93,9 @@ def test_a_damaged_image_on_disk_is_fetched_again(
     assert len(transport.fetched) == 2
 
 
-def test_the_image_used_longest_ago_goes(
+def test_least_recently_used_image_is_evicted(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """The bound holds, and the newest image always stays."""
     store = make(max_bytes=700)
     digests = [transport.offer("ops", WASM + bytes([n])) for n in range(3)]
     for age, sha256 in enumerate(digests[:2]):
@@ -107,18 +105,19 @@ def test_the_image_used_longest_ago_goes(
     assert stored(store) == {f"{digests[0]}.wasm", f"{digests[2]}.wasm"}
 
 
-def test_an_image_above_the_bound_is_refused(
+def test_image_larger_than_the_cache_is_rejected(
     make: Callable[..., ImageStore], transport: MemoryTransport
 ) -> None:
-    """It would push all others out and not fit all the same; one that just fits is kept."""
     sha256 = transport.offer("ops", WASM)
     with pytest.raises(ImageRefusedError, match="ROOST_IMAGES_MAX_MB"):
         make(max_bytes=len(WASM) - 1).fetch(f"blob:ops/{sha256}")
     assert make(max_bytes=len(WASM)).fetch(f"blob:ops/{sha256}").path.exists()
 
 
-def test_files_are_allowed_by_folder(make: Callable[..., ImageStore], tmp_path: Path) -> None:
-    """A file below an allowed folder is copied under its digest (GUEST-004)."""
+def test_file_in_an_allowed_folder_is_cached_by_digest(
+    make: Callable[..., ImageStore], tmp_path: Path
+) -> None:
+    """GUEST-004."""
     (tmp_path / "ok/sub").mkdir(parents=True)
     (tmp_path / "ok/sub/a.wasm").write_bytes(WASM)
     store = make(file_folders=(tmp_path / "other", tmp_path / "ok"))
@@ -129,8 +128,8 @@ def test_files_are_allowed_by_folder(make: Callable[..., ImageStore], tmp_path: 
         assert image.path.parent == store.folder
 
 
-def test_a_changed_file_is_another_image(make: Callable[..., ImageStore], tmp_path: Path) -> None:
-    """A file is read at each start: someone is developing."""
+def test_changed_file_gets_a_new_digest(make: Callable[..., ImageStore], tmp_path: Path) -> None:
+    """The file is reread at each start to support development."""
     (tmp_path / "a.wasm").write_bytes(WASM)
     store = make(file_folders=(tmp_path,))
     first = store.fetch(f"file:{tmp_path}/a.wasm")
@@ -138,8 +137,10 @@ def test_a_changed_file_is_another_image(make: Callable[..., ImageStore], tmp_pa
     assert store.fetch(f"file:{tmp_path}/a.wasm").sha256 != first.sha256
 
 
-def test_other_files_are_refused(make: Callable[..., ImageStore], tmp_path: Path) -> None:
-    """Neither outside, nor by dots, nor through a link (GUEST-004)."""
+def test_files_outside_allowed_folders_are_rejected(
+    make: Callable[..., ImageStore], tmp_path: Path
+) -> None:
+    """This includes escapes through `..` and symbolic links (GUEST-004)."""
     (tmp_path / "ok").mkdir()
     (tmp_path / "secret").write_bytes(WASM)
     (tmp_path / "ok/link").symlink_to(tmp_path / "secret")
@@ -157,8 +158,10 @@ def test_other_files_are_refused(make: Callable[..., ImageStore], tmp_path: Path
     assert str(refused.value).isascii()  # a report must be text, and the name of a folder need not
 
 
-def test_an_image_is_pulled_by_tag(store: ImageStore, registry: FakeRegistry) -> None:
-    """The tag is asked for each time, the bytes once (GUEST-002)."""
+def test_tag_is_resolved_on_each_fetch_and_the_layer_is_cached(
+    store: ImageStore, registry: FakeRegistry
+) -> None:
+    """GUEST-002."""
     registry.push("app", "v1", WASM)
     reference = f"oci://{registry.host}/app:v1"
     assert store.fetch(reference).path.read_bytes() == WASM
@@ -168,10 +171,9 @@ def test_an_image_is_pulled_by_tag(store: ImageStore, registry: FakeRegistry) ->
     assert store.fetch(reference).path.read_bytes() == OTHER
 
 
-def test_a_pinned_image_needs_no_registry_twice(
+def test_cached_pinned_image_needs_no_registry_request(
     make: Callable[..., ImageStore], registry: FakeRegistry
 ) -> None:
-    """Once its manifest was checked, the digest alone finds the bytes, also after a restart."""
     pin = registry.push("app", "v1", WASM)
     reference = f"oci://{registry.host}/app@sha256:{pin}"
     assert make().fetch(reference).path.read_bytes() == WASM
@@ -189,13 +191,10 @@ def test_a_pinned_image_needs_no_registry_twice(
 
 
 @pytest.mark.parametrize("slow", ["manifests", "blobs"])
-def test_a_pull_ends_with_the_task(
+def test_slow_pull_stops_at_the_task_deadline(
     make: Callable[..., ImageStore], registry: FakeRegistry, slow: str
 ) -> None:
-    """However slowly, and for however long, the registry goes on sending (TASK-081).
-
-    Regression: a registry was waited for as long as its settings allow.
-    """
+    """Regression: the pull waited for the full registry timeout (TASK-081)."""
     registry.push("app", "v1", WASM)
     path = next(path for path in registry.answers if slow in path)
     registry.stall.add(path)
@@ -209,13 +208,10 @@ def test_a_pull_ends_with_the_task(
 
 @pytest.mark.parametrize("how", ["silent", "stall"])
 @pytest.mark.parametrize("slow", ["manifests", "blobs"])
-def test_a_pull_that_nobody_waits_for_ends_at_once(
+def test_cancelled_pull_stops_immediately(
     tmp_path: Path, transport: MemoryTransport, registry: FakeRegistry, slow: str, how: str
 ) -> None:
-    """Whatever its registry does; the next task gets the image (TASK-079).
-
-    Regression: a download of hours went on after its task had been cancelled.
-    """
+    """Regression: a download continued for hours after its task was cancelled (TASK-079)."""
     registry.push("app", "v1", WASM)
     path = next(path for path in registry.answers if slow in path)
     getattr(registry, how).add(path)
@@ -233,8 +229,10 @@ def test_a_pull_that_nobody_waits_for_ends_at_once(
     assert store.fetch(reference).path.read_bytes() == WASM
 
 
-def test_a_pinned_manifest_must_have_its_digest(store: ImageStore, registry: FakeRegistry) -> None:
-    """A registry that sends another one is caught (GUEST-002)."""
+def test_manifest_with_the_wrong_digest_is_rejected(
+    store: ImageStore, registry: FakeRegistry
+) -> None:
+    """GUEST-002."""
     pin = registry.push("app", "v1", WASM)
     registry.push("app", f"sha256:{pin}", OTHER)
     with pytest.raises(ImageRefusedError, match="the registry sent a manifest with the digest"):
@@ -243,10 +241,10 @@ def test_a_pinned_manifest_must_have_its_digest(store: ImageStore, registry: Fak
 
 
 @pytest.mark.parametrize("body", [OTHER, WASM + b"x", WASM[:-1], b""])
-def test_a_layer_must_have_its_digest_and_size(
+def test_layer_with_the_wrong_digest_or_size_is_rejected(
     store: ImageStore, registry: FakeRegistry, body: bytes
 ) -> None:
-    """Changed, longer and shorter bytes are caught, and nothing of them is kept (GUEST-002)."""
+    """GUEST-002."""
     registry.push("app", "v1", WASM)
     registry.answers[f"/v2/app/blobs/{digest(WASM)}"] = (200, body)
     with pytest.raises(ImageRefusedError, match="does not match its digest and size"):
@@ -284,18 +282,19 @@ def _layer(**fields: Any) -> Callable[[dict[str, Any]], None]:
         (lambda manifest: manifest.update(manifests=[]), "index of several images"),
     ],
 )
-def test_a_bad_manifest_is_refused(
+def test_invalid_manifest_is_rejected_with_the_reason(
     store: ImageStore, registry: FakeRegistry, change: Any, said: str
 ) -> None:
-    """Each kind of nonsense is named (GUEST-002)."""
+    """GUEST-002."""
     registry.push("app", "v1", WASM, change)
     with pytest.raises(ImageRefusedError, match=said):
         store.fetch(f"oci://{registry.host}/app:v1")
 
 
 @pytest.mark.parametrize("body", [b"<html>", b"[]", b"", b"[" * 5000, b"x" * 1_048_577])
-def test_what_is_no_json_is_refused(store: ImageStore, registry: FakeRegistry, body: bytes) -> None:
-    """As is what is far too large."""
+def test_unparsable_or_oversized_manifest_is_rejected(
+    store: ImageStore, registry: FakeRegistry, body: bytes
+) -> None:
     registry.answers["/v2/app/manifests/v1"] = (200, body)
     with pytest.raises(ImageRefusedError):
         store.fetch(f"oci://{registry.host}/app:v1")
@@ -304,17 +303,18 @@ def test_what_is_no_json_is_refused(store: ImageStore, registry: FakeRegistry, b
 @pytest.mark.parametrize(
     ("status", "said"), [(404, "no such image"), (401, "login"), (403, "login"), (500, "500")]
 )
-def test_a_registry_that_has_it_not(
+def test_registry_http_error_makes_the_image_unavailable(
     store: ImageStore, registry: FakeRegistry, status: int, said: str
 ) -> None:
-    """Its answer is told."""
     registry.answers["/v2/app/manifests/v1"] = (status, b"")
     with pytest.raises(ImageUnavailableError, match=said):
         store.fetch(f"oci://{registry.host}/app:v1")
 
 
-def test_a_connection_that_breaks_for_good(store: ImageStore, registry: FakeRegistry) -> None:
-    """Half a layer is none, but the next task's fetch goes on from it (IMAGE-012)."""
+def test_failed_download_is_resumed_by_the_next_fetch(
+    store: ImageStore, registry: FakeRegistry
+) -> None:
+    """IMAGE-012."""
     registry.push("app", "v1", WASM)
     path = f"/v2/app/blobs/{digest(WASM)}"
     registry.cuts[path] = [100, 0, 0, 0]
@@ -327,27 +327,28 @@ def test_a_connection_that_breaks_for_good(store: ImageStore, registry: FakeRegi
     assert stored(store) == {f"{sha256}.wasm"}
 
 
-def test_a_part_of_something_else_is_no_beginning(
+def test_corrupt_partial_download_is_fetched_from_the_start(
     store: ImageStore, registry: FakeRegistry
 ) -> None:
-    """What lies on the disk is believed by its digest alone: then all is fetched (IMAGE-012)."""
+    """IMAGE-012."""
     registry.push("app", "v1", WASM)
     store.folder.mkdir(parents=True)
     (store.folder / f"{hashlib.sha256(WASM).hexdigest()}.part").write_bytes(b"not the beginning")
     assert store.fetch(f"oci://{registry.host}/app:v1").path.read_bytes() == WASM
 
 
-def test_a_registry_that_is_down(store: ImageStore, registry: FakeRegistry) -> None:
-    """The message names it."""
+def test_unreachable_registry_error_names_the_host(
+    store: ImageStore, registry: FakeRegistry
+) -> None:
     registry.close()
     with pytest.raises(ImageUnavailableError, match=f"is the registry {registry.host} up"):
         store.fetch(f"oci://{registry.host}/app:v1")
 
 
-def test_manifests_are_bounded(
+def test_manifest_cache_is_bounded_and_keeps_the_newest(
     store: ImageStore, registry: FakeRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Kept manifests do not pile up for ever, and the newest stays (IMAGE-013)."""
+    """IMAGE-013."""
     monkeypatch.setattr("roost.proplet.adapters.images.cache._MAX_METADATA_FILES", 1)
     for n in range(4):
         pin = registry.push("app", "v1", WASM + bytes([n]))
@@ -355,8 +356,9 @@ def test_manifests_are_bounded(
     assert [name for name in stored(store) if name.endswith(".manifest")] == [f"{pin}.manifest"]
 
 
-def test_what_was_abandoned_is_swept(store: ImageStore, transport: MemoryTransport) -> None:
-    """A fetch that was killed leaves a folder; images stay."""
+def test_sweep_removes_abandoned_downloads_and_keeps_images(
+    store: ImageStore, transport: MemoryTransport
+) -> None:
     sha256 = transport.offer("ops", WASM)
     image = store.fetch(f"blob:ops/{sha256}")
     os.utime(image.path, (1, 1))
@@ -369,7 +371,7 @@ def test_what_was_abandoned_is_swept(store: ImageStore, transport: MemoryTranspo
     assert stored(store) == {image.path.name}
 
 
-def test_a_registry_that_nobody_closes_keeps_no_process_alive() -> None:
+def test_fake_registry_uses_only_daemon_threads() -> None:
     """A test that fails before it closes its registry must not hang the whole run."""
     before = set(threading.enumerate())
     fake = FakeRegistry()

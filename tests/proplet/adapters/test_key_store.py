@@ -26,8 +26,8 @@ def age(held: SumKeys) -> None:
     os.utime(held.folder / "agree.pem", (MADE_AT, MADE_AT))
 
 
-def test_the_key_for_secrets_is_new_each_week(tmp_path: Path) -> None:
-    """It signs with the same one; the one before goes when no sum needs it (SUM-008)."""
+def test_agreement_key_rotates_weekly_and_the_signing_key_stays(tmp_path: Path) -> None:
+    """The previous agreement key remains usable until the next rotation (SUM-008)."""
     held = SumKeys(tmp_path / "sums")
     first = held.public
     age(held)
@@ -46,8 +46,8 @@ def test_the_key_for_secrets_is_new_each_week(tmp_path: Path) -> None:
         held.private(first.agree)
 
 
-def test_an_idle_proplet_loads_nothing_for_its_keys(tmp_path: Path) -> None:
-    """That would take 20 MB, also where a card is kept and looked after."""
+def test_idle_key_renewal_does_not_import_cryptography(tmp_path: Path) -> None:
+    """The import would use 20 MB."""
     held = SumKeys(tmp_path / "sums")
     held.store_certificate(
         key_certificates.issue_certificate(REGISTRAR, "p1", held.public.sign, NOW + 60)
@@ -67,8 +67,8 @@ print([name for name in sys.modules if name.startswith("cryptography")])
     assert done.stdout == "[]\n"
 
 
-def test_others_hear_of_new_keys_at_once_and_after_each_connect() -> None:
-    """The broker may have forgotten them (SUM-008)."""
+def test_keys_are_published_on_change_and_after_each_connect() -> None:
+    """The broker may have lost its retained messages (SUM-008)."""
 
     def told(effects: object) -> list[str]:
         assert isinstance(effects, tuple)

@@ -46,8 +46,8 @@ def of(steps: int) -> object:
     return pytest.approx(epsilon(gaussian(NOISE, 1, steps), 1e-5))
 
 
-def test_a_budget_of_3_refuses_what_would_make_it_3_1(tmp_path: Path) -> None:
-    """Over restarts; what is refused costs nothing, and less still fits (BUDGET-012)."""
+def test_charge_exceeding_the_budget_is_rejected_and_costs_nothing(tmp_path: Path) -> None:
+    """BUDGET-012."""
     for name in range(3):
         PrivacyLedgerStore(tmp_path).charge(THREE, entry(name))
     said = r"budget of epsilon 3 \(delta 1e-05\); 2.64 is spent, and this task would make it 3.1\b"
@@ -58,7 +58,7 @@ def test_a_budget_of_3_refuses_what_would_make_it_3_1(tmp_path: Path) -> None:
 
 
 def test_several_mounts_are_charged_all_or_none(tmp_path: Path) -> None:
-    """Each by its own budget (BUDGET-012)."""
+    """BUDGET-012."""
     ledgers, both = PrivacyLedgerStore(tmp_path), {**THREE, "z": PrivacyBudgetLimit(2, 1e-5)}
     ledgers.charge(both, entry(1))
     with pytest.raises(PrivacyBudgetError, match="mount 'z'"):
@@ -66,8 +66,8 @@ def test_several_mounts_are_charged_all_or_none(tmp_path: Path) -> None:
     assert spent(tmp_path) == spent(tmp_path, "z") == of(1)
 
 
-def test_a_lower_cost_takes_the_place_of_the_first(tmp_path: Path) -> None:
-    """Also where another run came between (BUDGET-013)."""
+def test_lowered_charge_replaces_the_original(tmp_path: Path) -> None:
+    """BUDGET-013."""
     ledgers = PrivacyLedgerStore(tmp_path)
     ledgers.charge(THREE, entry("a", 2))
     ledgers.charge(THREE, entry("b"))
@@ -76,10 +76,10 @@ def test_a_lower_cost_takes_the_place_of_the_first(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("shared", [True, False], ids=["threads", "as processes"])
-def test_of_tasks_at_once_as_many_run_as_fit(
+def test_concurrent_charges_never_exceed_the_budget(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, shared: bool
 ) -> None:
-    """None slips in between another's look and its line (BUDGET-012)."""
+    """BUDGET-012."""
     one, all_have_looked = PrivacyLedgerStore(tmp_path), threading.Barrier(12, timeout=0.2)
 
     def look_and_linger(mount: str, budget: Budget, cost: Cost) -> None:
@@ -103,10 +103,10 @@ def test_of_tasks_at_once_as_many_run_as_fit(
     assert spent(tmp_path) == of(3)
 
 
-def test_it_is_synced_before_a_task_may_read(
+def test_charge_is_rejected_if_the_ledger_cannot_be_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And a disk that does not keep it refuses the task (BUDGET-012)."""
+    """BUDGET-012."""
     ledgers = PrivacyLedgerStore(tmp_path)
     ledgers.charge(THREE, entry(1))
 
@@ -118,8 +118,13 @@ def test_it_is_synced_before_a_task_may_read(
         ledgers.charge(THREE, entry(2))
 
 
-def test_a_line_that_was_cut_at_any_byte(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cut charge was not acted on, a cut correction leaves more; both go on (BUDGET-020)."""
+def test_ledger_recovers_from_a_last_line_truncated_at_any_byte(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A truncated charge was never used, and a truncated correction only overcounts.
+
+    BUDGET-020.
+    """
     monkeypatch.setattr(os, "fsync", lambda _handle: None)
     file = PrivacyLedgerStore(tmp_path).file("m")
     spent(tmp_path)
@@ -134,8 +139,8 @@ def test_a_line_that_was_cut_at_any_byte(tmp_path: Path, monkeypatch: pytest.Mon
                 assert spent(tmp_path) == of(steps + 1)
 
 
-def test_any_changed_byte_shuts_the_mount() -> None:
-    """No digit turns into a smaller one unseen (BUDGET-021)."""
+def test_any_corrupted_byte_marks_the_ledger_as_damaged() -> None:
+    """BUDGET-021."""
     content = entry("a").to_line() + entry("b").to_line()
     for at in range(len(content) - len(entry("b").to_line()) - 1):
         changed = content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
@@ -145,14 +150,14 @@ def test_any_changed_byte_shuts_the_mount() -> None:
     assert PrivacyBudgetLedger.read(content.replace(b"\n", b"\r\n")).integrity_problem is None
 
 
-def test_a_line_of_a_newer_roost_is_not_passed_over() -> None:
-    """It may be a cost (BUDGET-021)."""
+def test_entry_from_a_newer_version_counts_as_damaged() -> None:
+    """The entry may record a cost, so it cannot be skipped (BUDGET-021)."""
     text = entry("a").model_dump_json().replace('"v":1', '"v":2').encode()
     assert PrivacyBudgetLedger.read(b"%08x %s\n" % (zlib.crc32(text), text)).damaged == (1,)
 
 
-def test_a_copy_is_charged_nothing_until_its_owner_goes_on(tmp_path: Path) -> None:
-    """Then it has the runs of both, each once and at its last cost (BUDGET-021)."""
+def test_restored_ledger_rejects_charges_until_merged(tmp_path: Path) -> None:
+    """BUDGET-021."""
     ledgers = PrivacyLedgerStore(tmp_path)
     ledgers.charge(THREE, entry("a", 2))
     ledgers.charge(THREE, entry("b"))
@@ -168,7 +173,7 @@ def test_a_copy_is_charged_nothing_until_its_owner_goes_on(tmp_path: Path) -> No
 
 
 def test_an_epsilon_is_shown_rounded_up() -> None:
-    """A smaller one would not hold."""
+    """Rounding down would overstate the privacy guarantee."""
     assert [format_epsilon(each) for each in (0, 2.991, 3.0001, 123456.781)] == [
         "0", "3", "3.01", "123456.79",
     ]  # fmt: skip
@@ -195,8 +200,8 @@ for life in sys.stdin:
 
 
 @pytest.mark.system
-def test_killed_at_any_instant_it_has_counted_what_it_spent(tmp_path: Path) -> None:
-    """Thirty times kill -9, of a process that charges and corrects all the time (BUDGET-013)."""
+def test_ledger_keeps_every_granted_charge_across_random_kills(tmp_path: Path) -> None:
+    """BUDGET-013."""
     chance, allowed = random.Random(29), set[str]()
     command, root = [sys.executable, "-c", SPENDER, str(tmp_path)], Path(__file__).parents[3]
     pipe = subprocess.PIPE

@@ -34,8 +34,8 @@ class Room:
         return [self.heard.get() for _ in range(self.heard.qsize())]
 
 
-def test_who_follows_gets_the_end_of_what_was_and_all_that_comes() -> None:
-    """For a minute, and again if asked again (TASK-180)."""
+def test_follower_gets_the_tail_then_live_output_until_its_lease_expires() -> None:
+    """TASK-180."""
     room = Room()
     with room.followers.stream_task("r:t") as told:
         for _ in range(9):
@@ -59,8 +59,8 @@ def test_who_follows_gets_the_end_of_what_was_and_all_that_comes() -> None:
     assert room.take() == []
 
 
-def test_a_slow_line_gets_less(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A device keeps little of what it cannot send (TASK-180)."""
+def test_output_beyond_the_unsent_limit_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """TASK-180."""
     monkeypatch.setattr(log_streaming, "MAX_UNSENT", 2)
     room = Room()
     with room.followers.stream_task("r:t") as told:

@@ -57,8 +57,8 @@ def device(tmp_path: Path) -> Device:
     return Device(tmp_path / "printed")
 
 
-def test_it_is_there_tomorrow(device: Device) -> None:
-    """After a restart as well, by time and by task (TASK-210)."""
+def test_log_survives_restart_and_filters_by_time_and_task(device: Device) -> None:
+    """TASK-210."""
     device.prints("first\n")
     device.at += 3600
     device.prints("second\nthird", task="group:p1")
@@ -69,8 +69,8 @@ def test_it_is_there_tomorrow(device: Device) -> None:
     assert device.said(task_id="group") == ["second", "third"]
 
 
-def test_a_killed_proplet_says_that_something_may_be_missing(device: Device) -> None:
-    """Lines are gathered before they are written, since SD cards wear out (TASK-211)."""
+def test_log_reports_possible_gap_after_proplet_is_killed(device: Device) -> None:
+    """Lines are buffered before writing, to limit SD card wear (TASK-211)."""
     device.prints("written\n")
     device.log.flush()
     device.prints("lost\n")
@@ -78,8 +78,8 @@ def test_a_killed_proplet_says_that_something_may_be_missing(device: Device) -> 
     assert device.said() == ["written", "up to 60 s of output are missing: this proplet was killed"]
 
 
-def test_a_file_that_was_cut_gives_what_it_has(device: Device) -> None:
-    """A loss of power may leave half of what was written last."""
+def test_truncated_log_file_returns_its_intact_lines(device: Device) -> None:
+    """A power loss can truncate the last write."""
     device.prints("one\n")
     device.log.flush()
     device.prints("two\n" * 100)
@@ -89,8 +89,10 @@ def test_a_file_that_was_cut_gives_what_it_has(device: Device) -> None:
     assert device.said()[0] == "one"
 
 
-def test_the_oldest_goes(device: Device, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The disk's part is bounded, whatever programs print (TASK-210)."""
+def test_oldest_lines_are_deleted_at_the_size_limit(
+    device: Device, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-210."""
     monkeypatch.setattr(output_log, "FILE_BYTES", 1)
     device.most = 400
     device.start()
@@ -104,8 +106,8 @@ def test_the_oldest_goes(device: Device, monkeypatch: pytest.MonkeyPatch) -> Non
     assert sum(file.stat().st_size for file in device.folder.glob("*.gz")) <= 400
 
 
-def test_a_flood_is_told_and_not_kept(device: Device) -> None:
-    """It would push out what others printed, and wear the card out (TASK-211)."""
+def test_output_over_the_rate_limit_is_dropped_and_reported(device: Device) -> None:
+    """A flood would evict other tasks' output and wear out the SD card (TASK-211)."""
     line = "x" * 1000 + "\n"
     device.prints(line * (MAX_BYTES_PER_MINUTE // 1000 + 5))
     device.at += 61
@@ -115,8 +117,8 @@ def test_a_flood_is_told_and_not_kept(device: Device) -> None:
     assert said[-1] == "calm again"
 
 
-def test_a_disk_that_took_nothing_is_named(device: Device) -> None:
-    """Regression: programs were blamed for printing too much, and each try counted as a line."""
+def test_lines_lost_to_write_errors_are_reported_as_a_disk_failure(device: Device) -> None:
+    """Regression: the rate limit was blamed, and each retry counted as a line."""
     device.folder.touch()
     device.prints("a\nb\n")
     for _ in range(3):
@@ -126,16 +128,16 @@ def test_a_disk_that_took_nothing_is_named(device: Device) -> None:
     assert device.said() == ["2 lines are missing: they could not be written to disk", "c"]
 
 
-def test_nothing_is_kept_where_the_owner_says_so(tmp_path: Path) -> None:
-    """`ROOST_LOG_MB=0` (TASK-210)."""
+def test_zero_size_limit_disables_the_log(tmp_path: Path) -> None:
+    """The owner sets this with `ROOST_LOG_MB=0` (TASK-210)."""
     device = Device(tmp_path / "printed", most=0)
     device.prints("x\n")
     assert device.said() == []
     assert not device.folder.exists()
 
 
-def test_who_asks_gets_pages(device: Device, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Over the broker, one after the other (TASK-212)."""
+def test_log_requests_are_paginated(device: Device, monkeypatch: pytest.MonkeyPatch) -> None:
+    """TASK-212."""
     monkeypatch.setattr("roost.proplet.adapters.logs.log_requests.PAGE_LINES", 2)
     device.prints("a\nb\nc\n")
     broker, heard = MemoryBroker(), queue.SimpleQueue[bytes]()

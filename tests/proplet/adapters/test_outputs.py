@@ -62,11 +62,10 @@ def attempt(outputs: OutputPublisher, number: int = 1, task_id: str = "t:1") -> 
     return folder
 
 
-def test_small_outputs_go_inline(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """A file as it is; stdout where there is no such file; an empty file is one.
-
-    Proves GUEST-021, GUEST-022.
-    """
+def test_small_outputs_are_published_inline(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """A missing output file falls back to stdout; an empty file does not (GUEST-021, GUEST-022)."""
     folder = attempt(outputs)
     (folder.out / "update").write_bytes(b"")
     assert list(outputs.send(EFFECT)) == [OutputsSent(NOW, "t:1", 1)]
@@ -77,8 +76,10 @@ def test_small_outputs_go_inline(outputs: OutputPublisher, transport: MemoryTran
     assert not any(each.retain or each.durable for each in transport.sent)
 
 
-def test_the_inline_limit_is_exact(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """Up to the limit inline, one byte more as a blob (GUEST-022, BLOB-001)."""
+def test_output_becomes_a_blob_one_byte_above_the_inline_limit(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """GUEST-022, BLOB-001."""
     folder = attempt(outputs)
     (folder.out / "update").write_bytes(b"x" * INLINE_LIMIT)
     (folder.out / "log").write_bytes(b"x" * (INLINE_LIMIT + 1))
@@ -88,11 +89,10 @@ def test_the_inline_limit_is_exact(outputs: OutputPublisher, transport: MemoryTr
     assert by_topic["log/to"].content_type == MANIFEST_CONTENT_TYPE
 
 
-def test_large_outputs_go_as_blobs(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """Chunks and manifest first, retained until the deadline; then the manifest on the topic.
-
-    Proves GUEST-022, BLOB-004, BLOB-007.
-    """
+def test_large_outputs_are_published_as_retained_blobs(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """GUEST-022, BLOB-004, BLOB-007."""
     body = bytes(range(256)) * 5000
     (attempt(outputs).out / "update").write_bytes(body)
     assert list(outputs.send(EFFECT)) == [OutputsSent(NOW, "t:1", 1)]
@@ -110,10 +110,10 @@ def test_large_outputs_go_as_blobs(outputs: OutputPublisher, transport: MemoryTr
     assert all(each.retain and each.expiry_s == 60.0 for each in blob)
 
 
-def test_what_later_tasks_read_is_kept(
+def test_output_with_keep_s_is_retained_with_an_expiry(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """The broker drops it by itself; what came as a blob goes with that (TASK-134)."""
+    """A blob's manifest expires with the blob (TASK-134)."""
     folder = attempt(outputs)
     (folder.out / "update").write_bytes(b"x" * (INLINE_LIMIT + 1))
     kept = tuple(each.model_copy(update={"keep_s": 90.0}) for each in SPEC.outputs)
@@ -122,8 +122,10 @@ def test_what_later_tasks_read_is_kept(
     assert (by_topic["to"], by_topic["log/to"]) == ((True, 60.0), (True, 90.0))
 
 
-def test_blobs_are_withdrawn(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """With the attempt's files, once, however often they were sent (BLOB-006)."""
+def test_discard_clears_each_blob_topic_once(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """BLOB-006."""
     (attempt(outputs).out / "update").write_bytes(b"x" * (INLINE_LIMIT + 1))
     list(outputs.send(EFFECT))
     list(outputs.send(EFFECT))
@@ -136,10 +138,9 @@ def test_blobs_are_withdrawn(outputs: OutputPublisher, transport: MemoryTranspor
     outputs.discard(Discard("t:1", 2))
 
 
-def test_a_blob_that_another_attempt_offers_stays(
+def test_discard_keeps_a_blob_shared_with_another_task(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """Two tasks may make the same bytes."""
     for task_id in ("t:1", "t:2"):
         (attempt(outputs, task_id=task_id).out / "update").write_bytes(b"x" * 1_500_000)
         list(outputs.send(SendOutputs(task_id, 1, SPEC, NOW + 60)))
@@ -151,17 +152,16 @@ def test_a_blob_that_another_attempt_offers_stays(
 
 
 def test_only_older_attempts_are_discarded(outputs: OutputPublisher) -> None:
-    """The newer one's files stay."""
     for number in (1, 2, 3):
         attempt(outputs, number)
     outputs.discard(Discard("t:1", 3))
     assert [number for number, _ in outputs.folders.attempts("t:1")] == [3]
 
 
-def test_files_go_even_if_blobs_cannot(
+def test_discard_removes_files_when_the_broker_is_unreachable(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """Without a broker the blobs are left to their expiry."""
+    """The blobs are left to expire."""
     (attempt(outputs).out / "update").write_bytes(b"x" * 1_500_000)
     list(outputs.send(EFFECT))
     transport.problem = FetchTimeoutError("no broker within 5 s")
@@ -169,8 +169,10 @@ def test_files_go_even_if_blobs_cannot(
     assert list(outputs.folders.all_attempts()) == []
 
 
-def test_what_nobody_knows_is_swept(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """With its blobs; what is held, and what is newer than the start, stays (TASK-080)."""
+def test_sweep_removes_only_orphaned_attempts_and_their_blobs(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
+    """TASK-080."""
     for number, task_id in ((1, "held"), (1, "lost"), (2, "lost"), (3, "new")):
         folder = attempt(outputs, number, task_id)
         (folder.out / "update").write_bytes(task_id.encode() * 400_000)
@@ -188,10 +190,10 @@ def test_what_nobody_knows_is_swept(outputs: OutputPublisher, transport: MemoryT
     assert {each.topic.split("/")[2] for each in transport.sent} == wanted
 
 
-def test_a_list_of_blobs_that_was_cut_off_does_no_harm(
+def test_truncated_blob_list_does_not_break_send_or_discard(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    """A loss of power left half a line: its blob expires by itself (TASK-080)."""
+    """A power loss can leave a partial line; that blob is left to expire (TASK-080)."""
     folder = attempt(outputs)
     (folder.out / "update").write_bytes(b"x" * 1_500_000)
     list(outputs.send(EFFECT))
@@ -202,10 +204,10 @@ def test_a_list_of_blobs_that_was_cut_off_does_no_harm(
     assert list(outputs.folders.all_attempts()) == []
 
 
-def test_nobody_offers_a_blob_while_another_withdraws_it(
+def test_publishing_a_blob_waits_for_its_concurrent_withdrawal(
     outputs: OutputPublisher, transport: MemoryTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever begins to offer it in between waits, then publishes all of it (BLOB-006)."""
+    """BLOB-006."""
     (attempt(outputs, task_id="t:1").out / "update").write_bytes(b"x" * 1_500_000)
     (attempt(outputs, task_id="t:2").out / "update").write_bytes(b"x" * 1_500_000)
     list(outputs.send(EFFECT))
@@ -234,10 +236,10 @@ def test_nobody_offers_a_blob_while_another_withdraws_it(
     assert all(last.values()), "nothing of it is cleared in the end"
 
 
-def test_files_that_cannot_be_removed_are_left(
+def test_discard_continues_past_a_folder_that_cannot_be_removed(
     outputs: OutputPublisher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The next start sweeps them; the others go now (TASK-080)."""
+    """The next startup sweeps the leftover folder (TASK-080)."""
     for number in (1, 2):
         attempt(outputs, number)
     removed = TaskFolders.remove
@@ -252,11 +254,8 @@ def test_files_that_cannot_be_removed_are_left(
     assert [number for number, _ in outputs.folders.attempts("t:1")] == [1]
 
 
-def test_outputs_that_are_gone_fail_the_attempt(outputs: OutputPublisher) -> None:
-    """Trying again would not help (TASK-040).
-
-    Regression: the effect raised, was given up, and the slot was taken until the deadline.
-    """
+def test_missing_output_files_fail_the_attempt(outputs: OutputPublisher) -> None:
+    """Regression: the effect raised, and the slot stayed taken until the deadline (TASK-040)."""
     folder = attempt(outputs)
     folder.stdout.unlink()
     [sent] = outputs.send(EFFECT)
@@ -266,15 +265,16 @@ def test_outputs_that_are_gone_fail_the_attempt(outputs: OutputPublisher) -> Non
     assert "stdout no longer exists" in sent.refused.message
 
 
-def test_a_disk_that_fails_delays(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """It may pass (TASK-035)."""
+def test_os_error_delays_outputs(outputs: OutputPublisher, transport: MemoryTransport) -> None:
+    """The error may be transient (TASK-035)."""
     attempt(outputs)
     transport.problem = OSError(24, "Too many open files")
     assert list(outputs.send(EFFECT)) == [OutputsDelayed(NOW, "t:1", 1)]
 
 
-def test_a_silent_broker_delays(outputs: OutputPublisher, transport: MemoryTransport) -> None:
-    """The core tries again."""
+def test_broker_timeout_delays_outputs(
+    outputs: OutputPublisher, transport: MemoryTransport
+) -> None:
     attempt(outputs)
     transport.problem = FetchTimeoutError("no broker within 30 s")
     assert list(outputs.send(EFFECT)) == [OutputsDelayed(NOW, "t:1", 1)]
@@ -288,10 +288,10 @@ def test_a_silent_broker_delays(outputs: OutputPublisher, transport: MemoryTrans
         (BrokerRejectedError(PublishDenial("in other words")), "output_refused", "under outputs/"),
     ],
 )
-def test_a_refusal_is_final(
+def test_broker_rejection_fails_outputs_with_the_reason(
     outputs: OutputPublisher, transport: MemoryTransport, problem: Exception, reason: str, said: str
 ) -> None:
-    """Trying again would not help; the reason is told (TASK-040)."""
+    """TASK-040."""
     attempt(outputs)
     transport.problem = problem
     [sent] = outputs.send(EFFECT)
@@ -301,10 +301,10 @@ def test_a_refusal_is_final(
     assert said in sent.refused.message
 
 
-def test_a_link_is_not_followed(
+def test_output_symlink_is_not_followed(
     outputs: OutputPublisher, transport: MemoryTransport, tmp_path: Path
 ) -> None:
-    """A guest cannot publish what it may not read (GUEST-021)."""
+    """A guest must not publish files that it cannot read (GUEST-021)."""
     (tmp_path / "secret").write_text("secret")
     folder = attempt(outputs)
     (folder.out / "update").symlink_to(tmp_path / "secret")

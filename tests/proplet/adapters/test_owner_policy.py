@@ -76,8 +76,8 @@ def test_settings_apply_under_an_alias(device: Device) -> None:
     }
 
 
-def test_a_program_that_is_not_isolated_has_the_settings_without_the_mount(device: Device) -> None:
-    """It may reach the data anyway (GUEST-051)."""
+def test_unisolated_program_receives_settings_without_requesting_the_mount(device: Device) -> None:
+    """The program could reach the data anyway (GUEST-051)."""
     device.rule(SETTINGS)
     command = [*programs.PYTHON, "import os; print(os.environ['ROOST_POLICY'])"]
     programs.allow(device.folder, x=programs.entry(device.folder, command, network=True))
@@ -107,7 +107,7 @@ while True:
     assert (again, changed.split()[1]) == (first, b'[{"least":2}]')
 
 
-def test_outputs_stay_if_the_settings_changed_during_the_run(
+def test_outputs_are_withheld_if_settings_changed_during_the_run(
     device: Device, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """GUEST-052."""
@@ -144,8 +144,10 @@ def test_exit_code_77_is_a_refusal_only_on_guarded_data(device: Device) -> None:
     assert (unguarded.reason, unguarded.exit_code) == (FailureReason.EXIT_CODE, 77)
 
 
-def test_the_cost_run_has_the_settings_and_may_refuse(tmp_path: Path, modules: ModuleCache) -> None:
-    """Nothing is charged then (GUEST-051, GUEST-053)."""
+def test_cost_query_receives_settings_and_refusal_charges_no_budget(
+    tmp_path: Path, modules: ModuleCache
+) -> None:
+    """GUEST-051, GUEST-053."""
     device = Budgeted(tmp_path, modules)
     device.executor = replace(device.executor, record_egress=device.noted.append)
     device.rule(f"{SETTINGS}\n{BUDGET}")
@@ -197,7 +199,7 @@ def test_partners_are_checked_again_if_the_plan_was_late(device: Device) -> None
     assert (bool(device.posted), device.transport.sent) == (True, [])
 
 
-def test_the_task_digest_reaches_the_masks(device: Device) -> None:
+def test_partner_checks_depend_on_the_task_digest(device: Device) -> None:
     """SUM-072."""
     digest = device.transport.offer("ops", guests.say("1"))
     text = f"sum_of = 3\npartners = ['{partner(device, 'p2')}']"

@@ -62,8 +62,8 @@ def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
     return made
 
 
-def test_the_allowed_program_reads_and_no_other(bench: Bench) -> None:
-    """Refused before anything runs or is fetched in vain (GUEST-042, GUEST-043)."""
+def test_only_the_allowed_image_can_read_a_guarded_mount(bench: Bench) -> None:
+    """GUEST-042, GUEST-043."""
     order = bench.order(READS, mounts=["attic"], outputs=OUT)
     foreign = bench.order(guests.copies(5, "x") + b"\0\x02\x01x", mounts=["attic"], outputs=OUT)
     allow(bench.data, ("attic", [digest(order)], ["out/+/p1"]))
@@ -77,8 +77,8 @@ def test_the_allowed_program_reads_and_no_other(bench: Bench) -> None:
     assert bench.posted == [], "it never began"
 
 
-def test_an_output_to_elsewhere_is_refused_before_anything_is_fetched(bench: Bench) -> None:
-    """A topic that the entry covers for another device, say (GUEST-042)."""
+def test_disallowed_output_topic_is_refused_before_any_download(bench: Bench) -> None:
+    """GUEST-042."""
     order = bench.order(
         READS, mounts=["attic"], outputs=[*OUT, {"file": "more", "topic": "out/1/p2"}]
     )
@@ -89,8 +89,8 @@ def test_an_output_to_elsewhere_is_refused_before_anything_is_fetched(bench: Ben
     assert bench.transport.fetched == []
 
 
-def test_the_digest_counts_and_not_the_name(bench: Bench, tmp_path: Path) -> None:
-    """What a name or a tag meant yesterday is no right today (GUEST-042)."""
+def test_access_depends_on_image_digest_not_name(bench: Bench, tmp_path: Path) -> None:
+    """GUEST-042."""
     order = bench.order(READS, mounts=["attic"])
     allow(bench.data, ("attic", [digest(order)], []))
     sha256 = bench.transport.offer("mallory", READS)
@@ -110,15 +110,15 @@ def executor_order(order: Any, spec: TaskSpec) -> Any:
     return type(order)(order.task_id, order.attempt, spec, order.until)
 
 
-def test_an_optional_mount_is_refused_too(bench: Bench) -> None:
-    """Silence would look like a device without data (GUEST-043); where it is not, all is well."""
+def test_guarded_optional_mount_is_refused_only_if_present(bench: Bench) -> None:
+    """Skipping the mount silently would look like a device without data (GUEST-043)."""
     allow(bench.data, ("attic", [], []), ("loft", [], []))
     assert bench.outcome(bench.order(READS, mounts=["attic?"])).reason is REFUSED
     assert bench.outcome(bench.order(guests.NOTHING, mounts=["loft?"])).reason is None
 
 
-def test_two_mounts_want_both_owners_words(bench: Bench) -> None:
-    """What one allows is refused where the other does not (GUEST-044)."""
+def test_task_with_two_mounts_needs_permission_for_both(bench: Bench) -> None:
+    """GUEST-044."""
     order = bench.order(READS, mounts=["attic", "cellar"], outputs=OUT)
     image = [digest(order)]
     allow(bench.data, ("attic", image, ["#"]), ("cellar", image, ["out/+/p1"]))
@@ -130,8 +130,8 @@ def test_two_mounts_want_both_owners_words(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("target", ["attic", ".", "attic/inner"])
-def test_another_name_for_the_folder_opens_nothing(bench: Bench, target: str) -> None:
-    """The same folder, one that holds it, one within it (GUEST-045)."""
+def test_symlink_alias_does_not_bypass_mount_rules(bench: Bench, target: str) -> None:
+    """GUEST-045."""
     (bench.data / "attic/inner").mkdir()
     (bench.data / "alias").symlink_to(bench.data / target)
     allow(bench.data, ("attic", [], []))
@@ -142,16 +142,16 @@ def test_another_name_for_the_folder_opens_nothing(bench: Bench, target: str) ->
 
 
 @pytest.mark.parametrize("target", ["../cellar/x", "/etc/hostname", "{data}/cellar/x"])
-def test_a_link_in_a_mount_leads_nowhere(bench: Bench, target: str) -> None:
-    """A guest that may read one mount reads no other through it (GUEST-045)."""
+def test_guest_cannot_follow_a_symlink_out_of_its_mount(bench: Bench, target: str) -> None:
+    """GUEST-045."""
     (bench.data / "attic/x").unlink()
     (bench.data / "attic/x").symlink_to(target.format(data=bench.data))
     outcome = bench.outcome(bench.order(READS, mounts=["attic"]))
     assert outcome.exit_code == 41, "it cannot be opened"
 
 
-def test_what_the_launcher_says_opens_no_mount(bench: Bench) -> None:
-    """A guest takes a name from its environment; it sees the mounts of its task (GUEST-010)."""
+def test_env_and_args_do_not_grant_access_to_another_mount(bench: Bench) -> None:
+    """GUEST-010."""
     allow(bench.data, ("cellar", [], []))
     order = bench.order(
         guests.copies(6, "x"), mounts=["attic"], env={"DATASET": "cellar"}, args=["/data/cellar"]
@@ -169,10 +169,10 @@ def test_what_the_launcher_says_opens_no_mount(bench: Bench) -> None:
         (guests.writes("4711", "x" * 4711), FailureReason.OUTPUT_MISSING),
     ],
 )
-def test_nothing_of_what_it_found_is_said(
+def test_guarded_task_details_are_redacted_unless_reports_are_allowed(
     bench: Bench, guest: bytes, reason: FailureReason | None
 ) -> None:
-    """No progress, no standard error, no code, no size; with ``reports`` all of it (GUEST-048)."""
+    """GUEST-048."""
     wall_s = 0.3 if reason is FailureReason.TIME_LIMIT else 60
     order = bench.order(guest, mounts=["attic"], outputs=OUT, limits={"wall_s": wall_s})
     entry = ("attic", [digest(order)], ["#"])
@@ -194,10 +194,10 @@ def test_nothing_of_what_it_found_is_said(
     )  # fmt: skip
 
 
-def test_an_error_after_its_begin_says_nothing_either(
+def test_internal_error_after_guest_start_is_redacted(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It could name what the guest named (GUEST-048)."""
+    """The error could contain a name that the guest chose (GUEST-048)."""
 
     def fail(*_: object) -> None:
         raise ValueError("cannot keep 4711")
@@ -210,8 +210,10 @@ def test_an_error_after_its_begin_says_nothing_either(
     assert "4711" not in outcome.message
 
 
-def test_what_is_shut_meanwhile_is_shut(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A slow registry gives nobody time (GUEST-047)."""
+def test_access_revoked_during_image_download_refuses_the_task(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """GUEST-047."""
     order = bench.order(READS, mounts=["attic"])
     allow(bench.data, ("attic", [digest(order)], []))
     fetch = bench.transport.fetch_blob
@@ -225,8 +227,8 @@ def test_what_is_shut_meanwhile_is_shut(bench: Bench, monkeypatch: pytest.Monkey
     assert bench.posted == []
 
 
-def test_while_the_file_is_bad_nobody_reads(bench: Bench) -> None:
-    """Tasks without mounts go on; a file that is gone opens nothing (GUEST-049)."""
+def test_invalid_rules_file_blocks_all_mounts(bench: Bench) -> None:
+    """Tasks without mounts still run, and deleting the file lifts no restriction (GUEST-049)."""
     allow(bench.data, ("attic", [], []))
     assert bench.outcome(bench.order(READS, mounts=["attic"])).reason is REFUSED
     (bench.data / RULES_FILE_NAME).write_text("[[allow]]\nmount = 'cel")
@@ -283,10 +285,10 @@ SPEC = TaskSpec(
         (["sha256:" + "b" * 64], ["out/#"], False),
     ],
 )
-def test_each_sending_is_looked_at(
+def test_rules_are_rechecked_each_time_outputs_are_sent(
     send: Callable[..., Any], tmp_path: Path, images: list[str], topics: list[str], sent: bool
 ) -> None:
-    """Also of outputs that were kept, when the owner has changed their mind (GUEST-047)."""
+    """GUEST-047."""
     event, _ = send()
     assert event == OutputsSent(NOW, "t:1", 1)
     allow(tmp_path / "data", ("attic", images, topics))
@@ -298,8 +300,10 @@ def test_each_sending_is_looked_at(
         assert event.refused.message.startswith("data_refused (209)")
 
 
-def test_a_blob_wants_its_own_topics(send: Callable[..., Any], tmp_path: Path) -> None:
-    """Every device may read it; the refusal tells no digest of what was read (GUEST-046)."""
+def test_blob_output_requires_permission_for_blob_topics(
+    send: Callable[..., Any], tmp_path: Path
+) -> None:
+    """Every device can read a blob; the refusal must not reveal its digest (GUEST-046)."""
     body = b"x" * (INLINE_LIMIT + 1)
     for topics in (["out/#"], ["out/#", "blobs/p1/+/manifest"], ["out/#", "blobs/p2/#"]):
         allow(tmp_path / "data", ("attic", ["*"], topics))
@@ -313,10 +317,10 @@ def test_a_blob_wants_its_own_topics(send: Callable[..., Any], tmp_path: Path) -
     assert {each.topic.partition("/")[0] for each in messages} == {"blobs", "out"}
 
 
-def test_who_wrote_nothing_down_is_taken_at_their_word(
+def test_attempt_without_access_record_is_treated_as_an_unknown_image(
     send: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """An attempt of before this was known counts as a stranger's (GUEST-047)."""
+    """Attempts stored by older releases have no access record (GUEST-047)."""
     assert send(access=None)[0].refused is None
     allow(tmp_path / "data", ("attic", [f"sha256:{A}"], ["#"]))
     assert send(access=None)[0].refused.reason is REFUSED
@@ -331,8 +335,10 @@ def test_who_wrote_nothing_down_is_taken_at_their_word(
         BrokerRejectedError("4711: Quota exceeded"),
     ],
 )
-def test_a_size_is_not_told(send: Callable[..., Any], tmp_path: Path, problem: Exception) -> None:
-    """The guest chose it (GUEST-048)."""
+def test_publish_error_of_a_guarded_task_omits_the_output_size(
+    send: Callable[..., Any], tmp_path: Path, problem: Exception
+) -> None:
+    """The guest could encode private data in the size (GUEST-048)."""
     assert "4711" in send(problem=problem)[0].refused.message
     allow(tmp_path / "data", ("attic", [f"sha256:{A}"], ["#"]))
     refused = send(problem=problem)[0].refused
@@ -341,8 +347,8 @@ def test_a_size_is_not_told(send: Callable[..., Any], tmp_path: Path, problem: E
     assert "4711" not in refused.message
 
 
-def test_a_proplet_does_not_start_without_knowing(tmp_path: Path) -> None:
-    """A bad file, none where one is named, one that is no file, one too large (GUEST-041)."""
+def test_invalid_or_missing_required_rules_file_fails_at_startup(tmp_path: Path) -> None:
+    """GUEST-041."""
     path = tmp_path / RULES_FILE_NAME
     assert MountRulesFile(path).current().guarded == frozenset()
     with pytest.raises(RulesLoadError, match="ROOST_MOUNT_RULES"):

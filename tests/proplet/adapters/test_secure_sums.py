@@ -60,8 +60,8 @@ def hand_in(devices: dict[str, OutputMasker], tmp_path: Path) -> HandIn:
     return go
 
 
-def test_it_hands_in_the_same_part_again(hand_in: HandIn) -> None:
-    """Also after a kill, and nothing in it is the number itself (SUM-015)."""
+def test_resubmission_returns_the_same_masked_input(hand_in: HandIn) -> None:
+    """SUM-015."""
     part = hand_in(b"21.5\n")
     assert hand_in(b"21.5\n") == part
     line, _, numbers = part.partition(b"\n")
@@ -70,10 +70,10 @@ def test_it_hands_in_the_same_part_again(hand_in: HandIn) -> None:
     assert struct.pack("<I", 21_500_000 & 0xFFFFF) not in part
 
 
-def test_no_part_leaves_before_the_disk_knows_of_it(
+def test_replay_records_are_synced_before_every_submission(
     hand_in: HandIn, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nor of its plan; also if a process wrote that down that was killed too soon (SUM-015)."""
+    """A killed process may have written the records without syncing them (SUM-015)."""
     records: list[int] = []
 
     def sync(path: Path) -> None:
@@ -87,15 +87,17 @@ def test_no_part_leaves_before_the_disk_knows_of_it(
     assert records == [2, 2]
 
 
-def test_a_second_run_hands_in_nothing_else(hand_in: HandIn) -> None:
-    """Two parts with the same masks would tell the difference of their numbers (SUM-015)."""
+def test_second_attempt_cannot_submit_to_the_same_sum(hand_in: HandIn) -> None:
+    """Two inputs with the same masks would reveal the difference of their values (SUM-015)."""
     hand_in(b"21.5\n")
     with pytest.raises(PropletError, match="already submitted different values"):
         hand_in(b"21.5\n", attempt="2")
 
 
-def test_a_sum_has_one_plan(hand_in: HandIn, devices: dict[str, OutputMasker]) -> None:
-    """Without one of the devices its total would tell that one's numbers (SUM-011)."""
+def test_changed_plan_for_the_same_sum_is_refused(
+    hand_in: HandIn, devices: dict[str, OutputMasker]
+) -> None:
+    """A second total without one device would reveal that device's values (SUM-011)."""
     hand_in(b"21.5\n")
     plans = devices["p1"].plans
     plans._known.clear()
@@ -104,8 +106,8 @@ def test_a_sum_has_one_plan(hand_in: HandIn, devices: dict[str, OutputMasker]) -
         hand_in(b"21.5\n", attempt="2", limit=1.0)
 
 
-def test_a_plan_for_fewer_devices_is_refused(hand_in: HandIn) -> None:
-    """The task wants more than the server planned with (SUM-011)."""
+def test_plan_below_the_task_device_minimum_is_refused(hand_in: HandIn) -> None:
+    """SUM-011."""
     with pytest.raises(PropletError, match="lower device minimum"):
         hand_in(b"21.5\n", at_least=4)
 
@@ -119,10 +121,10 @@ def test_a_plan_for_fewer_devices_is_refused(hand_in: HandIn) -> None:
         (b"abc", 2.0, "not a sequence of float32 values"),
     ],
 )
-def test_what_cannot_be_added(
+def test_invalid_values_are_refused_without_revealing_the_output(
     hand_in: HandIn, devices: dict[str, OutputMasker], content: bytes, limit: float | None, why: str
 ) -> None:
-    """The reason tells nothing of the content (SUM-021, SUM-022)."""
+    """SUM-021, SUM-022."""
     publish(devices, limit=limit)
     with pytest.raises(PropletError, match=why) as refused:
         hand_in(content, limit=limit)
@@ -130,8 +132,7 @@ def test_what_cannot_be_added(
     assert refused.value.reason == "output_refused"
 
 
-def test_what_was_done_once_is_known_for_ever(tmp_path: Path) -> None:
-    """Whatever became of the last bytes at a loss of power."""
+def test_replay_guard_keeps_claims_after_a_torn_write(tmp_path: Path) -> None:
     file = tmp_path / "used"
     assert ReplayGuard(file).claim("a", b"1")
     assert ReplayGuard(file).claim("b", b"1")

@@ -9,8 +9,7 @@ from roost.protocol.task.report import FailureReason, Usage
 RAN = GuestOutcome(None, usage=Usage(wall_s=0.33))
 
 
-def test_a_task_takes_so_many_times_as_long() -> None:
-    """And says so; a failure is told at once."""
+def test_slowdown_multiplies_the_run_time_of_successful_tasks_only() -> None:
     slept: list[float] = []
     slow, failed = (
         SimulatedSlowdown(10, slept.append),
@@ -22,7 +21,6 @@ def test_a_task_takes_so_many_times_as_long() -> None:
     assert sum(slept) == pytest.approx(2.97)
 
 
-def test_a_stop_ends_the_waiting() -> None:
-    """As it would end the guest of a device that is that slow."""
+def test_stop_interrupts_the_simulated_delay() -> None:
     stopper = Stopper()
     assert SimulatedSlowdown(1000, lambda _: stopper.stop()).delay_outcome(RAN, stopper).stopped

@@ -23,8 +23,8 @@ class Time:
             self.due.pop(at)()
 
 
-def test_a_task_that_was_cancelled_meanwhile_never_begins() -> None:
-    """The order for that comes with the first connection (TASK-086)."""
+def test_task_cancelled_while_offline_never_starts() -> None:
+    """The stop request arrives with the first connection (TASK-086)."""
     time, stopper = Time(), Stopper()
     time.due[102.2] = stopper.stop
     pause = StartupDelay(lambda: time.now >= 102.0, lambda: time.now, time.sleep)
@@ -32,8 +32,8 @@ def test_a_task_that_was_cancelled_meanwhile_never_begins() -> None:
         pause.wait(stopper)
 
 
-def test_the_pause_is_short_and_comes_once() -> None:
-    """Later connections hold nothing up (TASK-086)."""
+def test_delay_after_connecting_applies_only_once() -> None:
+    """TASK-086."""
     time = Time()
     pause = StartupDelay(lambda: True, lambda: time.now, time.sleep)
     pause.wait(Stopper())
@@ -43,8 +43,8 @@ def test_the_pause_is_short_and_comes_once() -> None:
     assert time.now == before
 
 
-def test_a_device_works_without_its_broker() -> None:
-    """After ten seconds it goes on with what it has (TASK-086)."""
+def test_delay_times_out_without_a_broker() -> None:
+    """TASK-086."""
     time = Time()
     StartupDelay(lambda: False, lambda: time.now, time.sleep).wait(Stopper())
     assert time.now == pytest.approx(100 + MAX_DELAY_S, abs=0.1)

@@ -61,10 +61,10 @@ def stream(*topics: str, form: LineFormat = LineFormat.TEXT) -> TaskStream:
     return TaskStream(topics=topics, to="hot", lines=form)
 
 
-def test_a_guest_reads_what_comes_and_its_lines_are_published(
+def test_guest_reads_messages_from_stdin_and_stdout_is_published_live(
     site: Site, modules: ModuleCache, tmp_path: Path
 ) -> None:
-    """At once, not when it ends, and counted (STREAM-001, STREAM-002, STREAM-008)."""
+    """STREAM-001, STREAM-002, STREAM-008."""
     image = tmp_path / "echo.wasm"
     image.write_bytes(guests.ECHOES)
 
@@ -75,8 +75,10 @@ def test_a_guest_reads_what_comes_and_its_lines_are_published(
     _check(site, run, b"21.5\n", b"21.5")
 
 
-def test_a_program_reads_what_comes_and_its_lines_are_published(site: Site, tmp_path: Path) -> None:
-    """A shell's loop will do; one that may stay loaded is started for it (STREAM-001)."""
+def test_program_reads_messages_from_stdin_and_stdout_is_published_live(
+    site: Site, tmp_path: Path
+) -> None:
+    """STREAM-001."""
     script = 'while read -r t; do [ "$t" -gt 30 ] && echo "hot: $t"; done'
     program = programs.find(tmp_path, ["/bin/sh", "-c", script], stay=True)
 
@@ -105,8 +107,8 @@ def _check(site: Site, run: Any, payload: bytes, heard: bytes, more: bytes = b""
     assert site.heard.empty()
 
 
-def test_the_pace_is_told() -> None:
-    """Of a program that answers each line also how soon it does (STREAM-008)."""
+def test_progress_reports_throughput_and_response_latency() -> None:
+    """STREAM-008."""
     now = iter([0.0, 1.0, 1.5, 2.0, 2.1, 10.0, 20.0, 20.0, 30.0, 40.0])
     counts = StreamStats(clock=lambda: next(now))
     for count in (counts.count_stdin_line, counts.count_stdout_line) * 2:
@@ -117,10 +119,10 @@ def test_the_pace_is_told() -> None:
     assert counts.to_progress() == {"read": 3, "printed": 2, "per_s": 0.1}
 
 
-def test_a_program_that_does_not_read_keeps_the_newest(
+def test_messages_for_a_slow_reader_are_dropped_and_reported(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What waits has a limit; what is dropped is told (STREAM-004)."""
+    """STREAM-004."""
     monkeypatch.setattr(stdio_lines, "MAX_WAITING_BYTES", 1000)
     told: list[dict[str, Any]] = []
     with site.streams.open("t", stream("s"), told.append):
@@ -130,10 +132,10 @@ def test_a_program_that_does_not_read_keeps_the_newest(
     assert "slowly" in told[-1]["trouble"]
 
 
-def test_what_is_printed_while_the_broker_is_away(
+def test_lines_printed_while_disconnected_are_buffered_up_to_a_limit(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It waits, up to a number of lines (STREAM-005)."""
+    """STREAM-005."""
     monkeypatch.setattr(stdio_lines, "MAX_UNSENT", 2)
     site.session.drop()
     counts = StreamStats()
@@ -149,10 +151,10 @@ def test_what_is_printed_while_the_broker_is_away(
     assert "longer than" in str(counts.trouble)
 
 
-def test_a_program_waits_while_the_broker_is_busy(
+def test_busy_broker_applies_backpressure_before_lines_are_dropped(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A burst is held up, not thinned out, for as long as that ends (STREAM-004)."""
+    """STREAM-004."""
     monkeypatch.setattr(stdio_lines, "MAX_UNSENT", 2)
     sent: queue.Queue[tuple[bytes, PublishCallback]] = queue.Queue()
     monkeypatch.setattr(
@@ -174,8 +176,8 @@ def test_a_program_waits_while_the_broker_is_busy(
     assert counts.dropped == 1
 
 
-def test_nothing_comes_late(site: Site) -> None:
-    """Regression: readings of hours came first, and an order to stop the task after them."""
+def test_messages_sent_while_disconnected_are_not_delivered(site: Site) -> None:
+    """Regression: hours of stale readings arrived ahead of a stop request."""
     told: list[dict[str, Any]] = []
     with site.streams.open("t", stream("s"), told.append) as piped:
         site.session.drop()
@@ -185,8 +187,8 @@ def test_nothing_comes_late(site: Site) -> None:
         assert os.read(piped.stdin, 100) == b"fresh\n"
 
 
-def test_a_message_as_a_line(site: Site) -> None:
-    """One of several lines is refused as text, and whole as JSON (STREAM-003)."""
+def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: Site) -> None:
+    """STREAM-003."""
     message = ReceivedMessage("a/b", b"one\ntwo\n")
     with pytest.raises(ValueError, match=r'several lines: .*"lines": "json"'):
         format_line(message, LineFormat.TEXT)
@@ -200,8 +202,8 @@ def test_a_message_as_a_line(site: Site) -> None:
     assert told == [{"read": 0, "printed": 0, "dropped": 1, "trouble": told[0]["trouble"]}]
 
 
-def test_two_tasks_that_read_the_same_topic(site: Site) -> None:
-    """A broker sends a copy for each filter: the wider one serves both (STREAM-006)."""
+def test_nested_filters_share_a_subscription_and_partial_overlap_is_rejected(site: Site) -> None:
+    """A broker sends one copy of a message for each matching filter (STREAM-006)."""
     copies = iter(range(9))
     site.session.subscribe = _counting(site.session.subscribe, copies)  # type: ignore[method-assign]
     assert drop_redundant_filters(["a/+", "a/b", "a/#", "c"]) == {"a/#", "c"}
@@ -252,8 +254,8 @@ class Fleet:
         ]
 
 
-def test_each_message_goes_to_one_device(tmp_path: Path) -> None:
-    """Whichever are there, and about as many to each (STREAM-010)."""
+def test_shared_stream_assigns_each_message_to_one_available_device(tmp_path: Path) -> None:
+    """STREAM-010."""
     fleet = Fleet(tmp_path, "a", "b", "c")
     shared = stream("ask").model_copy(update={"readers": Readers.ONE})
     texts = [str(number) for number in range(300)]
@@ -275,8 +277,8 @@ def test_each_message_goes_to_one_device(tmp_path: Path) -> None:
     assert assign_device(ReceivedMessage("ask", b"x"), ["a"]) == "a"
 
 
-def test_no_message_waits_for_a_device_that_was_removed(tmp_path: Path) -> None:
-    """Its presence went while nothing was shared here, and nobody was told (STREAM-010)."""
+def test_removed_device_is_not_assigned_messages(tmp_path: Path) -> None:
+    """The presence is cleared while no shared stream is open on this device (STREAM-010)."""
     fleet = Fleet(tmp_path, "a", "b")
     shared = stream("ask").model_copy(update={"readers": Readers.ONE})
     fleet.say("b", "t:b")
@@ -286,8 +288,8 @@ def test_no_message_waits_for_a_device_that_was_removed(tmp_path: Path) -> None:
         fleet.broker.route(Publish("proplets/b/presence", b"", retain=True))
 
 
-def test_a_killed_proplet_leaves_no_subscription(site: Site, tmp_path: Path) -> None:
-    """The broker keeps the session: the next process ends what the last one read (STREAM-007)."""
+def test_sweep_removes_subscriptions_left_by_a_killed_proplet(site: Site, tmp_path: Path) -> None:
+    """The broker keeps the session's subscriptions across restarts (STREAM-007)."""
     left = site.streams.open("t", stream("a", "b/+"), None)
     left.__enter__()
     gone: list[str] = []
@@ -299,8 +301,8 @@ def test_a_killed_proplet_leaves_no_subscription(site: Site, tmp_path: Path) -> 
     assert subscriptions.STATS_INTERVAL_S > 1
 
 
-def test_a_stream_without_an_acknowledgement_starts_late_and_blocks_no_other(site: Site) -> None:
-    """It takes no share of the messages before the wait has ended (WIRE-029)."""
+def test_unacknowledged_subscription_delays_only_its_own_stream(site: Site) -> None:
+    """The stream takes no share of the messages until the wait ends (WIRE-029)."""
     shares: list[tuple[str, ...]] = []
     site.streams.sharing = StreamLoadBalancer("a", shares.append)
     waiting, timed_out = threading.Event(), threading.Event()

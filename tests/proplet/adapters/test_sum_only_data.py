@@ -152,8 +152,8 @@ def told(device: Device, script: str, **spec: Any) -> tuple[AttemptOutcome, dict
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_nothing_leaves_but_a_part_of_the_sum(device: Device, way: str) -> None:
-    """Whatever an allowed program does with what it finds (SUM-031)."""
+def test_only_the_masked_input_leaves_the_device(device: Device, way: str) -> None:
+    """SUM-031."""
     outcome, seen = told(device, WAYS[way])
     assert not [place for place, text in seen.items() if SECRET in text]
     seen.pop("outputs")  # by chance four digits are among random ones
@@ -164,8 +164,8 @@ def test_nothing_leaves_but_a_part_of_the_sum(device: Device, way: str) -> None:
     assert {each.topic for each in device.transport.sent} <= {"tasks/sums/s/parts/p1"}
 
 
-def test_why_a_program_failed_is_said_as_far_as_it_may_be(device: Device) -> None:
-    """The reason's name tells that it printed nothing; the rest is seen on the device (SUM-031)."""
+def test_failure_reason_is_reported_without_program_output(device: Device) -> None:
+    """SUM-031."""
     silent = device.run("pass")
     assert silent.reason is FailureReason.OUTPUT_MISSING
     assert silent.message == "the program exited successfully but printed no number"
@@ -174,8 +174,8 @@ def test_why_a_program_failed_is_said_as_far_as_it_may_be(device: Device) -> Non
     assert "only in a secure sum; run the program manually" in failed.message
 
 
-def test_without_the_rule_all_of_it_is_seen(device: Device) -> None:
-    """So the test above looks where things are."""
+def test_secret_is_detected_in_every_channel_without_the_rule(device: Device) -> None:
+    """This is the control for the leak tests."""
     (device.data / RULES_FILE_NAME).unlink()
     device.executor.mounts.rules.__init__(device.data / RULES_FILE_NAME)  # type: ignore[misc]
     _, seen = told(device, "print('{\"step\": ' + found + '}')", outputs=[])
@@ -201,8 +201,10 @@ def test_without_the_rule_all_of_it_is_seen(device: Device) -> None:
         {"outputs": [], "stream": {"topics": ["in"], "to": "out"}},
     ],
 )
-def test_a_task_that_would_tell_more_does_not_begin(device: Device, spec: dict[str, Any]) -> None:
-    """Plain outputs, printed lines, streams, and services, which tell by their health (SUM-030)."""
+def test_task_that_could_leak_outside_a_sum_is_refused_before_start(
+    device: Device, spec: dict[str, Any]
+) -> None:
+    """SUM-030."""
     refused = device.run("print(1)", **spec)
     assert refused.reason is REFUSED
     assert "at least 3 devices; submit the task with --sum-of 3" in refused.message
@@ -210,8 +212,10 @@ def test_a_task_that_would_tell_more_does_not_begin(device: Device, spec: dict[s
     assert device.posted == []
 
 
-def test_the_rule_of_this_moment_counts(device: Device, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the task begins, and when its part is sent (SUM-030)."""
+def test_sum_minimum_is_checked_at_start_and_again_before_sending(
+    device: Device, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SUM-030."""
     device.rule("sum_of = 4")
     assert "at least 4 devices" in device.run("print(1)").message
     device.rule("sum_of = 3")
@@ -227,8 +231,8 @@ def test_the_rule_of_this_moment_counts(device: Device, monkeypatch: pytest.Monk
     assert device.transport.sent == []
 
 
-def test_the_plan_counts_and_not_what_the_task_says(device: Device) -> None:
-    """A server that plans with fewer devices gets nothing (SUM-030)."""
+def test_plan_below_the_owner_minimum_is_refused_despite_a_valid_task(device: Device) -> None:
+    """SUM-030."""
     device.rule("sum_of = 4")
     output = {**NUMBERS, "sum": {"at_least": 4, "id": "s"}}
     refused = device.run("print(1)", outputs=[output])
@@ -237,8 +241,8 @@ def test_the_plan_counts_and_not_what_the_task_says(device: Device) -> None:
     assert "data allow" not in refused.message, "its owner cannot help"
 
 
-def test_of_two_entries_the_stricter_one_counts(device: Device) -> None:
-    """One that an owner forgot opens nothing (SUM-030)."""
+def test_stricter_of_two_entries_applies(device: Device) -> None:
+    """SUM-030."""
     with (device.data / RULES_FILE_NAME).open("a") as file:
         file.write("[[allow]]\nmount = 'attic'\nimages = ['program:x']\ntopics = ['#']\n")
     assert device.run("print(1)", outputs=[]).reason is REFUSED
@@ -249,16 +253,16 @@ FINDS = "print(open(os.environ['{}'] + '/left').read())"
 
 
 @programs.sandboxed
-def test_what_it_keeps_is_not_there_without_the_data(device: Device) -> None:
-    """A later task that reads no mount could say it aloud (SUM-032)."""
+def test_persistent_files_are_hidden_from_a_later_task_without_the_mount(device: Device) -> None:
+    """The later task could otherwise publish the data (SUM-032)."""
     assert device.run(LEAVES.format("HOME")).reason is None
     later = device.run(f"{FINDS.format('HOME')}", mounts=[], outputs=[])
     assert later.reason is FailureReason.EXIT_CODE
     assert SECRET not in repr(later)
 
 
-def test_who_can_leave_something_elsewhere_is_held_to_the_rule(device: Device) -> None:
-    """Whatever the task reads (SUM-032)."""
+def test_program_with_a_writable_folder_is_restricted_even_without_mounts(device: Device) -> None:
+    """SUM-032."""
     shared = device.folder / "shared"
     shared.mkdir()
     shared.chmod(0o777)
@@ -269,14 +273,18 @@ def test_who_can_leave_something_elsewhere_is_held_to_the_rule(device: Device) -
 
 
 @pytest.mark.parametrize("more", [{"network": True}, {"devices": ["/dev/null"]}])
-def test_so_is_who_could_leave_it_with_another_process(device: Device, more: Any) -> None:
-    """One that still runs, say (SUM-032)."""
+def test_program_with_network_or_device_access_is_restricted_without_mounts(
+    device: Device, more: Any
+) -> None:
+    """The program could have passed the data to another process (SUM-032)."""
     assert device.run("pass", mounts=[], outputs=[], allowed=more).reason is REFUSED
 
 
 @pytest.mark.parametrize("limit", [None, 1e12])
-def test_its_owner_says_how_many_numbers_there_are(device: Device, limit: float | None) -> None:
-    """Others see that, and a list would tell how long it is (SUM-031)."""
+def test_output_must_have_the_value_count_set_by_the_owner(
+    device: Device, limit: float | None
+) -> None:
+    """The count is public, so a variable length would leak data (SUM-031)."""
     device.plan(limit=limit)
     device.rule("sum_of = 3\nnumbers = 2")
     output = {**NUMBERS, "sum": {**SUM, "limit": limit}}
@@ -289,16 +297,16 @@ def test_its_owner_says_how_many_numbers_there_are(device: Device, limit: float 
     assert device.run(two, outputs=[output]).reason is None
 
 
-def test_a_large_part_needs_no_right_of_its_own(device: Device) -> None:
-    """Its blob's topics tell nothing: they name a digest of masked numbers (SUM-031)."""
+def test_large_masked_input_needs_no_blob_topic_permission(device: Device) -> None:
+    """The blob topics contain only a digest of masked values (SUM-031)."""
     rules = device.data / RULES_FILE_NAME
     rules.write_text(rules.read_text().replace("#", NUMBERS["topic"]))
     assert device.run("print('1 ' * 100_000)").reason is None
     assert {each.topic.split("/")[0] for each in device.transport.sent} == {"blobs", "tasks"}
 
 
-def test_a_guest_keeps_things_apart(device: Device) -> None:
-    """Its folder belongs to the data that it read (SUM-032)."""
+def test_guest_persistent_storage_is_separate_for_sum_only_data(device: Device) -> None:
+    """SUM-032."""
     keeps = guests.counts_in_keep(6)
     sha256 = device.transport.offer("ops", keeps)
     device.rule("sum_of = 3", images=(f"sha256:{sha256}",))
@@ -310,8 +318,8 @@ def test_a_guest_keeps_things_apart(device: Device) -> None:
     assert [(each.reason, each.stdout_tail) for each in found] == [(None, ""), (None, "x")]
 
 
-def test_a_health_check_reads_nothing_of_it(device: Device) -> None:
-    """Well or not, again and again, would be a line in Morse code (SUM-031)."""
+def test_health_check_cannot_read_sum_only_data(device: Device) -> None:
+    """Repeated health results would be a covert channel (SUM-031)."""
     device.run("print(1)", allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
     said = device.executor._run_health_check(check, programs.order(device.folder), Stopper())
@@ -319,8 +327,8 @@ def test_a_health_check_reads_nothing_of_it(device: Device) -> None:
     assert "only in a secure sum" in said
 
 
-def test_what_it_found_is_deleted_once_its_part_is_there(device: Device) -> None:
-    """And the part is sent again as it was (SUM-033)."""
+def test_plaintext_is_deleted_after_masking_and_resend_is_identical(device: Device) -> None:
+    """SUM-033."""
     assert device.run("print(found); print(found, file=sys.stderr)").reason is None
     [first] = device.transport.sent
     left = [
@@ -337,8 +345,8 @@ def test_what_it_found_is_deleted_once_its_part_is_there(device: Device) -> None
     assert device.transport.sent == [first, first]
 
 
-def test_its_owner_reads_what_left(device: Device) -> None:
-    """Before it leaves, with the sum that hides it; what may not leave is a refusal (SUM-034)."""
+def test_egress_log_records_masked_inputs_outputs_and_refusals(device: Device) -> None:
+    """SUM-034."""
     topic = "tasks/sums/s/parts/p1"
     device.run("print(found)")
     [part] = device.transport.sent

@@ -16,8 +16,7 @@ from roost.proplet.guest.untrusted_dirs import (
 )
 
 
-def test_regular_files_are_added_up(tmp_path: Path) -> None:
-    """Files count by length, in all folders; links do not lead elsewhere."""
+def test_directory_size_sums_files_without_following_symlinks(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"12345")
     (tmp_path / "d").mkdir()
     (tmp_path / "d/b").write_bytes(b"123")
@@ -29,8 +28,8 @@ def test_regular_files_are_added_up(tmp_path: Path) -> None:
     assert measure_directory(tmp_path).excess is None
 
 
-def test_files_without_a_name_count_while_they_are_open(tmp_path: Path) -> None:
-    """A deleted file costs the disk its bytes until whoever holds it lets go (GUEST-031)."""
+def test_deleted_files_count_while_still_open(tmp_path: Path) -> None:
+    """GUEST-031."""
     folder = tmp_path / "out"
     folder.mkdir()
     with (folder / "gone").open("wb") as gone, (tmp_path / "other").open("wb") as other:
@@ -46,8 +45,9 @@ def test_files_without_a_name_count_while_they_are_open(tmp_path: Path) -> None:
     assert measure_directory(folder, 2**22 + 1).size == 5  # it has ended
 
 
-def test_many_files_are_too_many(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Empty files cost the device too."""
+def test_entry_count_over_the_limit_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(untrusted_dirs, "MAX_ENTRIES", 3)
     for name in "abc":
         (tmp_path / name).touch()
@@ -56,8 +56,7 @@ def test_many_files_are_too_many(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert "more than 3 files" in str(measure_directory(tmp_path).excess)
 
 
-def test_depth_is_bounded(tmp_path: Path) -> None:
-    """A chain of folders is followed so far and no further."""
+def test_nesting_over_the_depth_limit_is_reported(tmp_path: Path) -> None:
     place = tmp_path
     for _ in range(MAX_DEPTH):
         place = place / "d"
@@ -67,8 +66,7 @@ def test_depth_is_bounded(tmp_path: Path) -> None:
     assert "nested" in str(measure_directory(tmp_path).excess)
 
 
-def test_paths_beyond_the_system_s_limit(tmp_path: Path) -> None:
-    """Twenty folders with long names cannot even be listed by path, but be removed."""
+def test_tree_beyond_path_max_is_reported_unreadable_but_can_be_removed(tmp_path: Path) -> None:
     root = tmp_path / "root"
     root.mkdir()
     handle = os.open(root, os.O_RDONLY)
@@ -83,13 +81,12 @@ def test_paths_beyond_the_system_s_limit(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_vanished_counts_nothing(tmp_path: Path) -> None:
-    """A guest may remove what is being measured."""
+def test_missing_directory_has_size_zero(tmp_path: Path) -> None:
+    """A guest can delete a folder during the measurement."""
     assert measure_directory(tmp_path / "gone").size == 0
 
 
-def test_a_folder_is_removed_with_all_it_holds(tmp_path: Path) -> None:
-    """Links are removed, not followed; a missing folder, a file and a link are fine."""
+def test_remove_tree_deletes_recursively_without_following_symlinks(tmp_path: Path) -> None:
     (tmp_path / "keep").mkdir()
     (tmp_path / "keep/precious").touch()
     tree = tmp_path / "tree"
@@ -107,7 +104,6 @@ def test_a_folder_is_removed_with_all_it_holds(tmp_path: Path) -> None:
 
 
 def test_only_regular_files_are_opened(tmp_path: Path) -> None:
-    """Neither a link nor a folder nor a pipe is an output."""
     (tmp_path / "file").write_text("x")
     (tmp_path / "link").symlink_to("file")
     (tmp_path / "folder").mkdir()
@@ -120,8 +116,7 @@ def test_only_regular_files_are_opened(tmp_path: Path) -> None:
         assert open_regular_file(tmp_path, name) is None
 
 
-def test_a_tasks_folder_goes_with_its_last_attempt(tmp_path: Path) -> None:
-    """Unless something else lies there."""
+def test_task_folder_is_removed_with_its_last_attempt(tmp_path: Path) -> None:
     tasks = TaskFolders(tmp_path)
     for number in (1, 2, 10):
         tasks.attempt("t:1", number).out.mkdir(parents=True)
@@ -142,10 +137,9 @@ class _Killed(Exception):  # noqa: N818 - what a test does
 
 
 @pytest.mark.parametrize("steps", range(7))
-def test_a_removal_that_was_killed_is_finished_by_the_next_start(
+def test_interrupted_removal_is_finished_at_the_next_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: int
 ) -> None:
-    """Wherever it was: nobody asks for that task's files again."""
     tasks = TaskFolders(tmp_path)
     attempt = tasks.attempt("t:1", 1)
     attempt.out.mkdir(parents=True)

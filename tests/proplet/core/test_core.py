@@ -86,7 +86,7 @@ def of(decision: Decision, *kinds: type) -> list[Any]:
     return [effect for effect in decision.effects if isinstance(effect, kinds)]
 
 
-def test_nothing_is_said_without_a_broker() -> None:
+def test_nothing_is_published_while_disconnected() -> None:
     """Reports and presence would pile up in memory."""
     made = world(connected=False)
     decision = made.do(start("t1"))
@@ -95,7 +95,7 @@ def test_nothing_is_said_without_a_broker() -> None:
 
 
 def test_presence_is_published_on_every_connection() -> None:
-    """Retained, whole, and again after a broker came back without it (TASK-023)."""
+    """A restarted broker may have lost the retained presence (TASK-023)."""
     made = world(connected=False)
     made.do(start("t1"))
     for generation in (1, 2):
@@ -115,11 +115,8 @@ def tasks_in(decision: Decision) -> list[list[str]]:
     return [[task["task_id"] for task in card["running"]] for card in cards]
 
 
-def test_presence_follows_tasks_and_mounts() -> None:
-    """It lists a task until its final report is recorded; unchanged it is not repeated.
-
-    Proves TASK-023.
-    """
+def test_presence_is_republished_only_when_tasks_or_mounts_change() -> None:
+    """A task stays listed until its final report is recorded (TASK-023)."""
     made = world()
     began = made.do(start("t1"))
     assert tasks_in(began) == []
@@ -133,11 +130,8 @@ def test_presence_follows_tasks_and_mounts() -> None:
     assert tasks_in(made.do(TimerFired(3.5, "presence"))) == []
 
 
-def test_a_short_task_changes_no_presence() -> None:
-    """Everyone reads presences; half a second is soon enough for those of longer tasks (TASK-023).
-
-    What changes meanwhile puts it off no further.
-    """
+def test_short_task_does_not_trigger_a_presence_update() -> None:
+    """Updates are delayed by 0.5 s, and later changes do not extend the delay (TASK-023)."""
     made = world()
     made.do(start("short"))
     made.do(GuestEnded(1.1, "short", 1, DONE))
@@ -148,8 +142,8 @@ def test_a_short_task_changes_no_presence() -> None:
     assert tasks_in(made.do(TimerFired(1.75, "presence"))) == [["long", "next"]]
 
 
-def test_presence_names_the_programs_that_the_owner_allows() -> None:
-    """And what runs tasks; nothing new is said twice (TASK-110)."""
+def test_presence_lists_allowed_programs_and_runtimes() -> None:
+    """TASK-110."""
     made = world()
     found = AllowedProgramsReported(1.0, ("digits",), ("wasm", "program"))
     [card] = published(made.do(found), "presence")
@@ -157,8 +151,8 @@ def test_presence_names_the_programs_that_the_owner_allows() -> None:
     assert published(made.do(found), "presence") == []
 
 
-def test_presence_names_the_guarded_mounts() -> None:
-    """As soon as there is one, and after every connect (GUEST-050)."""
+def test_presence_lists_guarded_mounts() -> None:
+    """GUEST-050."""
     made = world()
     [card] = published(made.do(DataMountsReported(1.0, ("attic",), ("attic",))), "presence")
     assert card["guarded"] == ["attic"]
@@ -168,8 +162,8 @@ def test_presence_names_the_guarded_mounts() -> None:
     assert card.get("guarded", []) == []
 
 
-def test_presence_tells_of_what_only_sums_leave() -> None:
-    """So that an order can ask for one at once (SUM-035)."""
+def test_presence_lists_sum_only_mounts_and_their_minimums() -> None:
+    """SUM-035."""
     found = DataMountsReported(
         1.0, ("attic",), ("attic",), (("attic", 5),), {"attic": {"program:x": 5}}
     )
@@ -178,8 +172,8 @@ def test_presence_tells_of_what_only_sums_leave() -> None:
     assert card["sums_of"] == {"attic": 5}
 
 
-def test_a_last_will_that_came_late_is_contradicted() -> None:
-    """Once for each, and not without a connection, which begins with a presence (TASK-028)."""
+def test_late_last_will_triggers_an_online_presence_while_connected() -> None:
+    """TASK-028."""
     made = world()
     made.do(start("t1"))
     for at in (2.0, 3.0):
@@ -189,8 +183,8 @@ def test_a_last_will_that_came_late_is_contradicted() -> None:
     assert published(made.do(MarkedOffline(5.0)), "presence") == []
 
 
-def test_a_start_sweeps_what_is_not_held() -> None:
-    """What is held stays, whatever its phase; a tombstone has no files (TASK-037, TASK-080)."""
+def test_startup_sweep_keeps_held_tasks_but_not_tombstones() -> None:
+    """TASK-037, TASK-080."""
     before = world(slots=1)
     for task_id in ("recorded", "ended"):
         before.do(start(task_id))
@@ -204,8 +198,8 @@ def test_a_start_sweeps_what_is_not_held() -> None:
     assert of(decision, Sweep) == [Sweep((("recorded", 1), ("ended", 1), ("t1", 2), ("t2", 1)))]
 
 
-def test_nothing_begins_at_its_deadline() -> None:
-    """The slot of one whose time is over is no gift to another whose time is, too (TASK-033)."""
+def test_queued_task_does_not_start_at_its_deadline() -> None:
+    """TASK-033."""
     made = world(slots=1)
     for name in ("runs", "waits"):
         made.do(start(name))
@@ -216,8 +210,8 @@ def test_nothing_begins_at_its_deadline() -> None:
     assert "while the task was queued" in report["message"]
 
 
-def test_only_so_many_run_at_once() -> None:
-    """The others wait in the order of their coming (TASK-038)."""
+def test_tasks_beyond_the_slot_count_queue_in_arrival_order() -> None:
+    """TASK-038."""
     made = world(slots=2)
     for name in ("t1", "t2", "t3", "t4"):
         made.do(start(name))
@@ -231,12 +225,8 @@ def test_only_so_many_run_at_once() -> None:
     assert made.phases()["t2"] is Phase.ENDED
 
 
-def test_a_task_that_waits_for_its_image_blocks_no_other() -> None:
-    """After two seconds its slot is free; it runs when it has all that it needs (TASK-039).
-
-    Regression: as many tasks as a proplet has slots, all with images at a registry that took
-    connections and never answered, kept all others waiting until their deadlines.
-    """
+def test_task_waiting_for_its_image_frees_its_slot() -> None:
+    """Regression: an unresponsive registry blocked every slot until the deadlines (TASK-039)."""
     made = world()
     made.do(start("hangs"))
     assert of(made.do(start("works")), Execute) == []
@@ -254,11 +244,8 @@ def test_a_task_that_waits_for_its_image_blocks_no_other() -> None:
     assert of(stopped, StopGuest) == [StopGuest("hangs", 1)]
 
 
-def test_any_number_of_tasks_may_hang() -> None:
-    """Beyond some they try again later, so that others run at once (TASK-039).
-
-    Regression: each took a thread, and beyond 32 it kept its slot for as long as it hung.
-    """
+def test_stalled_downloads_use_bounded_threads_and_do_not_block_other_tasks() -> None:
+    """Regression: each took a thread, and any beyond 32 kept their slots (TASK-039)."""
     made, timers, threads, now = world(), dict[str, float](), set[str](), 1.0
     orders = [start(f"hangs-{number}") for number in range(200)] + [start("works")]
     coming: list[Any] = list(reversed(orders))
@@ -281,8 +268,8 @@ def test_any_number_of_tasks_may_hang() -> None:
     assert now < 20.0
 
 
-def test_what_is_prepared_just_before_it_is_put_off_runs_once() -> None:
-    """It may still have to wait for a run slot, however long (TASK-039)."""
+def test_task_prepared_just_before_deferral_runs_once() -> None:
+    """TASK-039."""
     made = World(PropletCore(CARD, 1, max_preparing=0))
     decisions = [made.do(Started(0.0)), made.do(start("t"))]
     decisions += [made.do(TimerFired(at, "retry/t")) for at in (3.0, 10.0, 20.0)]
@@ -292,8 +279,8 @@ def test_what_is_prepared_just_before_it_is_put_off_runs_once() -> None:
     assert made.phases() == {"t": Phase.ENDED}
 
 
-def test_sending_takes_the_slot() -> None:
-    """Outputs of many tasks are not all read into memory at once."""
+def test_task_holds_its_slot_while_sending_outputs() -> None:
+    """This limits how many outputs are in memory at the same time."""
     made = world()
     made.do(start("t1", spec=SPEC))
     made.do(start("t2"))
@@ -302,11 +289,8 @@ def test_sending_takes_the_slot() -> None:
     assert of(decision, Execute) == []
 
 
-def test_a_connection_says_again_what_is_unanswered() -> None:
-    """Final reports at once, delayed outputs at once; what is under way is left alone.
-
-    Proves TASK-036.
-    """
+def test_reconnect_resends_unacknowledged_reports_and_delayed_outputs() -> None:
+    """TASK-036."""
     made = world(slots=3)
     made.do(start("ended"))
     made.do(GuestEnded(2.0, "ended", 1, DONE))
@@ -322,8 +306,7 @@ def test_a_connection_says_again_what_is_unanswered() -> None:
     assert [effect.task_id for effect in of(decision, SendOutputs)] == ["delayed"]
 
 
-def test_timers_find_their_task() -> None:
-    """Ids may hold colons and dots; the timer's kind comes first."""
+def test_timers_resolve_task_ids_with_colons_and_dots() -> None:
     made = world()
     made.do(start("a:b.c", spec=SPEC))
     made.do(GuestEnded(2.0, "a:b.c", 1, DONE))
@@ -334,15 +317,13 @@ def test_timers_find_their_task() -> None:
     assert of(decision, Discard) == [Discard("a:b.c", 2)]
 
 
-def test_what_changes_nothing_puts_nothing() -> None:
-    """A late event costs no commit."""
+def test_event_for_an_unknown_task_writes_no_state() -> None:
     made = world()
     assert made.do(ResendRequested(1.0, "unknown")).puts == {}
     assert made.do(TimerFired(1.0, "retry/unknown")).puts == {}
 
 
-def test_a_proplet_holds_so_many_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Beyond that a start is answered with a failure, and nothing is kept of it."""
+def test_start_beyond_the_held_task_limit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handle, "MAX_HELD_TASKS", 2)
     made = world()
     made.do(start("t1"))
@@ -356,8 +337,8 @@ def test_a_proplet_holds_so_many_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert published(made.do(start("t2", attempt=2)), "/t2/report")[0]["status"] == "accepted"
 
 
-def test_a_full_proplet_forgets_its_oldest_finished_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A newer one keeps its outputs, even if its deadline is nearer (TASK-240)."""
+def test_full_proplet_evicts_its_oldest_finished_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A newer task keeps its outputs, even if its deadline is nearer (TASK-240)."""
     monkeypatch.setattr(handle, "MAX_HELD_TASKS", 3)
     made = world(slots=3)
     for number in (1, 2, 3):
@@ -380,16 +361,13 @@ def test_presence_lists_the_memory_limits_that_the_owner_set() -> None:
     assert published(decision, "/presence")[0]["program_memory_mb"] == {"a": 500}
 
 
-def test_what_was_set_aside_changes_nothing() -> None:
-    """The log tells of it (WIRE-030)."""
+def test_dead_lettered_event_changes_nothing() -> None:
+    """WIRE-030."""
     assert PropletCore(CARD, slots=1).handle(DeadLettered(1.0, "why"), EntityStates()) == NOTHING
 
 
-def test_what_is_over_costs_no_time() -> None:
-    """Thousands of ended tasks stay until their deadlines, and no event looks at them.
-
-    Regression: each event looked at all, and with four thousand a task took six times as long.
-    """
+def test_events_do_not_scan_finished_tasks() -> None:
+    """Regression: 4,000 finished tasks made each new task six times slower."""
     made = world()
     made.do(start("over"))
     made.do(GuestEnded(2.0, "over", 1, DONE))
@@ -402,7 +380,7 @@ def test_what_is_over_costs_no_time() -> None:
 
 @pytest.mark.parametrize("slow_download", [False, True])
 def test_compiling_is_reported_and_takes_a_run_slot(slow_download: bool) -> None:
-    """It is not taken for a slow download (GUEST-035)."""
+    """Compilation must not be mistaken for a slow download (GUEST-035)."""
     made = world()
     made.do(start("t"))
     if slow_download:

@@ -31,8 +31,8 @@ reports = true
 """
 
 
-def test_a_file_is_read() -> None:
-    """Entry by entry; ``reports`` is false if it is absent (GUEST-041)."""
+def test_rules_file_is_parsed_into_grants() -> None:
+    """GUEST-041."""
     assert read_grants("mounts.toml", FILE.encode()) == (
         DataAccessGrant("attic", frozenset({A}), ("out/+/p1", "blobs/p1/#")),
         DataAccessGrant("attic", frozenset({ANY}), (), reports=True),
@@ -73,8 +73,8 @@ ENTRY = f'[[allow]]\nmount = "a"\nimages = ["sha256:{A}"]\ntopics = ["t"]\n'
         (f"{ENTRY}{ENTRY}x = 1\n\n{ENTRY}y = 1", ["m:9: unknown key 'x'", "m:15: unknown key 'y'"]),
     ],
 )
-def test_a_bad_file_is_refused_with_its_lines(text: str, problems: list[str]) -> None:
-    """Every problem with file and line; nothing is guessed (GUEST-041)."""
+def test_invalid_rules_file_is_rejected_with_line_numbers(text: str, problems: list[str]) -> None:
+    """GUEST-041."""
     with pytest.raises(InvalidRulesError) as caught:
         read_grants("m", text.encode())
     for problem in problems:
@@ -97,8 +97,8 @@ def passes(rules: MountRules, mounts: list[str], image: str, topics: list[str]) 
     return True
 
 
-def test_what_nobody_guards_is_open() -> None:
-    """As it was without the file (GUEST-040)."""
+def test_unguarded_mounts_are_unrestricted() -> None:
+    """GUEST-040."""
     rules = MountRules((allow("attic", A, topics=("out",)),))
     assert passes(MountRules(), ["attic"], B, ["anywhere"])
     assert passes(rules, ["cellar"], B, ["anywhere"])
@@ -106,8 +106,8 @@ def test_what_nobody_guards_is_open() -> None:
     assert not passes(rules, ["cellar", "attic"], B, ["out"])
 
 
-def test_topics_belong_to_the_program_that_has_them() -> None:
-    """What another entry allows another program is no right of this one (GUEST-042)."""
+def test_topic_permissions_apply_per_image() -> None:
+    """GUEST-042."""
     rules = MountRules((allow("attic", A, topics=("a/#",)), allow("attic", B, topics=("b",))))
     assert passes(rules, ["attic"], A, ["a/x"])
     assert not passes(rules, ["attic"], A, ["b"])
@@ -120,8 +120,8 @@ def test_topics_belong_to_the_program_that_has_them() -> None:
     assert passes(MountRules((allow("attic", ANY, topics=("t",)),)), ["attic"], C, ["t"])
 
 
-def test_a_program_of_the_owner_has_its_name() -> None:
-    """As an image of an entry, and in the refusal (PROG-004)."""
+def test_owner_program_is_identified_by_name_in_grants_and_refusals() -> None:
+    """PROG-004."""
     text = ENTRY.replace(f"sha256:{A}", "program:digits").encode()
     rules = MountRules(read_grants("m", text))
     assert passes(rules, ["a"], "program:digits", ["t"])
@@ -144,16 +144,16 @@ def test_a_program_of_the_owner_has_its_name() -> None:
         ("Out", "out", False),
     ],
 )
-def test_filters_mean_what_they_mean_to_the_broker(
+def test_topic_filters_follow_mqtt_matching_rules(
     topic_filter: str, topic: str, passed: bool
 ) -> None:
-    """A prefix is no match, and a wildcard is a whole level (GUEST-042)."""
+    """GUEST-042."""
     rules = MountRules((allow("attic", A, topics=(topic_filter,)),))
     assert passes(rules, ["attic"], A, [topic]) is passed
 
 
-def test_two_mounts_leave_what_both_allow() -> None:
-    """The intersection, of programs and of topics (GUEST-044)."""
+def test_two_mounts_allow_the_intersection_of_images_and_topics() -> None:
+    """GUEST-044."""
     rules = MountRules(
         (allow("attic", A, B, topics=("x", "y")), allow("cellar", A, C, topics=("y", "z")))
     )
@@ -183,7 +183,7 @@ ENTRIES = st.builds(
 def test_every_topic_at_every_mount_needs_an_entry(
     grants: tuple[DataAccessGrant, ...], mounts: list[str], image: str, topics: list[str]
 ) -> None:
-    """The rules said once more, the slow way (GUEST-042, GUEST-044)."""
+    """Compare the rules with a brute-force reference implementation (GUEST-042, GUEST-044)."""
     allowed = all(
         any(
             each.mount == mount
@@ -199,10 +199,10 @@ def test_every_topic_at_every_mount_needs_an_entry(
 
 
 @given(st.lists(st.lists(ENTRIES).map(tuple), min_size=1), st.sampled_from([A, B]))
-def test_nothing_opens_by_being_named_no_more(
+def test_mount_stays_guarded_after_its_entries_are_removed(
     files: list[tuple[DataAccessGrant, ...]], image: str
 ) -> None:
-    """Whatever the file said in between, a mount once guarded wants an entry (GUEST-049)."""
+    """GUEST-049."""
     rules = MountRules()
     for grants in files:
         rules = rules.reloaded(grants)
@@ -218,8 +218,8 @@ SUMMED = TaskSpec(
 )
 
 
-def test_a_sum_is_as_large_as_the_strictest_mount_wants() -> None:
-    """Of those that the task reads, and of the entries for its program alone (SUM-030)."""
+def test_strictest_mount_sets_the_minimum_sum_size() -> None:
+    """SUM-030."""
     few, many = (
         DataAccessGrant(name, frozenset({A}), ("#",), sum_of=n) for name, n in (("a", 3), ("b", 6))
     )
@@ -235,8 +235,8 @@ def test_a_sum_is_as_large_as_the_strictest_mount_wants() -> None:
     assert rules.restricted_mounts_for(B) == frozenset()
 
 
-def test_a_mount_asks_for_sums_if_all_its_programs_do() -> None:
-    """And for one that is large enough for each of them (SUM-035)."""
+def test_mount_is_sum_only_if_all_its_programs_require_sums() -> None:
+    """The largest minimum applies (SUM-035)."""
     three, five = (DataAccessGrant("a", frozenset({A}), ("#",), sum_of=n) for n in (3, 5))
     assert MountRules((three, five, allow("b", A))).sums_of == {"a": 5}
     assert MountRules((three, allow("a", B))).sums_of == {}
@@ -246,16 +246,16 @@ def test_a_mount_asks_for_sums_if_all_its_programs_do() -> None:
     )
 
 
-def test_a_file_that_cannot_be_read_shuts_all() -> None:
-    """Nobody knows what it would guard; tasks without mounts go on (GUEST-049)."""
+def test_broken_rules_file_refuses_only_tasks_with_mounts() -> None:
+    """GUEST-049."""
     rules = MountRules(broken="mounts.toml:3: not TOML")
     assert passes(rules, [], A, ["x"])
     with pytest.raises(DataRefusedError, match=r"fixes the rules file: mounts\.toml:3"):
         rules.guard(["attic"]).check([])
 
 
-def test_a_refusal_names_what_is_refused() -> None:
-    """Mount and program or topic, number and cure; of a blob not the digest (GUEST-043)."""
+def test_refusal_names_mount_image_or_topic_but_no_blob_digest() -> None:
+    """GUEST-043."""
     guard = MountRules((allow("attic", A, topics=("out",)),)).guard(["attic"])
     with pytest.raises(DataRefusedError, match=f"mount 'attic' may not be read by .*{B}") as first:
         guard.admit(B)
@@ -283,8 +283,8 @@ TOLD = AttemptOutcome(
 )
 
 
-def test_a_guarded_task_says_only_whether_and_when() -> None:
-    """Its failure's name and its time; nothing that it could choose more freely (GUEST-048)."""
+def test_redacted_outcome_keeps_only_failure_reason_and_duration() -> None:
+    """GUEST-048."""
     guard = MountRules((allow("attic", A),)).guard(["attic"]).admit(A)
     assert guard.withholds_details
     said = guard.redact(TOLD)
@@ -300,16 +300,18 @@ def test_a_guarded_task_says_only_whether_and_when() -> None:
 @pytest.mark.parametrize(
     ("attic", "cellar", "quiet"), [(True, True, False), (True, False, True), (False, False, True)]
 )
-def test_reports_go_out_where_each_mount_allows_it(attic: bool, cellar: bool, quiet: bool) -> None:
-    """One mount that keeps silent is enough (GUEST-048)."""
+def test_details_are_withheld_unless_every_mount_allows_reports(
+    attic: bool, cellar: bool, quiet: bool
+) -> None:
+    """GUEST-048."""
     rules = MountRules((allow("attic", A, reports=attic), allow("cellar", A, reports=cellar)))
     guard = rules.guard(["attic", "cellar"]).admit(A)
     assert guard.withholds_details is quiet
     assert (guard.redact(TOLD) == TOLD) is not quiet
 
 
-def test_reports_belong_to_the_program_that_has_them() -> None:
-    """Another program's entry lets nothing out (GUEST-048)."""
+def test_report_permission_applies_per_image() -> None:
+    """GUEST-048."""
     rules = MountRules((allow("attic", A), allow("attic", B, reports=True)))
     assert rules.guard(["attic"]).admit(A).withholds_details
     assert not rules.guard(["attic"]).admit(B).withholds_details

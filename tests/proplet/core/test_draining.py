@@ -44,8 +44,8 @@ def ran(decision: Decision) -> list[str]:
     return [effect.task_id for effect in decision.effects if isinstance(effect, Execute)]
 
 
-def test_the_presence_says_so_until_another_order() -> None:
-    """Once; the same order again is no news (TASK-090, TASK-092)."""
+def test_presence_reports_draining_until_the_drain_is_cancelled() -> None:
+    """TASK-090, TASK-092."""
     here = world()
     told = here.do(DRAIN)
     assert card(told)["draining"] is True
@@ -56,8 +56,8 @@ def test_the_presence_says_so_until_another_order() -> None:
     assert noted(told) == [("drain.ended", None)]
 
 
-def test_what_was_accepted_is_finished() -> None:
-    """Also what waits for a slot; then the presence lists nothing any more (TASK-091, TASK-092)."""
+def test_running_and_queued_tasks_finish_before_the_drain_completes() -> None:
+    """TASK-091, TASK-092."""
     here = world(slots=1)
     here.do(start("runs"))
     here.do(start("waits"))
@@ -72,8 +72,8 @@ def test_what_was_accepted_is_finished() -> None:
     assert ("proplet.drained", None) in noted(told)
 
 
-def test_services_hold_up_no_drain() -> None:
-    """They never end, and come up again with their device (TASK-092)."""
+def test_services_do_not_delay_a_drain() -> None:
+    """Services never finish, and they restart with the device (TASK-092)."""
     here = world()
     here.do(start("display", spec=PLAIN.model_copy(update={"restart": Restart.ALWAYS})))
     here.do(start("backup"))
@@ -85,8 +85,8 @@ def test_services_hold_up_no_drain() -> None:
     assert ("proplet.drained", None) in noted(ended)
 
 
-def test_the_presence_tells_who_shares_messages() -> None:
-    """So that the others leave it its part (STREAM-010)."""
+def test_presence_marks_tasks_that_share_a_stream() -> None:
+    """STREAM-010."""
     here = world()
     here.do(start("ask:p1"))
     here.do(SharedStreamsChanged(2.0, ("ask:p1",)))
@@ -94,8 +94,8 @@ def test_the_presence_tells_who_shares_messages() -> None:
     assert card(told)["running"] == [{"task_id": "ask:p1", "attempt": 1, "shares": True}]
 
 
-def test_nothing_new_is_taken() -> None:
-    """Neither a task nor a further attempt; it is counted (TASK-091)."""
+def test_draining_proplet_ignores_new_tasks_and_attempts() -> None:
+    """TASK-091."""
     here = world(slots=2)
     here.do(start("old"))
     here.do(DRAIN)
@@ -110,8 +110,8 @@ def test_nothing_new_is_taken() -> None:
     assert ran(here.do(start("new"))) == ["new"]
 
 
-def test_it_outlives_the_process() -> None:
-    """What was ordered is stored, and said after the next connect (TASK-090)."""
+def test_drain_state_survives_restart() -> None:
+    """TASK-090."""
     here = world(connected=False)
     here.do(DRAIN)
     again = World(here.core, {k: v for k, v in here.kinds.items() if k not in here.core.volatile})
@@ -119,8 +119,8 @@ def test_it_outlives_the_process() -> None:
     assert card(again.do(Connected(9.0, 1)))["draining"] is True
 
 
-def test_a_connection_begins_with_the_presence() -> None:
-    """Before reports, which are a life sign and tell nothing of the drain (TASK-093)."""
+def test_reconnect_publishes_presence_before_reports() -> None:
+    """A report counts as a heartbeat but does not carry the drain state (TASK-093)."""
     here = world()
     here.do(start("old"))
     here.do(DRAIN)
@@ -131,8 +131,8 @@ def test_a_connection_begins_with_the_presence() -> None:
     assert topics == ["proplets/p1/presence", "proplets/p1/tasks/old/report"]
 
 
-def test_the_order_on_the_wire() -> None:
-    """It is read from its own topic, and refused where the broker kept it (TASK-090, WIRE-007)."""
+def test_drain_request_is_decoded_unless_malformed_or_retained() -> None:
+    """TASK-090, WIRE-007."""
     assert "proplets/p1/drain" in subscriptions("p1")
     order = ReceivedMessage("proplets/p1/drain", b'{"drain": false}')
     assert decode(order, 3.0) == DrainRequested(3.0, drain=False)

@@ -107,7 +107,6 @@ def process(folder: Path, broker: MemoryBroker, device: Device) -> Iterator[None
 
 @pytest.mark.parametrize("kind", OUTCOMES)
 def test_a_task_survives_a_kill_at_every_step(tmp_path: Path, kind: str) -> None:
-    """While it runs, while its outputs are sent, before its report is recorded, afterwards."""
     broker, outcome = MemoryBroker(), OUTCOMES[kind]
     manager = Manager(broker)
     abandoned = []
@@ -152,7 +151,7 @@ def test_a_task_survives_a_kill_at_every_step(tmp_path: Path, kind: str) -> None
 
 
 def test_a_tombstone_survives_a_kill(tmp_path: Path) -> None:
-    """The start that a stop overtook is not run after a restart either."""
+    """A start that arrives after its stop must not run, even after a restart."""
     broker = MemoryBroker()
     manager = Manager(broker)
     with process(tmp_path, broker, Device()):

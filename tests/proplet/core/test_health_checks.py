@@ -26,8 +26,7 @@ CHECKED = SERVICE.model_copy(update={"health": LINES})
 
 
 @given(st.lists(st.booleans(), max_size=12))
-def test_so_many_failures_in_a_row_end_it(well: list[bool]) -> None:
-    """One that is well in between counts from the start, and no failure counts in the beginning."""
+def test_check_fails_after_consecutive_failures_past_the_start_period(well: list[bool]) -> None:
     checked, row = HealthState.begin(LINES, 0.0), 0
     for good in well:
         at = checked.due
@@ -38,8 +37,8 @@ def test_so_many_failures_in_a_row_end_it(well: list[bool]) -> None:
         assert (checked.health is Health.UNHEALTHY) == (checked.problem is not None) == (row > 0)
 
 
-def test_a_service_that_prints_nothing_is_ended() -> None:
-    """After so many intervals (TASK-190)."""
+def test_service_without_output_is_stopped_as_unhealthy() -> None:
+    """TASK-190."""
     ticks, told, over = itertools.count(step=60), [], threading.Event()
     check = LINES.model_copy(update={"start_period_s": 0.0})
     with ServiceHealthMonitor(
@@ -51,8 +50,8 @@ def test_a_service_that_prints_nothing_is_ended() -> None:
     assert watch.failure.startswith("no line for ")
 
 
-def test_a_line_is_a_sign_of_health() -> None:
-    """It is told at once, for whoever waits for it; half a line is none (TASK-190)."""
+def test_complete_output_line_immediately_marks_the_service_healthy() -> None:
+    """TASK-190."""
     now, told, heard = [0.0], [], threading.Event()
 
     def tell(health: Health, problem: str | None) -> None:
@@ -68,8 +67,8 @@ def test_a_line_is_a_sign_of_health() -> None:
     assert told == [(Health.HEALTHY, None)]
 
 
-def test_the_manager_hears_of_it_also_after_a_pause() -> None:
-    """What was found without a broker is said when it is back (TASK-191)."""
+def test_health_changes_are_reported_live_and_after_reconnect() -> None:
+    """TASK-191."""
     board = Board()
     board.handle(Connected(board.at, 1))
     board.start("s", CHECKED)
@@ -101,10 +100,10 @@ def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
     ("program", "why"),
     [("program:check", "exit code 1: the door is shut"), ("program:none", "'none' is not allowed")],
 )
-def test_another_program_may_check_it(
+def test_failing_check_program_stops_the_service_as_unhealthy(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, program: str, why: str
 ) -> None:
-    """The service is ended when that has failed, and starts again as after any end (TASK-190)."""
+    """TASK-190."""
     interval_s, enter = (
         60.0,
         ServiceHealthMonitor.__enter__,

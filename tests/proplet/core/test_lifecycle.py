@@ -19,8 +19,8 @@ ENDS = {
 }
 
 
-def test_its_turn_begins_the_run() -> None:
-    """The run knows when its time is over, and how long it may keep others waiting (TASK-039)."""
+def test_scheduled_task_executes_with_its_deadline_and_a_retry_timer() -> None:
+    """TASK-039."""
     made = BOARD.step(BOARD.held(Phase.QUEUED), TaskScheduled, 5.0)
     look = SetTimer(f"retry/{TASK}", AT + 5)
     assert made == TransitionResult(
@@ -29,8 +29,8 @@ def test_its_turn_begins_the_run() -> None:
 
 
 @pytest.mark.parametrize("end", ENDS)
-def test_what_ends_a_run_kills_its_guest(end: str) -> None:
-    """Before its files go, and where one runs (TASK-031, TASK-032, TASK-033)."""
+def test_terminating_event_stops_an_active_guest_before_other_effects(end: str) -> None:
+    """TASK-031, TASK-032, TASK-033."""
     works = (Phase.PREPARING, Phase.RUNNING)
     for phase in BOARD.phases:
         effects = BOARD.step(BOARD.held(phase), *ENDS[end]).effects
@@ -39,7 +39,6 @@ def test_what_ends_a_run_kills_its_guest(end: str) -> None:
         assert killed == list(effects[: len(killed)])
 
 
-def test_a_start_without_time_kills_nothing() -> None:
-    """The attempt that runs goes on."""
+def test_expired_start_request_does_not_stop_the_running_attempt() -> None:
     made = BOARD.step(BOARD.held(Phase.RUNNING), StartRequested, 3, 0.0, SPEC)
     assert not any(isinstance(each, StopGuest) for each in made.effects)

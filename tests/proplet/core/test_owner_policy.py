@@ -52,7 +52,7 @@ def test_the_environment_has_the_settings_of_the_admitted_entries_only() -> None
     assert rules().guard(["m"]).environment(requested, "p") == {"ROOST_COST": "ask", "X": "y"}
 
 
-def test_a_run_must_have_had_the_current_terms() -> None:
+def test_run_is_refused_if_terms_were_added_after_its_start() -> None:
     """GUEST-052."""
     before = rules(entry("sum_of = 3")).guard(["m"])
     after = rules(entry(f"sum_of = 3\npartners = ['{PARTNER}']")).guard(["m"])

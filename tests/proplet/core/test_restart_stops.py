@@ -21,7 +21,7 @@ def stops(decision: Decision) -> list[tuple[str, int]]:
 
 
 def test_a_stopped_guest_does_not_run_again_after_a_restart() -> None:
-    """Its run may be in the journal still although its stop is done (TASK-032)."""
+    """The journal may still hold the run after the stop has completed (TASK-032)."""
     one = world()
     made = one.do(start("t"))
     assert any(isinstance(effect, Execute) for effect in made.effects)
@@ -29,16 +29,16 @@ def test_a_stopped_guest_does_not_run_again_after_a_restart() -> None:
     assert stops(restarted(one)) == [("t", 1)]
 
 
-def test_a_replaced_attempt_does_not_hold_its_successor_up_after_a_restart() -> None:
-    """Both runs share a lane: the old one must not come first (TASK-032)."""
+def test_replaced_attempt_is_stopped_again_after_a_restart() -> None:
+    """Both attempts share a lane, so the old one would block the new one (TASK-032)."""
     one = world()
     one.do(start("t"))
     assert stops(one.do(start("t", attempt=2))) == [("t", 1)]
     assert stops(restarted(one)) == [("t", 1)]
 
 
-def test_what_runs_is_not_stopped_by_a_restart() -> None:
-    """An interrupted run goes on (TASK-030)."""
+def test_restart_does_not_stop_a_running_task() -> None:
+    """TASK-030."""
     one = world()
     one.do(start("t"))
     assert stops(restarted(one)) == []

@@ -83,8 +83,8 @@ def board() -> Board:
     return made
 
 
-def test_it_starts_again_after_growing_pauses(board: Board) -> None:
-    """Without any network; after a long run the pauses begin anew (TASK-170)."""
+def test_service_restarts_with_exponential_backoff_reset_by_a_long_run(board: Board) -> None:
+    """TASK-170."""
     pauses = [board.end("s") for _ in range(11)]
     assert pauses[:4] == [1.0, 2.0, 4.0, 8.0]
     assert pauses[-1] == MAX_BACKOFF_S
@@ -93,8 +93,8 @@ def test_it_starts_again_after_growing_pauses(board: Board) -> None:
     assert board.end("s", AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "away")) == 2.0
 
 
-def test_the_manager_hears_why(board: Board) -> None:
-    """The task is running all the time, and its message tells of the last end (TASK-170)."""
+def test_restarted_service_reports_running_with_its_last_exit_reason(board: Board) -> None:
+    """TASK-170."""
     board.handle(Connected(board.at, 1))
     board.end("s")
     board.end("s", AttemptOutcome(None))
@@ -105,13 +105,13 @@ def test_the_manager_hears_why(board: Board) -> None:
     assert second.endswith("2 s after its last exit: it ended with exit code 0")
 
 
-def test_it_has_no_deadline(board: Board) -> None:
-    """A board that is away for a year keeps it (TASK-171)."""
+def test_service_has_no_deadline(board: Board) -> None:
+    """TASK-171."""
     assert board.timers["deadline/s"] > board.at + 50 * YEAR_S
 
 
 def test_a_service_takes_no_slot(board: Board) -> None:
-    """Other tasks run beside it, one after the other (TASK-172)."""
+    """TASK-172."""
     for name in ("job-1", "job-2"):
         board.start(name, JOB)
     board.start("t", SERVICE)
@@ -119,8 +119,8 @@ def test_a_service_takes_no_slot(board: Board) -> None:
 
 
 @pytest.mark.parametrize("resting", [False, True])
-def test_cancelling_ends_it(board: Board, *, resting: bool) -> None:
-    """Also between two runs (TASK-170)."""
+def test_cancel_stops_a_service_while_running_or_in_backoff(board: Board, *, resting: bool) -> None:
+    """TASK-170."""
     if resting:
         board.handle(GuestEnded(board.at, "s", 1, CRASH))
     board.handle(StopRequested(board.at, "s", 1, StopReason.CANCELLED))
@@ -133,10 +133,10 @@ def test_cancelling_ends_it(board: Board, *, resting: bool) -> None:
     assert board.timers["deadline/s"] == board.at + TOMBSTONE_S, "it is not remembered for ever"
 
 
-def test_services_leave_threads_to_others(board: Board) -> None:
-    """A device keeps so many up, and no more; a new version is none more (TASK-172).
+def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(board: Board) -> None:
+    """Regression: about 40 services took all threads, blocking runs and cancellations.
 
-    Regression: some forty took all threads of a board, on which then nothing ran or was cancelled.
+    TASK-172.
     """
     for number in range(1, MAX_SERVICES):
         board.handle(StartRequested(board.at, f"s{number}", 1, 60.0, SERVICE))

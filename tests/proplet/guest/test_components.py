@@ -79,7 +79,7 @@ def test_a_path_cannot_leave_its_mount(
         ("unreachable", FailureReason.TRAP, None, "it trapped: wasm `unreachable` instruction"),
     ],
 )
-def test_each_way_to_end_is_reported(
+def test_exit_and_trap_are_reported_with_reason_code_and_message(
     run: RunGuest, body: str, reason: FailureReason | None, code: int | None, message: str
 ) -> None:
     """GUEST-008."""
@@ -133,7 +133,7 @@ def test_memory_on_the_host_is_bounded(run: RunGuest, body: str) -> None:
 
 
 def test_a_component_cannot_connect(run: RunGuest) -> None:
-    """It gets `access-denied`, and this test's listener sees no connection (GUEST-007)."""
+    """The component gets `access-denied` (GUEST-007)."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert run(components.connects(listener.getsockname()[1])).exit_code == 1
         assert select.select([listener], [], [], 0)[0] == []
@@ -168,7 +168,7 @@ def test_a_python_exception_replaces_the_trap_in_the_message(run: RunGuest) -> N
 def test_a_module_missing_from_a_python_build_names_the_import(
     run: RunGuest, exception: str, module: str
 ) -> None:
-    """The standard library imports these on first use, which is after the build (GUEST-008)."""
+    """The standard library imports these modules lazily, after the build (GUEST-008)."""
     stderr = f'Traceback (most recent call last):\n  File "/0/app.py", line 5, in run\n{exception}'
     outcome = run(guests.say(stderr, fd=2, then="unreachable"))
     assert outcome.message == (
@@ -196,7 +196,7 @@ def test_any_patch_version_of_wasi_0_2_runs(run: RunGuest) -> None:
     ],
     ids=["library", "wasi-0.3", "http", "custom-import", "truncated"],
 )
-def test_other_components_are_rejected_before_compilation(
+def test_unsupported_components_are_rejected_before_compilation(
     run: RunGuest, monkeypatch: pytest.MonkeyPatch, image: bytes, message: str
 ) -> None:
     """GUEST-005."""
@@ -206,7 +206,7 @@ def test_other_components_are_rejected_before_compilation(
     assert message in outcome.message
 
 
-def test_an_unknown_wasi_function_is_named(run: RunGuest) -> None:
+def test_unknown_wasi_import_is_rejected_by_name(run: RunGuest) -> None:
     """GUEST-005."""
     imports = '(import "wasi:cli/future@0.2.0" (instance (export "soon" (func))))'
     outcome = run(components.build("", imports=imports))
@@ -222,7 +222,7 @@ def test_a_component_is_compiled_once(tmp_path: Path, modules: ModuleCache) -> N
     assert (len(paths), len(misses)) == (1, 1)
 
 
-def test_a_killed_compiler_is_not_the_image_s_fault() -> None:
+def test_killed_compiler_is_reported_as_an_internal_error() -> None:
     """The kernel kills compilations first when a device runs out of memory (GUEST-035)."""
     with pytest.raises(PropletError, match="ran out of memory") as raised:
         module_cache._check_compile_result(WorkerResult(status=-9))

@@ -45,8 +45,8 @@ def sleepers(tmp_path: Path, modules: ModuleCache) -> Guests:
     return Guests(tmp_path, modules)
 
 
-def test_an_end_is_told_while_others_run(sleepers: Guests) -> None:
-    """A worker is a fork: it must hold no pipe of those that were there before it (GUEST-030)."""
+def test_worker_exit_is_detected_while_other_workers_run(sleepers: Guests) -> None:
+    """A forked worker must not hold the pipes of earlier workers (GUEST-030)."""
     stopper, ended = sleepers.begin("older")
     younger, last = sleepers.begin("younger")
     stopper.stop()
@@ -56,8 +56,8 @@ def test_an_end_is_told_while_others_run(sleepers: Guests) -> None:
     assert last.result(30).stopped
 
 
-def test_after_its_end_it_begins_anew(sleepers: Guests) -> None:
-    """It ends by itself when it is not needed; a kill takes its workers along (GUEST-030)."""
+def test_killed_fork_server_fails_its_workers_and_restarts_on_demand(sleepers: Guests) -> None:
+    """GUEST-030."""
     _, ended = sleepers.begin("victim")
     os.kill(sleepers.starter, signal.SIGKILL)
     outcome = ended.result(30)
@@ -68,10 +68,9 @@ def test_after_its_end_it_begins_anew(sleepers: Guests) -> None:
     assert ended.result(30).stopped
 
 
-def test_a_device_that_can_start_no_process_says_so(
+def test_failure_to_start_a_worker_raises_os_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By the error that the system gave."""
     starter = ForkServerClient()
     monkeypatch.setattr(starter, "_request_worker", lambda _files: b"-11")
     with pytest.raises(BlockingIOError):
@@ -83,10 +82,9 @@ def test_a_device_that_can_start_no_process_says_so(
 
 
 @pytest.mark.parametrize("may_write", [True, False])
-def test_python_files_are_compiled_once(
+def test_bytecode_cache_is_redirected_only_for_a_read_only_installation(
     may_write: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Into the installation, or where that is read-only into the proplet's folder."""
     monkeypatch.setattr(os, "access", lambda *_: may_write)
     monkeypatch.setattr(Path, "exists", lambda _: True)
     assert bytecode_flags(tmp_path) == ([] if may_write else ["-X", f"pycache_prefix={tmp_path}"])

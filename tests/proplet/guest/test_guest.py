@@ -20,8 +20,8 @@ from tests.proplet.conftest import RunGuest
 from tests.support.child_processes import children, workers
 
 
-def test_a_guest_that_prints_succeeds(run: RunGuest, tmp_path: Path) -> None:
-    """What it prints is kept, and its usage is told (GUEST-020)."""
+def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path: Path) -> None:
+    """GUEST-020."""
     outcome = run(guests.say("hello\n"))
     assert outcome.reason is None
     assert outcome.exit_code == 0
@@ -34,12 +34,12 @@ def test_a_guest_that_prints_succeeds(run: RunGuest, tmp_path: Path) -> None:
 
 
 def test_exit_zero_is_success(run: RunGuest) -> None:
-    """An explicit exit(0), which the engine reports as an error, is one."""
+    """The engine reports an explicit exit(0) as an error."""
     assert run(guests.build(guests.leave(0))).reason is None
 
 
-def test_a_nonzero_exit_is_told_with_stderr(run: RunGuest) -> None:
-    """The exit code and the tail of standard error arrive (TASK-040, GUEST-020)."""
+def test_nonzero_exit_is_reported_with_code_and_stderr(run: RunGuest) -> None:
+    """TASK-040, GUEST-020."""
     outcome = run(guests.say("no such file\n", fd=2, then=guests.leave(3)))
     assert outcome.reason is FailureReason.EXIT_CODE
     assert outcome.exit_code == 3
@@ -48,8 +48,8 @@ def test_a_nonzero_exit_is_told_with_stderr(run: RunGuest) -> None:
 
 
 @pytest.mark.parametrize("code", [125, 126, 255, -1])
-def test_every_exit_code_is_one(run: RunGuest, code: int) -> None:
-    """Also those that the engine does not tell: ``exit(-1)`` is no trap (GUEST-020)."""
+def test_out_of_range_exit_code_is_not_reported_as_a_trap(run: RunGuest, code: int) -> None:
+    """The engine does not expose exit codes above 125 (GUEST-020)."""
     outcome = run(guests.say("gave up", fd=2, then=guests.leave(code)))
     assert outcome.reason is FailureReason.EXIT_CODE
     assert outcome.exit_code == (code if code == 125 else None)
@@ -59,15 +59,15 @@ def test_every_exit_code_is_one(run: RunGuest, code: int) -> None:
 
 
 def test_only_the_tail_of_stderr_is_kept(run: RunGuest) -> None:
-    """However much there was, the last 4 KB remain (GUEST-024)."""
+    """GUEST-024."""
     text = "x" * 5000 + "the cause"
     outcome = run(guests.say(text, fd=2, then=guests.leave(1)))
     assert len(outcome.stderr_tail) == 4000
     assert outcome.stderr_tail.endswith("the cause")
 
 
-def test_a_trap_is_named(run: RunGuest) -> None:
-    """The kind of trap is in the message (TASK-040)."""
+def test_trap_kind_is_in_the_message(run: RunGuest) -> None:
+    """TASK-040."""
     outcome = run(guests.TRAPS)
     assert outcome.reason is FailureReason.TRAP
     assert "unreachable" in outcome.message
@@ -100,15 +100,15 @@ def test_an_endless_recursion_traps(run: RunGuest) -> None:
         ),
     ],
 )
-def test_an_image_that_is_none_is_refused(run: RunGuest, image: bytes, said: str) -> None:
-    """What cannot run is refused with the reason, before anything of it runs (GUEST-001)."""
+def test_invalid_image_is_refused_with_the_reason(run: RunGuest, image: bytes, said: str) -> None:
+    """GUEST-001."""
     outcome = run(image)
     assert outcome.reason is FailureReason.IMAGE_REFUSED
     assert said in outcome.message
 
 
-def test_the_next_guest_runs_after_every_failure(run: RunGuest, tmp_path: Path) -> None:
-    """``/out`` is fresh for each run (GUEST-030)."""
+def test_guest_after_a_failure_gets_an_empty_output_folder(run: RunGuest, tmp_path: Path) -> None:
+    """GUEST-030."""
     assert run(guests.writes("update", "old", then="unreachable")).reason is FailureReason.TRAP
     assert (tmp_path / "out/update").read_text() == "old"
     outcome = run(guests.writes("other", "new"))
@@ -118,7 +118,7 @@ def test_the_next_guest_runs_after_every_failure(run: RunGuest, tmp_path: Path) 
 
 
 def test_inputs_and_mounts_are_readable(run: RunGuest, tmp_path: Path) -> None:
-    """``/in`` and ``/data/<name>`` show what the run names (GUEST-010)."""
+    """GUEST-010."""
     (tmp_path / "in").mkdir()
     (tmp_path / "in/x").write_text("input")
     (tmp_path / "attic").mkdir()
@@ -132,7 +132,7 @@ def test_inputs_and_mounts_are_readable(run: RunGuest, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("fd", [4, 5], ids=["in", "mount"])
 def test_inputs_and_mounts_are_read_only(run: RunGuest, tmp_path: Path, fd: int) -> None:
-    """Nothing can be created there (GUEST-010)."""
+    """GUEST-010."""
     (tmp_path / "in").mkdir()
     (tmp_path / "attic").mkdir()
     where = {"inputs": tmp_path / "in", "mounts": {"attic": tmp_path / "attic"}}
@@ -141,16 +141,18 @@ def test_inputs_and_mounts_are_read_only(run: RunGuest, tmp_path: Path, fd: int)
 
 
 @pytest.mark.parametrize("name", ["../secret", "../../etc/passwd", "/etc/passwd"])
-def test_nothing_else_is_reachable(run: RunGuest, tmp_path: Path, name: str) -> None:
-    """Paths out of a folder are refused (GUEST-010)."""
+def test_paths_outside_the_input_folder_are_refused(
+    run: RunGuest, tmp_path: Path, name: str
+) -> None:
+    """GUEST-010."""
     (tmp_path / "in").mkdir()
     (tmp_path / "secret").write_text("secret")
     outcome = run(guests.copies(4, name), inputs=tmp_path / "in")
     assert outcome.exit_code == 41
 
 
-def test_args_and_env_are_as_given(run: RunGuest, tmp_path: Path) -> None:
-    """The guest gets these and nothing of the proplet's own environment (GUEST-010)."""
+def test_guest_receives_exactly_the_given_args_and_env(run: RunGuest, tmp_path: Path) -> None:
+    """GUEST-010."""
     wasm = wat2wasm("""(module
       (import "wasi_snapshot_preview1" "args_get" (func $args (param i32 i32) (result i32)))
       (import "wasi_snapshot_preview1" "args_sizes_get" (func $args_n (param i32 i32) (result i32)))
@@ -174,18 +176,15 @@ def test_args_and_env_are_as_given(run: RunGuest, tmp_path: Path) -> None:
     assert (tmp_path / "stdout").read_bytes().decode() == "app\0a b\0ü\0KEY=värde\0EMPTY=\0"
 
 
-def test_a_nul_character_is_told(run: RunGuest) -> None:
-    """It would silently cut an argument short."""
+def test_nul_character_in_an_argument_is_rejected(run: RunGuest) -> None:
+    """A NUL would silently truncate the argument."""
     outcome = run(guests.NOTHING, args=("a\0b",))
     assert outcome.reason is FailureReason.INTERNAL
     assert "NUL" in outcome.message
 
 
 def test_progress_arrives_while_the_guest_runs(run: RunGuest) -> None:
-    """A JSON line is heard of before the guest ends: here it would sleep for an hour.
-
-    Proves GUEST-023, GUEST-025.
-    """
+    """GUEST-023, GUEST-025."""
     stopper = Stopper()
     heard: list[dict[str, Any]] = []
 
@@ -207,29 +206,26 @@ def test_progress_arrives_while_the_guest_runs(run: RunGuest) -> None:
 @pytest.mark.parametrize(
     "line", ["[1]", "{", '{"a": NaN}', '{"a": 1e999}', '{"a": ' * 3000, "{}x", "x" * 20_000]
 )
-def test_other_lines_are_no_progress(run: RunGuest, line: str) -> None:
-    """What is no JSON object of finite numbers is left alone (GUEST-023)."""
+def test_lines_that_are_not_valid_json_objects_are_not_progress(run: RunGuest, line: str) -> None:
+    """GUEST-023."""
     heard: list[dict[str, Any]] = []
     assert run(guests.say(line + "\n"), on_progress=heard.append).reason is None
     assert heard == []
 
 
-def test_output_can_be_followed(run: RunGuest) -> None:
-    """Chunks of both streams are passed on as they come."""
+def test_output_chunks_are_passed_to_the_callback(run: RunGuest) -> None:
     chunks: list[tuple[str, bytes]] = []
     run(guests.say("seen", fd=2), on_output=lambda stream, chunk: chunks.append((stream, chunk)))
     assert chunks == [("stderr", b"seen")]
 
 
-def test_a_stop_before_the_start_holds(run: RunGuest) -> None:
-    """A guest that was stopped before it ran does not run."""
+def test_guest_stopped_before_start_does_not_run(run: RunGuest) -> None:
     stopper = Stopper()
     stopper.stop()
     assert run(guests.build("(loop (br 0)) (drop (i32.const 9))"), stopper=stopper).stopped
 
 
-def test_a_stop_from_another_thread_ends_a_sleeper(run: RunGuest) -> None:
-    """It takes milliseconds, not until the next look."""
+def test_stop_from_another_thread_terminates_a_sleeping_guest(run: RunGuest) -> None:
     stopper = Stopper()
     timer = threading.Timer(0.2, stopper.stop)
     timer.start()
@@ -272,8 +268,7 @@ def _await_end(pidfd: int) -> None:
     os.close(pidfd)
 
 
-def test_a_worker_that_dies_is_told_from_a_guest_that_fails(run: RunGuest) -> None:
-    """A kill from outside, as by the kernel for want of memory, is no exit code."""
+def test_externally_killed_worker_is_reported_as_an_internal_error(run: RunGuest) -> None:
     others = workers(os.getpid())
 
     def kill(_stream: str, _chunk: bytes) -> None:
@@ -285,8 +280,8 @@ def test_a_worker_that_dies_is_told_from_a_guest_that_fails(run: RunGuest) -> No
     assert "-9" in outcome.message
 
 
-def test_a_device_without_memory_gives_up_its_guests_first(run: RunGuest) -> None:
-    """Not the owner's own programs, which may be larger than each of them (GUEST-033)."""
+def test_worker_has_the_maximum_oom_score(run: RunGuest) -> None:
+    """The kernel must kill guests before the owner's programs, which may be larger (GUEST-033)."""
     others, scores, stopper = workers(os.getpid()), list[str](), Stopper()
 
     def look(_stream: str, _chunk: bytes) -> None:
@@ -324,6 +319,6 @@ def test_a_device_without_memory_gives_up_its_guests_first(run: RunGuest) -> Non
     ids=["rust", "old-rust", "go", "c"],
 )
 def test_a_panic_is_in_the_message(run: RunGuest, stderr: str, then: str, cause: str) -> None:
-    """The hint and the stack trace that follow it are not (GUEST-037)."""
+    """The hint and stack trace after the panic are omitted (GUEST-037)."""
     assert cause in run(guests.say(stderr, fd=2, then=then)).message.splitlines()[0]
     assert find_error_line(stderr).endswith(cause)

@@ -15,11 +15,10 @@ from tests.proplet.conftest import RunGuest
 
 
 @pytest.mark.parametrize("guest", [guests.LOOPS, guests.SLEEPS], ids=["loops", "sleeps"])
-def test_time_is_limited(run: RunGuest, guest: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A guest that computes and one that sleeps are both killed (TASK-040, GUEST-030).
-
-    By the one signal that nothing can catch, which the whole process group gets.
-    """
+def test_time_limit_sends_sigkill_to_the_guest_process_group(
+    run: RunGuest, guest: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-040, GUEST-030."""
     groups: list[bool] = []
     statuses: list[int] = []
     kill, hear = ForkServerClient.kill, process._Supervision._on_status
@@ -44,8 +43,10 @@ def test_time_is_limited(run: RunGuest, guest: bytes, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("fd", [1, 2], ids=["stdout", "stderr"])
-def test_printing_is_limited(run: RunGuest, tmp_path: Path, fd: int) -> None:
-    """A flood on either stream ends the guest, and never fills the disk (TASK-040)."""
+def test_stdout_or_stderr_flood_fails_with_stdout_limit(
+    run: RunGuest, tmp_path: Path, fd: int
+) -> None:
+    """TASK-040."""
     outcome = run(guests.floods(fd), stdout_mb=1, wall_s=30)
     assert outcome.reason is FailureReason.STDOUT_LIMIT
     assert ("stdout", "stderr")[fd - 1] in outcome.message
@@ -63,11 +64,10 @@ def test_printing_is_limited(run: RunGuest, tmp_path: Path, fd: int) -> None:
     ],
     ids=["goes on", "fails", "succeeds", "traps", "sleeps"],
 )
-def test_out_is_limited(run: RunGuest, tmp_path: Path, guest: bytes) -> None:
-    """Whatever a guest does about a full ``/out``, that is what its failure is called.
-
-    Proves TASK-040.
-    """
+def test_full_output_folder_fails_with_output_limit_however_the_guest_exits(
+    run: RunGuest, tmp_path: Path, guest: bytes
+) -> None:
+    """TASK-040."""
     outcome = run(guest, out_mb=1, wall_s=30)
     assert outcome.reason is FailureReason.OUTPUT_LIMIT
     assert (tmp_path / "out/big").stat().st_size <= 1024**2 + 1
@@ -75,27 +75,28 @@ def test_out_is_limited(run: RunGuest, tmp_path: Path, guest: bytes) -> None:
 
 @pytest.mark.parametrize("where", ["stdout", "out"])
 @pytest.mark.parametrize("more", [0, 1])
-def test_a_limit_is_what_may_be_used(run: RunGuest, where: str, more: int) -> None:
-    """All of it, to the last byte, and not one beyond (TASK-040)."""
+def test_output_limits_are_exact_to_the_byte(run: RunGuest, where: str, more: int) -> None:
+    """TASK-040."""
     printed = run(guests.amounts(where, 16, more), out_mb=1, stdout_mb=1, wall_s=30)
     over = FailureReason.STDOUT_LIMIT if where == "stdout" else FailureReason.OUTPUT_LIMIT
     assert printed.reason is (over if more else None)
 
 
-def test_files_that_are_deleted_and_open_count(run: RunGuest) -> None:
-    """A guest cannot fill the disk with files that no folder shows any more (GUEST-031)."""
+def test_deleted_open_files_count_toward_the_output_limit(run: RunGuest) -> None:
+    """GUEST-031."""
     outcome = run(guests.hoards(40, then=guests.SLEEP), out_mb=1, wall_s=30)
     assert outcome.reason is FailureReason.OUTPUT_LIMIT
     assert "more than 1 MiB" in outcome.message
 
 
 def test_open_files_are_limited(run: RunGuest) -> None:
-    """A guest has 1,000 open files at most, and its own end when it wants more (GUEST-032)."""
+    """A guest can have at most 1,000 open files (GUEST-032)."""
     assert run(guests.hoards(1100, then=""), out_mb=1024, wall_s=60).exit_code == 43
 
 
-def test_nesting_is_limited(run: RunGuest, tmp_path: Path) -> None:
-    """Folders deeper than any path limit end the guest and can be removed."""
+def test_deeply_nested_output_fails_the_guest_and_is_cleaned_up(
+    run: RunGuest, tmp_path: Path
+) -> None:
     outcome = run(guests.nests(5000), wall_s=30)
     assert outcome.reason is FailureReason.OUTPUT_LIMIT
     assert "nested" in outcome.message

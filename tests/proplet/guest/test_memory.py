@@ -22,15 +22,14 @@ def room(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> boo
 
 
 @pytest.mark.parametrize("then", ["unreachable", guests.leave(1)], ids=["traps", "exits"])
-def test_refused_memory_is_the_failure(run: RunGuest, then: str) -> None:
-    """A guest that fails because memory was refused fails by ``memory_limit`` (TASK-040)."""
+def test_failure_after_denied_growth_is_reported_as_memory_limit(run: RunGuest, then: str) -> None:
+    """TASK-040."""
     outcome = run(guests.grows(1000, then), memory_mb=4)
     assert outcome.reason is FailureReason.MEMORY_LIMIT
     assert "62.6 MiB" in outcome.message
 
 
-def test_memory_that_is_granted_can_be_used(run: RunGuest) -> None:
-    """Growth within the limit works, and the new pages are zero and writable."""
+def test_growth_within_the_limit_gives_zeroed_writable_pages(run: RunGuest) -> None:
     body = """
       (call $need (i32.eq (memory.grow (i32.const 60)) (i32.const 2)) (i32.const 50))
       (call $need (i32.eqz (i32.load (i32.const 4063228))) (i32.const 51))
@@ -43,19 +42,16 @@ def test_memory_that_is_granted_can_be_used(run: RunGuest) -> None:
     assert run(guests.build(body), memory_mb=4).reason is None
 
 
-def test_a_guest_may_live_with_refused_memory(run: RunGuest) -> None:
-    """Refused growth alone is no failure."""
+def test_denied_growth_alone_does_not_fail_the_guest(run: RunGuest) -> None:
     assert run(guests.grows(1000, guests.leave(0)), memory_mb=4).reason is None
 
 
-def test_a_failure_of_its_own_stays_its_own(run: RunGuest) -> None:
-    """A guest whose memory was not refused is not said to lack memory."""
+def test_trap_after_granted_growth_is_not_reported_as_memory_limit(run: RunGuest) -> None:
     outcome = run(guests.build("(drop (memory.grow (i32.const 10))) unreachable"))
     assert outcome.reason is FailureReason.TRAP
 
 
-def test_starting_with_too_much_memory_is_refused(run: RunGuest) -> None:
-    """A minimum above the limit is the same failure."""
+def test_initial_memory_above_the_limit_fails_with_memory_limit(run: RunGuest) -> None:
     outcome = run(guests.build("", pages=100), memory_mb=4)
     assert outcome.reason is FailureReason.MEMORY_LIMIT
 
@@ -76,7 +72,7 @@ _GROW = "(if (i32.eq (memory.grow (i32.const {pages})) (i32.const -1)) (then unr
 def test_memory_of_every_kind_is_limited(
     run: RunGuest, module: str, reason: str, said: str
 ) -> None:
-    """Several memories, 64-bit ones, shared ones, tables."""
+    """This covers multiple, 64-bit and shared memories, and tables."""
     grow = _GROW.format(pages=1000)
     if "i64" in module:
         grow = grow.replace("i32", "i64")
@@ -103,16 +99,14 @@ def test_memory_of_every_kind_is_limited(
         ("(memory 2)", "(memory.fill (i32.const 131071) (i32.const 1) (i32.const 1))", False),
     ],
 )  # fmt: skip
-def test_memory_is_where_it_should_be(
+def test_memories_are_isolated_bounds_checked_and_zeroed(
     run: RunGuest, memories: str, body: str, *, traps: bool
 ) -> None:
-    """Memories are apart, end where they end, and begin empty where they are."""
     wasm = wat2wasm(f'(module {memories} (func (export "_start") {body}))')
     assert run(wasm, memory_mb=4).reason is (FailureReason.TRAP if traps else None)
 
 
-def test_all_of_32_bit_memory_can_be_had(run: RunGuest) -> None:
-    """Four GiB of address space cost nothing until they are used."""
+def test_guest_can_grow_to_4_gib_without_committing_memory(run: RunGuest) -> None:
     body = "(i32.store (i32.const -4) (i32.const 1))"
     wasm = wat2wasm(
         f'(module (memory 1) (func (export "_start") {_GROW.format(pages=65535)} {body}))'
@@ -150,10 +144,10 @@ print(json.dumps([ended.reason, ended.message]))
         (4_000_000, "(memory 1)", 3900, "3906 MiB (ulimit -v) is too low to reserve 3932 MiB"),
     ],
 )
-def test_a_board_with_little_address_space_runs_guests(
+def test_limited_address_space_runs_the_guest_or_reports_the_limit(
     tmp_path: Path, allowed_kb: int, memories: str, memory_mb: int, said: str
 ) -> None:
-    """Only what the task may use is reserved; else the device's limit is named (GUEST-034)."""
+    """Only the memory that the task may use is reserved (GUEST-034)."""
     (tmp_path / "guest").write_bytes(wat2wasm(f'(module {memories} (func (export "_start")))'))
     words = [str(tmp_path), str(allowed_kb), str(memory_mb)]
     done = subprocess.run([sys.executable, "-c", LIMITED, *words], capture_output=True, check=True)

@@ -33,7 +33,6 @@ def image(tmp_path: Path) -> Path:
 
 
 def test_a_module_is_compiled_once(own: ModuleCache, image: Path) -> None:
-    """The second time the same file is there, untouched, even if the image is gone."""
     digest = hashlib.sha256(guests.NOTHING).hexdigest()
     first = own.get_or_compile(image)
     made = first.stat()
@@ -45,8 +44,8 @@ def test_a_module_is_compiled_once(own: ModuleCache, image: Path) -> None:
     assert (again.stat().st_ino, again.stat().st_size) == (made.st_ino, made.st_size)
 
 
-def test_a_compiled_module_waits_for_no_other(own: ModuleCache, image: Path) -> None:
-    """A stranger's image that takes two minutes to compile held up one in sixteen of them."""
+def test_cache_hit_does_not_wait_for_other_compilations(own: ModuleCache, image: Path) -> None:
+    """Regression: one slow compilation blocked a sixteenth of all cache hits."""
     place = own.get_or_compile(image)
     with ThreadPoolExecutor(1) as other, ExitStack() as compiling:
         for lock in module_cache._LOCKS:
@@ -58,7 +57,6 @@ def test_a_compiled_module_waits_for_no_other(own: ModuleCache, image: Path) -> 
 def test_a_damaged_module_is_compiled_again(
     own: ModuleCache, image: Path, tmp_path: Path, damage: bytes | None
 ) -> None:
-    """The engine refuses it before running any of it; the run succeeds all the same."""
     place = own.get_or_compile(image)
     good = place.read_bytes()
     place.unlink()
@@ -69,8 +67,8 @@ def test_a_damaged_module_is_compiled_again(
     assert place.stat().st_size == len(good)
 
 
-def test_a_module_that_rotted_is_compiled_again(own: ModuleCache, image: Path) -> None:
-    """The engine looks at a module's frame and runs the rest, whatever became of it on the disk."""
+def test_silently_corrupted_module_is_recompiled(own: ModuleCache, image: Path) -> None:
+    """The engine checks only a module's framing and would run corrupted code."""
     place = own.get_or_compile(image)
     good = place.read_bytes()
     place.write_bytes(good[: len(good) // 2] + b"\0\0\0\0" + good[len(good) // 2 + 4 :])
@@ -80,10 +78,9 @@ def test_a_module_that_rotted_is_compiled_again(own: ModuleCache, image: Path) -
     assert list(own.modules.iterdir()) == [again]
 
 
-def test_a_module_that_goes_meanwhile_is_compiled_again(
+def test_concurrently_evicted_module_is_recompiled(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another thread made room between the look and the use; neither task fails for that."""
     own.get_or_compile(image)
     (own.modules / f"gone{module_cache.SUFFIX}").symlink_to("nowhere")  # listed, then not there
 
@@ -95,10 +92,10 @@ def test_a_module_that_goes_meanwhile_is_compiled_again(
     assert own.get_or_compile(image).is_file()
 
 
-def test_a_module_is_whole_or_absent(
+def test_synced_module_file_is_renamed_into_place(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The very file that was synced gets the name: nobody maps a part, or loses power over one."""
+    """Neither a concurrent reader nor a power loss may see a partial module."""
     synced: list[int] = []
     monkeypatch.setattr(
         module_cache.os, "fsync", lambda handle: synced.append(os.fstat(handle).st_ino)
@@ -107,18 +104,17 @@ def test_a_module_is_whole_or_absent(
     assert synced == [place.stat().st_ino]
 
 
-def test_relative_paths_will_do(
+def test_guest_runs_with_relative_paths(
     own: ModuleCache, image: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A state folder named from here is the same folder for a worker, which is elsewhere."""
+    """The worker has a different working directory."""
     monkeypatch.chdir(tmp_path)
     run = GuestRun(image=Path(image.name), out=Path("out"), stdout=Path("stdout"))
     assert run_guest(run, ModuleCache(own.folder.relative_to(tmp_path))).reason is None
     assert len(list(own.modules.iterdir())) == 1
 
 
-def test_what_was_abandoned_is_swept(own: ModuleCache) -> None:
-    """Old temporary folders go; young ones may be in use by others who share the folder."""
+def test_sweep_keeps_recent_temporary_folders_only_in_a_shared_cache(own: ModuleCache) -> None:
     own.sweep(shared=True)
     old, young = own.modules / "compile-old", own.modules / "compile-young"
     for folder in (old, young):
@@ -131,8 +127,9 @@ def test_what_was_abandoned_is_swept(own: ModuleCache) -> None:
     assert list(own.modules.iterdir()) == []
 
 
-def test_modules_of_another_engine_are_made_anew(own: ModuleCache, image: Path) -> None:
-    """After an update nothing that the old engine compiled is run, nor kept on a small disk."""
+def test_modules_of_another_engine_version_are_recompiled_and_swept(
+    own: ModuleCache, image: Path
+) -> None:
     place = own.get_or_compile(image)
     old = place.with_name(
         place.name.replace(module_cache.engine_cache_key(), "50.0.1-0123456789ab")
@@ -145,8 +142,7 @@ def test_modules_of_another_engine_are_made_anew(own: ModuleCache, image: Path) 
     assert list(own.modules.iterdir()) == [place]
 
 
-def test_a_refused_image_leaves_nothing(own: ModuleCache, image: Path) -> None:
-    """Neither a module nor a temporary folder."""
+def test_refused_image_leaves_no_files_in_the_cache(own: ModuleCache, image: Path) -> None:
     image.write_bytes(b"\0asm\x01\0\0\0garbage")
     with pytest.raises(ImageRefusedError):
         own.get_or_compile(image)
@@ -154,41 +150,38 @@ def test_a_refused_image_leaves_nothing(own: ModuleCache, image: Path) -> None:
 
 
 def test_compiling_can_be_stopped(own: ModuleCache, image: Path) -> None:
-    """A stop ends it, and is no refusal."""
     stopper = Stopper()
     stopper.stop()
     with pytest.raises(TaskStoppedError):
         own.get_or_compile(image, stopper=stopper)
 
 
-def test_compiling_is_limited_in_time(
+def test_image_over_the_compile_cpu_limit_is_refused(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An image that takes for ever to compile is refused."""
     monkeypatch.setattr(module_cache, "COMPILE_LIMIT_S", 1e-6)
     image.write_bytes(guests.large(3000))
     with pytest.raises(ImageRefusedError, match=r"compiling it took more than .* of CPU time"):
         own.get_or_compile(image)
 
 
-def test_a_busy_device_does_not_blame_the_image(
+def test_compile_wall_timeout_is_an_internal_error(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Wall-clock time says nothing about the image (GUEST-035)."""
+    """Wall-clock time depends on the device's load, so the image is not refused (GUEST-035)."""
     monkeypatch.setattr(module_cache, "COMPILE_WALL_S", 0.0)
     with pytest.raises(PropletError, match="this device is too busy") as raised:
         own.get_or_compile(image)
     assert raised.value.reason is FailureReason.INTERNAL
 
 
-def test_a_compiler_that_dies_refuses_the_image() -> None:
-    """A crash of the compiler is the image's fault, by its exit status."""
+def test_compiler_crash_refuses_the_image() -> None:
     with pytest.raises(ImageRefusedError, match="status -6"):
         module_cache._check_compile_result(WorkerResult(status=-6))
 
 
-def test_an_image_is_not_blamed_for_a_full_disk(tmp_path: Path) -> None:
-    """The device failed, and says by what (TASK-040)."""
+def test_full_disk_during_compilation_is_an_internal_error(tmp_path: Path) -> None:
+    """TASK-040."""
     if not Path("/dev/full").exists():
         pytest.skip("SKIPPED LOUDLY: this system has no /dev/full")
     image = tmp_path / "image.wasm"
@@ -201,8 +194,9 @@ def test_an_image_is_not_blamed_for_a_full_disk(tmp_path: Path) -> None:
     assert told.value.reason is FailureReason.INTERNAL
 
 
-def test_the_oldest_modules_go(own: ModuleCache, tmp_path: Path) -> None:
-    """Above the bound what was not used for longest is removed, never the newest."""
+def test_least_recently_used_modules_are_evicted_but_never_the_newest(
+    own: ModuleCache, tmp_path: Path
+) -> None:
     small = ModuleCache(own.folder, max_bytes=1)
     places = []
     for number in range(3):
@@ -220,8 +214,7 @@ def test_the_oldest_modules_go(own: ModuleCache, tmp_path: Path) -> None:
     assert list(small.modules.iterdir()) == [last]
 
 
-def test_the_key_names_engine_and_processor() -> None:
-    """Another version or processor never sees these modules."""
+def test_cache_key_includes_engine_version_and_cpu() -> None:
     version, _, processor = module_cache.engine_cache_key().rpartition("-")
     assert version.split(".")[0].isdecimal()
     assert len(processor) == 12

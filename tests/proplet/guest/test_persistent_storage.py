@@ -47,8 +47,8 @@ def device(tmp_path: Path) -> Device:
     return Device(tmp_path / "kept")
 
 
-def test_the_next_task_finds_what_a_successful_one_left(device: Device) -> None:
-    """Also after a restart; one that fails or is killed changes nothing (GUEST-060)."""
+def test_only_successful_tasks_persist_their_changes(device: Device) -> None:
+    """GUEST-060."""
     assert device.run("x", "1") == []
     with device.folders.checkout("a", ()) as lent:
         assert lent is not None
@@ -65,8 +65,8 @@ def test_the_next_task_finds_what_a_successful_one_left(device: Device) -> None:
         assert [path.read_text() for path in lent.folder.iterdir()] == ["1"]
 
 
-def test_a_proplet_killed_while_it_replaces_a_folder_keeps_one_of_them(device: Device) -> None:
-    """The newer one, as soon as it has its name (GUEST-060)."""
+def test_newest_folder_wins_after_an_interrupted_replacement(device: Device) -> None:
+    """GUEST-060."""
     device.run("x", "old")
     [old] = device.root.iterdir()
     newer = old.with_suffix(".10")
@@ -80,24 +80,24 @@ def test_a_proplet_killed_while_it_replaces_a_folder_keeps_one_of_them(device: D
     assert [path.suffix for path in device.root.iterdir()] == [".11"]
 
 
-def test_other_programs_and_other_data_have_folders_of_their_own(device: Device) -> None:
-    """What a program keeps of private data stays with those who may read that (GUEST-061)."""
+def test_storage_is_separate_per_program_and_mount_set(device: Device) -> None:
+    """Stored private data must only reach tasks that may read its source (GUEST-061)."""
     device.run("x", "1", mounts=("attic", "cellar"))
     assert device.run("x", mounts=("cellar", "attic")) == ["x"]
     assert device.run("x", mounts=("attic",)) == []
     assert device.run("x", program="b", mounts=("attic", "cellar")) == []
 
 
-def test_a_second_task_at_the_same_time_has_none(device: Device) -> None:
-    """Neither knows of the other (GUEST-062)."""
+def test_concurrent_checkout_gets_no_storage(device: Device) -> None:
+    """GUEST-062."""
     with device.folders.checkout("a", ()) as first, device.folders.checkout("a", ()) as second:
         assert isinstance(first, WorkingCopy)
         assert second is None
     assert device.run("x") == []
 
 
-def test_a_full_disk_costs_a_program_its_folder_once(device: Device) -> None:
-    """Not until the proplet starts again (GUEST-062)."""
+def test_storage_is_available_again_after_a_failed_checkout(device: Device) -> None:
+    """GUEST-062."""
     device.run("x", "1")
     away = device.root.rename(device.root.with_name("away"))
     with pytest.raises(OSError, match="No such file"):
@@ -106,8 +106,8 @@ def test_a_full_disk_costs_a_program_its_folder_once(device: Device) -> None:
     assert device.run("x") == ["x"]
 
 
-def test_what_is_old_or_too_much_goes(device: Device) -> None:
-    """What was used longest ago goes first, whoever wrote it when (GUEST-063)."""
+def test_expired_and_least_recently_used_folders_are_evicted(device: Device) -> None:
+    """GUEST-063."""
     for program in "abc":
         device.now += DAY_S
         device.run(program, "x" * 400, program=program)
@@ -121,8 +121,8 @@ def test_what_is_old_or_too_much_goes(device: Device) -> None:
     assert list(device.root.iterdir()) == []
 
 
-def test_a_link_is_not_followed(device: Device, tmp_path: Path) -> None:
-    """A guest could make one that leads out of its folder."""
+def test_checkout_does_not_follow_symlinks(device: Device, tmp_path: Path) -> None:
+    """A guest could create a symlink that points outside its folder."""
     (tmp_path / "secret").write_text("s")
     with device.folders.checkout("a", ()) as lent:
         assert lent is not None
@@ -133,15 +133,15 @@ def test_a_link_is_not_followed(device: Device, tmp_path: Path) -> None:
         assert (lent.folder / "link").is_symlink()
 
 
-def test_a_guest_writes_to_keep(bench: Bench) -> None:  # noqa: F811
-    """The second task finds its file, and says so (GUEST-060)."""
+def test_guest_files_in_keep_folder_persist_between_tasks(bench: Bench) -> None:  # noqa: F811
+    """GUEST-060."""
     guest = guests.counts_in_keep(5)
     assert [bench.outcome(bench.order(guest)).exit_code for _ in range(3)] == [0, 0, 0]
     assert bench.stdout == "xx"
 
 
-def test_keep_is_limited(run: RunGuest, tmp_path: Path) -> None:
-    """Like ``/out``, by itself (GUEST-031)."""
+def test_full_keep_folder_fails_with_output_limit(run: RunGuest, tmp_path: Path) -> None:
+    """GUEST-031."""
     keep = tmp_path / "keep"
     keep.mkdir()
     (keep / "big").write_bytes(b"x" * (1024 * 1024 + 1))

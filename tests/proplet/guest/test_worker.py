@@ -30,7 +30,7 @@ def shape(kind: Any) -> str:
 
 
 @pytest.mark.parametrize("name", sorted(capi.SIGNATURES))
-def test_signatures_are_the_package_s_own(name: str) -> None:
+def test_function_signatures_match_wasmtime_bindings(name: str) -> None:
     """An upgrade of wasmtime that changes one of these functions fails here."""
     result, arguments = capi.SIGNATURES[name]
     theirs = getattr(_bindings, f"_{name}")
@@ -54,8 +54,7 @@ def test_signatures_are_the_package_s_own(name: str) -> None:
         *([(capi.MemoryRequest, _bindings.wasmtime_memory_request_t)] if HAS_REQUEST else []),
     ],
 )
-def test_structures_are_the_package_s_own(ours: Any, theirs: Any) -> None:
-    """Size, alignment and the place of every field agree."""
+def test_struct_layouts_match_wasmtime_bindings(ours: Any, theirs: Any) -> None:
     assert ctypes.sizeof(ours) == ctypes.sizeof(theirs)
     assert ctypes.alignment(ours) == ctypes.alignment(theirs)
     places = [getattr(theirs, name).offset for name, *_ in theirs._fields_]
@@ -73,15 +72,13 @@ def test_structures_are_the_package_s_own(ours: Any, theirs: Any) -> None:
         (capi.GROW_MEMORY, _bindings.wasmtime_memory_grow_callback_t),
     ],
 )
-def test_callbacks_are_the_package_s_own(ours: Any, theirs: Any) -> None:
-    """The engine calls back as it declares."""
+def test_callback_types_match_wasmtime_bindings(ours: Any, theirs: Any) -> None:
     assert shape(ours._restype_) == shape(theirs._restype_)
     mine = [shape(kind) for kind in ours._argtypes_]
     assert mine == [shape(kind) for kind in theirs._argtypes_]
 
 
-def test_func_is_the_package_s_own_kind() -> None:
-    """The number that says: this export is a function."""
+def test_kind_constants_match_wasmtime_bindings() -> None:
     assert _ffi.WASMTIME_EXTERN_FUNC.value == capi.EXTERN_FUNC
     assert _ffi.WASMTIME_COMPONENT_RESULT.value == capi.COMPONENT_RESULT
 
@@ -98,8 +95,8 @@ def test_several_memories_share_one_limit() -> None:
     assert (memory.peak, memory.refused) == (10, 11)
 
 
-def test_a_run_imports_next_to_nothing() -> None:
-    """Neither the wasmtime package nor typing, json, re or pydantic: every task would pay."""
+def test_worker_imports_no_heavy_modules() -> None:
+    """Every task would pay for the import time."""
     code = (
         "import sys; sys.path[1:1] = sys.argv[1:]\n"
         "from roost.proplet.worker import entry, runner\n"
@@ -113,8 +110,7 @@ def test_a_run_imports_next_to_nothing() -> None:
     assert said.stdout.split() == []
 
 
-def test_the_proplet_imports_the_engine_never() -> None:
-    """An idle proplet carries neither the engine nor the HTTP client."""
+def test_proplet_startup_does_not_import_wasmtime_httpx_or_numpy() -> None:
     code = (
         "import sys, roost.proplet.__main__\n"
         "print(*sorted(set(sys.modules) & {'wasmtime', 'httpx', 'numpy'}))"

@@ -23,7 +23,7 @@ WRITE_3_MB = ["/bin/sh", "-c", 'head -c 3145728 /dev/zero > "$ROOST_OUT/o"']
 def test_guest_limits_grow_with_the_inputs(
     *, auto: bool | None, input_mb: int, expected: tuple[int, int]
 ) -> None:
-    """They stay within what released devices accept (GUEST-038)."""
+    """The scaled limits stay within the range that released devices accept (GUEST-038)."""
     scaled = Limits(auto=auto).for_guest(input_mb * MB)
     assert (scaled.memory_mb, scaled.out_mb) == expected
 
@@ -51,7 +51,7 @@ def test_automatic_output_limit_is_the_free_disk_space(
     ("owner_mb", "device_mb", "expected"),
     [(None, 24_000, 24_000), (None, 900, 4096), (4096, 24_000, 4096), (100, 24_000, 100)],
 )
-def test_memory_limit_is_the_owners_or_the_devices(
+def test_memory_limit_is_the_owner_setting_or_derived_from_device_memory(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     owner_mb: int | None,

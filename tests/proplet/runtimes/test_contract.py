@@ -78,8 +78,8 @@ def runtime(request: pytest.FixtureRequest, tmp_path: Path, modules: ModuleCache
     return Runtime(tmp_path, guest if request.param == "wasm" else program)
 
 
-def test_output_and_progress_come(runtime: Runtime) -> None:
-    """A line that is a JSON object is progress (PROG-010)."""
+def test_stdout_is_stored_and_json_lines_are_reported_as_progress(runtime: Runtime) -> None:
+    """PROG-010."""
     heard: list[object] = []
     outcome = runtime.run("prints", on_progress=heard.append)
     assert (outcome.reason, outcome.exit_code) == (None, 0)
@@ -88,15 +88,15 @@ def test_output_and_progress_come(runtime: Runtime) -> None:
     assert outcome.usage.wall_s is not None
 
 
-def test_a_failure_has_its_code_and_last_words(runtime: Runtime) -> None:
-    """The end of standard error is told (PROG-012)."""
+def test_failure_reports_exit_code_and_stderr_tail(runtime: Runtime) -> None:
+    """PROG-012."""
     outcome = runtime.run("fails")
     assert outcome.reason is FailureReason.EXIT_CODE
     assert (outcome.exit_code, outcome.stderr_tail) == (3, "oops")
 
 
-def test_files_go_in_and_out(runtime: Runtime) -> None:
-    """Inputs, the device's data, outputs (PROG-011)."""
+def test_task_reads_inputs_and_mounts_and_writes_outputs(runtime: Runtime) -> None:
+    """PROG-011."""
     assert runtime.run("reads its input").reason is None
     assert runtime.stdout == "content"
     (runtime.folder / "attic").mkdir()
@@ -116,22 +116,20 @@ def test_files_go_in_and_out(runtime: Runtime) -> None:
         ("hoards", {"memory_mb": 20}, FailureReason.MEMORY_LIMIT),
     ],
 )
-def test_a_limit_ends_it_by_name(
+def test_exceeded_limit_fails_the_task_with_the_matching_reason(
     runtime: Runtime, behaviour: str, limits: dict[str, int], reason: FailureReason
 ) -> None:
-    """Whatever it would do then (PROG-020)."""
+    """PROG-020."""
     assert runtime.run(behaviour, limits=limits).reason is reason
 
 
-def test_time_ends_it(runtime: Runtime) -> None:
-    """At its limit of time."""
+def test_task_fails_at_its_time_limit(runtime: Runtime) -> None:
     outcome = runtime.run("sleeps", wall_s=0.5)
     assert outcome.reason is FailureReason.TIME_LIMIT
     assert "0.5 s" in outcome.message
 
 
-def test_somebody_may_stop_it(runtime: Runtime) -> None:
-    """It began, and ends at once."""
+def test_running_task_can_be_stopped(runtime: Runtime) -> None:
     stopper, outcomes = Stopper(), []
 
     def run() -> None:

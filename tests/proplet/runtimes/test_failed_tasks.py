@@ -31,8 +31,10 @@ def fail(
     return [task.task_id for task in store.read()]
 
 
-def test_store_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """PROG-080: by number, size and age."""
+def test_store_is_bounded_by_count_size_and_age(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROG-080."""
     store = FailedTasks(tmp_path / "failed", count().__next__)
     assert [fail(store, name) for name in "abcd"][-1] == ["d", "c", "b"]
     assert [file.name for file in store.inputs("d").iterdir()] == ["file"]

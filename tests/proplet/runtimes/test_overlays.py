@@ -50,8 +50,8 @@ def said(program: Program, folder: Path) -> list[str]:
 
 
 @pytest.mark.usefixtures("laid", "either")
-def test_devices_do_not_mix_what_they_save(tmp_path: Path) -> None:
-    """Each goes on with its own files, and those of the owner stay as they are (PROG-036)."""
+def test_each_device_writes_to_its_own_overlay(tmp_path: Path) -> None:
+    """PROG-036."""
     tmp_path.chmod(0o755)
     one, two = devices(tmp_path, _SAVES, user="root" if os.geteuid() == 0 else None)
     assert said(one, tmp_path) == ["mine+", "new"]
@@ -67,8 +67,8 @@ def test_devices_do_not_mix_what_they_save(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("laid")
-def test_what_may_be_written_is_written_there(tmp_path: Path) -> None:
-    """Also inside of a folder with an overlay (PROG-036)."""
+def test_writable_folder_inside_an_overlay_is_written_directly(tmp_path: Path) -> None:
+    """PROG-036."""
     tmp_path.chmod(0o755)
     user = "root" if os.geteuid() == 0 else None
     one, two = devices(tmp_path, _SAVES, write=[str(tmp_path / "work/runs")], user=user)
@@ -78,8 +78,8 @@ def test_what_may_be_written_is_written_there(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("laid")
-def test_a_loaded_program_sees_what_its_owner_saves(tmp_path: Path) -> None:
-    """Editors replace a file, and an overlay would go on to show the old one (PROG-036)."""
+def test_warm_process_restarts_when_the_owner_replaces_a_file(tmp_path: Path) -> None:
+    """Editors replace files, and the overlay would keep showing the old version (PROG-036)."""
     code = """
 import json, os, socket
 control = socket.socket(fileno=int(os.environ["ROOST_CONTROL"]))
@@ -102,10 +102,9 @@ while True:
     one.programs.warm_pool.evict_stale({})
 
 
-def test_without_overlays_the_folder_itself_changes(
+def test_devices_share_the_folder_when_overlays_are_unsupported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The script runs all the same, and `roost try` tells what it mixed."""
     tmp_path.chmod(0o755)
     monkeypatch.setattr(
         overlay_filesystem, "unsupported_overlays", lambda folders, _: dict.fromkeys(folders, "no")
@@ -115,8 +114,10 @@ def test_without_overlays_the_folder_itself_changes(
     assert said(two, tmp_path) == ["mine++", "new+"]
 
 
-def test_a_free_program_runs_as_by_hand(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the shell's variables but Roost's own, and files from anywhere (PROG-037)."""
+def test_unconfined_program_reads_any_file_and_inherits_non_roost_env(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROG-037."""
     monkeypatch.setenv("WANDB_MODE", "offline")
     monkeypatch.setenv("ROOST_PASSWORD", "secret")
     (tmp_path / "elsewhere").write_text("found")
@@ -132,8 +133,8 @@ print(open({str(tmp_path / "elsewhere")!r}).read())
     ]
 
 
-def test_a_folder_that_is_closed_to_its_owner_goes(tmp_path: Path) -> None:
-    """As the kernel leaves one for each overlay."""
+def test_remove_tree_deletes_a_folder_without_permissions(tmp_path: Path) -> None:
+    """The kernel leaves a mode 000 folder for each overlay."""
     inner = tmp_path / "gone/work/work"
     inner.mkdir(parents=True)
     inner.chmod(0)
@@ -141,8 +142,8 @@ def test_a_folder_that_is_closed_to_its_owner_goes(tmp_path: Path) -> None:
     assert not [*tmp_path.iterdir()]
 
 
-def test_a_program_learns_who_has_this_machines_data(tmp_path: Path) -> None:
-    """Only where one machine plays several devices, unless the owner says more (PROG-038)."""
+def test_simulated_device_sets_roost_shard_unless_the_owner_overrides(tmp_path: Path) -> None:
+    """PROG-038."""
     code = 'import os; print(os.environ.get("ROOST_SHARD"))'
     for shard, env, expected in ((None, {}, "None"), ("2/3", {}, "2/3"), ("2/3", "a,b", "a,b")):
         allowed = python(tmp_path, code, env={"ROOST_SHARD": env} if env else {})

@@ -24,16 +24,16 @@ from .test_programs import python, run
         ("raise ValueError('Read the manual')", None),
     ],
 )
-def test_a_right_that_is_missing_is_named(tmp_path: Path, code: str, option: str | None) -> None:
-    """By hand the same command works, and the system's words do not lead to the owner."""
+def test_missing_permission_error_suggests_the_option(
+    tmp_path: Path, code: str, option: str | None
+) -> None:
     tmp_path.chmod(0o755)
     outcome = run(python(tmp_path, code), tmp_path)
     told = re.search(r"`roost program allow` .*(--[a-z]+)", outcome.message)
     assert (told and told[1]) == option, outcome.message
 
 
-def test_who_runs_as_nobody_known_is_told(tmp_path: Path) -> None:
-    """Files of the owner are closed to such a user; whoever has all rights is told nothing."""
+def test_hint_is_given_only_for_restrictions_in_effect(tmp_path: Path) -> None:
     said, plain = "rm: cannot remove 'a.log': Permission denied", entry(tmp_path, ["/bin/true"])
     assert "--user" in (permission_hint(said, plain, sandboxed=False, own_user=True) or "")
     assert permission_hint(said, plain, sandboxed=True, own_user=False) is None
@@ -44,8 +44,8 @@ def test_who_runs_as_nobody_known_is_told(tmp_path: Path) -> None:
         assert not permission_hint(os.strerror(number), free, sandboxed=True, own_user=True)
 
 
-def test_a_script_that_saves_files_is_told_of_both_options(tmp_path: Path) -> None:
-    """Regression: with --write alone the next run failed for want of --user."""
+def test_read_only_error_for_a_dedicated_user_suggests_user_and_write(tmp_path: Path) -> None:
+    """Regression: with --write alone, the next run failed because --user was missing."""
     said, plain = "OSError: Read-only file system: 'model.pt'", entry(tmp_path, ["/bin/true"])
     both = permission_hint(said, plain, sandboxed=True, own_user=True) or ""
     assert re.findall("--[a-z]+", both) == ["--user", "--write"]
@@ -64,34 +64,31 @@ def test_a_script_that_saves_files_is_told_of_both_options(tmp_path: Path) -> No
         ("curl: (7) Failed to connect to pi port 80: Could not connect to server", "--network"),
     ],
 )
-def test_the_words_of_common_commands_are_known(tmp_path: Path, said: str, option: str) -> None:
-    """Regression: a shell's redirection and curl were told nothing, and `touch` of --read."""
+def test_errors_of_common_commands_get_the_right_hint(
+    tmp_path: Path, said: str, option: str
+) -> None:
+    """Regression: shell redirection and curl got no hint, and `touch` got --read."""
     plain = entry(tmp_path, ["/bin/true"])
     told = permission_hint(said, plain, sandboxed=True, own_user=False) or ""
     assert re.findall("--[a-z]+", told) == [option]
 
 
-def test_a_disk_that_is_read_only_lacks_no_right(tmp_path: Path) -> None:
-    """Regression: the owner was told to allow what was allowed."""
+def test_read_only_error_on_an_allowed_path_gets_no_hint(tmp_path: Path) -> None:
     plain = entry(tmp_path, ["/bin/true"], write=["/mnt/usb"])
     said = "cp: cannot create regular file '/mnt/usb/a': Read-only file system"
     assert permission_hint(said, plain, sandboxed=True, own_user=True) is None
     assert permission_hint(said.replace("usb", "b"), plain, sandboxed=True, own_user=True)
 
 
-def test_a_file_may_just_be_missing(tmp_path: Path) -> None:
-    """A slip in a script's path looks the same, and no right would help there.
-
-    Regression: it was told as a missing right, and the wrong path was looked for last.
-    """
+def test_file_not_found_hint_is_conditional_on_the_file_existing(tmp_path: Path) -> None:
+    """A typo in a path gives the same error, and no permission would fix it."""
     said, plain = "No such file or directory: 'dat/a.csv'", entry(tmp_path, ["/bin/true"])
     told = permission_hint(said, plain, sandboxed=True, own_user=False)
     assert told is not None
     assert told.startswith("if the file exists")
 
 
-def test_a_device_that_was_unplugged_lacks_no_right(tmp_path: Path) -> None:
-    """Regression: the owner was told to name with --device what was named."""
+def test_missing_allowed_device_is_reported_as_unplugged(tmp_path: Path) -> None:
     plain = entry(tmp_path, ["/bin/true"], devices=["/dev/ttyUSB0"])
     said = "/bin/cat: /dev/ttyUSB0: No such file or directory"
     assert "plugged in" in (permission_hint(said, plain, sandboxed=True, own_user=True) or "")
@@ -110,7 +107,7 @@ def test_a_device_that_was_unplugged_lacks_no_right(tmp_path: Path) -> None:
         ("link/model.safetensors", True, ["--read"]),
     ],
 )
-def test_an_unreadable_file_that_is_reported_as_missing(
+def test_unreadable_file_reported_as_missing_suggests_the_user_option(
     tmp_path: Path, path: str, options: list[str], *, own_user: bool
 ) -> None:
     """The safetensors library reports every failure to open a file as FileNotFoundError."""

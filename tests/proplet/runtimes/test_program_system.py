@@ -17,13 +17,10 @@ __all__ = ["operator", "running"]  # fixtures
 pytestmark = pytest.mark.system
 
 
-def test_a_program_from_its_owner_to_its_output(
+def test_program_can_be_allowed_run_and_revoked_without_a_restart(
     running: Process, operator: Operator, tmp_path: Path
 ) -> None:
-    """Allowed while the proplet runs, told in presence, run, forbidden again.
-
-    Proves PROG-001, PROG-033.
-    """
+    """PROG-001, PROG-033."""
     code = """
 import os
 files = os.environ["ROOST_DATA"] + "/attic/x", os.environ["ROOST_IN"] + "/i"
@@ -51,7 +48,7 @@ print(*(open(file).read() for file in files))
 def test_a_killed_proplet_leaves_no_orphan(
     running: Process, operator: Operator, tmp_path: Path
 ) -> None:
-    """Neither of a program that runs, nor of one that waits loaded (PROG-021)."""
+    """This covers running programs and idle warm processes (PROG-021)."""
     marks = [f"{name}-{tmp_path.name}" for name in ("runs", "waits")]
     sleeps = "import time; print('{}', flush=True); time.sleep(3600)"
     waits = """

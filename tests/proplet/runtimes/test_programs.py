@@ -46,15 +46,15 @@ def python(folder: Path, code: str, **more: Any) -> Program:
 
 
 def test_nothing_is_allowed_by_default(tmp_path: Path) -> None:
-    """The refusal says what the owner could do (PROG-001)."""
+    """PROG-001."""
     programs = runtime(tmp_path)
     assert programs.presence() == ((), ())
     with pytest.raises(ImageRefusedError, match=r"allowed: none.*roost program allow x -- COMMAND"):
         programs.find("program:x", 1.0)
 
 
-def test_a_message_reaches_a_program_as_data_alone(tmp_path: Path) -> None:
-    """Not its words, its variables, its folder (PROG-002)."""
+def test_task_args_and_env_reach_a_program_only_in_the_task_file(tmp_path: Path) -> None:
+    """PROG-002."""
     code = """
 import json, os, sys
 print(json.dumps([sys.argv[1:], os.getcwd(), sorted(os.environ), os.environ["KEPT"]]))
@@ -75,8 +75,8 @@ print(open(os.environ["ROOST_TASK"]).read())
     }
 
 
-def test_several_proplets_share_the_processors(tmp_path: Path) -> None:
-    """Each program gets its proplet's threads, unless its owner says otherwise (PROG-023)."""
+def test_thread_count_sets_omp_num_threads_unless_the_owner_overrides(tmp_path: Path) -> None:
+    """PROG-023."""
     code = 'import os; print(os.environ.get("OMP_NUM_THREADS"))'
     own = {"OMP_NUM_THREADS": "5"}
     for threads, env, expected in ((None, {}, None), (3, {}, "3"), (3, own, "5")):
@@ -86,16 +86,15 @@ def test_several_proplets_share_the_processors(tmp_path: Path) -> None:
         assert (tmp_path / "stdout").read_text().strip() == str(expected)
 
 
-def test_a_traceback_is_told(tmp_path: Path) -> None:
-    """Whole in standard error, its last line in the message (PROG-012)."""
+def test_traceback_is_in_stderr_and_its_last_line_in_the_message(tmp_path: Path) -> None:
+    """PROG-012."""
     outcome = run(python(tmp_path, "raise ValueError('no such column')"), tmp_path)
     assert outcome.reason is FailureReason.EXIT_CODE
     assert outcome.message == "it ended with exit code 1: ValueError: no such column"
     assert outcome.stderr_tail.startswith("Traceback (most recent call last):")
 
 
-def test_a_signal_has_its_name(tmp_path: Path) -> None:
-    """As a crash has it."""
+def test_fatal_signal_is_named_in_the_message(tmp_path: Path) -> None:
     outcome = run(python(tmp_path, "import os; os.abort()"), tmp_path)
     assert outcome.message == "it was ended by SIGABRT (exit code 134)"
 
@@ -127,10 +126,10 @@ def alive(mark: str) -> list[str]:
     ("ends", "reason"),
     [("pass", None), ("print('x' * 2**21); time.sleep(3600)", FailureReason.STDOUT_LIMIT)],
 )
-def test_nothing_of_a_program_is_left(
+def test_detached_children_and_workspace_are_removed_when_a_program_ends(
     tmp_path: Path, ends: str, reason: FailureReason | None
 ) -> None:
-    """Neither after its end nor at its limit, though a child left its session (PROG-021)."""
+    """PROG-021."""
     mark = f"mark-{os.getpid()}-{tmp_path.name}"
     code = f"""
 import subprocess, sys, time
@@ -148,8 +147,8 @@ print("{{}}", flush=True)
 
 
 @pytest.mark.usefixtures("either")
-def test_a_killed_keeper_takes_its_program_along(tmp_path: Path) -> None:
-    """The task has an outcome, and nothing goes on without limits (PROG-021)."""
+def test_killed_supervisor_fails_the_task_and_terminates_the_program(tmp_path: Path) -> None:
+    """PROG-021."""
     mark = f"keeper-{os.getpid()}-{tmp_path.name}"
     code = f"""
 import subprocess, sys, time
@@ -180,8 +179,8 @@ def _me() -> str | None:
 
 
 @pytest.mark.usefixtures("either")
-def test_memory_counts_for_all_its_processes(tmp_path: Path) -> None:
-    """No single one is above the limit (PROG-022)."""
+def test_memory_limit_applies_to_the_sum_of_all_processes(tmp_path: Path) -> None:
+    """PROG-022."""
     code = """
 import os, time
 for _ in range(3):
@@ -197,7 +196,7 @@ time.sleep(3600)
 
 @sandboxed
 def test_shared_memory_counts_once(tmp_path: Path) -> None:
-    """What forked processes have in common is not used twice (PROG-022)."""
+    """PROG-022."""
     code = """
 import os, time
 block = bytearray(os.urandom(1)) * 50_000_000
@@ -220,15 +219,15 @@ def server() -> Iterator[int]:
 @sandboxed
 @pytest.mark.parametrize("network", [False, True])
 def test_the_network_is_off_unless_allowed(tmp_path: Path, server: int, *, network: bool) -> None:
-    """This machine's own included (PROG-030)."""
+    """The host's loopback interface is blocked too (PROG-030)."""
     code = f"import socket; socket.create_connection(('127.0.0.1', {server}), 5)"
     outcome = run(python(tmp_path, code, network=network), tmp_path)
     assert (outcome.reason is None) == network, outcome
 
 
 @sandboxed
-def test_a_program_sees_its_own_files_alone(tmp_path: Path) -> None:
-    """Not the proplet's state, even in its own folder; it writes where it may (PROG-031)."""
+def test_program_accesses_only_allowed_paths_and_never_proplet_state(tmp_path: Path) -> None:
+    """PROG-031."""
     for name in ("state", "other", "more", "kept"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "secret").write_text("s")
@@ -268,16 +267,16 @@ _DEVICES = [path for path in ("/dev/fuse", "/dev/kmsg", "/dev/loop-control") if 
 
 @sandboxed
 @pytest.mark.skipif(not _DEVICES, reason="this machine has only devices that all programs see")
-def test_devices_are_there_if_allowed(tmp_path: Path) -> None:
-    """As GPUs are; others are not (PROG-035)."""
+def test_device_files_are_visible_only_if_allowed(tmp_path: Path) -> None:
+    """PROG-035."""
     command = ["/bin/sh", "-c", f"test -e {_DEVICES[0]}"]
     assert run(find(tmp_path, command), tmp_path).exit_code == 1
     assert run(find(tmp_path, command, devices=_DEVICES[:1]), tmp_path).exit_code == 0
 
 
 @sandboxed
-def test_the_whole_system_may_be_read(tmp_path: Path) -> None:
-    """Then nothing of it can be written, and a path that is not there does no harm (PROG-031)."""
+def test_read_access_to_the_root_directory_does_not_allow_writes(tmp_path: Path) -> None:
+    """A nonexistent path in `read` is ignored (PROG-031)."""
     script = """
 test -d /var/lib || exit 4
 touch /new 2> /dev/null && exit 5
@@ -288,8 +287,8 @@ ls /proc/1 /dev/null /bin/sh > /dev/null
     assert outcome.reason is None, outcome
 
 
-def test_what_a_program_keeps_stays_with_its_data(tmp_path: Path) -> None:
-    """Its home is another one while it reads other data (PROG-034)."""
+def test_home_folder_is_separate_per_mount_set(tmp_path: Path) -> None:
+    """PROG-034."""
     program = find(tmp_path, ["/bin/sh", "-c", 'echo >> "$HOME/seen"; wc -l < "$HOME/seen"'])
     (tmp_path / "attic").mkdir()
     counts = []
@@ -299,8 +298,10 @@ def test_what_a_program_keeps_stays_with_its_data(tmp_path: Path) -> None:
     assert counts == [1, 1, 2, 2]
 
 
-def test_without_a_sandbox_it_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Presence names what is in force (PROG-033)."""
+def test_presence_lists_bubblewrap_only_if_available(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROG-033."""
     python(tmp_path, "pass")
     names, runtimes = runtime(tmp_path).presence()
     sandbox = find_bubblewrap()
@@ -310,10 +311,10 @@ def test_without_a_sandbox_it_says_so(tmp_path: Path, monkeypatch: pytest.Monkey
     assert runtime(tmp_path).presence() == (("x",), ("program",))
 
 
-def test_a_sandbox_is_tried_as_programs_are_run(
+def test_sandbox_probe_runs_with_no_new_privs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One that needs root's rights for itself does not get them then (PROG-033)."""
+    """Programs run the same way, so a setuid bubblewrap cannot work (PROG-033)."""
     script = """#!/bin/sh
 grep -q 'NoNewPrivs:.0' /proc/self/status && exec echo bubblewrap 0.9.0
 echo 'No permissions' >&2; exit 1
@@ -327,16 +328,18 @@ echo 'No permissions' >&2; exit 1
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives programs users of their own")
 @pytest.mark.usefixtures("bare")
-def test_a_closed_way_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A sandbox would bring the program past it (PROG-032); root's rights are no cure."""
+def test_inaccessible_parent_folder_is_reported_without_a_sandbox(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROG-032."""
     monkeypatch.setattr(runtime_module, "sandbox_unavailable_reason", lambda: "no bubblewrap")
     tmp_path.chmod(0o700)
     with pytest.raises(ImageRefusedError, match=f"who cannot access {tmp_path}: no bubblewrap$"):
         run(python(tmp_path, "pass", user=None), tmp_path)
 
 
-def test_what_cannot_be_started_is_named(tmp_path: Path) -> None:
-    """The owner moved it, or broke the file (PROG-003)."""
+def test_missing_folder_or_invalid_programs_file_is_reported(tmp_path: Path) -> None:
+    """PROG-003."""
     python(tmp_path, "pass")
     (tmp_path / "work").rmdir()
     with pytest.raises(ImageUnavailableError, match="work no longer exists"):
@@ -353,8 +356,8 @@ def test_what_cannot_be_started_is_named(tmp_path: Path) -> None:
         runtime(tmp_path).find("program:x", 1.0)
 
 
-def test_the_owner_may_name_the_mounts(tmp_path: Path) -> None:
-    """Then it always gets these, and no others (PROG-004)."""
+def test_owner_configured_mounts_override_requested_mounts(tmp_path: Path) -> None:
+    """PROG-004."""
     free, bound = python(tmp_path, "pass"), python(tmp_path, "pass", mounts=["attic"])
     assert free.mounts(("cellar",)) == ("cellar",)
     assert bound.mounts(()) == bound.mounts(("cellar?",)) == ("attic",)
@@ -362,8 +365,8 @@ def test_the_owner_may_name_the_mounts(tmp_path: Path) -> None:
         bound.mounts(("cellar",))
 
 
-def test_the_first_file_that_names_a_program_counts(tmp_path: Path) -> None:
-    """So one proplet of several may have its own variables (PROG-005)."""
+def test_first_file_that_defines_a_program_takes_precedence(tmp_path: Path) -> None:
+    """This lets one of several proplets have its own variables (PROG-005)."""
     allow(tmp_path, x=entry(tmp_path, ["/bin/true"]), y=entry(tmp_path, ["/bin/true"]))
     (tmp_path / "programs.toml").rename(tmp_path / "own.toml")
     allow(tmp_path, x=entry(tmp_path, ["/bin/false"]), z=entry(tmp_path, ["/bin/false"]))
@@ -395,8 +398,10 @@ while True:
 """
 
 
-def test_a_program_may_stay_loaded(tmp_path: Path) -> None:
-    """One process does one task after another, each with its files and limits (PROG-040)."""
+def test_warm_process_runs_consecutive_tasks_with_their_own_files_and_limits(
+    tmp_path: Path,
+) -> None:
+    """PROG-040."""
     program = python(tmp_path, STAYS, stay=True, memory_mb=100)
     for turn in (1, 2, 3):
         heard: list[object] = []
@@ -415,8 +420,8 @@ def test_a_program_may_stay_loaded(tmp_path: Path) -> None:
     assert [path.name for path in (tmp_path / "state/programs").iterdir()] == ["homes"]
 
 
-def test_a_changed_entry_ends_what_is_loaded(tmp_path: Path) -> None:
-    """So does a program that nobody uses for long (PROG-041)."""
+def test_warm_process_is_evicted_on_entry_change_or_idle_timeout(tmp_path: Path) -> None:
+    """PROG-041."""
     program = python(tmp_path, STAYS, stay=True)
     programs = program.programs
     run(program, tmp_path)
@@ -434,8 +439,7 @@ def test_a_changed_entry_ends_what_is_loaded(tmp_path: Path) -> None:
     assert len(list(place.iterdir())) == 1
 
 
-def test_the_page_names_every_setting() -> None:
-    """With its default, where there is one."""
+def test_guide_lists_every_setting_with_its_default() -> None:
     page = (Path(__file__).parents[3] / "docs/guides/tasks/commands.md").read_text()
     rows = re.findall(r"^\| `(\w+)` \|[^|]*\| (?:`(.+)`)?", page, re.MULTILINE)
     found = {name: default for name, default in rows if name.islower()}
@@ -445,8 +449,8 @@ def test_the_page_names_every_setting() -> None:
             assert json.loads(default) == ProgramEntry.model_fields[name].default
 
 
-def test_the_script_of_the_page_runs(tmp_path: Path) -> None:
-    """The one for a shell, as it is printed there (PROG-010, PROG-011)."""
+def test_example_shell_script_from_the_guide_runs(tmp_path: Path) -> None:
+    """PROG-010, PROG-011."""
     page = (Path(__file__).parents[3] / "docs/guides/tasks/commands.md").read_text()
     [script] = re.findall(r"```sh\n(#!/bin/sh\n.*?)```", page, re.DOTALL)
     (tmp_path / "work").mkdir()
@@ -457,8 +461,7 @@ def test_the_script_of_the_page_runs(tmp_path: Path) -> None:
     assert (tmp_path / "out/lines").read_text().strip() == "0"
 
 
-def test_the_core_hears_what_changes(tmp_path: Path) -> None:
-    """Once, and nothing if nothing is allowed."""
+def test_allowlist_watcher_posts_each_change_once(tmp_path: Path) -> None:
     posted: list[object] = []
     programs = runtime(tmp_path)
     watch = ProgramAllowlistWatcher(programs, lambda: 7.0, posted.append)
@@ -489,7 +492,7 @@ def test_a_pipeline_ends_when_its_reader_does(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("either")
 def test_no_signal_is_ignored(tmp_path: Path) -> None:
-    """Not even one that the proplet inherited, as from nohup (PROG-014)."""
+    """This includes signals that the proplet itself ignores, as under nohup (PROG-014)."""
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         ignored = shell(tmp_path, "grep SigIgn /proc/self/status").split()[1]
@@ -499,14 +502,13 @@ def test_no_signal_is_ignored(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("either")
-def test_home_works_without_quotes(tmp_path: Path) -> None:
-    """Nor does any other path that a program is given contain a space."""
+def test_home_and_other_env_paths_contain_no_spaces(tmp_path: Path) -> None:
     paths = shell(tmp_path, "mkdir $HOME/cache && cd $HOME/cache && env")
     assert " " not in paths
 
 
 def test_the_home_folder_of_an_earlier_release_is_kept(tmp_path: Path) -> None:
-    """Its old name still leads there, for a rollback."""
+    """The old path still resolves, to support a rollback."""
     legacy = tmp_path / "homes/x/no data"
     for folder in (legacy, tmp_path / "changes/x/no data"):
         folder.mkdir(parents=True)

@@ -64,10 +64,10 @@ open(os.environ["HOME"] + "/kept", "w").close()
 @pytest.mark.usefixtures("profiled")
 @pytest.mark.parametrize("whole", [False, True])
 @pytest.mark.parametrize(("user", "number"), [(None, None), ("nobody", 65534), ("root", 0)])
-def test_a_program_is_shut_in_where_bubblewrap_cannot_change_the_user(
+def test_program_is_sandboxed_when_bubblewrap_cannot_switch_users(
     tmp_path: Path, user: str | None, number: int | None, *, whole: bool
 ) -> None:
-    """Its files lie in folders that are closed to its user, as those of `/var/lib/roost` are."""
+    """The program's user cannot enter the parent folders, as with `/var/lib/roost`."""
     tmp_path.chmod(0o700)
     for name in ("attic", "open", "state"):
         (tmp_path / name).mkdir(mode=0o755)
@@ -92,10 +92,10 @@ def test_a_program_is_shut_in_where_bubblewrap_cannot_change_the_user(
 
 
 @sandboxed
-def test_an_old_bubblewrap_that_cannot_limit_shared_memory_shuts_programs_in(
+def test_sandbox_works_with_bubblewrap_that_lacks_the_size_option(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Ubuntu 22.04 has 0.6, which does not know `--size`."""
+    """Ubuntu 22.04 ships bubblewrap 0.6, which has no `--size`."""
     code = "if '--size' in words: sys.exit('bwrap: Unknown option --size')"
     stand_in(tmp_path, monkeypatch, code)
     assert find_bubblewrap() is not None, sandbox_unavailable_reason()
@@ -110,10 +110,10 @@ def test_an_old_bubblewrap_that_cannot_limit_shared_memory_shuts_programs_in(
         "bwrap: loopback: Failed RTM_NEWADDR: Operation not permitted",
     ],
 )
-def test_where_ubuntu_denies_it_the_cure_is_told(
+def test_apparmor_denial_is_reported_with_the_fix(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str
 ) -> None:
-    """Ubuntu 24.04 allows it to ordinary users once a profile is loaded."""
+    """Ubuntu 24.04 needs a loaded profile before ordinary users can run bubblewrap."""
     stand_in(tmp_path, monkeypatch, f"sys.exit({said!r})")
     told = sandbox_unavailable_reason() or ""
     assert told.startswith(f"bubblewrap does not work here ({said}); on Ubuntu 24.04")
@@ -122,10 +122,10 @@ def test_where_ubuntu_denies_it_the_cure_is_told(
 
 
 @sandboxed
-def test_a_program_finds_name_servers_wherever_the_system_keeps_them(
+def test_resolv_conf_symlink_target_is_visible_with_network_access(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """On WSL `/etc/resolv.conf` leads to a folder that no program sees."""
+    """On WSL, `/etc/resolv.conf` points to a folder outside the sandbox."""
     (tmp_path / "mnt").mkdir(mode=0o755)
     (tmp_path / "mnt/servers").write_text("nameserver 127.0.0.1")
     (tmp_path / "resolv.conf").symlink_to("mnt/servers")
@@ -141,7 +141,7 @@ def test_a_program_finds_name_servers_wherever_the_system_keeps_them(
 def test_a_program_is_in_the_groups_of_its_devices(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Those in folders, such as /dev/dri, have others than it; nobody gets that of root."""
+    """Files in /dev/dri have their own groups; the root group is never granted."""
     (tmp_path / "dri").mkdir()
     for name, group in (("card0", 44), ("renderD128", 105)):
         (tmp_path / "dri" / name).touch()

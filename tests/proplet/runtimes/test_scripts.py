@@ -35,7 +35,7 @@ def run(
 
 
 def test_a_script_runs_with_the_tasks_arguments(tmp_path: Path) -> None:
-    """What the owner allowed runs it, or what its first line names (PROG-050)."""
+    """The interpreter is the allowed command, or the one in the shebang line (PROG-050)."""
     assert run(tmp_path, 'echo "$0 $1" && cat "$ROOST_IN/x"', args=("hello",)).reason is None
     printed = (tmp_path / "stdout").read_text()
     assert printed.endswith("/script hello\ncontent")
@@ -50,35 +50,34 @@ def test_a_script_runs_with_the_tasks_arguments(tmp_path: Path) -> None:
         (None, "the script has no signature"),
     ],
 )
-def test_a_strangers_script_does_not_run(tmp_path: Path, signer: Any, why: str) -> None:
-    """Not even that of an operator at the broker (PROG-051)."""
+def test_unsigned_or_untrusted_script_is_refused(tmp_path: Path, signer: Any, why: str) -> None:
+    """PROG-051."""
     with pytest.raises(ImageRefusedError, match=why):
         run(tmp_path, "echo mine", signer=signer)
 
 
-def test_a_site_without_an_authority_signs_nothing(tmp_path: Path) -> None:
-    """As with `roost up` alone, where whoever reaches the broker may do everything."""
+def test_unsigned_script_runs_on_a_site_without_a_ca(tmp_path: Path) -> None:
+    """With plain `roost up`, anyone who reaches the broker has full access."""
     assert run(tmp_path, "echo on", signer=None, site=None).reason is None
 
 
-def test_a_task_without_a_script_says_what_is_missing(tmp_path: Path) -> None:
-    """And how one is sent."""
+def test_task_without_a_script_is_refused_with_a_usage_hint(tmp_path: Path) -> None:
     allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
     with pytest.raises(ImageRefusedError, match="roost task run FILE"):
         runtime(tmp_path).find("program:script", 1.0).run(order(tmp_path), Stopper(), None)
 
 
-def test_what_stays_loaded_takes_no_scripts(tmp_path: Path) -> None:
-    """It would run the first one for ever."""
+def test_script_and_stay_options_cannot_be_combined(tmp_path: Path) -> None:
+    """A warm process would keep running the first script."""
     text = f'[program.x]\ncommand = ["/bin/sh"]\nfolder = "{os.fspath(tmp_path)}"\n'
     with pytest.raises(InvalidProgramsFileError, match="cannot stay loaded"):
         parse_programs_file("programs.toml", f"{text}script = true\nstay = true\n".encode())
 
 
-def test_no_script_runs_unconfined_beside_guarded_data(
+def test_script_is_refused_without_a_sandbox_if_a_mount_is_guarded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: on a board without bubblewrap it could read any mount (PROG-052)."""
+    """Regression: without bubblewrap, a script could read any mount (PROG-052)."""
     monkeypatch.setattr("roost.proplet.runtimes.program.runtime.find_bubblewrap", lambda: None)
     file = allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
     settings = PropletSettings(proplet_id="attic", state_dir=tmp_path / "state", programs=(file,))

@@ -107,8 +107,8 @@ def board(tmp_path: Path) -> Board:
     return Board(tmp_path)
 
 
-def test_a_new_version_is_the_next_start(board: Board) -> None:
-    """It lies beside the present one, with its own Python, before anything ends (RELEASE-002)."""
+def test_new_release_is_installed_and_restart_waits_for_running_tasks(board: Board) -> None:
+    """RELEASE-002."""
     board.busy = [True]
     with board.running(board.order(board.release())) as ended:
         assert board.restarted.wait(WITHIN_S)
@@ -120,8 +120,8 @@ def test_a_new_version_is_the_next_start(board: Board) -> None:
     assert told.stdout == "new\n"
 
 
-def test_only_what_is_not_here_is_fetched(board: Board) -> None:
-    """A package that two versions share comes once (RELEASE-003)."""
+def test_package_shared_by_two_releases_is_fetched_once(board: Board) -> None:
+    """RELEASE-003."""
     for name in ("0.3.0+one", "0.3.0+two"):
         with board.running(board.order(board.release(name))):
             assert board.restarted.wait(WITHIN_S)
@@ -129,8 +129,8 @@ def test_only_what_is_not_here_is_fetched(board: Board) -> None:
     assert len(board.transport.fetched) == 1
 
 
-def test_the_version_that_runs_is_told(board: Board) -> None:
-    """A line says that the service is well; then what nobody needs is removed (RELEASE-006)."""
+def test_already_running_release_prints_its_version_and_prunes_old_releases(board: Board) -> None:
+    """RELEASE-006."""
     board.updates.write(UpdateRecord(runs="0.3.0+new"))
     (board.updates.releases / "older").mkdir(parents=True)
     with board.running(board.order(board.release())):
@@ -140,16 +140,16 @@ def test_the_version_that_runs_is_told(board: Board) -> None:
     assert list(board.updates.releases.iterdir()) == []
 
 
-def test_a_version_that_did_not_do_is_the_tasks_failure(board: Board) -> None:
-    """With the reason that the board found at its start (RELEASE-004)."""
+def test_recorded_update_failure_fails_the_task_with_its_reason(board: Board) -> None:
+    """RELEASE-004."""
     board.updates.write(UpdateRecord(failure=UpdateFailure("t:1:2", "it broke")))
     with board.running(board.order(board.release())) as ended:
         pass
     assert (ended[0].reason, ended[0].message) == (FailureReason.IMAGE_REFUSED, "it broke")
 
 
-def test_without_a_release_the_board_goes_back_to_its_mark(board: Board) -> None:
-    """So that all can have the version before where it was installed by hand (RELEASE-007)."""
+def test_request_without_a_release_rolls_back_to_the_marked_version(board: Board) -> None:
+    """This allows a rollback to a manually installed version (RELEASE-007)."""
     with board.running(board.order(None, **{MARK: "m"})):
         assert board.printed.wait(WITHIN_S)
     board.updates.write(UpdateRecord(runs="0.3.0+new", marks={"m": None}))
@@ -166,8 +166,10 @@ def test_without_a_release_the_board_goes_back_to_its_mark(board: Board) -> None
         ("other", "no build for this device (python-3.11 x86_64); available: python-3.13 aarch64"),
     ],
 )
-def test_what_the_owner_did_not_allow_changes_nothing(board: Board, change: str, why: str) -> None:
-    """Neither the broker nor an operator can put a version onto a board (RELEASE-001)."""
+def test_untrusted_unsigned_or_incompatible_release_changes_nothing(
+    board: Board, change: str, why: str
+) -> None:
+    """RELEASE-001."""
     release = board.release()
     if change == "other":
         builds = {"python-3.13 aarch64": release.builds[KIND]}
@@ -183,8 +185,8 @@ def test_what_the_owner_did_not_allow_changes_nothing(board: Board, change: str,
     assert not board.transport.fetched
 
 
-def test_the_sites_authority_is_trusted_unless_the_owner_says_otherwise(tmp_path: Path) -> None:
-    """What signs the broker's certificate signs versions, too (RELEASE-001)."""
+def test_site_ca_is_trusted_unless_the_owner_configures_keys(tmp_path: Path) -> None:
+    """RELEASE-001."""
     authority = certificates.create_ca("site", datetime(2026, 1, 1, tzinfo=UTC))
     (tmp_path / "ca.pem").write_bytes(authority.certificate)
     key = load_pem_private_key(authority.key, None)
@@ -195,8 +197,10 @@ def test_the_sites_authority_is_trusted_unless_the_owner_says_otherwise(tmp_path
     assert trusted_keys(None, None) == ()
 
 
-def test_a_trial_ends_with_a_test_task(board: Board, modules: ModuleCache) -> None:
-    """A version that joined, and runs a guest, stays (RELEASE-004)."""
+def test_trial_passes_after_connecting_and_running_a_test_task(
+    board: Board, modules: ModuleCache
+) -> None:
+    """RELEASE-004."""
     assert run_test_task(modules) is None
     begun = UpdateRecord().with_switch("0.3.0+new", "t:1:2").with_switch_applied(0.0, "boot")
     board.updates.write(begun)

@@ -31,8 +31,10 @@ def message(folder: Path, *command: str) -> str:
 @pytest.mark.usefixtures("either")
 @pytest.mark.parametrize("shell", [[], ["/bin/sh"]])
 @pytest.mark.parametrize("first", ["#!/bin/sh", "#!/bin/sh -e", "#!/usr/bin/env sh", "# backup"])
-def test_windows_line_endings_are_named(tmp_path: Path, shell: list[str], first: str) -> None:
-    """Regression: the message was that there is no such file."""
+def test_windows_line_endings_are_reported_with_the_fix(
+    tmp_path: Path, shell: list[str], first: str
+) -> None:
+    """Regression: the error was reported as a missing file."""
     file = script(tmp_path, f"{first}\r\ncd /usr\r\n")
     said = message(tmp_path, *shell, str(file))
     assert "Windows line endings" in said
@@ -41,15 +43,14 @@ def test_windows_line_endings_are_named(tmp_path: Path, shell: list[str], first:
 
 @pytest.mark.usefixtures("either")
 @pytest.mark.parametrize("first", ["#!/opt/gone/lua -x", "#!/usr/bin/env lua-9", "#! /opt/lua"])
-def test_an_interpreter_that_is_missing_is_named(tmp_path: Path, first: str) -> None:
-    """Regression: the message was that the script itself is not there."""
+def test_missing_interpreter_is_named_in_the_error(tmp_path: Path, first: str) -> None:
+    """Regression: the script itself was reported as missing."""
     said = message(tmp_path, str(script(tmp_path, f"{first}\n")))
     name = next(word for word in first[2:].split() if "lua" in word)
     assert f"shebang line names {name}, which is missing" in said
 
 
 @pytest.mark.usefixtures("either")
-def test_other_failures_of_scripts_are_their_own(tmp_path: Path) -> None:
-    """Nothing is wrong with the first line."""
+def test_unrelated_script_failure_gets_no_shebang_hint(tmp_path: Path) -> None:
     file = script(tmp_path, "#!/bin/sh\ncat /gone/a\n")
     assert "the script" not in message(tmp_path, str(file))

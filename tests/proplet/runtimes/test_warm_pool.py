@@ -38,8 +38,8 @@ def staying(folder: Path, code: str) -> Program:
     return find(folder, [*PYTHON, BEGIN + code], stay=True, user=user)
 
 
-def test_a_task_is_not_over_because_the_last_one_is_done_twice(tmp_path: Path) -> None:
-    """The second word came while nobody waited for it (PROG-040)."""
+def test_duplicate_done_message_does_not_complete_the_next_task(tmp_path: Path) -> None:
+    """PROG-040."""
     (tmp_path / "work").mkdir()
     for name in ("go", "gone"):
         os.mkfifo(tmp_path / "work" / name)
@@ -65,10 +65,10 @@ next_task()
     program.programs.warm_pool.evict_stale({})
 
 
-def test_one_that_was_killed_gets_no_further_task(
+def test_process_killed_after_reporting_done_is_not_reused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It said that it was done, and passed a limit before its usage was known (PROG-041)."""
+    """PROG-041."""
     monkeypatch.setattr(runtime_module, "find_bubblewrap", lambda: None)  # its parent is its keeper
     program = staying(
         tmp_path,
@@ -107,8 +107,8 @@ def load(loaded: WarmPool, folder: Path, *processes: Slow) -> None:
         loaded.release(worker)
 
 
-def test_no_task_waits_for_the_end_of_another_program(tmp_path: Path) -> None:
-    """One process too many is loaded: the one that goes has seconds to end (PROG-040)."""
+def test_eviction_from_a_full_pool_does_not_wait_for_process_exit(tmp_path: Path) -> None:
+    """PROG-040."""
     loaded, first = WarmPool(1), Slow()
     load(loaded, tmp_path, first, Slow())
     assert first.dismissed.wait(DEADLINE_S)
@@ -118,8 +118,8 @@ def test_no_task_waits_for_the_end_of_another_program(tmp_path: Path) -> None:
     assert first.ended.wait(DEADLINE_S)
 
 
-def test_programs_that_are_forbidden_end_together(tmp_path: Path) -> None:
-    """One after the other they would hide the next change of the file for long (PROG-041)."""
+def test_revoked_programs_are_stopped_concurrently(tmp_path: Path) -> None:
+    """Stopping them in sequence would delay the next allowlist reload (PROG-041)."""
     loaded, processes = WarmPool(2), (Slow(), Slow())
     load(loaded, tmp_path, *processes)
     tidying = threading.Thread(target=loaded.evict_stale, args=({},))
