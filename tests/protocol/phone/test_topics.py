@@ -5,7 +5,7 @@ from roost.protocol.phone.topics import TOPICS
 
 
 def test_nothing_between_phone_and_bridge_is_retained() -> None:
-    """A phone that comes back finds no order of long ago (PHONE-003)."""
+    """A reconnecting phone must not receive a stale request (PHONE-003)."""
     between = [topic for topic in TOPICS if topic.template.startswith("ios/")]
     assert len(between) == 6
     assert not any(topic.retained for topic in between)
@@ -14,6 +14,6 @@ def test_nothing_between_phone_and_bridge_is_retained() -> None:
         assert (topic.writers, topic.readers) == ends[topic.template.split("/")[2]]
 
 
-def test_final_reports() -> None:
-    """After a success or a failure nothing follows (PHONE-001)."""
+def test_only_succeeded_and_failed_reports_are_final() -> None:
+    """PHONE-001."""
     assert [each for each in PhoneReportStatus if each.final] == ["succeeded", "failed"]

@@ -35,11 +35,8 @@ def kind_of(case: dict[str, Any]) -> type[Message]:
 
 
 @pytest.mark.parametrize("case", named(POLICY))
-def test_policy(case: dict[str, Any]) -> None:
-    """Each step's readings give its verdict.
-
-    (PHONE-002, PHONE-020, PHONE-022, PHONE-023, PHONE-024, PHONE-025, PHONE-027)
-    """
+def test_readiness_policy_matches_the_vectors(case: dict[str, Any]) -> None:
+    """PHONE-002, PHONE-020, PHONE-022, PHONE-023, PHONE-024, PHONE-025, PHONE-027."""
     senses, verdict = SensorState(), decide_readiness(SensorState(), 0, low=False)
     for step in case["steps"]:
         at = step["at_ms"] / 1000
@@ -52,8 +49,8 @@ def test_policy(case: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("case", named(MESSAGES["taken"]))
-def test_taken(case: dict[str, Any]) -> None:
-    """A payload of the vectors is taken, and says again what it said (PHONE-001, PHONE-002)."""
+def test_valid_message_vectors_round_trip(case: dict[str, Any]) -> None:
+    """PHONE-001, PHONE-002."""
     kind = kind_of(case)
     message = kind.decode(json.dumps(case["value"]).encode())
     again = kind.decode(message.encode())
@@ -75,15 +72,17 @@ def contains(said: Any, given: Any) -> bool:
 
 
 @pytest.mark.parametrize("case", named(MESSAGES["refused"]))
-def test_refused(case: dict[str, Any]) -> None:
-    """A payload that breaks a rule is refused by that rule's name (PHONE-001, PHONE-002)."""
+def test_invalid_message_vectors_are_rejected_with_the_expected_reason(
+    case: dict[str, Any],
+) -> None:
+    """PHONE-001, PHONE-002."""
     with pytest.raises(RejectedError) as refused:
         kind_of(case).decode(case["text"].encode())
     assert refused.value.refusal.name == case["refusal"]
 
 
 def test_every_message_and_verdict_has_a_case() -> None:
-    """No message of the table, no readiness and no reason is without a vector (PHONE-002)."""
+    """PHONE-002."""
     wanted = {topic.payload.__name__ for topic in TOPICS if topic.payload is not None}
     assert {case["message"] for case in MESSAGES["taken"]} >= wanted
     steps = [step for case in POLICY for step in case["steps"]]
@@ -94,13 +93,13 @@ def test_every_message_and_verdict_has_a_case() -> None:
     }  # fmt: skip
 
 
-def test_readiness_that_lets_work_begin() -> None:
-    """Work begins when eligible or preferred, and then alone (PHONE-021)."""
+def test_only_preferred_and_eligible_allow_new_work() -> None:
+    """PHONE-021."""
     assert [each for each in Readiness if each.allows_new_work] == ["preferred", "eligible"]
 
 
 def test_javascript_passes_the_same_vectors() -> None:
-    """The page's own reading of orders and policy passes them too (PHONE-002, PHONE-028)."""
+    """PHONE-002, PHONE-028."""
     node = shutil.which("node")
     if node is None:
         pytest.skip("SKIPPED LOUDLY: node is not installed, the page's vectors were not run")
@@ -119,8 +118,8 @@ def test_javascript_passes_the_same_vectors() -> None:
     assert ran >= len(POLICY) + len(SHOWN) + len(orders)
 
 
-def test_every_vector_file_is_run_by_both() -> None:
-    """No file of vectors is left out, here or in JavaScript (PHONE-002)."""
+def test_every_vector_file_is_used_by_python_and_javascript() -> None:
+    """PHONE-002."""
     files = {path.name for path in VECTORS.iterdir()}
     bridge = ROOT / "tests" / "ios_bridge"
     here = [Path(__file__), bridge / "test_traces.py", bridge / "test_http_vectors.py"]

@@ -42,7 +42,10 @@ SETTINGS = [
 
 @pytest.mark.parametrize("topic", ["fl/rounds/start", "fl/rounds/evaluate"])
 def test_the_binding_rejects_the_same_pairs_as_the_table(topic):
-    """So a directly published round starts no task that could charge a budget (COMPAT-005)."""
+    """An invalid round published directly must not start tasks that charge a budget.
+
+    COMPAT-005.
+    """
     launches = read_binding(BINDING.name, BINDING.read_bytes()).launches
     (rule,) = (launch for launch in launches if launch.topic == topic)
     base = {**START, "measure_on": "all"} if topic.endswith("evaluate") else START

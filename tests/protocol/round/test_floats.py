@@ -52,14 +52,16 @@ def test_rounding_keeps_nan_and_overflows_to_infinity() -> None:
         ([-1, np.nan], None),
     ],
 )
-def test_max_magnitude(dtype: str, values: Any, expected: float | None) -> None:
-    """It holds for either sign, and NaN takes precedence (MODEL-011)."""
+def test_max_magnitude_handles_both_signs_and_propagates_nan(
+    dtype: str, values: Any, expected: float | None
+) -> None:
+    """MODEL-011."""
     magnitude = max_magnitude(round_to(np.array(values, np.float64), dtype))
     assert math.isnan(magnitude) if expected is None else magnitude == expected
 
 
-def test_bf16_is_a_model_type() -> None:
-    """It is stored, hashed and quantized without widening the file (MODEL-003, MODEL-010)."""
+def test_bf16_model_is_stored_hashed_and_quantized_without_widening() -> None:
+    """MODEL-003, MODEL-010."""
     tensors = {"w": round_to(np.array([1.5, -2]), BF16)}
     content = encode_safetensors(tensors, {})
     model = parse_model(content)

@@ -25,8 +25,8 @@ SKETCH = b"""{
 }"""
 
 
-def test_the_sketched_start_is_read() -> None:
-    """With its defaults: a round that its time ends with fewer than k fails (ROUND-001)."""
+def test_example_round_start_is_decoded_with_defaults() -> None:
+    """ROUND-001."""
     start = RoundStart.decode(SKETCH)
     assert start.participants == ("proplet-1", "proplet-2", "proplet-3")
     assert (start.k_of_n, start.timeout_s, start.on_timeout) == (3, 30.0, OnTimeout.FAIL)
@@ -49,20 +49,18 @@ def test_the_sketched_start_is_read() -> None:
         (b'"timeout_s": 30', b'"timeout_s": 604801'),
     ],
 )
-def test_a_wrong_start_is_refused(old: bytes, new: bytes) -> None:
-    """Every field is checked (ROUND-001)."""
+def test_invalid_round_start_is_rejected(old: bytes, new: bytes) -> None:
+    """ROUND-001."""
     with pytest.raises(RejectedError):
         RoundStart.decode(SKETCH.replace(old, new))
 
 
-def test_final_states_are_final() -> None:
-    """The others are not."""
+def test_only_completed_failed_and_stopped_states_are_final() -> None:
     assert [each for each in RoundStatus if each.final] == ["completed", "failed"]
     assert [each for each in ExperimentStatus if each.final] == ["completed", "failed", "stopped"]
 
 
 def test_the_index_finds_a_version_by_its_topic() -> None:
-    """Across all models."""
     version = ModelVersion(
         version=3, topic="fl/models/m_v3", digest="0" * 64, sha256="1" * 64, size=1,
         form="json", publish_id="r",
@@ -77,8 +75,8 @@ def test_the_index_finds_a_version_by_its_topic() -> None:
     assert index.find("fl/models/m_v4") is None
 
 
-def test_a_model_topic_is_taken_apart_at_its_last_version() -> None:
-    """Names have underscores themselves (MODEL-001)."""
+def test_model_topic_is_split_at_the_last_version_suffix() -> None:
+    """Model names can contain underscores (MODEL-001)."""
     assert topics.MODEL.match("fl/models/global_model_v12") == {
         "name": "global_model",
         "version": "12",
@@ -90,16 +88,15 @@ def test_a_model_topic_is_taken_apart_at_its_last_version() -> None:
     )
 
 
-def test_refusals_have_numbers_and_names_of_their_own() -> None:
-    """3xx, none twice, all in the list (WIRE-021)."""
+def test_round_refusals_have_unique_names_and_3xx_codes() -> None:
+    """WIRE-021."""
     every = [value for value in vars(refusals).values() if isinstance(value, Refusal)]
     assert set(every) == set(refusals.ROUND_REFUSALS)
     assert len({each.code for each in every}) == len({each.name for each in every}) == len(every)
     assert all(300 <= each.code < 400 and each.cure.endswith(".") for each in every)
 
 
-def test_no_retained_topic_is_an_order() -> None:
-    """Rows do not overlap, but for the models' row, which the index and orders are beside."""
+def test_topics_other_than_the_model_topic_do_not_overlap() -> None:
     rows = [each for each in topics.TOPICS if each is not topics.MODEL]
     for place, one in enumerate(rows):
         for other in rows[place + 1 :]:

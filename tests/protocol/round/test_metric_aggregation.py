@@ -21,8 +21,8 @@ EVALUATIONS = st.fixed_dictionaries(
 )
 
 
-def test_metrics_are_weighted_over_those_who_have_them() -> None:
-    """What overflows is left out (ROUND-021)."""
+def test_metrics_are_weighted_over_reporting_devices_and_overflows_dropped() -> None:
+    """ROUND-021."""
     reported = [(1, {"b": 1.0, "a": 4.0}), (3, {"b": 2.0}), (2, {"c": 1e308}), (2, {"c": 1e308})]
     means = weighted_metrics(reported)
     assert means == {"a": 4.0, "b": 1.75}
@@ -31,8 +31,10 @@ def test_metrics_are_weighted_over_those_who_have_them() -> None:
 
 
 @given(st.lists(EVALUATIONS, max_size=6), st.integers(0, 6))
-def test_what_is_measured_again_counts_with_its_samples(all_: list[Evaluation], cut: int) -> None:
-    """Whether several rounds measured it or one (MODEL-021)."""
+def test_mean_evaluation_is_sample_weighted_and_associative(
+    all_: list[Evaluation], cut: int
+) -> None:
+    """MODEL-021."""
     at_once = mean_evaluation(all_)
     in_parts = mean_evaluation([mean_evaluation(all_[:cut]), mean_evaluation(all_[cut:])])
     assert at_once == pytest.approx(in_parts)
@@ -43,8 +45,7 @@ def test_what_is_measured_again_counts_with_its_samples(all_: list[Evaluation], 
         assert at_once["num_samples"] == sum(samples)
 
 
-def test_what_has_no_weight_does_not_count() -> None:
-    """Nor can a number of samples leave the range of whole numbers in JSON."""
+def test_evaluations_without_samples_are_ignored_and_sample_count_is_capped() -> None:
     assert mean_evaluation([{}, {"loss": 1.0}, {"loss": 2.0, "num_samples": 0}]) == {}
     huge: Evaluation = {"loss": 1.0, "num_samples": MAX_SAFE_INT}
     assert mean_evaluation([huge, huge]) == huge
@@ -76,10 +77,10 @@ def line(*evaluations: Evaluation) -> ModelLine:
         ([{"mae": 0.9, "num_samples": 100}], None),
     ],
 )
-def test_the_best_version_is_the_one_that_measured_best(
+def test_best_version_is_chosen_by_evaluation_metrics(
     evaluations: list[Evaluation], best: int | None
 ) -> None:
-    """Whatever the trainings said (MODEL-022)."""
+    """MODEL-022."""
     found = line(*evaluations).best
     assert (found.version if found else None) == best
 
@@ -93,10 +94,10 @@ def test_the_best_version_is_the_one_that_measured_best(
         ("mae", [0.9, 0.2], None, None),
     ],
 )
-def test_a_mean_hides_for_whom_a_model_is_bad(
+def test_worst_tenth_and_spread_weight_devices_equally(
     name: str, values: list[float], worst: float | None, spread: float | None
 ) -> None:
-    """There everybody counts once, however much data each has (ROUND-066)."""
+    """ROUND-066."""
     found = mean_evaluation_with_spread(
         {name: each, "num_samples": 1 + n} for n, each in enumerate(values)
     )
@@ -121,6 +122,8 @@ def test_a_mean_hides_for_whom_a_model_is_bad(
         (b'{"num_samples":3}' + b" " * 65536, {}),
     ],
 )
-def test_an_evaluation_is_told_from_an_update(payload: bytes, found: Evaluation) -> None:
-    """It has numbers and no parameters (ROUND-066)."""
+def test_parse_evaluation_distinguishes_evaluations_from_updates(
+    payload: bytes, found: Evaluation
+) -> None:
+    """ROUND-066."""
     assert parse_evaluation(payload) == found

@@ -28,8 +28,8 @@ FINITE = st.floats(allow_nan=False, allow_infinity=False)
 DIGEST = "ab" * 32
 
 
-def test_the_sketched_model_is_read_and_written_as_it_is() -> None:
-    """JSON keeps its keys, its numbers and its order (MODEL-002)."""
+def test_example_json_model_round_trips_byte_for_byte() -> None:
+    """MODEL-002."""
     payload = b'{"w":[0.12,-0.05,1.01],"b":0.33,"version":3}'
     model = parse_model(payload)
     assert model.form is ModelFormat.JSON
@@ -40,15 +40,14 @@ def test_the_sketched_model_is_read_and_written_as_it_is() -> None:
 
 
 @given(st.lists(FINITE, min_size=1), FINITE)
-def test_json_numbers_come_back_as_they_were(w: list[float], b: float) -> None:
-    """Writing takes the shortest number that reads back the same."""
+def test_json_parameters_round_trip_exactly(w: list[float], b: float) -> None:
     model = Model(ModelFormat.JSON, {"w": np.asarray(w), "b": np.asarray(b)}, {"version": 1})
     again = parse_model(encode_model(model))
     assert digest(again.tensors) == digest(model.tensors)
 
 
 def test_safetensors_keep_types_and_metadata() -> None:
-    """The form that it came in stays (MODEL-002)."""
+    """MODEL-002."""
     content = encode_safetensors({"w": np.ones((2, 2), "<f2")}, {"architecture": "mlp:2,2"})
     model = parse_model(content)
     assert (model.form, model.metadata) == (ModelFormat.SAFETENSORS, {"architecture": "mlp:2,2"})
@@ -76,8 +75,8 @@ def test_safetensors_keep_types_and_metadata() -> None:
         (b"", BAD_MODEL, "safetensors"),
     ],
 )
-def test_a_wrong_model_is_refused(payload: bytes, refusal: Any, says: str) -> None:
-    """Each with its own reason (MODEL-002)."""
+def test_invalid_model_is_rejected_with_the_reason(payload: bytes, refusal: Any, says: str) -> None:
+    """MODEL-002."""
     with pytest.raises(RejectedError) as caught:
         parse_model(payload)
     assert caught.value.refusal is refusal
@@ -85,8 +84,7 @@ def test_a_wrong_model_is_refused(payload: bytes, refusal: Any, says: str) -> No
 
 
 @given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(), st.lists, max_leaves=6))
-def test_any_json_is_a_model_or_is_refused(value: Any) -> None:
-    """Nothing else comes out."""
+def test_arbitrary_json_yields_a_finite_model_or_is_rejected(value: Any) -> None:
     try:
         model = parse_model(json.dumps({"w": value}).encode())
     except RejectedError:
@@ -94,8 +92,7 @@ def test_any_json_is_a_model_or_is_refused(value: Any) -> None:
     assert np.isfinite(model.tensors["w"]).all()
 
 
-def test_tensors_must_be_floats_and_not_too_many() -> None:
-    """What cannot be averaged is refused."""
+def test_non_float_tensors_and_invalid_tensor_counts_are_rejected() -> None:
     with pytest.raises(RejectedError, match="int64"):
         check_tensors({"w": np.zeros(2, np.int64)})
     with pytest.raises(RejectedError, match="tensors"):
@@ -105,17 +102,17 @@ def test_tensors_must_be_floats_and_not_too_many() -> None:
 
 
 def test_json_has_a_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It takes many times its size while it is read (MODEL-002)."""
+    """Parsing JSON takes many times its size in memory (MODEL-002)."""
     monkeypatch.setattr(model_module, "MAX_JSON_BYTES", 20)
     assert parse_model(b'{"w":[1.0,2.0,3.0]}')
     with pytest.raises(RejectedError, match="21 bytes; the limit is 20; use safetensors"):
         parse_model(b'{"w":[1.0,2.0,3.0]}  ')
 
 
-def test_json_is_told_from_binary() -> None:
-    """By the first bytes alone; a header of 123 bytes begins with a brace too.
+def test_is_json_distinguishes_json_from_binary() -> None:
+    """A safetensors file with a 123-byte header also starts with a brace.
 
-    (MODEL-002, UPDATE-001)
+    MODEL-002, UPDATE-001.
     """
     assert is_json(b' \n {"w":1}')
     assert not is_json((123).to_bytes(8, "little") + b" " * 123)
@@ -123,8 +120,8 @@ def test_json_is_told_from_binary() -> None:
     assert not is_json(b"[1]")
 
 
-def test_a_label_is_read_from_either_form() -> None:
-    """Numbers are texts in safetensors metadata, metrics a JSON object (MODEL-020)."""
+def test_label_round_trips_in_json_and_safetensors_metadata() -> None:
+    """MODEL-020."""
     label = ModelLabel(
         name="digits", version=4, parent=3, publish_id="r:4", digest=DIGEST, metrics={"loss": 0.5}
     )
@@ -145,8 +142,8 @@ def test_a_label_is_read_from_either_form() -> None:
     }
 
 
-def test_a_model_without_a_label_is_version_0_of_the_default() -> None:
-    """So ``mosquitto_pub -f`` of any model begins a lineage (MODEL-020)."""
+def test_unlabeled_model_defaults_to_global_model_version_0() -> None:
+    """This lets `mosquitto_pub -f` publish any model as a first version (MODEL-020)."""
     for form in ModelFormat:
         assert read_label(form, {}) == ModelLabel(name="global_model", version=0)
     assert "metrics" not in with_label(ModelFormat.JSON, {}, ModelLabel())
@@ -168,8 +165,9 @@ def test_a_model_without_a_label_is_version_0_of_the_default() -> None:
         (ModelFormat.SAFETENSORS, {"metrics": '{"a":NaN}'}, "metrics"),
     ],
 )
-def test_a_wrong_label_is_refused(form: ModelFormat, metadata: dict[str, Any], says: str) -> None:
-    """Naming the field."""
+def test_invalid_label_is_rejected_with_the_field_name(
+    form: ModelFormat, metadata: dict[str, Any], says: str
+) -> None:
     with pytest.raises(RejectedError) as caught:
         read_label(form, metadata)
     assert caught.value.refusal is BAD_MODEL

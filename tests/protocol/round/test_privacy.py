@@ -22,8 +22,7 @@ SPENT = compose_spend(merge_mechanisms((1.1, 0.04, 100), (50.0, 1.0, 3)), 1e-5)
 
 
 @pytest.mark.parametrize("form", ModelFormat)
-def test_a_model_file_says_what_it_spent(form: ModelFormat) -> None:
-    """And a version without noise does not inherit that from its parent's file (DP-010)."""
+def test_privacy_spend_round_trips_in_the_label_and_is_not_inherited(form: ModelFormat) -> None:
     said = json.loads(json.dumps(with_label(form, {}, ModelLabel(dp_spent=SPENT))))
     assert read_label(form, said).dp_spent == SPENT
     assert read_label(form, with_label(form, said, ModelLabel())).dp_spent is None
@@ -31,16 +30,16 @@ def test_a_model_file_says_what_it_spent(form: ModelFormat) -> None:
         read_label(form, {"dp_spent": "3"})
 
 
-def test_the_mark_is_no_measurement() -> None:
-    """To Python, true is a number (DP-007)."""
+def test_dp_sgd_flag_is_not_parsed_as_a_metric() -> None:
+    """In Python, `True` is a number."""
     payload = b'{"dp_sgd": true, "accuracy": 0.5, "num_samples": 9}'
     assert parse_evaluation(payload) == {"accuracy": 0.5, "num_samples": 9}
     assert is_private(payload)
     assert not is_private(b'{"dp_sgd": 1, "num_samples": 9}')
 
 
-def test_many_kinds_of_noise_never_count_for_less() -> None:
-    """A label has room for some only."""
+def test_merging_excess_mechanisms_never_underestimates_epsilon() -> None:
+    """A label holds a limited number of mechanisms."""
     sums = [Gaussian(noise=20 + n / 7, rate=1, steps=n) for n in range(1, 200)]
     found = compose_spend(tuple(sums), 1e-5)
     costs = (accounting.gaussian(each.noise, each.rate, each.steps) for each in sums)
@@ -50,8 +49,7 @@ def test_many_kinds_of_noise_never_count_for_less() -> None:
     assert compose_spend(merge_mechanisms((1e5, 1.0, 10**9), (1e5, 1.0, 10**9)), 1e-5).epsilon > 1e6
 
 
-def test_what_is_taken_away_leaves_no_debt() -> None:
-    """Kinds that the others lack stay whole."""
+def test_subtracting_mechanisms_never_gives_negative_steps() -> None:
     assert (
         subtract_mechanisms(SPENT.gaussian, merge_mechanisms((50.0, 1.0, 9), (7.0, 1.0, 1)))
         == SPENT.gaussian[:1]
@@ -62,7 +60,7 @@ def test_what_is_taken_away_leaves_no_debt() -> None:
     ("epsilon", "text"), [(3.0, "3"), (2.9901, "3"), (3.0001, "3.01"), (1.1, "1.1"), (100.0, "100")]
 )
 def test_epsilon_is_rounded_up(epsilon: float, text: str) -> None:
-    """What is printed must hold (DP-014)."""
+    """The printed value must remain an upper bound."""
     assert format_epsilon(epsilon) == text
 
 
@@ -70,6 +68,6 @@ def test_epsilon_is_rounded_up(epsilon: float, text: str) -> None:
     ("epsilon", "words"),
     [(1, "at most 73.2%"), (3, "at most 95.3%"), (8, "2,981 times"), (50, "too large")],
 )
-def test_what_an_epsilon_means(epsilon: float, words: str) -> None:
-    """A guess is right with at most e^epsilon / (1 + e^epsilon)."""
+def test_explain_epsilon_states_the_bound_on_guessing(epsilon: float, words: str) -> None:
+    """A guess is correct with probability at most e^epsilon / (1 + e^epsilon)."""
     assert words in explain_epsilon(epsilon)

@@ -77,13 +77,13 @@ def test_random_rounds_match_the_plain_mean(seed, tmp_path):
 
 @pytest.mark.parametrize("devices", [3, 255, 256, 2_000])
 @pytest.mark.parametrize("rows", [10, 10_000_000])
-def test_the_corners_of_the_range_hold_for_any_fleet(devices, rows, tmp_path):
+def test_extreme_values_match_the_plain_mean_for_any_fleet_size(devices, rows, tmp_path):
     """Identical devices are the worst case: their rounding errors and their limbs all add up."""
     metrics = {"loss": -1234.5678, "mae": 1e-7}
     assert_same_as_plain(tmp_path, [changed(rows, 1e-6, -1e4, metrics=metrics)], devices)
 
 
-def test_a_large_site_keeps_its_weight_and_a_large_loss_counts(tmp_path):
+def test_large_sample_counts_and_losses_match_the_plain_mean(tmp_path):
     sites = [(1_000_000, 0.1, 2.0), (70_000, 0, 2.0), (70_000, 0, 50.0)]
     results = [changed(rows, a, metrics={"loss": loss, "mae": 3.0}) for rows, a, loss in sites]
     assert_same_as_plain(tmp_path, results)
@@ -110,7 +110,7 @@ def test_changes_outside_the_range_are_reported_with_their_tensor(tmp_path):
 
 
 @pytest.mark.parametrize("bad", [math.nan, -math.inf, 1e30])
-def test_a_metric_that_cannot_be_added_is_counted(bad, tmp_path):
+def test_non_finite_or_huge_metric_is_excluded_and_counted(bad, tmp_path):
     results = [changed(10, metrics={"loss": loss}) for loss in (1.0, 2.0, bad)]
     found = read_total(total_of(tmp_path, results))
     assert (found.metrics, found.extension.excluded) == ({"loss": 1.5}, {"loss": 1})
@@ -120,7 +120,7 @@ def test_a_metric_that_cannot_be_added_is_counted(bad, tmp_path):
     "names", [["x" * 65], [f"m{n}" for n in range(65)], [f"{{}}/{n}" for n in range(60)]]
 )
 def test_metrics_that_do_not_fit_are_reported(names, tmp_path):
-    """What is still listed is correct."""
+    """The remaining metrics are still correct."""
     results = [changed(10, metrics={n.format(i): 2.0 for n in names}) for i in range(3)]
     found = read_total(total_of(tmp_path, results))
     assert found.extension.has_omitted

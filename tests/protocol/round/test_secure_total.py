@@ -26,8 +26,8 @@ def total(head: list[float], parameters: list[float]) -> bytes:
     return struct.pack(f"<{HEADER_VALUES + len(parameters)}f", *head, *parameters)
 
 
-def test_means_are_of_those_who_told() -> None:
-    """Each number by the share of the devices that measured it (UPDATE-016)."""
+def test_metrics_are_averaged_over_the_devices_that_reported_them() -> None:
+    """UPDATE-016."""
     # Two devices with a half each; one of them tells its accuracy, and none an evaluation.
     found = read_total(total([1.0, 1.0, 0.125, 0.5, 0.25, 0, 0, 0, 0, 0], [0.5]))
     assert (found.share, found.base_share, found.parameters) == (1.0, 0.0, 1)
@@ -35,8 +35,8 @@ def test_means_are_of_those_who_told() -> None:
     assert found.evaluation == {}
 
 
-def test_a_total_becomes_differences_from_the_base() -> None:
-    """In the order of the tensors' names, divided by the sum of shares (UPDATE-015)."""
+def test_total_is_converted_to_mean_deltas_in_tensor_name_order() -> None:
+    """UPDATE-015."""
     content = total([0.5] + [0.0] * 9, [0.0, 0.5, 1.0, 1.5, 2.0, 2.5, 3.0])
     update = b"".join(total_to_deltas(content, 0.5, ENTRIES))
     layout = read_layout(update)
@@ -46,23 +46,23 @@ def test_a_total_becomes_differences_from_the_base() -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 39, b"x" * 41, total([np.nan] * 10, [])])
-def test_what_is_no_total_is_refused(content: bytes) -> None:
-    """It has ten finite numbers at least."""
+def test_malformed_total_is_rejected(content: bytes) -> None:
+    """A total has at least ten finite values."""
     with pytest.raises(RejectedError, match="bad_update"):
         read_total(content)
 
 
-def test_the_cap_is_small_unless_it_was_said() -> None:
-    """Else the numbers of a device would vanish between two steps of the sum (UPDATE-017)."""
+def test_sample_cap_defaults_to_65536_unless_specified() -> None:
+    """With a huge cap, a device's values would fall below the sum's resolution (UPDATE-017)."""
     assert max_samples_per_device(1_000_000_000) == 65_536
     assert max_samples_per_device(300) == 300
 
 
 @pytest.mark.parametrize(("devices", "allowed"), [(5, 1e-6), (1_000, 1e-5)])
-def test_the_mean_is_as_exact_as_without_a_sum(
+def test_secure_mean_matches_the_plain_mean_within_tolerance(
     devices: int, allowed: float, tmp_path: Path
 ) -> None:
-    """Devices have few samples, far below the cap on them, and all change the model alike."""
+    """Sample counts are far below the cap, and all devices have similar deltas."""
     draw = np.random.default_rng(devices)
     base = draw.normal(0, 0.3, 2_000).astype("f4")
     common = draw.normal(0, 0.02, base.size)

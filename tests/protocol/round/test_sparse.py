@@ -28,14 +28,12 @@ def read(rows: bytes, said: dict[str, str], **tensor: Any) -> Update:
 
 
 @pytest.mark.parametrize("rows", [b"", b"\x01\xff", b"\x7f\x00\x49\x02"])
-def test_it_has_the_shapes_of_its_base(rows: bytes) -> None:
-    """The last place of 200 may be reached, and no difference need be there."""
+def test_sparse_update_reports_its_dense_shapes(rows: bytes) -> None:
     assert read(rows, SAID).shapes == (("w", (2, 100)),)
     assert read(b"", {**SAID, "shape.w": ""}).shapes == (("w", ()),)
 
 
-def test_a_tensor_may_be_called_like_the_metadata() -> None:
-    """Then it is an update as any other."""
+def test_tensor_named_like_shape_metadata_is_parsed_as_dense() -> None:
     said = {"differences": "true", "scale.shape.w": "1"}
     entry = {"dtype": "I8", "shape": [1], "data_offsets": [0, 1]}
     header = {"round_id": "r", "base_model_uri": "fl/models/m_v0", "num_samples": 1}
@@ -61,10 +59,9 @@ def test_a_tensor_may_be_called_like_the_metadata() -> None:
         (b"\x01\x01", {"shape.w": "99999999999,99999999999"}, {}, "shape.w"),
     ],
 )
-def test_a_wrong_one_is_refused(
+def test_invalid_sparse_update_is_rejected_with_the_reason(
     rows: bytes, said: dict[str, str], tensor: dict[str, Any], says: str
 ) -> None:
-    """It names what is wrong, before anything as large as the model is made."""
     with pytest.raises(RejectedError, match=says) as refused:
         read(rows, {**SAID, **said}, **tensor)
     assert refused.value.refusal is BAD_UPDATE

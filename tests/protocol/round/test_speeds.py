@@ -47,44 +47,49 @@ def seconds_of(costs: list[tuple[float, float]]) -> list[float]:
 
 
 @given(st.floats(0, 20), st.floats(1e-3, 1.9))
-def test_tasks_come_to_fit_from_below(fixed_s: float, step_s: float) -> None:
-    """None takes too long on the way, whatever a task costs beside its steps (WORK-001)."""
+def test_task_duration_converges_to_the_budget_without_overshooting(
+    fixed_s: float, step_s: float
+) -> None:
+    """WORK-001."""
     took = seconds_of([(fixed_s, step_s)] * 9)
     assert max(took) <= 1.05 * WORK_S + step_s
     assert took[-1] >= 0.95 * WORK_S - step_s
 
 
 @given(st.floats(0, 2), st.floats(1e-3, 0.3))
-def test_five_times_slower_in_round_5_fits_in_round_7(fixed_s: float, step_s: float) -> None:
-    """Its fixed costs have grown as well (WORK-004)."""
+def test_estimate_adapts_to_a_fivefold_slowdown_within_two_rounds(
+    fixed_s: float, step_s: float
+) -> None:
+    """WORK-004."""
     took = seconds_of([(fixed_s, step_s)] * 4 + [(5 * fixed_s, 5 * step_s)] * 3)
     assert took[4] > 4 * WORK_S
     assert took[6] == pytest.approx(WORK_S, rel=0.15)
 
 
 @given(st.floats(0, 100), st.floats(0, 20), st.floats(1e-3, 1))
-def test_a_slow_first_task_misleads_little(more_s: float, fixed_s: float, step_s: float) -> None:
-    """It has loaded the program, which the next ones need not."""
+def test_estimate_recovers_from_a_slow_first_task(
+    more_s: float, fixed_s: float, step_s: float
+) -> None:
+    """Only the first task has to load the program."""
     took = seconds_of([(fixed_s + more_s, step_s)] + [(fixed_s, step_s)] * 15)
     assert max(took[1:]) <= 2 * WORK_S + step_s
     assert took[-1] == pytest.approx(WORK_S, rel=0.15)
 
 
-def test_steps_have_bounds() -> None:
-    """Also after a task that took no time, or far too much."""
+def test_estimated_steps_are_clamped() -> None:
     assert estimate_steps(update_speed(None, 10**6, 0), WORK_S) == MAX_STEPS
     assert estimate_steps(update_speed(None, 10, 10**5), WORK_S) == 1
 
 
-def test_who_did_not_finish_gets_far_fewer() -> None:
-    """Nobody knows how long it would have taken (WORK-004)."""
+def test_unfinished_task_sharply_reduces_estimated_steps() -> None:
+    """The task's full duration is unknown (WORK-004)."""
     before = update_speed(None, 800, WORK_S)
     assert estimate_steps(update_speed(before, 800, 30, finished=False), WORK_S) == 100
     assert estimate_steps(update_speed(before, 800, 80, finished=False), WORK_S) == 50
 
 
-def test_few_steps_count_more() -> None:
-    """By the root of how many fewer they are than the median, twice at most (WORK-003)."""
+def test_updates_with_few_steps_are_scaled_up() -> None:
+    """The factor is sqrt(median steps / steps), capped at 2 (WORK-003)."""
     steps = {"a": 1, "b": 200, "c": 390, "d": 400, "e": 400, "f": 9000}
     assert update_scale_factors(steps, None) == {"a": 2, "b": 1.41}
     assert update_scale_factors(steps, "fednova") is None
@@ -92,8 +97,8 @@ def test_few_steps_count_more() -> None:
     assert update_scale_factors({"a": 5}, None) is None
 
 
-def test_speeds_are_of_a_program_a_model_and_a_size_of_step() -> None:
-    """Neither the version nor the learning rate changes them (WORK-005)."""
+def test_speed_record_key_depends_on_program_model_and_batch_size() -> None:
+    """The model version and the learning rate do not affect the key (WORK-005)."""
     same = start(model_uri="fl/models/I8/digits_v9", hyperparams={"lr": 1, "epochs": 2})
     others = (
         start(model_uri="fl/models/faces_v3"),
@@ -118,7 +123,9 @@ def test_speeds_are_of_a_program_a_model_and_a_size_of_step() -> None:
         (start(work_s=40.0, guest_s=30.0), "does not fit into 30 s"),
     ],
 )
-def test_what_cannot_fit(order: RoundStart | ExperimentStart, said: str | None) -> None:
+def test_invalid_step_budget_is_reported(
+    order: RoundStart | ExperimentStart, said: str | None
+) -> None:
     """The work must fit into the round, and a single round needs its steps."""
     problem = find_step_budget_error(order)
     assert problem is None if said is None else said in str(problem)

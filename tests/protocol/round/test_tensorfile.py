@@ -56,10 +56,10 @@ def entry(begin: int, end: int, shape: Any = (1,), dtype: Any = "F32") -> dict[s
 
 
 @given(TENSORS, st.dictionaries(st.text(max_size=5), st.text(max_size=5), max_size=3))
-def test_it_is_the_format_of_the_reference_library(
+def test_files_interoperate_with_the_safetensors_library(
     tensors: dict[str, Any], metadata: dict[str, str]
 ) -> None:
-    """What we write the library reads, what the library writes we read (MODEL-010)."""
+    """MODEL-010."""
     tensors.pop("__metadata__", None)
     if not tensors:
         return
@@ -76,14 +76,14 @@ def test_it_is_the_format_of_the_reference_library(
 
 
 @given(TENSORS)
-def test_the_file_and_the_arrays_have_one_digest(tensors: dict[str, Any]) -> None:
-    """The digest does not depend on metadata or on where the tensors lie (MODEL-003)."""
+def test_file_digest_equals_array_digest(tensors: dict[str, Any]) -> None:
+    """The digest does not depend on metadata or tensor offsets (MODEL-003)."""
     content = encode_safetensors(tensors, {"said": "something"})
     assert digest_file(content, read_layout(content)) == digest(tensors)
 
 
-def test_the_digest_is_as_the_rule_says() -> None:
-    """SHA-256 over name, type, shape and bytes, each but the last with a NUL (MODEL-003)."""
+def test_digest_is_sha256_of_name_dtype_shape_and_bytes() -> None:
+    """MODEL-003."""
     tensors = {"w": np.asarray([[1.0, 2.0]], "<f4"), "b": np.asarray(0.5, "<f8")}
     written = b"b\0<f8\0\0" + tensors["b"].tobytes() + b"w\0<f4\x001,2\0" + tensors["w"].tobytes()
     assert digest(tensors) == hashlib.sha256(written).hexdigest()
@@ -136,8 +136,8 @@ def test_big_endian_and_strided_arrays_have_the_digest_of_their_values() -> None
         (raw({"w": entry(0, 4)}, b""), "tensors end"),
     ],
 )
-def test_a_wrong_file_is_refused(content: bytes, says: str) -> None:
-    """Every lie in a header is found before a tensor is touched (MODEL-010)."""
+def test_invalid_file_is_rejected_with_the_reason(content: bytes, says: str) -> None:
+    """MODEL-010."""
     with pytest.raises(RejectedError) as caught:
         read_layout(content)
     assert caught.value.refusal is BAD_MODEL
@@ -145,15 +145,15 @@ def test_a_wrong_file_is_refused(content: bytes, says: str) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_no_bytes_make_it_raise_anything_else(content: bytes) -> None:
-    """Garbage is refused, whatever it is."""
+def test_arbitrary_bytes_raise_only_rejected_error(content: bytes) -> None:
     with pytest.raises(RejectedError):
         read_layout(content)
 
 
 @given(TENSORS, st.data())
-def test_a_damaged_header_never_leads_astray(tensors: dict[str, Any], data: st.DataObject) -> None:
-    """With one byte changed the file is refused, or its tensors still lie within it."""
+def test_corrupted_file_is_rejected_or_has_offsets_in_bounds(
+    tensors: dict[str, Any], data: st.DataObject
+) -> None:
     content = bytearray(encode_safetensors(tensors, {"a": "b"}))
     place = data.draw(st.integers(0, len(content) - 1))
     content[place] = data.draw(st.integers(0, 255))
@@ -166,8 +166,8 @@ def test_a_damaged_header_never_leads_astray(tensors: dict[str, Any], data: st.D
 
 @pytest.mark.parametrize("bad", [np.nan, np.inf, -np.inf])
 @pytest.mark.parametrize("place", [0, BLOCK_BYTES // 4, BLOCK_BYTES // 4 + 2])
-def test_what_is_not_finite_is_refused_in_any_block(bad: float, place: int) -> None:
-    """NaN and infinity are found wherever they are (MODEL-011)."""
+def test_non_finite_value_is_rejected_in_any_block(bad: float, place: int) -> None:
+    """MODEL-011."""
     array = np.zeros(BLOCK_BYTES // 4 + 3, "<f4")
     check_finite("w", array)
     array[place] = bad
@@ -178,7 +178,6 @@ def test_what_is_not_finite_is_refused_in_any_block(bad: float, place: int) -> N
 
 
 def test_a_mapped_file_is_read_without_a_copy(tmp_path: Path) -> None:
-    """Views lie in the mapping itself."""
     path = tmp_path / "m"
     path.write_bytes(encode_safetensors({"w": np.arange(3, dtype="<f4")}, {}))
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
@@ -189,22 +188,20 @@ def test_a_mapped_file_is_read_without_a_copy(tmp_path: Path) -> None:
         del array
 
 
-def test_shapes_have_a_digest_of_their_own() -> None:
-    """Order does not matter to it."""
+def test_shapes_digest_depends_on_shapes_but_not_order() -> None:
     assert shapes_digest([("w", (2,)), ("b", ())]) == shapes_digest([("b", ()), ("w", (2,))])
     assert shapes_digest([("w", (2,))]) != shapes_digest([("w", (2, 1))])
 
 
 @given(st.integers(0, 50), st.integers(1, 9))
-def test_blocks_cover_everything_once(size: int, step: int) -> None:
-    """Consecutive spans, none longer than a step."""
+def test_block_ranges_cover_each_index_once(size: int, step: int) -> None:
     spans = list(block_ranges(size, step))
     assert [n for start, stop in spans for n in range(start, stop)] == list(range(size))
     assert all(0 < stop - start <= step for start, stop in spans)
 
 
-def test_i8_counts_steps() -> None:
-    """Of the size that the metadata says (UPDATE-012)."""
+def test_i8_is_dequantized_and_requires_a_valid_scale() -> None:
+    """UPDATE-012."""
     header = {"__metadata__": {"scale.a": "0.5"}, "a": entry(0, 2, shape=[2], dtype="I8")}
     made = widen_to_f32(raw(header, b"\xff\x03"))
     assert view(made, read_layout(made).entries[0]).tolist() == [-0.5, 1.5]
@@ -213,8 +210,7 @@ def test_i8_counts_steps() -> None:
             widen_to_f32(raw({**header, "__metadata__": said}, b"\xff\x03"))
 
 
-def test_bf16_is_widened_beside_other_types() -> None:
-    """Its numbers are the upper halves of float32; the others stay as they are."""
+def test_bf16_is_widened_and_other_tensors_are_unchanged() -> None:
     header = {"a": entry(0, 2, dtype="BF16"), "b": entry(2, 6)}
     content = raw(header, np.float32(1.5).tobytes()[2:] + np.float32(0.1).tobytes())
     made = widen_to_f32(content)

@@ -38,8 +38,8 @@ FIELDS = {
 }
 
 
-def test_the_sketched_update_is_read() -> None:
-    """JSON as the first sketch of the project shows it (UPDATE-001)."""
+def test_example_json_update_is_parsed() -> None:
+    """UPDATE-001."""
     update = parse_update(SKETCH)
     assert (update.round_id, update.num_samples) == ("r-0001", 512)
     assert update.base_model_uri == "fl/models/global_model_v0"
@@ -50,8 +50,7 @@ def test_the_sketched_update_is_read() -> None:
     assert arrays["b"].shape == ()
 
 
-def test_numbers_that_are_none_are_named() -> None:
-    """In the update of a device that trained, and of one that only measured."""
+def test_non_finite_metrics_are_listed_by_name() -> None:
     metrics = {"loss": math.nan, "mae": 2.0, "base": {"accuracy": math.inf, "num_samples": 3}}
     header = UpdateHeader(round_id="r", base_model_uri="fl/models/m_v0", num_samples=1)
     payload = encode_binary_update(header, metrics, {"w": np.zeros(1)})
@@ -65,15 +64,18 @@ def test_numbers_that_are_none_are_named() -> None:
 @pytest.mark.parametrize(
     "columns", [["weight", "redness"], 2, None, "x" * 1001], ids=["list", "number", "null", "long"]
 )
-def test_columns_of_another_meaning_are_no_mistake(columns: object, pack: Any) -> None:
-    """Guests wrote fields of their own before this one had a meaning (WIRE-011, UPDATE-011)."""
+def test_incompatible_columns_field_is_ignored(columns: object, pack: Any) -> None:
+    """Guests wrote custom fields with this name before the protocol defined it.
+
+    WIRE-011, UPDATE-011.
+    """
     update = parse_update(pack({**FIELDS, "columns": columns}))
     assert (update.num_samples, update.columns) == (3, "")
 
 
 @pytest.mark.parametrize("wrap", [bytes, memoryview], ids=["bytes", "view"])
-def test_both_forms_say_the_same(wrap: Any) -> None:
-    """What goes in comes out (UPDATE-002)."""
+def test_update_round_trips_in_json_and_binary(wrap: Any) -> None:
+    """UPDATE-002."""
     header = UpdateHeader(round_id="r", base_model_uri="fl/models/m_v1", num_samples=7)
     tensors = {"w": np.asarray([[1.5, 2.5]], "<f4"), "b": np.asarray([0.25], "<f4")}
     for encode, form in (
@@ -86,8 +88,8 @@ def test_both_forms_say_the_same(wrap: Any) -> None:
             np.testing.assert_array_equal(view(update.file, each), tensors[each.name])
 
 
-def test_metrics_that_are_no_finite_numbers_are_left_out() -> None:
-    """They are for people; they never spoil an update (UPDATE-005)."""
+def test_invalid_and_excess_metrics_are_dropped() -> None:
+    """Metrics are informational and never invalidate an update (UPDATE-005)."""
     metrics = {
         "good": 1,
         "nan": float("nan"),
@@ -107,8 +109,8 @@ def test_metrics_that_are_no_finite_numbers_are_left_out() -> None:
 
 
 @pytest.mark.parametrize("encode", [encode_update, encode_binary_update])
-def test_what_was_measured_of_the_base_stands_apart(encode: Any) -> None:
-    """Its numbers do not mix with those of the training (UPDATE-010)."""
+def test_base_evaluation_is_separate_from_training_metrics(encode: Any) -> None:
+    """UPDATE-010."""
     header = UpdateHeader(round_id="r", base_model_uri="fl/models/m_v1", num_samples=7)
     base = {"loss": 0.9, "accuracy": 0.5, "num_samples": 56}
     update = parse_update(encode(header, {"loss": 1.0, "base": base}, {"w": np.ones(1, "<f4")}))
@@ -130,8 +132,8 @@ def test_what_was_measured_of_the_base_stands_apart(encode: Any) -> None:
         ([], {}),
     ],
 )
-def test_what_cannot_be_weighted_is_left_out(base: Any, read: Any) -> None:
-    """Without a number of samples; the update itself counts all the same (UPDATE-010)."""
+def test_base_evaluation_without_a_valid_sample_count_is_dropped(base: Any, read: Any) -> None:
+    """UPDATE-010."""
     update = parse_update(json.dumps({**FIELDS, "metrics": {"base": base}}).encode())
     assert update.base == read
 
@@ -168,8 +170,10 @@ def test_what_cannot_be_weighted_is_left_out(base: Any, read: Any) -> None:
         ),
     ],
 )  # fmt: skip
-def test_a_wrong_update_is_refused(payload: bytes, refusal: Any, says: str) -> None:
-    """Each with its own reason (UPDATE-001, UPDATE-002, UPDATE-005)."""
+def test_invalid_update_is_rejected_with_the_reason(
+    payload: bytes, refusal: Any, says: str
+) -> None:
+    """UPDATE-001, UPDATE-002, UPDATE-005."""
     with pytest.raises(RejectedError) as caught:
         parse_update(payload)
     assert caught.value.refusal is refusal
@@ -177,8 +181,7 @@ def test_a_wrong_update_is_refused(payload: bytes, refusal: Any, says: str) -> N
 
 
 @given(st.binary(max_size=100))
-def test_no_bytes_make_it_raise_anything_else(payload: bytes) -> None:
-    """Garbage is refused, whatever it is."""
+def test_arbitrary_bytes_raise_only_rejected_error(payload: bytes) -> None:
     with pytest.raises(RejectedError):
         parse_update(payload)
 
@@ -193,8 +196,7 @@ JSONISH = st.recursive(
 
 
 @given(st.fixed_dictionaries({name: st.just(value) | JSONISH for name, value in FIELDS.items()}))
-def test_any_fields_make_an_update_or_are_refused(fields: dict[str, Any]) -> None:
-    """In either form nothing else comes out, and what comes out is finite."""
+def test_arbitrary_fields_yield_a_finite_update_or_are_rejected(fields: dict[str, Any]) -> None:
     for payload in (json.dumps(fields).encode(), _packed(fields)):
         try:
             update = parse_update(payload)

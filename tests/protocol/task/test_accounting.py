@@ -42,16 +42,17 @@ def cost(*parts: tuple[float, float, int]) -> Cost:
 
 
 @pytest.mark.parametrize(("parts", "delta", "renyi", "tightest"), KNOWN)
-def test_it_counts_as_recorded(parts: Parts, delta: float, renyi: float, tightest: float) -> None:
-    """Also where dp-accounting is not installed."""
+def test_epsilon_matches_recorded_reference_values(
+    parts: Parts, delta: float, renyi: float, tightest: float
+) -> None:
+    """This test does not need dp-accounting to be installed."""
     assert counted(parts, delta) == pytest.approx(renyi, rel=0.01)
     assert counted(parts, delta) > tightest
 
 
 @pytest.mark.extra
 @pytest.mark.parametrize("parts", [KNOWN[1][0], KNOWN[4][0], *MORE])
-def test_it_counts_as_dp_accounting(parts: Parts) -> None:
-    """Within 3 % of its Renyi count, and never below its tightest."""
+def test_epsilon_matches_dp_accounting_rdp_and_is_not_below_pld(parts: Parts) -> None:
     dp = pytest.importorskip("dp_accounting")
     steps = dp.ComposedDpEvent(
         [
@@ -67,15 +68,13 @@ def test_it_counts_as_dp_accounting(parts: Parts) -> None:
 
 
 @pytest.mark.parametrize("noise", [0.2, 0.5, 1, 3, 50])
-def test_orders_between_whole_ones(noise: float) -> None:
-    """Their integral agrees with the closed form where nearly all rows are drawn."""
+def test_fractional_orders_match_the_closed_form_near_full_sampling(noise: float) -> None:
     assert gaussian(noise, 1 - 1e-12) == pytest.approx(gaussian(noise, 1), rel=1e-6)
 
 
 @settings(max_examples=15, deadline=None)
 @given(noises, rates)
-def test_a_cost_is_finite(noise: float, rate: float) -> None:
-    """And no more than with all rows, for whatever a program may say."""
+def test_cost_is_finite_and_bounded_by_the_full_batch_cost(noise: float, rate: float) -> None:
     found = gaussian(noise, rate)
 
     assert all(0 < each < math.inf for each in found)
@@ -83,15 +82,14 @@ def test_a_cost_is_finite(noise: float, rate: float) -> None:
         assert each <= math.ceil(order) / (2 * noise**2) * (1 + 1e-9) + 1e-11
 
 
-def test_the_extremes() -> None:
-    """Nothing costs nothing, and next to no noise costs all."""
+def test_zero_steps_cost_nothing_and_tiny_noise_gives_a_huge_epsilon() -> None:
     assert compose_costs([]) == gaussian(1, 0.5, 0) == ZERO_COST
     assert epsilon(ZERO_COST, 1e-5) == 0
     assert counted([(0.1, 0.01, 1)], 1e-5) > 50
 
 
-def test_a_budget_tells_what_still_fits() -> None:
-    """From costs, since epsilons do not add up."""
+def test_budget_allows_a_cost_only_if_the_composed_epsilon_fits() -> None:
+    """Renyi costs are composed, because epsilons are not additive."""
     each = gaussian(1.5, 0.1, 10)
     budget = Budget(epsilon=3, delta=1e-5, renyi=compose_costs([each] * 4))
 
@@ -101,8 +99,8 @@ def test_a_budget_tells_what_still_fits() -> None:
     assert not budget.allows(compose_costs([each] * 3))
 
 
-def test_a_cost_is_within_another_only_at_every_order() -> None:
-    """One step with less noise can tell more than a hundred with more."""
+def test_is_within_requires_the_bound_at_every_renyi_order() -> None:
+    """One step with less noise can reveal more than a hundred with more noise."""
     most = cost((1.0, 0.01, 100))
 
     assert most.is_within(most)
@@ -126,7 +124,7 @@ def test_a_cost_is_within_another_only_at_every_order() -> None:
         b'{"gaussian": [{"noise": 1, "rate": 1, "steps": 1}], "gaussian": []}',
     ],
 )
-def test_a_cost_that_is_not_understood_whole_is_refused(said: bytes) -> None:
-    """A part that was skipped would go uncounted."""
+def test_malformed_cost_or_unknown_field_is_rejected(said: bytes) -> None:
+    """An ignored component would not be charged to the budget."""
     with pytest.raises(ValueError, match=r"field|twice|bytes"):
         Cost.decode(said)

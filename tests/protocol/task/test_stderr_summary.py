@@ -43,8 +43,7 @@ MISSING = r"""RuntimeError("Error(s) in loading Net:\n\tMissing key: 'w'.")"""
         ),
     ],
 )
-def test_it_is_the_line_of_the_exception(program: str, why: str) -> None:
-    """Whatever is drawn, warned of or cleaned up after it."""
+def test_exception_line_is_found_despite_trailing_output(program: str, why: str) -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     assert done.returncode != 0
     assert find_error_line(done.stderr.decode()) == why
@@ -64,11 +63,10 @@ def test_it_is_the_line_of_the_exception(program: str, why: str) -> None:
         ("12it [00:01, 9.2it/s]", ""),
     ],
 )
-def test_other_programs_say_it_last(stderr: str, why: str) -> None:
-    """But for details of a line, and what a library in C++ notes at the end."""
+def test_other_programs_use_the_last_relevant_line(stderr: str, why: str) -> None:
+    """Detail lines and trailing logs of C++ libraries are skipped."""
     assert find_error_line(stderr) == why
 
 
-def test_a_person_reads_what_the_terminal_showed_at_last() -> None:
-    """Lines that redraw themselves fill what is kept of standard error."""
+def test_clean_stderr_collapses_redrawn_lines_and_drops_progress_bars() -> None:
     assert clean_stderr("a\n\n\nstep 1\rstep 2\n 5%|█ | 1/20 [00:01<00:19]\n") == "a\n\nstep 2"
