@@ -30,8 +30,7 @@ def bootstrap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     return module
 
 
-def test_make_knows_the_same_targets(bootstrap: ModuleType) -> None:
-    """`make X` and `python3 bootstrap.py X` are the same."""
+def test_makefile_and_bootstrap_have_the_same_targets(bootstrap: ModuleType) -> None:
     text = (ROOT / "Makefile").read_text()
     found = re.search(r"^(demo [a-z -]+):\n", text, re.MULTILINE)
     assert found is not None
@@ -40,25 +39,27 @@ def test_make_knows_the_same_targets(bootstrap: ModuleType) -> None:
 
 
 @pytest.mark.parametrize(("words", "code"), [(["help"], 0), ([], 0), (["nope"], 2)])
-def test_help_is_what_the_script_says_of_itself(words: list[str], code: int) -> None:
-    """Also for a word that is no target."""
+def test_usage_is_printed_for_help_and_missing_or_unknown_targets(
+    words: list[str], code: int
+) -> None:
     argv = [sys.executable, "-B", str(ROOT / "bootstrap.py"), *words]
     said = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert said.returncode == code
     assert "train a digit classifier on five proplets" in said.stdout
 
 
-def test_windows_is_told_the_way_on(bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    """There the environment has other folders, and a Roost does not run."""
+def test_windows_exits_with_wsl_and_pip_instructions(
+    bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(bootstrap, "os", SimpleNamespace(name="nt"))
     with pytest.raises(SystemExit, match=r"WSL.*`pip install \.`"):
         bootstrap.main()
 
 
-def test_what_it_starts_keeps_what_it_compiled(
+def test_targets_run_with_bytecode_caching_enabled(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Images of containers forbid it, and every process would take twice as long to start."""
+    """Container images disable caching, which doubles the startup time of a process."""
     seen: list[tuple[list[str], str | None]] = []
     name = "PYTHONDONTWRITEBYTECODE"
     monkeypatch.setenv(name, "1")
@@ -69,10 +70,9 @@ def test_what_it_starts_keeps_what_it_compiled(
     assert seen == [(["-k", "x"], None)]
 
 
-def test_a_python_without_venv_names_the_package(
+def test_missing_ensurepip_names_the_apt_package_and_removes_the_partial_venv(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As Debian's does without python3.11-venv; nothing half made is left."""
     said = (
         b"The virtual environment was not created successfully because ensurepip is not available"
     )
@@ -88,10 +88,10 @@ def test_a_python_without_venv_names_the_package(
     assert not bootstrap.VENV.exists()
 
 
-def test_why_an_environment_was_not_made_is_told(
+def test_other_venv_failure_shows_the_original_error(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: whatever kept pip from being installed, a package was named that was there."""
+    """Regression: every pip failure was blamed on a missing package."""
     said = b"Error: Command '['python3', '-m', 'ensurepip']' returned non-zero exit status 1."
     ended = subprocess.CompletedProcess([], 1, said)
     monkeypatch.setattr(bootstrap.subprocess, "run", lambda *_, **__: ended)
@@ -99,10 +99,9 @@ def test_why_an_environment_was_not_made_is_told(
         bootstrap.make_venv()
 
 
-def test_an_old_python_is_told_what_to_do(
+def test_old_python_without_uv_exits_with_the_required_version(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Unless there is uv, which brings its own."""
     monkeypatch.setattr(bootstrap.shutil, "which", lambda _name: None)
     monkeypatch.setattr(bootstrap.sys, "version_info", (3, 9, 2))
     with pytest.raises(SystemExit, match=r"needs Python 3\.11 or newer and this is 3\.9"):
@@ -111,10 +110,9 @@ def test_an_old_python_is_told_what_to_do(
 
 @pytest.mark.parametrize("machine", ["armv7l", "armv6l"])
 @pytest.mark.parametrize("target", ["join", "up", "demo", "test"])
-def test_a_board_without_wasmtime_is_told_so(
+def test_architecture_without_wasmtime_is_rejected_before_installing(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch, machine: str, target: str
 ) -> None:
-    """In a sentence, before anything is installed, whichever page it follows."""
     monkeypatch.setattr(bootstrap.platform, "machine", lambda: machine)
     for work in ("find_uv", "run", "exec_roost"):
         monkeypatch.setattr(bootstrap, work, lambda *_: pytest.fail("nothing may be installed"))
@@ -122,20 +120,20 @@ def test_a_board_without_wasmtime_is_told_so(
         getattr(bootstrap, target)(["roost-join://h:1/x"])
 
 
-def test_a_32_bit_system_with_a_64_bit_kernel_is_told_so(
+def test_32_bit_userland_on_a_64_bit_kernel_is_rejected(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As Raspberry Pi OS is on a Pi 4 and 5, where the kernel says aarch64."""
+    """On a Pi 4 or 5, 32-bit Raspberry Pi OS reports aarch64."""
     monkeypatch.setattr(bootstrap.platform, "machine", lambda: "aarch64")
     monkeypatch.setattr(bootstrap.sys, "maxsize", 2**31 - 1)
     with pytest.raises(SystemExit, match=r"no Wasmtime for a 32-bit system.* 64-bit"):
         bootstrap.sync()
 
 
-def test_a_system_without_glibc_is_told_so(
+def test_musl_system_is_rejected_unless_cargo_is_installed(
     bootstrap: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Unless it has what builds the parts that have no wheels for it."""
+    """Cargo can build the dependencies that have no musl wheels."""
     found = {"cargo": None}
     monkeypatch.setattr(
         bootstrap.sysconfig, "get_config_var", lambda _n: "cpython-311-x86_64-linux-musl"
@@ -151,10 +149,10 @@ def test_a_system_without_glibc_is_told_so(
     ("said", "recent"),
     [("uv 0.13.9 (x86_64)", True), ("uv 0.9.8", True), ("uv 0.9.7", False), ("nonsense", False)],
 )
-def test_only_a_uv_that_understands_the_workspace_is_used(
+def test_only_a_recent_uv_is_accepted(
     bootstrap: ModuleType, tmp_path: Path, said: str, recent: bool
 ) -> None:
-    """Otherwise pip installs one into .venv."""
+    """Older versions cannot read the workspace, so pip installs uv into .venv."""
     uv = tmp_path / "uv"
     uv.write_text(f"#!/bin/sh\necho '{said}'\n")
     uv.chmod(0o755)
@@ -162,10 +160,7 @@ def test_only_a_uv_that_understands_the_workspace_is_used(
     assert not bootstrap.is_recent_uv(tmp_path / "none")
 
 
-def test_clean_removes_what_was_written_and_nothing_else(
-    bootstrap: ModuleType, tmp_path: Path
-) -> None:
-    """Folders of the same name elsewhere, and .git, stay."""
+def test_clean_removes_only_generated_files(bootstrap: ModuleType, tmp_path: Path) -> None:
     written = [
         ".venv/bin/python",
         ".roost/roost.json",
@@ -185,10 +180,8 @@ def test_clean_removes_what_was_written_and_nothing_else(
     assert left == {*kept, "bootstrap.py"}
 
 
-def test_clean_takes_no_state_from_under_a_running_roost(
-    bootstrap: ModuleType, tmp_path: Path
-) -> None:
-    """Its processes would go on without their files, and hold the port."""
+def test_clean_is_refused_while_roost_is_running(bootstrap: ModuleType, tmp_path: Path) -> None:
+    """The processes would keep running without their files and hold the port."""
     state = StateDir.at(tmp_path / ".roost")
     with state.locked(), pytest.raises(SystemExit, match=rf"pid {os.getpid()}\).*Ctrl-C"):
         bootstrap.clean([])
@@ -197,8 +190,7 @@ def test_clean_takes_no_state_from_under_a_running_roost(
     assert not state.root.exists()
 
 
-def test_what_is_written_into_the_checkout_is_ignored_by_git(bootstrap: ModuleType) -> None:
-    """So that a clean checkout stays clean after `make demo` and `make test`."""
+def test_generated_files_are_ignored_by_git(bootstrap: ModuleType) -> None:
     names = bootstrap.WRITTEN_HERE | bootstrap.WRITTEN_ANYWHERE
     paths = [f"{name}/x" for name in sorted(names)]
     argv = ["git", "check-ignore", *paths]
