@@ -73,11 +73,7 @@ def run_try(folder: Path, script: str, *options: str) -> subprocess.CompletedPro
 
 
 @pytest.mark.system
-def test_a_script_learns_on_several_devices(tmp_path: Path) -> None:
-    """Each version is better than the one before, and the last one is in a file.
-
-    The devices share the processors: threads that wait for each other there take ten times as long.
-    """
+def test_script_trains_on_simulated_devices_and_saves_the_final_model(tmp_path: Path) -> None:
     options = ("--rounds", "3", "--strategy", "fedavgm:momentum=0.1")
     done = roost_try(tmp_path, *options, "--json", "-o", "last.safetensors")
     assert done.returncode == 0, done.stderr
@@ -116,7 +112,9 @@ with fl.round(model, samples=1):
 
 
 @pytest.mark.system
-def test_a_script_runs_as_by_hand(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_script_keeps_its_environment_and_devices_write_separate_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Regression: devices loaded each other's checkpoints; variables and folders were missing."""
     if why := unsupported_overlays([tmp_path], tmp_path):
         pytest.skip(why[tmp_path])
@@ -140,8 +138,8 @@ def test_a_script_runs_as_by_hand(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.system
-def test_a_few_devices_learn_in_each_round(tmp_path: Path) -> None:
-    """All measure each version: the few that learn next know little of the others' data."""
+def test_per_round_samples_trainers_but_all_devices_evaluate(tmp_path: Path) -> None:
+    """The sampled devices alone do not represent the other devices' data."""
     done = roost_try(tmp_path, "--rounds", "2", "--per-round", "1", "--json")
     assert done.returncode == 0, done.stderr
     rounds = [event for line in done.stdout.splitlines() if "round" in (event := json.loads(line))]
@@ -150,8 +148,7 @@ def test_a_few_devices_learn_in_each_round(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_a_scripts_error_reaches_the_person(tmp_path: Path) -> None:
-    """After the rounds that went well, with its traceback."""
+def test_script_error_is_shown_with_its_traceback(tmp_path: Path) -> None:
     done = roost_try(tmp_path, "--rounds", "9", "--hyperparams", '{"until": 3}')
     assert done.returncode == 1
     assert "round  1 of 9   2 of 2 updates" in done.stdout
@@ -165,8 +162,7 @@ def test_a_scripts_error_reaches_the_person(tmp_path: Path) -> None:
     ("failed", "says"),
     [("c", r"line.py failed on c: failed\nwrong shape"), (None, "the strategy raised")],
 )
-def test_a_warning_is_not_taken_for_the_fault(failed: str | None, says: str) -> None:
-    """One device did well and one was cut off; both wrote warnings before."""
+def test_warning_is_not_reported_as_the_failure_cause(failed: str | None, says: str) -> None:
     ends = {"a": TaskStatus.SUCCEEDED, "b": TaskStatus.CANCELLED, "c": TaskStatus.FAILED}
     verdicts = {"a": "accepted", "b": "missing", "c": "exit_code: wrong shape"}
     if failed is None:
@@ -198,8 +194,7 @@ def test_a_warning_is_not_taken_for_the_fault(failed: str | None, says: str) -> 
     assert "UserWarning" not in str(e.value)
 
 
-def test_what_is_odd_about_a_round_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """Such as that it taught the model nothing."""
+def test_repeated_round_message_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None:
     trial = SimpleNamespace(script="line.py", proplets=["a"], rounds=2, devices_per_round=1)
     wire = cast("BrokerConnection", SimpleNamespace(collect=lambda *_: ()))
     lines = ExperimentReporter(CommandOutput(), 2, 1)
@@ -222,8 +217,9 @@ def test_what_is_odd_about_a_round_is_told_once(capsys: pytest.CaptureFixture[st
     assert "round 2: this" not in told.out + told.err
 
 
-def test_a_warning_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """Regression: people saw none; now neither each round tells it, nor each device."""
+def test_script_warning_is_printed_once_across_rounds_and_devices(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     said = {"a": ["odd: loss 1.5"], "b": ["odd: loss 2e-3", "overflow"]}
 
     def collect(*topics: str) -> list[ReceivedMessage]:
@@ -246,8 +242,9 @@ def test_a_warning_is_told_once(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.system
-def test_an_experiment_with_a_program(roost: Callable[..., CommandResult], state: StateDir) -> None:
-    """Who may run it takes part; its model is made first, and then learned on."""
+def test_program_experiment_creates_its_model_and_trains_on_allowed_devices(
+    roost: Callable[..., CommandResult], state: StateDir
+) -> None:
     script = state.root.parent / "line.py"
     script.write_text(SCRIPT)
     command = ("--user", login_name(), "--env", "ROOST_SHARD=1/2", "--", sys.executable, script)
@@ -269,13 +266,12 @@ def test_an_experiment_with_a_program(roost: Callable[..., CommandResult], state
     ("script", "name"),
     [("my script.v2.py", "my-script-v2"), ("éé.py", "script"), ("a_b.py", "a_b")],
 )
-def test_a_scripts_name_becomes_the_models(script: str, name: str) -> None:
-    """Whatever letters a file may have, a topic takes it."""
+def test_model_name_is_the_sanitized_script_name(script: str, name: str) -> None:
+    """The name must be valid in a topic."""
     assert SimulationConfig(Path(script), (), ScriptInterpreter(sys.executable), 2, 1).name == name
 
 
-def test_a_python_that_lacks_packages_is_named(tmp_path: Path) -> None:
-    """With what to install there."""
+def test_python_with_missing_packages_is_rejected_with_a_pip_command(tmp_path: Path) -> None:
     python = tmp_path / "python3"
     python.write_text(f'#!/bin/sh\nexec {sys.executable} -S "$@"\n')
     python.chmod(0o755)
@@ -285,14 +281,13 @@ def test_a_python_that_lacks_packages_is_named(tmp_path: Path) -> None:
         find_python("python9")
 
 
-def test_the_python_that_runs_roost_will_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where the shell finds none."""
+def test_current_interpreter_is_used_if_path_has_no_python(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     assert find_python(None).path == sys.executable
 
 
-def test_devices_share_what_libraries_keep(tmp_path: Path) -> None:
-    """Else each would download a model; but never the folder that a script runs in."""
+def test_devices_share_library_caches_but_not_the_project_folder(tmp_path: Path) -> None:
+    """Otherwise each device would download the same model."""
     project = tmp_path / "project"
     for name in ("nltk_data", "hf", "project"):
         (tmp_path / name).mkdir()
@@ -301,10 +296,10 @@ def test_devices_share_what_libraries_keep(tmp_path: Path) -> None:
     assert sorted(each.name for each in found) == [".cache", "hf", "nltk_data"]
 
 
-def test_mixed_files_are_named(
+def test_shared_output_files_are_reported_if_overlays_are_unsupported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Where devices cannot have folders of their own, one may have loaded another's checkpoint."""
+    """A device may have loaded another device's checkpoint."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "train.py").touch()
     os.utime(tmp_path / "train.py", (1, 1))

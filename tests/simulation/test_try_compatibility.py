@@ -49,7 +49,7 @@ def test_script_keeps_its_own_options(
     line: str,
     expected: tuple[str, int | None, int],
 ) -> None:
-    """PROG-075: the result is the script's arguments, Roost's workers and the number of notes."""
+    """`expected` holds the script arguments, Roost's workers and the note count (PROG-075)."""
     monkeypatch.chdir(tmp_path)
     Path("train.py").write_text(source)
     Path("lib").mkdir()
@@ -62,7 +62,7 @@ def test_script_keeps_its_own_options(
 
 @pytest.mark.system
 def test_earlier_roost_train_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """PROG-076: also outside a source checkout."""
+    """This also works outside a source checkout (PROG-076)."""
     (tmp_path / "roost/train").mkdir(parents=True)
     (tmp_path / "roost/train/__init__.py").touch()
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))

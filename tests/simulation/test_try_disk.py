@@ -87,7 +87,7 @@ def test_previous_model_is_not_deleted_if_it_is_the_input(tmp_path: Path) -> Non
 
 
 def test_warning_names_the_space_needed(tmp_path: Path) -> None:
-    """It appears only if the disk is too small."""
+    """The warning appears only if the disk is too small."""
     site = StateDir.at(tmp_path)
     assert disk_space_warning(site, 1000, 4) is None
     assert "on 4 devices may need 14000 TB" in str(disk_space_warning(site, 10**15, 4))

@@ -51,7 +51,7 @@ def roost_try(folder: Path, script: str, *options: object) -> list[dict[str, Any
 
 
 @pytest.mark.slow
-def test_tensors_equal_those_of_separate_devices(
+def test_pooled_simulation_matches_separate_devices(
     roost: Callable[..., CommandResult], state: StateDir, tmp_path: Path
 ) -> None:
     """PROG-070, PROG-071: globals, optimizer state and random state reach no other device."""
@@ -89,7 +89,7 @@ for _ in fl.rounds(model, samples=1):
 def test_variables_persist_only_in_a_small_simulation(
     tmp_path: Path, options: tuple[str, ...], variable: int
 ) -> None:
-    """PROG-071, PROG-072: files follow their device either way, also on a single worker."""
+    """Files persist per device in both modes, even on a single worker (PROG-071, PROG-072)."""
     roost_try(tmp_path, COUNTER, "--devices", 3, "--workers", 1, "--rounds", 3, "-o", "m", *options)
     variables, files = read_model(tmp_path / "m")["w"]
     assert np.allclose(variables, variable)
@@ -115,7 +115,7 @@ with fl.round(model, samples=1):
 
 
 @pytest.mark.slow
-def test_secure_aggregation_with_a_library_that_cannot_be_forked(
+def test_secure_aggregation_works_with_a_library_that_cannot_be_forked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PROG-071: each task gets a new interpreter, as on macOS, and each device its own keys."""
@@ -155,8 +155,8 @@ with fl.round({"w": np.zeros(1)}, samples=1):
 
 
 @pytest.mark.slow
-def test_nothing_outlives_a_killed_command(tmp_path: Path) -> None:
-    """PROG-074: this includes the processes that the script started."""
+def test_killing_the_command_terminates_all_descendants(tmp_path: Path) -> None:
+    """PROG-074."""
     (tmp_path / "train.py").write_text(HANGING)
     command = [sys.executable, "-m", "roost.cli", "try", "train.py", "--devices", "1"]
     with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:

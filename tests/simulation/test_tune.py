@@ -33,8 +33,8 @@ def tried(*values: float, ended: str | None = None, **setting: str) -> Trial:
     return Trial(setting, [dict(enumerate(values, 1))], ended)
 
 
-def test_each_combination_is_tried_once() -> None:
-    """A strategy's own settings have commas, too."""
+def test_grid_has_each_combination_once() -> None:
+    """Commas in a strategy's settings do not separate values."""
     found = expand_grid(["strategy=fedavg, fedadam:lr=0.02,tau=0.01", "lr=.1,1", "lr=1"], 1)
     assert len(found) == 4
     order = {"hyperparams": {"epochs": 2}, "strategy": "median", "strategy_settings": {"a": 1}}
@@ -54,14 +54,13 @@ def test_each_combination_is_tried_once() -> None:
     [("lr", 1, "NAME=A,B"), ("lr=1,,2", 1, "NAME=A,B"), ("seed=1,2", 1, "--seeds"),
      ("lr=1,2,3,4,5", 5, "25 runs")],
 )  # fmt: skip
-def test_a_slip_is_named(varied: str, seeds: int, said: str) -> None:
-    """Before anything runs."""
+def test_invalid_vary_option_is_rejected(varied: str, seeds: int, said: str) -> None:
     with pytest.raises(UsageError, match=said):
         expand_grid([varied], seeds)
 
 
-def test_only_who_is_surely_behind_is_dropped() -> None:
-    """Of the worse half, and never the best of a strategy."""
+def test_only_significantly_worse_bottom_half_trials_are_pruned() -> None:
+    """The best trial of each strategy is never pruned."""
     close = [tried(0.9 - n / 200, lr=str(n)) for n in range(4)]
     assert trials_to_prune(close, ACCURACY) == []
     apart = [tried(0.9 - n / 10, lr=str(n)) for n in range(5)]
@@ -71,8 +70,7 @@ def test_only_who_is_surely_behind_is_dropped() -> None:
     assert [pruning_rounds(rounds) for rounds in (3, 4, 10, 40)] == [[], [2], [2, 5], [10, 20]]
 
 
-def test_seeds_that_differ_make_a_lead_less_sure() -> None:
-    """The same means, from seeds that agree and from seeds that do not."""
+def test_high_variance_across_seeds_prevents_pruning() -> None:
     best = Trial({"lr": "1"}, [{1: 0.9}] * 3)
     steady, shaky = (
         Trial({"lr": "2"}, [{1: 0.8 + n * by} for n in (-1, 0, 1)]) for by in (0, 0.15)
@@ -86,8 +84,8 @@ def test_seeds_that_differ_make_a_lead_less_sure() -> None:
 
 @pytest.mark.parametrize("samples", [30, 150, 2000])
 @pytest.mark.parametrize("name", ["accuracy", "loss"])
-def test_equal_settings_seldom_count_as_different(name: str, samples: int) -> None:
-    """Once in twenty times, if they err independently; the page says the same of each pair."""
+def test_false_positive_rate_for_equal_settings_is_about_5_percent(name: str, samples: int) -> None:
+    """The dashboard reaches the same verdict for each pair."""
     rng, measure, apart = np.random.default_rng(1), TuningMetric(name, samples), 0
     drawn = (
         rng.chisquare(samples, (1500, 2))
@@ -103,22 +101,19 @@ def test_equal_settings_seldom_count_as_different(name: str, samples: int) -> No
     assert 0.02 < apart / len(drawn) < 0.06
 
 
-def test_the_pages_own_script_has_the_same_threshold() -> None:
-    """It compares the curves that a reader has chosen."""
+def test_dashboard_script_uses_the_same_significance_threshold() -> None:
     script = (PAGE.parents[3] / "web/dashboard/src/learning/axes.js").read_text()
     factor = re.search(r"const SIGNIFICANT_ERRORS = (\S+) \* Math.SQRT2;", script)
     assert factor is not None
     assert float(factor[1]) * 2**0.5 == pytest.approx(SIGNIFICANT_GAIN)
 
 
-def test_of_a_loss_the_least_is_best() -> None:
-    """And who was dropped is never the best one."""
+def test_lowest_loss_ranks_first_and_pruned_trials_rank_last() -> None:
     high, low, gone = tried(3, 2, lr="a"), tried(3, 1, lr="b"), tried(0.5, lr="c", ended="dropped")
     assert rank_trials([high, gone, low, Trial({})], TuningMetric("loss", 100)) == [low, high, gone]
 
 
-def test_advice() -> None:
-    """It names what is as good, what lies at the edge, and too few rounds."""
+def test_advice_reports_ties_range_boundaries_and_too_few_rounds() -> None:
     rising = [tried(0.5, 0.7, 0.9, lr="1"), tried(0.5, 0.7, 0.89, lr="0.1"), tried(0.2, lr="0.01")]
     said = "\n".join(tuning_advice(rising, ACCURACY, 3))
     assert "400 held-out samples are too few to distinguish it from lr=0.1\n" in said
@@ -128,8 +123,7 @@ def test_advice() -> None:
     assert [*tuning_advice(level, ACCURACY, 3)] == []
 
 
-def test_strategies_want_learning_rates_of_their_own() -> None:
-    """Compared at one, the table tells little."""
+def test_advice_suggests_a_learning_rate_per_strategy() -> None:
     same = [tried(0.9, strategy="fedavg"), tried(0.5, strategy="fedavgm")]
     assert "--vary lr=" in "".join(tuning_advice(same, ACCURACY, 1))
     each = [
@@ -144,8 +138,9 @@ def test_strategies_want_learning_rates_of_their_own() -> None:
 
 @pytest.mark.parametrize("values", [(1.0, 1.0), (0.0, 0.0), (0.31, 0.93)])
 @pytest.mark.parametrize("are_shares", [True, False])
-def test_names_stay_text_in_the_picture(values: tuple[float, ...], are_shares: bool) -> None:
-    """And each point lies inside it, however flat the curve is."""
+def test_chart_escapes_names_and_keeps_points_in_bounds(
+    values: tuple[float, ...], are_shares: bool
+) -> None:
     curves = {"<b>&": [list(enumerate(values, 1))]}
     picture = ET.fromstring(chart.draw("t", curves, are_shares=are_shares))
     assert any((each.text or "").startswith("<b>&: ") for each in picture)
@@ -154,8 +149,10 @@ def test_names_stay_text_in_the_picture(values: tuple[float, ...], are_shares: b
 
 
 @pytest.mark.system
-def test_as_the_page_says(roost: Roost, running: RunningRoost, tmp_path: Path) -> None:
-    """The best rate is found, the worst dropped, and the model itself stays as it was."""
+def test_documented_tune_command_finds_the_best_rate_and_prunes_the_worst(
+    roost: Roost, running: RunningRoost, tmp_path: Path
+) -> None:
+    """Tuning leaves the original model unchanged."""
     block = re.search(r"<!-- run: tune -->\n```sh\nroost (.*?)\n```", PAGE.read_text())
     assert block is not None
     # The seeds follow from the ID, so a fixed ID makes the ranking reproducible.
@@ -173,8 +170,7 @@ def test_as_the_page_says(roost: Roost, running: RunningRoost, tmp_path: Path) -
 
 
 @pytest.mark.system
-def test_a_setting_that_fails_ends_alone(roost: Roost, running: RunningRoost) -> None:
-    """With the guest's own words; the seeds of the other one differ."""
+def test_failing_trial_does_not_stop_other_trials(roost: Roost, running: RunningRoost) -> None:
     varied = ("--vary", "lr=0.1,5000", "--seeds", 2, "--rounds", 1)
     good, bad, _ = roost("tune", *varied, "--json", *running.at).json
     assert good["least"] < good["best accuracy"] < good["most"]
@@ -208,6 +204,6 @@ def test_values_may_be_written_as_in_python_or_json(written: str, values: list[o
     "written", ["[64,32", "64],[32]", "[relu,tanh],[a]", "{1,2}", "1e999,1", "nan,1", "1j"]
 )
 def test_a_value_that_cannot_be_parsed_is_rejected(written: str) -> None:
-    """It would reach the script as a string."""
+    """The value would otherwise reach the script as a string."""
     with pytest.raises(UsageError, match=r"--vary x=.*cannot parse.*\[64,32\]"):
         expand_grid([f"x={written}"], 1)
