@@ -89,8 +89,8 @@ def job(id_: str, **fields: Any) -> dict[str, Any]:
     return {"id": id_, "devices": ["a", "b"], "image": IMAGE, "options": "", **fields}
 
 
-def test_only_the_topic_names_the_user(site: Site) -> None:
-    """Neither a payload nor a replay changes it, and a rerun is the rerunner's (AUDIT-004)."""
+def test_requester_is_taken_only_from_the_topic(site: Site) -> None:
+    """A rerun is attributed to the user who requested the rerun (AUDIT-004)."""
     site.run(ADA, "t1", proplet="a", requested_by="cleo")
     site.run(BOB, "t1", proplet="a", requested_by="cleo")
     site.run(None, "t2", proplet="a", requested_by="cleo")
@@ -125,8 +125,8 @@ def test_the_trail_has_data_and_outcomes_and_outlives_the_tasks(site: Site) -> N
     assert rejected.detail.startswith("launch_")
 
 
-def test_a_schedules_runs_belong_to_its_owner(site: Site) -> None:
-    """Also after a restart (AUDIT-005)."""
+def test_scheduled_runs_are_attributed_to_the_owner_after_a_restart(site: Site) -> None:
+    """AUDIT-005."""
     site.send(ADA, SET, SCHEDULE)
     site.restart()
     site.connect()
@@ -156,7 +156,7 @@ SERVICE = {"task_id": "s", "image": IMAGE, "proplet": "a", "restart": "always"}
     ],
 )
 @pytest.mark.parametrize("allowed", [ADA, CLEO, None], ids=str)
-def test_analysts_manage_only_their_own(
+def test_analysts_manage_only_their_own_tasks_and_schedules(
     site: Site, topic: str, payload: Any, allowed: Requester | None
 ) -> None:
     """AUDIT-011."""
@@ -193,10 +193,13 @@ def roost_audit(site: Site, capsys: pytest.CaptureFixture[str], *options: str) -
     return capsys.readouterr().out
 
 
-def test_the_launches_of_an_analysis_share_a_line(
+def test_launches_of_an_analysis_are_grouped_into_one_row(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Another user cannot hide in it, and a failed sum counts (AUDIT-021, AUDIT-025)."""
+    """Other users' launches stay separate, and a failed sum counts as a failure.
+
+    AUDIT-021, AUDIT-025.
+    """
     for user, id_ in ((ADA, "g1"), (ADA, "g2"), (BOB, "g3")):
         site.send(user, "jobs/start", job(id_, batch="g", description="glm y ~ age", query=id_))
         for name in "ab":
@@ -223,7 +226,7 @@ def test_the_launches_of_an_analysis_share_a_line(
         assert [json.loads(line)["subject"] for line in lines] == expected
 
 
-def test_cancelling_an_analysis_adds_no_lines(
+def test_cancelling_an_analysis_adds_a_row_only_for_another_user(
     site: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """AUDIT-025."""
@@ -261,8 +264,10 @@ def test_a_stream_cannot_read_requests(site: Site, topic: str) -> None:
 
 
 @pytest.mark.parametrize("topic", ["tasks/by/administrator/cleo/tasks/launch", "tasks/launch"])
-def test_an_output_cannot_be_a_request(site: Site, topic: str) -> None:
-    """Neither directly nor through a schedule (AUDIT-003)."""
+def test_output_to_a_request_topic_is_rejected_for_tasks_and_schedules(
+    site: Site, topic: str
+) -> None:
+    """AUDIT-003."""
     outputs = [{"file": "out", "topic": topic}]
     site.run(ADA, "t", outputs=outputs)
     site.send(ADA, SET, {"cron": "@daily", "task": {"image": IMAGE, "outputs": outputs}})

@@ -82,10 +82,10 @@ PRIVATE = {
 
 
 @pytest.mark.parametrize("more", [(), ("--with-data",)])
-def test_what_is_state_comes_back_and_nothing_else(
+def test_backup_restores_state_and_includes_private_data_only_on_request(
     roost: Roost, site: StateDir, tmp_path: Path, more: tuple[str, ...]
 ) -> None:
-    """UPKEEP-001, UPKEEP-003: no logs, caches or broker's store; private data if that was said."""
+    """Logs, caches and the broker's store are excluded (UPKEEP-001, UPKEEP-003)."""
     before = files(site.root)
     made = roost("backup", "b.tar", "--state", site.root, *more)
     assert made.code == 0, made.err
@@ -98,10 +98,10 @@ def test_what_is_state_comes_back_and_nothing_else(
         assert database.execute("PRAGMA user_version").fetchone() == (SCHEMA_VERSION,)
 
 
-def test_a_device_that_was_set_back_has_new_keys(
+def test_restored_device_gets_new_secure_sum_keys(
     roost: Roost, site: StateDir, tmp_path: Path
 ) -> None:
-    """Else it would sign a second list for a sum, or mask other numbers: it forgot (SUM-053)."""
+    """With old keys and a stale replay guard, it could sign or mask twice for one sum (SUM-053)."""
     folder = Path("proplets/proplet-1/state/sums")
     before = SumKeys(site.root / folder).public
     assert roost("backup", "b.tar", "--state", site.root, "--with-data").code == 0
@@ -110,10 +110,10 @@ def test_a_device_that_was_set_back_has_new_keys(
     assert restored.public.sign != before.sign
 
 
-def test_everyone_may_read_what_they_could_and_write_nothing(
+def test_restore_keeps_read_permissions_and_strips_unsafe_mode_bits(
     roost: Roost, site: StateDir, tmp_path: Path
 ) -> None:
-    """UPKEEP-004, UPKEEP-007: the broker and other users find the state as it was."""
+    """UPKEEP-004, UPKEEP-007."""
     modes = {"": 0o755, "broker": 0o711, "broker/users.json": 0o600, "broker/store": 0o700,
              "broker/invites": 0o700, "manager": 0o500,
              "images": 0o777, "images/guest.wasm": 0o4666}  # fmt: skip
@@ -133,10 +133,8 @@ def test_everyone_may_read_what_they_could_and_write_nothing(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files to others")
-def test_what_root_restores_belongs_to_whom_it_did(
-    roost: Roost, site: StateDir, tmp_path: Path
-) -> None:
-    """UPKEEP-007: folders and databases, too: mosquitto writes to its own."""
+def test_restore_as_root_preserves_ownership(roost: Roost, site: StateDir, tmp_path: Path) -> None:
+    """Mosquitto must be able to write to its own folder (UPKEEP-007)."""
     names = ("broker/store", "broker/users.json", "manager", "manager/state.sqlite")
     for name in names:
         shutil.chown(site.root / name, "nobody")
@@ -146,8 +144,10 @@ def test_what_root_restores_belongs_to_whom_it_did(
     assert (tmp_path / "new/coordinator/state.sqlite").owner() == "root"
 
 
-def test_nothing_is_restored_over_a_state(roost: Roost, site: StateDir, tmp_path: Path) -> None:
-    """UPKEEP-005: a folder that holds anything stays as it is."""
+def test_restore_into_a_nonempty_folder_is_refused(
+    roost: Roost, site: StateDir, tmp_path: Path
+) -> None:
+    """UPKEEP-005."""
     assert roost("backup", "b.tar", "--state", site.root).code == 0
     (tmp_path / "other").mkdir()
     (tmp_path / "other" / "mine").write_text("mine")
@@ -158,8 +158,10 @@ def test_nothing_is_restored_over_a_state(roost: Roost, site: StateDir, tmp_path
 
 
 @pytest.mark.parametrize("table", ["tables", "states"])
-def test_a_newer_state_is_refused(roost: Roost, site: StateDir, tmp_path: Path, table: str) -> None:
-    """UPKEEP-005: what a newer Roost wrote would be refused by the service; better before."""
+def test_restore_refuses_state_from_a_newer_release(
+    roost: Roost, site: StateDir, tmp_path: Path, table: str
+) -> None:
+    """UPKEEP-005."""
     path = site.root / "proplets/proplet-1/state/state.sqlite"
     with closing(sqlite3.connect(path)) as database, database:
         if table == "tables":
@@ -175,8 +177,8 @@ def test_a_newer_state_is_refused(roost: Roost, site: StateDir, tmp_path: Path, 
     assert not list(tmp_path.glob(".*"))
 
 
-def test_a_restore_knows_what_each_service_knows() -> None:
-    """UPKEEP-005: else it would refuse what the service itself wrote."""
+def test_restore_registers_the_migrations_of_every_service() -> None:
+    """Otherwise restore would refuse state that the service itself wrote (UPKEEP-005)."""
     packages = {"manager": "manager", "coordinator": "coordinator", "proplets": "proplet",
                 "model-server": "model_server", "ios-bridge": "ios_bridge"}  # fmt: skip
     found: dict[str, object] = {}
@@ -214,10 +216,10 @@ def spoil(archive: Path, how: str) -> None:
 
 @pytest.mark.parametrize("how", ["cut", "flipped", "newer form", "another tar", "empty"])
 @breaks("RESTORED")
-def test_a_damaged_archive_is_refused_as_a_whole(
+def test_damaged_archive_restores_nothing(
     roost: Roost, site: StateDir, tmp_path: Path, how: str
 ) -> None:
-    """UPKEEP-005: every file has its digest, the digests come last, and nothing is left behind."""
+    """UPKEEP-005."""
     assert roost("backup", "b.tar", "--state", site.root).code == 0
     assert " was restored to its state at " in roost("restore", "b.tar", "--state", "good").out
     spoil(tmp_path / "b.tar", how)
@@ -230,8 +232,8 @@ def test_a_damaged_archive_is_refused_as_a_whole(
 
 
 @pytest.mark.parametrize("name", ["../outside", "/outside", "a/../../outside"])
-def test_an_archive_cannot_write_elsewhere(roost: Roost, tmp_path: Path, name: str) -> None:
-    """UPKEEP-005: a file's name leads nowhere but into the state folder."""
+def test_archive_with_path_traversal_is_refused(roost: Roost, tmp_path: Path, name: str) -> None:
+    """UPKEEP-005."""
     label = tmp_path / "label"
     label.write_text('{"form":1,"roost":"0","made_at":"2026-01-01T00:00:00Z","with_data":false}')
     with tarfile.open(tmp_path / "b.tar", "w") as archive:
@@ -244,8 +246,8 @@ def test_an_archive_cannot_write_elsewhere(roost: Roost, tmp_path: Path, name: s
     assert not list(tmp_path.rglob("outside"))
 
 
-def test_nobody_else_makes_the_file_or_puts_links_into_it(tmp_path: Path) -> None:
-    """UPKEEP-004: neither a file that lies where ours will be, nor a link to one elsewhere."""
+def test_write_archive_does_not_follow_symlinks(tmp_path: Path) -> None:
+    """UPKEEP-004."""
     theirs, folder = tmp_path / "theirs", tmp_path / "folder"
     theirs.write_text("theirs")
     folder.mkdir()
@@ -259,16 +261,16 @@ def test_nobody_else_makes_the_file_or_puts_links_into_it(tmp_path: Path) -> Non
         assert archive.getnames()[1:-1] == [".", "own"]
 
 
-def test_no_backup_holds_the_one_before(roost: Roost, site: StateDir) -> None:
-    """In the state folder each would be twice as large as the last."""
+def test_backup_inside_the_state_folder_is_refused(roost: Roost, site: StateDir) -> None:
+    """Each backup would contain the previous ones."""
     answer = roost("backup", site.root / "monday", "--state", site.root)
     assert answer.code == 2
     assert "outside" in answer.err
     assert not (site.root / "monday").exists()
 
 
-def test_an_archive_is_not_overwritten_unasked(roost: Roost, site: StateDir) -> None:
-    """UPKEEP-004: the last good backup stays unless --replace is said."""
+def test_existing_archive_is_overwritten_only_with_replace(roost: Roost, site: StateDir) -> None:
+    """UPKEEP-004."""
     assert roost("backup", "b.tar", "--state", site.root).code == 0
     assert roost("backup", "b.tar", "--state", site.root).code == 2
     assert roost("backup", "b.tar", "--state", site.root, "--replace", "--json").json[0]["files"]
@@ -325,8 +327,8 @@ def number(folder: Path) -> int:
         return found
 
 
-def test_a_snapshot_is_of_one_instant(service: Service) -> None:
-    """UPKEEP-002: no service is ahead of what it was told, no file that one names is missing."""
+def test_snapshot_is_consistent_across_databases_and_files(service: Service) -> None:
+    """UPKEEP-002."""
     seen, looks = set(), 0
     while looks < 40 or len(seen) <= 5:  # a busy disk lets the services commit less often
         looks += 1
@@ -338,10 +340,10 @@ def test_a_snapshot_is_of_one_instant(service: Service) -> None:
             seen.add(first)
 
 
-def test_services_whose_folders_lie_elsewhere_are_in_it(
+def test_symlinked_service_folders_are_backed_up_but_guest_symlinks_are_not(
     site: StateDir, roost: Roost, tmp_path: Path
 ) -> None:
-    """UPKEEP-001: systemd's dynamic users have links there; a guest's links lead nowhere."""
+    """With systemd's dynamic users, service folders are symlinks (UPKEEP-001)."""
     for name in ("coordinator", "proplets/proplet-1"):
         elsewhere = tmp_path / "private" / name
         elsewhere.parent.mkdir(parents=True, exist_ok=True)
@@ -354,10 +356,10 @@ def test_services_whose_folders_lie_elsewhere_are_in_it(
     assert files(tmp_path / "new") == STATE
 
 
-def test_a_file_that_gets_another_name_meanwhile_is_kept(
+def test_file_renamed_during_the_snapshot_is_included(
     site: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """UPKEEP-002: what was committed before is carried out, such as putting a model in place."""
+    """UPKEEP-002."""
     arriving, there = (site.root / "model-server" / n for n in ("incoming/x", "models/x"))
     arriving.parent.mkdir()
     arriving.write_text("model")
@@ -373,8 +375,10 @@ def test_a_file_that_gets_another_name_meanwhile_is_kept(
         assert (copy / "model-server/models/x").read_text() == "model"
 
 
-def test_two_backups_at_once_do_not_meet(service: Service, roost: Roost) -> None:
-    """UPKEEP-002: the second is told to wait; what a killed one left is cleared away."""
+def test_concurrent_backup_is_refused_and_stale_snapshot_is_removed(
+    service: Service, roost: Roost
+) -> None:
+    """UPKEEP-002."""
     with snapshot(StateDir.at(service.root), with_data=False):
         refused = roost("backup", "b.tar", "--state", service.root)
         assert refused.code == 2
@@ -385,8 +389,8 @@ def test_two_backups_at_once_do_not_meet(service: Service, roost: Roost) -> None
     assert not (service.root / ".backup").exists()
 
 
-def test_a_service_that_does_not_let_go_is_named(site: StateDir, roost: Roost) -> None:
-    """UPKEEP-002: without all databases there is no backup, and none is half made."""
+def test_locked_database_fails_the_backup_without_leftovers(site: StateDir, roost: Roost) -> None:
+    """UPKEEP-002."""
     path = site.root / "manager/state.sqlite"
     with closing(sqlite3.connect(path, isolation_level=None)) as holder:
         holder.execute("BEGIN IMMEDIATE")
@@ -397,8 +401,10 @@ def test_a_service_that_does_not_let_go_is_named(site: StateDir, roost: Roost) -
     assert not (site.root / ".backup").exists()
 
 
-def test_the_last_backups_of_a_folder_stay(site: StateDir, roost: Roost, tmp_path: Path) -> None:
-    """Each was opened once; one that a person put there is nobody's business (UPKEEP-008)."""
+def test_retention_keeps_the_newest_backups_and_unrelated_files(
+    site: StateDir, roost: Roost, tmp_path: Path
+) -> None:
+    """UPKEEP-008."""
     folder = tmp_path / "backups"
     folder.mkdir()
     (folder / "mine").write_text("")
@@ -418,8 +424,8 @@ def made(site: StateDir, roost: Roost, folder: Path) -> Path:
     return folder / "one"
 
 
-def test_what_cannot_be_restored_takes_nobodys_place(tmp_path: Path) -> None:
-    """A full disk or a damaged one shows on the day of the backup (UPKEEP-008)."""
+def test_unrestorable_backup_does_not_replace_earlier_backups(tmp_path: Path) -> None:
+    """UPKEEP-008."""
     earlier = tmp_path / "roost-20261201-000000.backup"
     earlier.write_bytes(b"")
     with pytest.raises(CliError, match="earlier ones were kept"):
@@ -440,10 +446,10 @@ def stored_model(site: StateDir) -> Path:
 
 
 @pytest.mark.parametrize(("content", "what"), [(None, "is missing"), ("m0del", "is damaged")])
-def test_a_lost_model_is_named_and_its_backup_stays(
+def test_lost_model_is_reported_and_the_earlier_backup_is_kept(
     site: StateDir, roost: Roost, tmp_path: Path, content: str | None, what: str
 ) -> None:
-    """Regression: nobody said so, and each day a backup that had it went (UPKEEP-009)."""
+    """Regression: retention silently deleted the backups that still had the model (UPKEEP-009)."""
     folder, model = tmp_path / "backups", stored_model(site)
     answer = roost("backup", tmp_path / "whole", "--state", site.root)
     assert (answer.code, answer.err) == (0, "")
@@ -461,8 +467,8 @@ def test_a_lost_model_is_named_and_its_backup_stays(
     assert "`roost restore BACKUP --state OTHER`" in found.found
 
 
-def test_the_next_one_is_due_a_day_after_the_last(tmp_path: Path) -> None:
-    """Also after a restart; a clock that was set back does not put it off for long."""
+def test_next_backup_is_due_one_interval_after_the_last(tmp_path: Path) -> None:
+    """A clock that was set back delays the backup by at most one interval."""
     day, now = timedelta(days=1), datetime(2026, 12, 2, 12, tzinfo=UTC)
     assert rotation.time_until_due(tmp_path, day, now) == timedelta(0)
     (tmp_path / "roost-20261202-000000.backup").touch()
@@ -471,8 +477,8 @@ def test_the_next_one_is_due_a_day_after_the_last(tmp_path: Path) -> None:
     assert rotation.time_until_due(tmp_path, day, now + day) == timedelta(0)
 
 
-def test_by_schedule_needs_a_number(site: StateDir, roost: Roost, tmp_path: Path) -> None:
-    """Else the disk would fill."""
+def test_every_option_requires_keep(site: StateDir, roost: Roost, tmp_path: Path) -> None:
+    """Otherwise scheduled backups would fill the disk."""
     answer = roost("backup", tmp_path / "x", "--every", 1, "--state", site.root)
     assert (answer.code, "--every needs --keep" in answer.err) == (2, True)
 
@@ -566,10 +572,10 @@ def test_a_simulation_is_restored_without_its_private_data(
     assert files(tmp_path / "new" / simulation) == saved
 
 
-def test_only_open_sums_bring_their_masked_inputs(
+def test_masked_inputs_are_backed_up_only_for_unfinished_sums(
     roost: Roost, site: StateDir, tmp_path: Path
 ) -> None:
-    """UPKEEP-001: those of finished sums serve only `roost round verify`, which reports that."""
+    """Only `roost round verify` needs the inputs of finished sums (UPKEEP-001)."""
     folder = site.root / "sum-server"
     (folder / "parts").mkdir(parents=True)
     Store(folder / "state.sqlite", SumServerCore.kinds, SumServerCore.effects).close()

@@ -26,8 +26,8 @@ def has_open(pid: int, file: Path) -> bool:
 
 
 @pytest.mark.system
-def test_a_user_who_is_added_meanwhile(tmp_path: Path) -> None:
-    """Regression: mosquitto forgets a SIGHUP that comes while it reloads."""
+def test_user_added_during_a_reload_can_log_in(tmp_path: Path) -> None:
+    """Regression: mosquitto drops a SIGHUP that arrives during a reload."""
     with running(tmp_path, make_site(tmp_path)) as broker:
         folder, pid, password = broker.folder, broker.process.pid, new_password()
         with folder.paths.acl.open("a") as rights:

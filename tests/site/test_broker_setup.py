@@ -92,14 +92,14 @@ def folder_of(tmp_path: Path) -> BrokerFolder:
         ("[fd00::1]", ("fd00::1", 8883)),
     ],
 )
-def test_listen_is_an_address_and_perhaps_a_port(text: str, found: tuple[str, int]) -> None:
+def test_listen_address_is_parsed_with_an_optional_port(text: str, found: tuple[str, int]) -> None:
     """IPv6 with a port is written in brackets, as in URLs."""
     assert parse_listen_address(text) == found
 
 
 @pytest.mark.parametrize("text", ["", "here", "example.org:8883", "1.2.3.4:x", "1.2.3.4:65534"])
-def test_what_is_no_address_is_refused(text: str) -> None:
-    """A name could mean another machine tomorrow."""
+def test_invalid_listen_address_is_rejected(text: str) -> None:
+    """A hostname could later resolve to another machine."""
     with pytest.raises(UsageError, match="--listen"):
         parse_listen_address(text)
 
@@ -113,21 +113,22 @@ def test_what_is_no_address_is_refused(text: str) -> None:
         ("[2001:db8::5]", "2001:db8::5"),
     ],
 )
-def test_a_host_is_called_as_certificates_have_it(text: str, found: str) -> None:
-    """Regression: a name with other letters than ASCII's ended in a traceback."""
+def test_host_is_normalized_for_certificates(text: str, found: str) -> None:
+    """Regression: a non-ASCII hostname caused a traceback."""
     assert parse_host(text) == found
 
 
 @pytest.mark.parametrize("text", ["", "host:8883", "mqtts://host", "a b", "a..b", "x" * 64])
-def test_what_is_no_host_is_refused(text: str) -> None:
-    """Regression: invitations led to a host of that name."""
+def test_invalid_host_is_rejected(text: str) -> None:
+    """Regression: the invalid value was used as the host in invitations."""
     with pytest.raises(UsageError, match=r"--host .* omit the scheme and port"):
         parse_host(text)
 
 
 @pytest.mark.parametrize("name", ["köln", "my_host", ""])
-def test_a_machine_may_have_any_name(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    """One that nobody could resolve is left out."""
+def test_certificate_is_issued_for_unusual_or_empty_hostnames(
+    monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     monkeypatch.setattr("socket.gethostname", lambda: name)
     now = datetime.now(UTC)
     hosts = local_addresses("192.0.2.7")
@@ -142,14 +143,14 @@ def test_a_machine_may_have_any_name(monkeypatch: pytest.MonkeyPatch, name: str)
         (MosquittoRelease((2, 1, 0), Path("/usr/lib")), "plugin_use"),
     ],
 )
-def test_no_other_listener_without_passwords_and_tls(
+def test_non_loopback_listeners_require_passwords_and_tls(
     roost: Roost,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     release: MosquittoRelease,
     passwords: str,
 ) -> None:
-    """The loopback alone lets in without a name, and needs no setup (BROKER-001)."""
+    """BROKER-001."""
     monkeypatch.setattr("roost.cli.commands.broker.detect_release", lambda _program: release)
     assert roost("broker", "setup", "--listen", "0.0.0.0").code == 0
     everywhere, *listeners = folder_of(tmp_path).paths.config.read_text().split("\nlistener ")
@@ -167,7 +168,10 @@ def test_no_other_listener_without_passwords_and_tls(
 def test_a_loopback_site_requires_tls_and_passwords(
     roost: Roost, tmp_path: Path, address: str
 ) -> None:
-    """Regression: it was refused, so enrollment could not be tried locally (BROKER-001)."""
+    """Regression: loopback setup was refused, so enrollment could not be tried locally.
+
+    BROKER-001.
+    """
     assert roost("broker", "setup", "--listen", address).code == 0
     folder = folder_of(tmp_path)
     assert folder.site().hosts[0] == address
@@ -196,8 +200,7 @@ def test_a_loopback_site_is_not_advertised(
     assert advertiser.called is is_advertised
 
 
-def test_no_listener_on_the_loopback_if_that_is_said(roost: Roost, tmp_path: Path) -> None:
-    """Then nobody is let in without a name, and no line of the ACL is for the nameless."""
+def test_loopback_port_zero_disables_anonymous_access(roost: Roost, tmp_path: Path) -> None:
     assert roost("broker", "setup", "--listen", "0.0.0.0", "--loopback", 0).code == 0
     paths = folder_of(tmp_path).paths
     assert "allow_anonymous true" not in paths.config.read_text()
@@ -207,8 +210,9 @@ def test_no_listener_on_the_loopback_if_that_is_said(roost: Roost, tmp_path: Pat
     assert "allow_anonymous true" not in paths.config.read_text()
 
 
-def test_setup_again_keeps_users_passwords_and_certificates(roost: Roost, tmp_path: Path) -> None:
-    """What changed is written; what devices and services know stays good."""
+def test_repeated_setup_keeps_users_passwords_and_certificates(
+    roost: Roost, tmp_path: Path
+) -> None:
     assert roost("broker", "setup", "--listen", "192.0.2.7", "--host", "hub.example").code == 0
     folder = folder_of(tmp_path)
     assert roost("broker", "user", "add", "p1", "--role", "device").code == 0
@@ -223,8 +227,7 @@ def test_setup_again_keeps_users_passwords_and_certificates(roost: Roost, tmp_pa
     assert "ROOST_TOPIC_PREFIX=house/" in folder.paths.settings("services", "manager").read_text()
 
 
-def test_another_name_makes_another_certificate(roost: Roost, tmp_path: Path) -> None:
-    """Of the same authority, so that nobody needs to trust anything new."""
+def test_new_host_reissues_the_certificate_under_the_same_ca(roost: Roost, tmp_path: Path) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7", "--host", "hub.example")
     paths = folder_of(tmp_path).paths
     authority, server = paths.ca_file.read_bytes(), paths.certificate.read_bytes()
@@ -235,8 +238,7 @@ def test_another_name_makes_another_certificate(roost: Roost, tmp_path: Path) ->
     assert now == {"hub.example", "10.1.2.3", default_site_name()}
 
 
-def test_certificate_made_elsewhere(roost: Roost, tmp_path: Path) -> None:
-    """It is checked against its key and the name that devices use; and never renewed here."""
+def test_external_certificate_is_validated_and_never_renewed(roost: Roost, tmp_path: Path) -> None:
     authority = certificates.create_ca("elsewhere", NOW)
     began = NOW - timedelta(days=certificates.SERVER_DAYS - 1.5)
     server, key = certificates.issue_certificate(authority, ["hub.example"], began)
@@ -259,8 +261,7 @@ def test_certificate_made_elsewhere(roost: Roost, tmp_path: Path) -> None:
     assert "`roost broker setup --cert FILE --key FILE --ca FILE`" in told
 
 
-def test_show_names_users_and_when_certificates_end(roost: Roost) -> None:
-    """For people and as JSON; `renew` moves the end of nothing backwards."""
+def test_show_lists_users_and_certificate_expiry_dates(roost: Roost) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7")
     roost("broker", "user", "add", "anna", "--role", "operator")
     told = roost("broker", "show", "--json").json
@@ -274,8 +275,7 @@ def test_show_names_users_and_when_certificates_end(roost: Roost) -> None:
     assert all(later[what] >= at for what, at in told["certificates_end"].items())
 
 
-def test_doctor_warns_of_a_certificate_that_ends_soon(roost: Roost, tmp_path: Path) -> None:
-    """With the command that renews it; it does not go on and on saying so otherwise."""
+def test_doctor_warns_about_an_expiring_certificate(roost: Roost, tmp_path: Path) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7")
     assert "server certificate" in roost("doctor").out
     paths = folder_of(tmp_path).paths
@@ -291,8 +291,9 @@ def test_doctor_warns_of_a_certificate_that_ends_soon(roost: Roost, tmp_path: Pa
     assert "roost broker renew" in told[0]
 
 
-def test_users_are_taken_away_by_name(roost: Roost, tmp_path: Path) -> None:
-    """With their settings; services stay, and strangers are said to be none."""
+def test_user_remove_deletes_a_user_but_rejects_services_and_unknown_names(
+    roost: Roost, tmp_path: Path
+) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7")
     roost("broker", "user", "add", "eye", "--role", "viewer")
     folder = folder_of(tmp_path)
@@ -305,8 +306,8 @@ def test_users_are_taken_away_by_name(roost: Roost, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["a/b", "+", "#", "", "a b", "x" * 65, "a:b", "%u", "-x"])
-def test_names_cannot_mean_more_than_one_level(name: str) -> None:
-    """A name becomes a level of topics in the ACL."""
+def test_invalid_user_name_is_rejected(name: str) -> None:
+    """A user name becomes one topic level in the ACL."""
     with pytest.raises(UsageError, match="invalid user name"):
         BrokerUsers().with_user(User(name, Role.DEVICE, "x"))
 
@@ -314,15 +315,16 @@ def test_names_cannot_mean_more_than_one_level(name: str) -> None:
 @pytest.mark.parametrize(
     "name", ["manager", "manager-fwd", "coordinator", "model-server", "operator"]
 )
-def test_names_of_services_are_taken(name: str) -> None:
-    """A device of such a name would own blobs that everyone runs (WIRE-081)."""
+def test_service_names_are_reserved(name: str) -> None:
+    """A device with a service's name could publish blobs that every device runs (WIRE-081)."""
     with pytest.raises(UsageError, match="name of a service"):
         BrokerUsers().with_user(User(name, Role.DEVICE, "x"))
 
 
 @pytest.mark.parametrize("role", [None, Role.VIEWER, Role.OPERATOR])
-def test_an_older_site_gets_the_dashboards_user(tmp_path: Path, role: Role | None) -> None:
-    """Set up again, as each start does; a person of that name stays, and has it alone."""
+def test_setup_adds_the_dashboard_user_unless_the_name_is_taken(
+    tmp_path: Path, role: Role | None
+) -> None:
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     older = dict(folder.users().by_name)
@@ -341,15 +343,14 @@ def test_an_older_site_gets_the_dashboards_user(tmp_path: Path, role: Role | Non
         assert user.role is role
 
 
-def test_no_two_users_of_one_name() -> None:
-    """Whatever their roles are."""
+def test_duplicate_user_name_is_rejected_across_roles() -> None:
     users = BrokerUsers().with_user(User("anna", Role.OPERATOR, "x"))
     with pytest.raises(UsageError, match="operator anna already exists"):
         users.with_user(User("anna", Role.DEVICE, "x"))
 
 
-def test_password_hashes_are_mosquittos() -> None:
-    """Salted, so that one password has many hashes; compared in constant time (BROKER-011)."""
+def test_password_hashes_are_salted_and_match_only_their_password() -> None:
+    """BROKER-011."""
     password = new_password()
     one, other = hash_password(password), hash_password(password)
     assert one != other
@@ -361,8 +362,7 @@ def test_password_hashes_are_mosquittos() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[1]", '[{"name": "a"}]', '[{"role": "king"}]'])
-def test_damaged_users_are_said_to_be(text: str, tmp_path: Path) -> None:
-    """Nobody is let in or locked out by mistake."""
+def test_damaged_users_file_is_reported(text: str, tmp_path: Path) -> None:
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     folder.paths.users.write_text(text)
@@ -371,8 +371,7 @@ def test_damaged_users_are_said_to_be(text: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[]", '{"hosts": []}'])
-def test_damaged_site_is_said_to_be(text: str, tmp_path: Path) -> None:
-    """With the command that writes it anew."""
+def test_damaged_site_file_error_suggests_setup(text: str, tmp_path: Path) -> None:
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     folder.paths.site.write_text(text)
@@ -380,16 +379,15 @@ def test_damaged_site_is_said_to_be(text: str, tmp_path: Path) -> None:
         folder.site()
 
 
-def test_no_folder_is_no_broker(roost: Roost) -> None:
-    """The message names the command that makes it one."""
+def test_commands_without_a_broker_folder_suggest_setup(roost: Roost) -> None:
     for words in (["show"], ["renew"], ["user", "add", "x", "--role", "viewer"], ["setup"]):
         told = roost("broker", *words)
         assert told.code == 2
         assert "roost broker setup" in told.err or "--listen" in told.err
 
 
-def test_bindings_that_are_refused_change_nothing(roost: Roost, tmp_path: Path) -> None:
-    """Rights follow from them, so there are none without."""
+def test_setup_with_invalid_bindings_writes_nothing(roost: Roost, tmp_path: Path) -> None:
+    """The ACL is derived from the bindings."""
     (tmp_path / "bad").mkdir()
     (tmp_path / "bad" / "x.toml").write_text("[[launch]]\n")
     told = roost("broker", "setup", "--listen", "192.0.2.7", "--workloads", "bad")
@@ -397,8 +395,8 @@ def test_bindings_that_are_refused_change_nothing(roost: Roost, tmp_path: Path) 
     assert not folder_of(tmp_path).exists
 
 
-def test_a_pid_that_is_another_program_gets_no_signal(tmp_path: Path) -> None:
-    """Pid files outlive killed processes, and pids are used again."""
+def test_reload_does_not_signal_a_reused_pid(tmp_path: Path) -> None:
+    """A PID file outlives a killed process."""
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     folder.paths.pid.write_text("1\n")
@@ -406,10 +404,10 @@ def test_a_pid_that_is_another_program_gets_no_signal(tmp_path: Path) -> None:
     assert not folder.reload()
 
 
-def test_a_broker_is_known_however_its_configuration_was_named(
+def test_broker_started_with_a_relative_config_path_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Started by hand in another folder, it is told of new users as well (BROKER-007)."""
+    """BROKER-007."""
     folder = BrokerFolder(tmp_path / "broker")
     folder.setup(make_site(tmp_path), NOW)
     monkeypatch.chdir(tmp_path)
@@ -425,21 +423,20 @@ def test_a_broker_is_known_however_its_configuration_was_named(
     assert found == broker.pid
 
 
-def test_a_network_without_a_way_out_has_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Such as a switch with boards: none of them could resolve this machine's name."""
+def test_local_addresses_are_found_without_a_default_route(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Devices on an isolated network cannot resolve this machine's name."""
     monkeypatch.setattr(settings, "_address_towards", lambda _elsewhere: None)
     monkeypatch.setattr(discovery, "local_addresses", lambda _interfaces: ["10.0.0.1"])
     assert local_addresses("0.0.0.0")[0] == "10.0.0.1"
 
 
-def test_own_addresses_begin_with_the_one_listened_on() -> None:
-    """It is what invitations name."""
+def test_local_addresses_start_with_the_listen_address() -> None:
+    """Invitations use the first address."""
     assert local_addresses("192.0.2.7")[0] == "192.0.2.7"
     assert "0.0.0.0" not in local_addresses("0.0.0.0")
 
 
-def test_urls_of_ipv6_have_brackets(tmp_path: Path) -> None:
-    """As RFC 3986 wants them."""
+def test_ipv6_hosts_are_bracketed_in_urls(tmp_path: Path) -> None:
     site = make_site(tmp_path, hosts=("fd00::1",), port=8883)
     assert site.url == "mqtts://[fd00::1]:8883"
     assert isinstance(site, SiteSettings)
@@ -447,8 +444,8 @@ def test_urls_of_ipv6_have_brackets(tmp_path: Path) -> None:
     assert find_mosquitto() is None or site.operator_url.startswith("mqtts://[fd00::1]:")
 
 
-def test_a_start_that_lets_nobody_in_says_so(tmp_path: Path) -> None:
-    """`roost up` after `roost up --listen`: else boards and sites would wait without a word."""
+def test_starting_a_configured_site_without_listen_warns(tmp_path: Path) -> None:
+    """Otherwise enrolled devices would silently fail to connect."""
     assert remote_access_warning(tmp_path) is None
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path, listen="0.0.0.0", port=18883), NOW)
@@ -465,19 +462,18 @@ def test_a_start_that_lets_nobody_in_says_so(tmp_path: Path) -> None:
         (MosquittoRelease((2, 1, 0), Path("/usr/lib")), False), (BASELINE_RELEASE, False),
     ],
 )  # fmt: skip
-def test_a_mosquitto_that_keeps_nothing_is_told(
+def test_setup_warns_if_mosquitto_does_not_queue_for_offline_clients(
     release: MosquittoRelease, monkeypatch: pytest.MonkeyPatch, tmp_path: Path,
     capsys: pytest.CaptureFixture[str], *, forgets: bool,
 ) -> None:  # fmt: skip
-    """From 2.0.12 on what waits for a client that is away is lost where listeners have rights."""
+    """From 2.0.12, per-listener ACLs make mosquitto drop offline clients' messages."""
     monkeypatch.setattr("roost.cli.commands.broker.detect_release", lambda _program: release)
     setup = ["broker", "setup", "--state", str(tmp_path / "x"), "--listen", "192.0.2.7"]
     assert app.main(setup) == 0
     assert ("does not queue messages" in capsys.readouterr().err) == forgets
 
 
-def test_who_is_taken_away_is_no_user_any_more() -> None:
-    """Labels, as invited boards have them, change nothing."""
+def test_user_with_labels_can_be_removed() -> None:
     board = User("attic", Role.DEVICE, "x", {"room": "attic"})
     users = BrokerUsers().with_user(board).with_user(User("anna", Role.OPERATOR, "x"))
     assert users.without("attic").names_with_role(*Role) == ["anna"]

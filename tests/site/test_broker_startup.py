@@ -23,13 +23,10 @@ sys.stdin.readline()
 """
 
 
-def test_a_broker_that_just_starts_is_not_ended(
+def test_reload_waits_until_a_starting_broker_handles_sighup(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It listens before it handles SIGHUP, and reads what changed once it does (BROKER-007).
-
-    Regression: who was added in the moment of its start ended it for all.
-    """
+    """Regression: adding a user during startup killed the broker (BROKER-007)."""
     argv = [sys.executable, "-c", STARTS, str(folder.paths.config)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as broker:
         stdin, stdout = broker.stdin, broker.stdout
@@ -49,10 +46,10 @@ def test_a_broker_that_just_starts_is_not_ended(
         assert broker.wait(DEADLINE_S) == 7
 
 
-def test_a_broker_that_never_gets_to_run_is_left_alone(
+def test_reload_times_out_without_signaling_an_unready_broker(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And the message says how it is told later (BROKER-007)."""
+    """BROKER-007."""
     monkeypatch.setattr(mosquitto_process, "_STARTUP_TIMEOUT_S", 0.0)
     with subprocess.Popen(["sleep", "60"]) as broker:
         monkeypatch.setattr(mosquitto_process, "running_pid", lambda _paths: broker.pid)

@@ -75,10 +75,10 @@ def count(settings: BrokerSettings) -> int:
     return len(parse_certificates(settings.ca_file.read_text()))
 
 
-def test_a_new_authority_is_fetched_once(
+def test_new_ca_is_fetched_once_keeping_the_old_ca_and_file_mode(
     folder: BrokerFolder, board: BrokerSettings, serve: Serve
 ) -> None:
-    """From whom the old one vouches for; the old one stays, and so does the mode (BROKER-040)."""
+    """BROKER-040."""
     serve(folder)
     assert board.ca_file is not None
     board.ca_file.chmod(0o600)
@@ -92,10 +92,10 @@ def test_a_new_authority_is_fetched_once(
     assert board.ca_file.stat().st_mode & 0o777 == 0o600
 
 
-def test_an_old_authority_may_end_then(
+def test_updated_device_no_longer_needs_the_cross_certificate(
     folder: BrokerFolder, board: BrokerSettings, serve: Serve
 ) -> None:
-    """A broker that no longer shows the link to it is trusted still (BROKER-040)."""
+    """BROKER-040."""
     serve(folder)
     rotate_ca(folder.paths, folder.site(), NOW)
     renew_ca(board, HERE)
@@ -104,10 +104,10 @@ def test_an_old_authority_may_end_then(
     assert renew_ca(board, HERE) == 0
 
 
-def test_a_stranger_brings_no_authority(
+def test_ca_from_an_untrusted_server_is_rejected(
     folder: BrokerFolder, board: BrokerSettings, serve: Serve
 ) -> None:
-    """Whoever is not trusted already is not asked (BROKER-040)."""
+    """BROKER-040."""
     stranger = create_ca("stranger", NOW)
     certificate, key = issue_certificate(stranger, folder.site().names, NOW)
     folder.paths.ca_file.write_bytes(stranger.certificate)
@@ -120,10 +120,10 @@ def test_a_stranger_brings_no_authority(
 
 
 @pytest.mark.parametrize("told", ["another authority", "no certificate", "damaged"])
-def test_what_does_not_fit_locks_nobody_out(
+def test_mismatched_or_damaged_ca_leaves_the_trust_store_unchanged(
     folder: BrokerFolder, board: BrokerSettings, serve: Serve, told: str
 ) -> None:
-    """A file that was mixed up on the broker's machine changes no board (BROKER-041)."""
+    """BROKER-041."""
     serve(folder)
     folder.paths.ca_file.write_bytes(
         {
@@ -137,8 +137,10 @@ def test_what_does_not_fit_locks_nobody_out(
     assert count(board) == 1
 
 
-def test_a_board_keeps_a_few(folder: BrokerFolder, board: BrokerSettings, serve: Serve) -> None:
-    """However often the authority is renewed, also while it is away (BROKER-040)."""
+def test_device_keeps_at_most_four_cas(
+    folder: BrokerFolder, board: BrokerSettings, serve: Serve
+) -> None:
+    """BROKER-040."""
     serve(folder)
     for _ in range(6):
         rotate_ca(folder.paths, folder.site(), NOW)
@@ -147,10 +149,10 @@ def test_a_board_keeps_a_few(folder: BrokerFolder, board: BrokerSettings, serve:
 
 
 @pytest.mark.system
-def test_a_running_board_follows_without_a_restart(
+def test_running_device_trusts_the_new_ca_without_a_restart(
     secured: SecuredBroker, tmp_path: Path, serve: Serve
 ) -> None:
-    """The next connection of the same process trusts the new one (BROKER-040, BROKER-009)."""
+    """BROKER-040, BROKER-009."""
     secured.add("p1")
     serve(secured.folder)
     password = SecretStr(secured.passwords["p1"])
@@ -179,10 +181,10 @@ def test_a_running_board_follows_without_a_restart(
         session.stop()
 
 
-def test_a_watch_that_fails_says_so_and_goes_on(
+def test_failed_ca_poll_is_logged_and_retried_later(
     folder: BrokerFolder, board: BrokerSettings, log: Log
 ) -> None:
-    """Nobody answers at the port: it is asked again hours later (BROKER-040)."""
+    """BROKER-040."""
     watch = CAWatcher(board, lambda: (HERE, 8883), random.Random(1))
     assert watch.poll() > 3600
     said, *_ = log.said
@@ -191,13 +193,10 @@ def test_a_watch_that_fails_says_so_and_goes_on(
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_a_file_with_strange_characters_ends_no_watch(
+def test_non_ascii_ca_file_does_not_stop_the_watcher(
     folder: BrokerFolder, board: BrokerSettings, log: Log, serve: Serve, *, whole: bool
 ) -> None:
-    """People write comments between certificates; a damaged file is named (BROKER-040).
-
-    Regression: what was not ASCII ended the watch for good.
-    """
+    """Regression: a non-ASCII comment stopped the watcher permanently (BROKER-040)."""
     serve(folder)
     assert board.ca_file is not None
     text = board.ca_file.read_text()
@@ -209,8 +208,10 @@ def test_a_file_with_strange_characters_ends_no_watch(
     assert str(board.ca_file) in said
 
 
-def test_an_authority_is_followed_a_year_before_its_end(folder: BrokerFolder) -> None:
-    """And the server's certificate a month before; nothing else is touched (BROKER-042)."""
+def test_refresh_renews_ca_a_year_and_certificate_a_month_before_expiry(
+    folder: BrokerFolder,
+) -> None:
+    """BROKER-042."""
     paths, before = folder.paths, folder.paths.ca_file.read_bytes()
     assert not folder.refresh(NOW)
     soon = certificates.valid_until(paths.certificate.read_bytes()) - timedelta(days=29)
@@ -225,10 +226,10 @@ def test_an_authority_is_followed_a_year_before_its_end(folder: BrokerFolder) ->
 
 
 @pytest.mark.parametrize("after", range(12))
-def test_a_full_disk_parts_no_certificate_from_its_key(
+def test_full_disk_during_rotation_keeps_certificates_matching_their_keys(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch, after: int
 ) -> None:
-    """Wherever it interrupts a change: the next one finds an authority that signs (BROKER-046)."""
+    """BROKER-046."""
     paths = folder.paths
     with monkeypatch.context() as patch, contextlib.suppress(OSError):
         fill_the_disk(patch, after)
@@ -241,8 +242,8 @@ def test_a_full_disk_parts_no_certificate_from_its_key(
     assert certificates.is_issued_by(paths.certificate.read_bytes(), paths.ca_file.read_bytes())
 
 
-def test_a_change_of_authority_that_was_killed_is_undone(folder: BrokerFolder) -> None:
-    """When the new certificate was there, and its key was not (BROKER-046)."""
+def test_interrupted_ca_rotation_is_rolled_back(folder: BrokerFolder) -> None:
+    """The new certificate was written, but its key was not (BROKER-046)."""
     paths = folder.paths
     old, key = paths.ca_file.read_bytes(), paths.ca_key.read_bytes()
     rotate_ca(paths, folder.site(), NOW)
@@ -251,8 +252,8 @@ def test_a_change_of_authority_that_was_killed_is_undone(folder: BrokerFolder) -
     assert paths.ca_file.read_bytes() == old
 
 
-def test_a_first_set_up_that_was_killed_begins_anew(folder: BrokerFolder) -> None:
-    """When there was no key yet, and nobody had joined (BROKER-046)."""
+def test_interrupted_first_setup_creates_a_new_ca(folder: BrokerFolder) -> None:
+    """BROKER-046."""
     paths = folder.paths
     for file in (paths.ca_key, paths.certificate, paths.certificate_key):
         file.unlink()
@@ -260,8 +261,8 @@ def test_a_first_set_up_that_was_killed_begins_anew(folder: BrokerFolder) -> Non
     assert certificates.matches_key(paths.ca_file.read_bytes(), paths.ca_key.read_bytes())
 
 
-def test_an_authority_whose_key_is_elsewhere_is_not_replaced(folder: BrokerFolder) -> None:
-    """A new one would cut all boards off; what is due is told, with what to do (BROKER-043)."""
+def test_ca_with_an_offline_key_is_not_replaced(folder: BrokerFolder) -> None:
+    """A new CA would lock out every device (BROKER-043)."""
     paths, before = folder.paths, folder.paths.ca_file.read_bytes()
     paths.ca_key.rename(paths.root.parent / "elsewhere")
     assert not folder.refresh(NOW)
@@ -278,8 +279,8 @@ def test_an_authority_whose_key_is_elsewhere_is_not_replaced(folder: BrokerFolde
     assert paths.ca_file.read_bytes() == before
 
 
-def test_an_authoritys_key_stays_where_it_was_once_put(folder: BrokerFolder) -> None:
-    """In the folder itself, if an earlier Roost made it, which must find it, too (BROKER-043)."""
+def test_rotation_keeps_the_ca_key_at_its_legacy_path(folder: BrokerFolder) -> None:
+    """An earlier release must still find the key (BROKER-043)."""
     earlier = folder.paths.root / "ca-key.pem"
     folder.paths.ca_key.rename(earlier)
     before = earlier.read_bytes()
@@ -288,10 +289,10 @@ def test_an_authoritys_key_stays_where_it_was_once_put(folder: BrokerFolder) -> 
     assert list(folder.paths.ca_key_dir.iterdir()) == []
 
 
-def test_upkeep_goes_on_after_trouble(
+def test_refresher_continues_after_an_error(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch, log: Log
 ) -> None:
-    """A full disk passes (BROKER-042)."""
+    """BROKER-042."""
     done = threading.Event()
     answers: list[Any] = [OSError("no space left on device"), True]
 
@@ -314,10 +315,10 @@ def test_upkeep_goes_on_after_trouble(
     assert log.said[1].startswith("broker.kept_up")
 
 
-def test_a_changed_address_is_taken_in(
+def test_refresh_adds_a_changed_address_to_the_certificate(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The certificate is good for it, and still for the old one; a name stays (BROKER-042)."""
+    """BROKER-042."""
     wild = replace(folder.site(), listen="0.0.0.0", hosts=("192.0.2.1", "hub"))
     folder.setup(wild, NOW)
     monkeypatch.setattr(settings, "local_addresses", lambda _listen: ("192.0.2.2", "hub"))

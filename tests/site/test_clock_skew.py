@@ -92,8 +92,8 @@ def why(broker: SecuredBroker, least: datetime | None) -> str:
 
 
 @pytest.mark.system
-def test_a_clock_that_is_behind_is_not_asked(late: SecuredBroker) -> None:
-    """If the settings know of a later time; else the message names the cure (BROKER-050)."""
+def test_least_time_overrides_a_clock_that_is_behind(late: SecuredBroker) -> None:
+    """BROKER-050."""
     show(late.folder, create_ca("elsewhere", NOW), FUTURE - YEAR, FUTURE)
     await_shown(late)
     said = why(late, None)
@@ -106,8 +106,8 @@ def test_a_clock_that_is_behind_is_not_asked(late: SecuredBroker) -> None:
 
 
 @pytest.mark.system
-def test_what_had_ended_by_then_is_refused(late: SecuredBroker) -> None:
-    """Dates are judged by the time that has passed for sure (BROKER-050)."""
+def test_certificate_expired_before_least_time_is_rejected(late: SecuredBroker) -> None:
+    """BROKER-050."""
     show(late.folder, create_ca("elsewhere", NOW), NOW - YEAR, NOW)
     await_shown(late)
     assert why(late, None) == "trusted"
@@ -116,10 +116,10 @@ def test_what_had_ended_by_then_is_refused(late: SecuredBroker) -> None:
         log_in(settings(late, FUTURE), within_s=0.1)
 
 
-def test_a_clock_that_was_set_meanwhile_is_asked_again(
+def test_existing_tls_context_uses_the_clock_after_correction(
     folder: BrokerFolder, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A process that began in 1970 takes no certificate that has ended since (BROKER-050)."""
+    """A process started in 1970 must not keep accepting expired certificates (BROKER-050)."""
     begin, clock = NOW - 9 * YEAR, [0.0]
     authority = create_ca("elsewhere", begin)
     show(folder, authority, begin, begin)
@@ -143,8 +143,10 @@ def test_a_clock_that_was_set_meanwhile_is_asked_again(
         connect()
 
 
-def test_a_board_without_a_clock_joins(folder: BrokerFolder, serve: Serve, tmp_path: Path) -> None:
-    """It learns a least time from the authority's certificate, and from the answer (BROKER-051)."""
+def test_device_without_a_clock_enrolls_and_derives_least_time(
+    folder: BrokerFolder, serve: Serve, tmp_path: Path
+) -> None:
+    """The lower bound comes from the CA certificate and the server's response (BROKER-051)."""
     authority = future_authority()
     show(folder, authority, FUTURE - timedelta(days=9), FUTURE)
     serve(folder, NOW)
@@ -164,8 +166,10 @@ def test_a_board_without_a_clock_joins(folder: BrokerFolder, serve: Serve, tmp_p
     assert device_enrollment.earliest_possible_time(create_ca("own", NOW).certificate) == 0
 
 
-def test_a_board_is_told_the_time(folder: BrokerFolder, serve: Serve, tmp_path: Path) -> None:
-    """With its name, and where a newer authority is to be had (BROKER-051, JOIN-008)."""
+def test_enrollment_stores_least_time_site_name_and_join_port(
+    folder: BrokerFolder, serve: Serve, tmp_path: Path
+) -> None:
+    """BROKER-051, JOIN-008."""
     serve(folder, NOW)
     line = invited(folder, "attic")
     authority = device_enrollment.fetch_ca_certificate(line)

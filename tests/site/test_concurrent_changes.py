@@ -19,10 +19,10 @@ from tests.support.secured_broker import NOW
 
 
 @pytest.mark.parametrize("change", ["add", "refresh"])
-def test_what_another_process_changed_meanwhile_stays(
+def test_add_user_and_refresh_preserve_a_concurrent_setup_change(
     folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    """A board joins, or a certificate is due, while `roost broker setup` is at it (BROKER-042)."""
+    """BROKER-042."""
     wanted = replace(folder.site(), hosts=("hub", "127.0.0.1"), prefix="new/")
 
     @contextmanager
@@ -41,8 +41,8 @@ def test_what_another_process_changed_meanwhile_stays(
     assert "topic read new/proplets/+/presence" in folder.paths.acl.read_text()
 
 
-def test_a_renewal_that_was_cut_short_is_made_up_for(folder: BrokerFolder) -> None:
-    """A broker whose key is another certificate's does not start (BROKER-042)."""
+def test_setup_repairs_an_interrupted_certificate_renewal(folder: BrokerFolder) -> None:
+    """The broker cannot start if its key and certificate do not match (BROKER-042)."""
     paths = folder.paths
     before = paths.certificate.read_bytes()
     renew_server_certificate(paths, folder.site(), NOW)

@@ -40,26 +40,25 @@ HOUR = timedelta(hours=1)
     port=st.integers(1, 65535), token=st.binary(min_size=16, max_size=16),
     fingerprint=st.binary(min_size=32, max_size=32),
 )  # fmt: skip
-def test_line_is_read_as_it_was_written(
-    host: str, port: int, token: bytes, fingerprint: bytes
-) -> None:
-    """Whatever host and secrets are (JOIN-001)."""
+def test_invitation_url_round_trips(host: str, port: int, token: bytes, fingerprint: bytes) -> None:
+    """JOIN-001."""
     text = base64.urlsafe_b64encode(token).decode().rstrip("=")
     line = InvitationUrl(host, port, text, fingerprint)
     assert InvitationUrl.parse(f" {line}\n") == line
 
 
 @pytest.mark.parametrize("cut", [1, 12, 30, -1, -20])
-def test_line_that_is_not_whole_is_refused(cut: int) -> None:
-    """Copied without its end, or with something else in it (JOIN-001)."""
+def test_truncated_or_altered_invitation_url_is_rejected(cut: int) -> None:
+    """JOIN-001."""
     text = str(InvitationUrl("10.0.0.1", 8885, "a" * 22, bytes(32)))
     for damaged in (text[:cut], text[:cut] + " " + text[cut:], text + "x"):
         with pytest.raises(UsageError, match="invitation is incomplete"):
             InvitationUrl.parse(damaged)
 
 
-def test_board_becomes_a_user(folder: BrokerFolder, serve: Serve, tmp_path: Path) -> None:
-    """With the name, labels and password that were agreed, and everything on its disk."""
+def test_enrollment_creates_a_broker_user_and_device_settings(
+    folder: BrokerFolder, serve: Serve, tmp_path: Path
+) -> None:
     serve(folder)
     line = invited(folder, "attic", room="attic")
     board = DeviceFolder(tmp_path / "board")
@@ -76,10 +75,10 @@ def test_board_becomes_a_user(folder: BrokerFolder, serve: Serve, tmp_path: Path
 
 
 @pytest.mark.parametrize("images", ImageSource)
-def test_board_is_told_where_images_come_from(
+def test_enrollment_sets_the_image_source_defaulting_to_broker(
     folder: BrokerFolder, tmp_path: Path, images: ImageSource
 ) -> None:
-    """It need not reach more than the broker, unless who invites it says so (JOIN-009)."""
+    """JOIN-009."""
     password = new_password()
     board = DeviceFolder(tmp_path / "board")
     authority = folder.paths.ca_file.read_bytes()
@@ -94,10 +93,10 @@ def test_board_is_told_where_images_come_from(
         assert f"ROOST_IMAGE_SOURCE={wanted}\n" in board.settings.read_text()
 
 
-def test_a_user_without_a_name_becomes_a_board(
+def test_unit_file_uses_the_uid_if_the_os_user_has_no_name(
     tmp_path: Path, folder: BrokerFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its number stands in the unit; the invitation was used by then, so nothing may fail."""
+    """The invitation is already used at this point, so saving must not fail."""
 
     def nobody() -> str:
         raise KeyError("getpwuid(): uid not found")
@@ -111,8 +110,10 @@ def test_a_user_without_a_name_becomes_a_board(
     assert f"\nUser={os.getuid()}\n" in board.unit.read_text()
 
 
-def test_older_answer_says_nothing_of_images(folder: BrokerFolder, tmp_path: Path) -> None:
-    """Of a machine that was not updated yet: the proplet's own default holds (JOIN-009)."""
+def test_response_from_an_older_server_leaves_the_image_source_unset(
+    folder: BrokerFolder, tmp_path: Path
+) -> None:
+    """JOIN-009."""
     joined = JoinResponse.model_validate({"name": "attic", "broker": "mqtts://hub:8883"})
     authority = folder.paths.ca_file.read_bytes()
     settings = DeviceFolder(tmp_path / "board").save_enrollment(joined, new_password(), authority)
@@ -125,8 +126,8 @@ def test_older_answer_says_nothing_of_images(folder: BrokerFolder, tmp_path: Pat
 
 @pytest.mark.parametrize("what", ["name", "broker", "topic_prefix", "site", "labels"])
 @pytest.mark.parametrize("more", ["\nROOST_MOUNT_RULES=/dev/null", "\\", '"', "$(id)", "a b"])
-def test_an_answer_adds_no_settings(what: str, more: str) -> None:
-    """The broker's machine names the board, and decides nothing else there (JOIN-008)."""
+def test_join_response_cannot_inject_settings(what: str, more: str) -> None:
+    """JOIN-008."""
     said = {"name": "attic", "broker": "mqtts://[fd00::1]:8883", "site": "hub.local"}
     assert JoinResponse.model_validate(said).site == "hub.local"
     hostile = {"room": more} if what == "labels" else f"x{more}"
@@ -134,8 +135,8 @@ def test_an_answer_adds_no_settings(what: str, more: str) -> None:
         JoinResponse.model_validate({**said, what: hostile})
 
 
-def test_token_is_kept_as_a_hash_only(folder: BrokerFolder) -> None:
-    """A copy of the folder lets nobody in (JOIN-002)."""
+def test_token_is_stored_only_as_a_hash(folder: BrokerFolder) -> None:
+    """A copy of the folder must not allow enrollment (JOIN-002)."""
     line = invited(folder)
     assert len(base64.urlsafe_b64decode(line.token + "==")) == 16
     for file in (each for each in folder.paths.root.rglob("*") if each.is_file()):
@@ -145,15 +146,17 @@ def test_token_is_kept_as_a_hash_only(folder: BrokerFolder) -> None:
     assert [file.stem for file in folder.paths.invites.glob("*.json")] == [wanted]
 
 
-def test_tokens_differ(folder: BrokerFolder) -> None:
-    """Each invitation has its own (JOIN-002)."""
+def test_each_invitation_has_a_unique_token(folder: BrokerFolder) -> None:
+    """JOIN-002."""
     lines = [invited(folder) for _ in range(20)]
     assert len({line.token for line in lines}) == 20
 
 
 @pytest.mark.parametrize(("late", "good"), [(HOUR - timedelta(seconds=1), True), (HOUR, False)])
-def test_invitation_ends(folder: BrokerFolder, late: timedelta, *, good: bool) -> None:
-    """By the clock of the broker's machine (JOIN-002)."""
+def test_invitation_expires_after_its_lifetime(
+    folder: BrokerFolder, late: timedelta, *, good: bool
+) -> None:
+    """JOIN-002."""
     request = JoinRequest(token=invited(folder).token, password=new_password())
     if good:
         assert redeem_invitation_token(folder, request, NOW + late).name == "board-1"
@@ -163,8 +166,10 @@ def test_invitation_ends(folder: BrokerFolder, late: timedelta, *, good: bool) -
         assert folder.users().names_with_role(Role.DEVICE) == []
 
 
-def test_same_board_may_ask_again_and_no_other(folder: BrokerFolder) -> None:
-    """An answer may be lost; a thief comes too late, and is told (JOIN-004)."""
+def test_used_invitation_is_accepted_again_only_with_the_same_password(
+    folder: BrokerFolder,
+) -> None:
+    """A device must be able to retry after a lost response (JOIN-004)."""
     line = invited(folder)
     request = JoinRequest(token=line.token, password=new_password())
     first = redeem_invitation_token(folder, request, NOW)
@@ -173,8 +178,8 @@ def test_same_board_may_ask_again_and_no_other(folder: BrokerFolder) -> None:
         redeem_invitation_token(folder, JoinRequest(token=line.token, password=new_password()), NOW)
 
 
-def test_asking_again_mends_what_a_crash_left(folder: BrokerFolder) -> None:
-    """Killed after the user was kept and before the broker's files were written (JOIN-004)."""
+def test_repeated_join_repairs_password_files_after_a_crash(folder: BrokerFolder) -> None:
+    """JOIN-004."""
     request = JoinRequest(token=invited(folder, "attic").token, password=new_password())
     before = {name: folder.paths.passwords(name).read_text() for name in ("devices", "everyone")}
     redeem_invitation_token(folder, request, NOW)
@@ -185,8 +190,8 @@ def test_asking_again_mends_what_a_crash_left(folder: BrokerFolder) -> None:
         assert "attic:$7$" in folder.paths.passwords(name).read_text()
 
 
-def test_board_keeps_its_password_between_attempts(tmp_path: Path) -> None:
-    """Until it has joined; another invitation gets another one (JOIN-004)."""
+def test_device_reuses_its_password_for_the_same_invitation(tmp_path: Path) -> None:
+    """JOIN-004."""
     board = DeviceFolder(tmp_path / "board")
     one, other = (InvitationUrl("h", 1, letter * 22, bytes(32)) for letter in "ab")
     password = board.password_for_invitation(one)
@@ -194,8 +199,8 @@ def test_board_keeps_its_password_between_attempts(tmp_path: Path) -> None:
     assert board.password_for_invitation(other) != password
 
 
-def test_of_two_boards_one_joins(folder: BrokerFolder, serve: Serve) -> None:
-    """However close together they come (JOIN-004)."""
+def test_only_one_concurrent_redemption_succeeds(folder: BrokerFolder, serve: Serve) -> None:
+    """JOIN-004."""
     serve(folder)
     line = invited(folder)
     authority = fetch_ca_certificate(line)
@@ -211,8 +216,10 @@ def test_of_two_boards_one_joins(folder: BrokerFolder, serve: Serve) -> None:
         assert sorted(pool.map(attempt, range(8))) == [False] * 7 + [True]
 
 
-def test_names_are_nobodys(folder: BrokerFolder) -> None:
-    """Neither a user's nor a service's; without a name the next free one (JOIN-005)."""
+def test_invite_rejects_taken_or_invalid_names_and_generates_free_names(
+    folder: BrokerFolder,
+) -> None:
+    """JOIN-005."""
     folder.add_user("anna", Role.OPERATOR, new_password())
     for name in ("anna", "coordinator", "a/b", "+"):
         with pytest.raises(UsageError):
@@ -222,7 +229,7 @@ def test_names_are_nobodys(folder: BrokerFolder) -> None:
 
 
 def test_newer_invitation_replaces_the_older(folder: BrokerFolder) -> None:
-    """A line that got lost is worth nothing (JOIN-005)."""
+    """JOIN-005."""
     lost, found = invited(folder, "attic"), invited(folder, "attic")
     with pytest.raises(EnrollmentError, match="newer one"):
         redeem_invitation_token(folder, JoinRequest(token=lost.token, password=new_password()), NOW)
@@ -231,8 +238,8 @@ def test_newer_invitation_replaces_the_older(folder: BrokerFolder) -> None:
     )
 
 
-def test_revoked_board_cannot_use_its_invitation_again(folder: BrokerFolder) -> None:
-    """Not even with the same password, within the hour (JOIN-006)."""
+def test_revoked_device_cannot_reuse_its_invitation(folder: BrokerFolder) -> None:
+    """JOIN-006."""
     request = JoinRequest(token=invited(folder, "attic").token, password=new_password())
     redeem_invitation_token(folder, request, NOW)
     assert device_admin.revoke(folder, "attic") is device_admin.RevocationOutcome.STOPPED
@@ -241,8 +248,8 @@ def test_revoked_board_cannot_use_its_invitation_again(folder: BrokerFolder) -> 
         redeem_invitation_token(folder, request, NOW)
 
 
-def test_invitation_is_withdrawn_by_name(folder: BrokerFolder) -> None:
-    """Before anybody used it; there is nothing to withdraw twice (JOIN-006)."""
+def test_pending_invitation_is_revoked_by_name(folder: BrokerFolder) -> None:
+    """JOIN-006."""
     line = invited(folder, "attic")
     assert device_admin.revoke(folder, "attic") is device_admin.RevocationOutcome.UNINVITED
     with pytest.raises(EnrollmentError):
@@ -252,8 +259,7 @@ def test_invitation_is_withdrawn_by_name(folder: BrokerFolder) -> None:
             device_admin.revoke(folder, name)
 
 
-def test_ended_and_damaged_invitations_are_forgotten(folder: BrokerFolder) -> None:
-    """What nobody can use does not pile up."""
+def test_expired_and_damaged_invitations_are_deleted(folder: BrokerFolder) -> None:
     invited(folder, "attic")
     (folder.paths.invites / "x.json").write_text("{")
     device_admin.invite(folder, "cellar", {}, NOW + 2 * HOUR, HOUR)
@@ -262,10 +268,10 @@ def test_ended_and_damaged_invitations_are_forgotten(folder: BrokerFolder) -> No
     assert len(list(folder.paths.invites.glob("*.json"))) == 1
 
 
-def test_other_machines_authority_gets_no_token(
+def test_token_is_not_sent_if_the_ca_fingerprint_differs(
     folder: BrokerFolder, serve: Serve, tmp_path: Path
 ) -> None:
-    """Another machine at that address shows another fingerprint (JOIN-003)."""
+    """JOIN-003."""
     line = invited(folder)
     other = BrokerFolder(tmp_path / "other")
     other.setup(folder.site(), NOW)
@@ -274,8 +280,8 @@ def test_other_machines_authority_gets_no_token(
         fetch_ca_certificate(line)
 
 
-def test_renewed_authority_asks_for_a_new_invitation(folder: BrokerFolder, serve: Serve) -> None:
-    """The line names the authority that there was (JOIN-003)."""
+def test_ca_rotation_invalidates_pending_invitations(folder: BrokerFolder, serve: Serve) -> None:
+    """JOIN-003."""
     serve(folder)
     line = invited(folder)
     rotate_ca(folder.paths, folder.site(), NOW)
@@ -285,7 +291,7 @@ def test_renewed_authority_asks_for_a_new_invitation(folder: BrokerFolder, serve
 
 
 def test_man_in_the_middle_gets_no_token(folder: BrokerFolder, tmp_path: Path) -> None:
-    """Who passes the true authority on cannot show a certificate of it (JOIN-003)."""
+    """Relaying the real CA is useless without a certificate that it issued (JOIN-003)."""
     forger = certificates.create_ca("forger", NOW)
     certificate, key = certificates.issue_certificate(forger, ["127.0.0.1"], NOW)
     (tmp_path / "chain").write_bytes(certificate + key)
@@ -320,8 +326,10 @@ def test_man_in_the_middle_gets_no_token(folder: BrokerFolder, tmp_path: Path) -
     assert not [each for each in said if line.token.encode() in each]
 
 
-def test_certificate_for_another_name_gets_no_token(folder: BrokerFolder, serve: Serve) -> None:
-    """It may be of the right authority, and stolen from another machine (JOIN-003)."""
+def test_token_is_not_sent_if_the_certificate_hostname_differs(
+    folder: BrokerFolder, serve: Serve
+) -> None:
+    """The certificate could be from the right CA but stolen from another machine (JOIN-003)."""
     site = folder.site()
     line = invited(folder)
     folder.setup(replace(site, hosts=("elsewhere.example",)), NOW)
@@ -333,15 +341,14 @@ def test_certificate_for_another_name_gets_no_token(folder: BrokerFolder, serve:
     assert folder.users().names_with_role(Role.DEVICE) == []
 
 
-def test_no_answer_names_what_to_look_at(folder: BrokerFolder) -> None:
-    """Nobody listens: perhaps it does not run, perhaps a firewall."""
+def test_unreachable_server_error_mentions_the_firewall(folder: BrokerFolder) -> None:
     with pytest.raises(NoBroker, match="firewall"):
         fetch_ca_certificate(invited(folder))
 
 
 @pytest.mark.parametrize("text", ["x", "=", "a=", "=b", "a=b c", "a=b,c=d", "a='b'"])
-def test_labels_are_names_and_values(text: str) -> None:
-    """They end in files that shells and systemd read."""
+def test_malformed_labels_are_rejected(text: str) -> None:
+    """Labels are written to files that shells and systemd read."""
     with pytest.raises(UsageError, match="NAME=VALUE"):
         device_admin.parse_labels([text])
     assert device_admin.parse_labels(["room=attic", "n=1"]) == {"room": "attic", "n": "1"}

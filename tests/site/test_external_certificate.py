@@ -73,15 +73,19 @@ def given_site(tmp_path: Path, host: str) -> SiteSettings:
 
 
 @pytest.mark.parametrize("name", ["hub.site.example", "*.site.example"])
-def test_what_clients_accept_is_taken(folder: BrokerFolder, tmp_path: Path, name: str) -> None:
-    """With certificates between server and root, and for all names of a domain (BROKER-014)."""
+def test_chain_with_intermediates_and_exact_or_wildcard_name_is_accepted(
+    folder: BrokerFolder, tmp_path: Path, name: str
+) -> None:
+    """BROKER-014."""
     elsewhere = Elsewhere.made(tmp_path / "elsewhere", name)
     elsewhere.taken(folder, given_site(tmp_path, "hub.site.example"))
     assert folder.paths.certificate.read_bytes() == elsewhere.chain.read_bytes()
 
 
-def test_what_clients_refuse_is_not_taken(folder: BrokerFolder, tmp_path: Path) -> None:
-    """The message says which name, or which authority, is wrong (BROKER-014)."""
+def test_invalid_certificate_is_rejected_with_the_reason(
+    folder: BrokerFolder, tmp_path: Path
+) -> None:
+    """BROKER-014."""
     good = Elsewhere.made(tmp_path / "good", "hub.example")
     site = given_site(tmp_path, "hub.example")
     stranger = Elsewhere.made(tmp_path / "stranger", "hub.example")
@@ -103,10 +107,10 @@ def test_what_clients_refuse_is_not_taken(folder: BrokerFolder, tmp_path: Path) 
         assert not folder.paths.certificate.exists()
 
 
-def test_another_name_needs_another_certificate(
+def test_host_not_covered_by_the_certificate_is_rejected(
     folder: BrokerFolder, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Invitations would name a machine that no board accepts (BROKER-014)."""
+    """Devices would reject the host in the invitation (BROKER-014)."""
     Elsewhere.made(tmp_path / "elsewhere", "hub.example").taken(
         folder, given_site(tmp_path, "hub.example")
     )
@@ -117,8 +121,10 @@ def test_another_name_needs_another_certificate(
     assert app.main([*setup, "--host", "hub.example"]) == 0
 
 
-def test_a_certificate_that_has_ended_stops_no_broker(folder: BrokerFolder, tmp_path: Path) -> None:
-    """This machine's own services need none; `roost doctor` says that it ends (BROKER-014)."""
+def test_expired_installed_certificate_does_not_block_setup(
+    folder: BrokerFolder, tmp_path: Path
+) -> None:
+    """Local services need no certificate, and `roost doctor` reports the expiry (BROKER-014)."""
     site = given_site(tmp_path, "hub.example")
     Elsewhere.made(tmp_path / "elsewhere", "hub.example").taken(folder, site)
     ended = Elsewhere.made(tmp_path / "ended", "hub.example", LONG_AGO)
@@ -131,16 +137,16 @@ def test_a_certificate_that_has_ended_stops_no_broker(folder: BrokerFolder, tmp_
     folder.setup(site, TODAY)
 
 
-def test_its_name_stays_whatever_the_address(tmp_path: Path) -> None:
-    """The certificate is good for no address that the machine may get (BROKER-014)."""
+def test_hosts_are_not_refreshed_when_the_address_changes(tmp_path: Path) -> None:
+    """The certificate would not cover the new address (BROKER-014)."""
     site = given_site(tmp_path, "192.0.2.7")
     assert refreshed_site_hosts(replace(site, listen="0.0.0.0")) == ("192.0.2.7",)
 
 
-def test_its_boards_find_it_by_its_first_name(
+def test_first_host_becomes_the_site_name_for_discovery(
     folder: BrokerFolder, tmp_path: Path, serve: Serve
 ) -> None:
-    """It is told of on the local network, and boards look for it, as for any other (BROKER-032)."""
+    """BROKER-032."""
     elsewhere = Elsewhere.made(tmp_path / "elsewhere", "localhost")
     ports = make_site(tmp_path)
     setup = [
@@ -165,10 +171,10 @@ def test_its_boards_find_it_by_its_first_name(
 
 
 @pytest.mark.system
-def test_it_is_replaced_while_the_broker_runs(
+def test_certificate_is_replaced_without_dropping_connections(
     secured: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
-    """As it was given, and no connection ends (BROKER-014)."""
+    """BROKER-014."""
     staying = connect(secured, "coordinator")
     site = replace(secured.site, hosts=("localhost",), given_certificate=True)
     for number in range(2):
@@ -179,10 +185,10 @@ def test_it_is_replaced_while_the_broker_runs(
 
 
 @pytest.mark.parametrize("host", ["2001:db8::7", "a" * 60 + ".example"])
-def test_a_name_that_boards_could_not_be_told_is_none(
+def test_ipv6_or_overlong_host_leaves_the_site_name_empty(
     folder: BrokerFolder, tmp_path: Path, host: str
 ) -> None:
-    """Such a site is known by its address alone (BROKER-032)."""
+    """BROKER-032."""
     elsewhere = Elsewhere.made(tmp_path / "elsewhere", host)
     setup = [
         "broker", "setup", "--folder", folder.paths.root, "--listen", "192.0.2.7", "--host", host,

@@ -47,8 +47,10 @@ def asked(
     return answer.status, body
 
 
-def test_server_answers_two_requests_and_nothing_else(folder: BrokerFolder, serve: Serve) -> None:
-    """Neither other paths nor large or odd bodies; the token of nobody is refused (JOIN-007)."""
+def test_unknown_paths_invalid_bodies_and_unknown_tokens_are_rejected(
+    folder: BrokerFolder, serve: Serve
+) -> None:
+    """JOIN-007."""
     serve(folder)
     line = invited(folder)
     unknown = json.dumps({"token": "A" * 22, "password": new_password()}).encode()
@@ -68,8 +70,7 @@ def test_server_answers_two_requests_and_nothing_else(folder: BrokerFolder, serv
     assert folder.users().names_with_role(Role.DEVICE) == []
 
 
-def test_server_outlives_who_speaks_no_tls(folder: BrokerFolder, serve: Serve) -> None:
-    """Port scanners and plain HTTP come and go."""
+def test_server_survives_non_tls_connections(folder: BrokerFolder, serve: Serve) -> None:
     serve(folder)
     line = invited(folder)
     for nonsense in (b"", b"GET / HTTP/1.0\r\n\r\n", bytes(200)):
@@ -86,8 +87,10 @@ def test_server_outlives_who_speaks_no_tls(folder: BrokerFolder, serve: Serve) -
     assert fetch_ca_certificate(line)
 
 
-def test_slow_connection_is_cut_before_tls(folder: BrokerFolder, serve: Serve) -> None:
-    """Whoever holds all places without a word loses them soon (JOIN-007)."""
+def test_idle_connection_times_out_before_the_tls_handshake(
+    folder: BrokerFolder, serve: Serve
+) -> None:
+    """JOIN-007."""
     serve(folder, connection_s=0.2)
     line = invited(folder)
     address = (line.host, line.port)
@@ -98,10 +101,10 @@ def test_slow_connection_is_cut_before_tls(folder: BrokerFolder, serve: Serve) -
         holder.close()
 
 
-def test_slow_connection_is_cut_after_tls(
+def test_incomplete_request_times_out_after_the_tls_handshake(
     folder: BrokerFolder, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A request that never ends is not waited for (JOIN-007)."""
+    """JOIN-007."""
     cuts: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
 
     def timer(_seconds: float, cut: Callable[..., None], args: list[Any]) -> Any:
@@ -121,7 +124,7 @@ def test_slow_connection_is_cut_after_tls(
 
 
 def test_too_many_connections_are_refused(folder: BrokerFolder, serve: Serve) -> None:
-    """The one too many is closed at once, the others are served (JOIN-007)."""
+    """JOIN-007."""
     serve(folder)
     line = invited(folder)
     address = (line.host, line.port)
@@ -134,8 +137,9 @@ def test_too_many_connections_are_refused(folder: BrokerFolder, serve: Serve) ->
         holder.close()
 
 
-def test_who_resets_before_tls_takes_no_place_for_ever(folder: BrokerFolder, serve: Serve) -> None:
-    """Connections that are gone before they are looked at, many more than there are places."""
+def test_reset_before_the_handshake_does_not_leak_a_connection_slot(
+    folder: BrokerFolder, serve: Serve
+) -> None:
     server = serve(folder)
     line = invited(folder)
     for _ in range(4 * MAX_CONNECTIONS):
@@ -147,8 +151,10 @@ def test_who_resets_before_tls_takes_no_place_for_ever(folder: BrokerFolder, ser
     ] * MAX_CONNECTIONS
 
 
-def test_missing_certificate_takes_no_place_for_ever(folder: BrokerFolder, serve: Serve) -> None:
-    """As while it is renewed: once it is back everybody is served (JOIN-007)."""
+def test_missing_certificate_does_not_leak_a_connection_slot(
+    folder: BrokerFolder, serve: Serve
+) -> None:
+    """The file can be missing briefly during a renewal (JOIN-007)."""
     server = serve(folder)
     line = invited(folder)
     away = folder.paths.certificate.rename(folder.paths.certificate.with_suffix(".away"))
@@ -161,8 +167,10 @@ def test_missing_certificate_takes_no_place_for_ever(folder: BrokerFolder, serve
     ] * MAX_CONNECTIONS
 
 
-def test_damaged_folder_is_the_servers_fault(folder: BrokerFolder, serve: Serve) -> None:
-    """The board is told that it is not to blame, and nothing about the folder (JOIN-007)."""
+def test_damaged_folder_gives_an_internal_error_without_details(
+    folder: BrokerFolder, serve: Serve
+) -> None:
+    """JOIN-007."""
     serve(folder)
     line = invited(folder)
     folder.paths.users.write_text("{")

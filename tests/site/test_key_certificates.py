@@ -97,14 +97,16 @@ def joins(folder: BrokerFolder, server: JoinServer, tmp_path: Path) -> Join:
     return go
 
 
-def test_boards_that_join_believe_each_other(joins: Join) -> None:
-    """Each has a card from the site that invited it (SUM-003)."""
+def test_enrolled_devices_trust_each_others_key_certificates(joins: Join) -> None:
+    """SUM-003."""
     attic, cellar = joins("attic"), joins("cellar")
     assert attic.why_not(cellar) is cellar.why_not(attic) is None
 
 
-def test_a_card_is_renewed_weekly(joins: Join, server: JoinServer) -> None:
-    """Not before, and others hear of it; the revoked board gets no other one (SUM-006)."""
+def test_key_certificate_is_renewed_weekly_until_revocation(
+    joins: Join, server: JoinServer
+) -> None:
+    """SUM-006."""
     attic = joins("attic")
     first = attic.keys.certificate
     attic.upkeep.poll()
@@ -125,8 +127,8 @@ def test_a_card_is_renewed_weekly(joins: Join, server: JoinServer) -> None:
     assert attic.why_not(attic) == "its key certificate has expired"
 
 
-def test_the_password_alone_gets_no_card(joins: Join, server: JoinServer) -> None:
-    """Whoever runs the broker has seen it (SUM-007)."""
+def test_password_alone_cannot_certify_a_different_key(joins: Join, server: JoinServer) -> None:
+    """The broker's operator has seen the password (SUM-007)."""
     attic = joins("attic")
     other = keys.public_key_bytes(keys.generate().sign).hex()
     password = attic.settings.password
@@ -141,8 +143,10 @@ def test_the_password_alone_gets_no_card(joins: Join, server: JoinServer) -> Non
     assert device_admin.approve_signing_keys(server.folder, []) == {}
 
 
-def test_a_board_from_before_there_were_cards(joins: Join, server: JoinServer) -> None:
-    """It asks by itself, and a person vouches for it (SUM-007)."""
+def test_device_enrolled_without_a_key_is_certified_after_manual_approval(
+    joins: Join, server: JoinServer
+) -> None:
+    """SUM-007."""
     cellar, attic = joins("cellar"), joins("attic", sends_key=False)
     assert cellar.why_not(attic) == "it has no key certificate"
     with pytest.raises(RoostError, match="attic has not requested a key certificate"):
@@ -162,8 +166,9 @@ def test_a_board_from_before_there_were_cards(joins: Join, server: JoinServer) -
     assert cellar.why_not(attic) is attic.why_not(cellar) is None
 
 
-def test_cards_outlive_a_new_authority(folder: BrokerFolder, serve: Serve, tmp_path: Path) -> None:
-    """Who trusts the old one alone and who trusts the new one alone believe each other."""
+def test_devices_trust_each_other_across_a_ca_rotation(
+    folder: BrokerFolder, serve: Serve, tmp_path: Path
+) -> None:
     server = serve(folder)
     attic = Member(folder, DeviceFolder(tmp_path / "attic"), "attic", sends_key=True)
     rotate_ca(folder.paths, folder.site(), NOW)
@@ -176,8 +181,8 @@ def test_cards_outlive_a_new_authority(folder: BrokerFolder, serve: Serve, tmp_p
     assert server.folder is folder
 
 
-def test_a_registrar_is_made_in_time(folder: BrokerFolder) -> None:
-    """A month before its end; a site from before there were any gets one (SUM-003)."""
+def test_registrar_certificate_is_issued_when_missing_or_expiring(folder: BrokerFolder) -> None:
+    """SUM-003."""
     paths, site = folder.paths, folder.site()
     assert not needs_renewal(paths, site, NOW)
     paths.registrar.unlink()
@@ -191,10 +196,10 @@ def test_a_registrar_is_made_in_time(folder: BrokerFolder) -> None:
     assert not needs_renewal(paths, site, NOW + timedelta(days=300)), "nobody here could make one"
 
 
-def test_proplets_of_the_broker_s_machine_have_cards(
+def test_local_proplets_get_key_certificates_without_enrolling(
     folder: BrokerFolder, joins: Join, tmp_path: Path
 ) -> None:
-    """They neither join nor trust an authority for their connection (SUM-003)."""
+    """SUM-003."""
     attic, state = joins("attic"), tmp_path / "proplet-1"
     state.mkdir()
     certify_local_proplets(folder.paths, {"proplet-1": state}, NOW)

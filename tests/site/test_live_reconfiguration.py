@@ -71,10 +71,10 @@ def await_other(secured: SecuredBroker, authority: Path, before: bytes) -> bytes
     raise AssertionError("the broker still shows its old certificate")
 
 
-def test_device_comes_and_goes_while_the_broker_runs(
+def test_device_is_added_and_removed_without_disconnecting_others(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """Added: let in. Removed: disconnected, never let in again. Others stay (BROKER-007)."""
+    """BROKER-007."""
     secured.add("p1")
     assert eventually_accepted(connect, secured, "p1", wanted=True)
     others = [connect(secured, name) for name in ("coordinator", "manager", "operator")]
@@ -94,10 +94,10 @@ def test_device_comes_and_goes_while_the_broker_runs(
 
 
 @pytest.mark.parametrize("is_nameless_let_in", [True, False])
-def test_revoked_board_leaves_nothing(
+def test_revocation_clears_only_that_devices_session_and_retained_messages(
     tmp_path: Path, connect: Connect, *, is_nameless_let_in: bool
 ) -> None:
-    """Its connection, session, presence and telemetry are gone; others' are not (JOIN-006)."""
+    """JOIN-006."""
     more = {} if is_nameless_let_in else {"loopback_port": None}
     with running(tmp_path, make_site(tmp_path, **more)) as secured:
         for name in ("p1", "p2"):
@@ -122,10 +122,10 @@ def test_revoked_board_leaves_nothing(
     assert not is_nameless_let_in or not [topic for topic in left if "p2" in topic]
 
 
-def test_a_board_that_was_revoked_while_no_broker_ran_can_be_forgotten(
+def test_revoking_again_clears_the_presence_of_a_removed_device(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """Regression: it stayed in the list, and to revoke it again was refused (JOIN-006)."""
+    """Regression: a device revoked while the broker was down stayed listed (JOIN-006)."""
     secured.add("p2")
     connect(secured, "p2").publish("proplets/p2/presence", retain=True)
     secured.folder.remove_user("p2")
@@ -152,8 +152,8 @@ def session_of(seconds: int) -> Properties:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may start mosquitto as another user")
-def test_broker_that_root_starts_becomes_another_user(connect: Connect) -> None:
-    """And still reads users and certificates again, and writes its store (BROKER-007)."""
+def test_broker_started_as_root_drops_privileges_and_still_reloads(connect: Connect) -> None:
+    """BROKER-007."""
     with TemporaryDirectory() as name:
         root = Path(name)
         root.chmod(0o755)
@@ -176,10 +176,10 @@ def test_broker_that_root_starts_becomes_another_user(connect: Connect) -> None:
             assert connect(again, "manager").accepted
 
 
-def test_certificate_is_renewed_while_the_broker_runs(
+def test_certificate_is_renewed_without_dropping_connections(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """A new certificate of the same authority, and no connection ends (BROKER-009)."""
+    """BROKER-009."""
     staying = connect(secured, "coordinator")
     before = shown(secured, secured.authority)
     renew_server_certificate(secured.folder.paths, secured.site, NOW)
@@ -189,8 +189,10 @@ def test_certificate_is_renewed_while_the_broker_runs(
     assert staying.ended.empty()
 
 
-def test_authorities_overlap(secured: SecuredBroker, connect: Connect, tmp_path: Path) -> None:
-    """Who joined before one or two new authorities still connects; so do newcomers (BROKER-009)."""
+def test_clients_with_any_earlier_ca_connect_after_rotations(
+    secured: SecuredBroker, connect: Connect, tmp_path: Path
+) -> None:
+    """BROKER-009."""
     known = []
     for number in range(3):
         known.append(tmp_path / f"ca-{number}.pem")
@@ -203,16 +205,20 @@ def test_authorities_overlap(secured: SecuredBroker, connect: Connect, tmp_path:
         assert connect(secured, "coordinator", authority=authority).accepted
 
 
-def test_strangers_authority_is_not_trusted(secured: SecuredBroker, tmp_path: Path) -> None:
-    """A client refuses a broker that another authority vouches for (BROKER-001)."""
+def test_client_with_an_unrelated_ca_rejects_the_broker(
+    secured: SecuredBroker, tmp_path: Path
+) -> None:
+    """BROKER-001."""
     stranger = tmp_path / "stranger.pem"
     stranger.write_bytes(create_ca("stranger", NOW).certificate)
     with pytest.raises(ssl.SSLCertVerificationError):
         shown(secured, stranger)
 
 
-def test_board_without_a_clock_trusts_the_certificate(secured: SecuredBroker) -> None:
-    """All certificates began when such a board believes to be (BROKER-010)."""
+def test_certificates_are_valid_from_1970_for_devices_without_a_clock(
+    secured: SecuredBroker,
+) -> None:
+    """BROKER-010."""
     for file in (secured.authority, secured.folder.paths.certificate):
         text = file.read_bytes()
         from_then = ssl.cert_time_to_seconds("Jan 1 00:00:00 1970 GMT")
@@ -226,8 +232,8 @@ def begins(file: Path) -> float:
     return ssl.cert_time_to_seconds(decoded["notBefore"])
 
 
-def test_plain_connections_are_refused_where_devices_reach_it(secured: SecuredBroker) -> None:
-    """Without TLS there is no answer to a CONNECT (BROKER-001)."""
+def test_plaintext_connections_are_refused_on_tls_ports(secured: SecuredBroker) -> None:
+    """BROKER-001."""
     for port in (secured.site.port, secured.site.people_port):
         with socket.create_connection(("127.0.0.1", port), timeout=DEADLINE_S) as plain:
             plain.sendall(bytes.fromhex("101000044d5154540502003c000003707331"))
@@ -238,8 +244,8 @@ def test_plain_connections_are_refused_where_devices_reach_it(secured: SecuredBr
             assert answer[:1] != CONNACK
 
 
-def test_secrets_are_their_owners_and_hashed(secured: SecuredBroker) -> None:
-    """No password in clear but in the files made for those who connect (BROKER-011)."""
+def test_files_are_owner_only_and_hold_no_plaintext_device_password(secured: SecuredBroker) -> None:
+    """BROKER-011."""
     password = new_password()
     assert len(password) == 43
     secured.folder.add_user("p1", Role.DEVICE, password)

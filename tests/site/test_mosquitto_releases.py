@@ -49,10 +49,8 @@ def complaints(log: str) -> list[str]:
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_no_number_is_larger_than_mosquitto_can_read(
-    release: MosquittoRelease, tmp_path: Path
-) -> None:
-    """2.1 refuses one beyond a C int, and 2.0 takes it for no limit (BROKER-008)."""
+def test_config_values_fit_in_a_c_int(release: MosquittoRelease, tmp_path: Path) -> None:
+    """Mosquitto 2.1 rejects larger values, and 2.0 treats them as unlimited (BROKER-008)."""
     site, paths = make_site(tmp_path), SitePaths(tmp_path)
     for text in (
         mosquitto_config(tmp_path, 1883, release),
@@ -63,8 +61,8 @@ def test_no_number_is_larger_than_mosquitto_can_read(
         assert all(0 < int(number) <= MAX_C_INT for number in numbers.values())
 
 
-def test_settings_are_those_that_a_release_knows(tmp_path: Path) -> None:
-    """An unknown setting keeps a mosquitto from starting; one that goes away will (BROKER-016)."""
+def test_config_uses_only_settings_that_the_release_supports(tmp_path: Path) -> None:
+    """An unknown setting prevents mosquitto from starting (BROKER-016)."""
     old, sweeps, bare, plugins = (
         render_secure_config(make_site(tmp_path), SitePaths(tmp_path), release)
         for release in RELEASES
@@ -80,8 +78,7 @@ def test_settings_are_those_that_a_release_knows(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("folder", ["lib", "lib64", "lib/x86_64-linux-gnu", "lib/mosquitto"])
-def test_plugins_are_found_where_packages_put_them(folder: str, tmp_path: Path) -> None:
-    """Beside the program; one without them reads passwords by the settings of 2.0."""
+def test_plugins_are_found_in_standard_library_folders(folder: str, tmp_path: Path) -> None:
     program = tmp_path / "sbin" / "mosquitto"
     program.parent.mkdir()
     program.write_text("#!/bin/sh\necho mosquitto version 2.1.2\n")
@@ -94,15 +91,15 @@ def test_plugins_are_found_where_packages_put_them(folder: str, tmp_path: Path) 
     assert detect_release(str(program)) == MosquittoRelease((2, 1, 2), place)
 
 
-def test_a_program_that_does_not_tell_its_version_gets_what_all_know() -> None:
-    """So does one that runs elsewhere."""
+def test_undetectable_version_falls_back_to_the_baseline_release() -> None:
     assert detect_release(None) == detect_release("/bin/true") == BASELINE_RELEASE
 
 
 @pytest.mark.system
 @each_mosquitto
-def test_the_broker_of_this_machine_starts(program: str, tmp_path: Path) -> None:
-    """With what `roost up` writes, without a complaint, and with the limits that it names."""
+def test_local_broker_starts_without_warnings_and_applies_the_packet_limit(
+    program: str, tmp_path: Path
+) -> None:
     port = free_port()
     config = tmp_path / "mosquitto.conf"
     config.write_text(mosquitto_config(tmp_path, port, detect_release(program)))
@@ -118,13 +115,10 @@ def test_the_broker_of_this_machine_starts(program: str, tmp_path: Path) -> None
     assert limit == 4194304
 
 
-def test_doctor_names_a_configuration_of_another_release(
+def test_doctor_reports_a_config_that_the_installed_mosquitto_rejects(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Mosquitto 2.1 looks at it without starting (BROKER-016).
-
-    Regression: after an update from 2.0 the site had no broker.
-    """
+    """Regression: the broker did not start after an upgrade from mosquitto 2.0 (BROKER-016)."""
     program, config = tmp_path / "mosquitto", SitePaths(tmp_path / "broker").config
     said = "Error: max_queued_bytes value out of range."
     program.write_text(
@@ -145,10 +139,10 @@ def test_doctor_names_a_configuration_of_another_release(
 
 @pytest.mark.system
 @each_mosquitto
-def test_a_broker_for_devices_keeps_strangers_out(
+def test_authentication_and_acl_are_enforced_before_and_after_reload(
     program: str, tmp_path: Path, connect: Connect
 ) -> None:
-    """Before and after it has read its files again, without a complaint (BROKER-016)."""
+    """BROKER-016."""
     with running(tmp_path, make_site(tmp_path), program) as secured:
         site = secured.site
         for name in ("p1", "p2"):  # each lets the broker read its files again
@@ -169,8 +163,9 @@ def test_a_broker_for_devices_keeps_strangers_out(
 
 @pytest.mark.system
 @each_mosquitto
-def test_a_restart_gives_nobody_more_rights(program: str, tmp_path: Path, connect: Connect) -> None:
-    """What waits for a device that is away is what it may read, also after the broker's restart."""
+def test_acl_applies_to_offline_queues_after_a_broker_restart(
+    program: str, tmp_path: Path, connect: Connect
+) -> None:
     lasting = Properties(PacketTypes.CONNECT)
     lasting.SessionExpiryInterval = 600
     site = make_site(tmp_path)

@@ -92,7 +92,7 @@ def test_files_move_between_buckets_and_back(site, s3_bucket, roost, monkeypatch
     assert other.sizes() == {}
 
 
-def test_a_service_reads_what_was_moved(site, s3_bucket, roost):
+def test_service_fetches_moved_files_from_the_bucket(site, s3_bucket, roost):
     """OBJ-012."""
     move(roost, s3_bucket.url())
     delete_caches(site)
@@ -105,7 +105,9 @@ def test_a_service_reads_what_was_moved(site, s3_bucket, roost):
     assert (site.root / FILES[0]).read_text() == FILES[0]
 
 
-def test_an_outdated_copy_leaves_the_objects_to_their_owner(site, s3_bucket, roost, monkeypatch):
+def test_move_from_an_outdated_copy_keeps_the_current_owners_objects(
+    site, s3_bucket, roost, monkeypatch
+):
     """OBJ-012, OBJ-015."""
     move(roost, s3_bucket.url())
     location = FileIndex.from_sqlite(site.service("manager") / "state.sqlite").location

@@ -14,7 +14,9 @@ TWO_LOOKS_S = 2.5
 
 
 @pytest.mark.system
-def test_the_broker_outlives_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broker_survives_revoking_an_offline_device(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Mosquitto 2.0 lists a waiting session twice once its password is gone, and frees it once."""
     monkeypatch.setenv("GLIBC_TUNABLES", "glibc.malloc.perturb=90:glibc.malloc.tcache_count=0")
     with running(tmp_path, make_site(tmp_path)) as broker:

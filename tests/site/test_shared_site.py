@@ -243,7 +243,9 @@ def test_a_refilled_database_gets_the_sites_bindings(tmp_path: Path, url: str) -
     assert "greetings/" in server(tmp_path / "first", url).folder.paths.acl.read_text()
 
 
-def test_changes_made_outside_the_site_are_set_aside(url: str, first: Host, second: Host) -> None:
+def test_local_changes_made_outside_the_shared_site_are_archived(
+    url: str, first: Host, second: Host
+) -> None:
     """BROKER-100. The folder was restored from a backup, or has run without the database."""
     assert not list(second.state.broker.glob("replaced-*"))
     (first.state.broker / "shared.json").unlink()
@@ -255,7 +257,7 @@ def test_changes_made_outside_the_site_are_set_aside(url: str, first: Host, seco
 
 
 def test_a_broker_refuses_a_servers_folder_without_a_ca_key(url: str, first: Host) -> None:
-    """BROKER-103. A site with an external certificate has none."""
+    """A site with an external certificate has no CA key (BROKER-103)."""
     (first.state.broker / "shared.json").unlink()
     first.folder.paths.ca_key.unlink()
     with pytest.raises(UsageError, match="is a server's state folder"):
@@ -308,7 +310,7 @@ def test_a_broker_needs_no_access_to_secrets(tmp_path: Path, url: str, first: Ho
         broker(first.state.root, url)
 
 
-def test_a_revocation_is_pending_until_the_brokers_have_it(
+def test_revocation_is_pending_until_all_brokers_have_synced(
     tmp_path: Path, url: str, first: Host, second: Host
 ) -> None:
     """BROKER-104. The revoking server has not seen the enrollment yet."""
@@ -338,7 +340,7 @@ def test_both_dashboards_accept_the_same_tokens_and_users(first: Host, second: H
 
 
 @pytest.mark.parametrize("size", [0, 1 << 20, (1 << 20) + 1])
-def test_an_image_arrives_with_its_time(first: Host, second: Host, size: int) -> None:
+def test_synced_image_keeps_its_content_and_mtime(first: Host, second: Host, size: int) -> None:
     """BROKER-105."""
     first.state.images.mkdir()
     file, content = first.state.images / "app-1.wasm", random.Random(size).randbytes(size)
@@ -447,7 +449,7 @@ def test_the_doctor_reports_each_machine(
         ([], "set ROOST_BLOB_URL"),
     ],
 )
-def test_options_that_cannot_work_on_a_standby(
+def test_options_unsupported_on_a_standby_are_rejected(
     roost: Roost,
     tmp_path: Path,
     url: str,

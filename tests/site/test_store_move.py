@@ -63,7 +63,7 @@ def contents(site: StateDir, url: str | None = None) -> list[object]:
     return [location(site, folder, url).rows() for folder in FOLDERS]
 
 
-def test_move_there_and_back_keeps_every_row(site, url, roost):
+def test_move_to_postgresql_and_back_keeps_every_row(site, url, roost):
     """STORE-020."""
     before, audit = contents(site), read_audit(site)
     SteadyClock(site.service("manager"), not_before=4e9)

@@ -33,8 +33,7 @@ inputs = [{ name = "plan", topic = "plans/today" }]
 """
 
 
-def test_a_stream_that_stays_silent_is_told(tmp_path: Path) -> None:
-    """With the file that gives the right; without users at the broker there is nothing to say."""
+def test_unreadable_stream_topic_gets_a_warning(tmp_path: Path) -> None:
     stream = TaskStream(topics=("sensors/+/temperature",), to="alarms/heat")
     request = TaskRequest(task_id="t", image="program:hot", stream=stream)
     state = StateDir.at(tmp_path / "state")
@@ -66,10 +65,10 @@ def test_a_stream_that_stays_silent_is_told(tmp_path: Path) -> None:
         ("plans/today", {"proplet": "cellar"}, False),
     ],
 )
-def test_an_input_that_a_device_may_not_read_is_told(
+def test_unreadable_input_topic_gets_a_warning(
     tmp_path: Path, topic: str, where: dict[str, Any], is_told: bool
 ) -> None:
-    """Else it waits for nothing: what one board put out, others may not read (WIRE-081)."""
+    """A device may not read another device's outputs, so the task would wait forever (WIRE-081)."""
     workloads = tmp_path / "workloads"
     workloads.mkdir()
     (workloads / "plan.toml").write_text(PLAN)

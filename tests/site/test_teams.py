@@ -76,11 +76,10 @@ def in_use(folder: BrokerFolder) -> list[str]:
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_nobody_reads_or_writes_outside_its_team(secured: SecuredBroker, connect: Connect) -> None:
-    """Each kind of user tries each kind of topic of the others (BROKER-070).
-
-    One team's name begins like the other's, and the site has no prefix.
-    """
+def test_users_cannot_read_or_write_outside_their_team(
+    secured: SecuredBroker, connect: Connect
+) -> None:
+    """One team's name is a prefix of the other's, and the site has no topic prefix (BROKER-070)."""
     folders = [secured.folder, team(secured.folder, "red"), team(secured.folder, "red-2")]
     users = [everybody(secured, each, connect) for each in folders]
     topics = [in_use(each) for each in folders]
@@ -102,10 +101,10 @@ def test_nobody_reads_or_writes_outside_its_team(secured: SecuredBroker, connect
 
 
 @pytest.mark.system
-def test_an_operator_cannot_end_another_teams_connections(
+def test_operator_cannot_disconnect_another_team_by_guessing_client_ids(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """Not by any id that follows from names (BROKER-071)."""
+    """BROKER-071."""
     red, blue = team(secured.folder, "red"), team(secured.folder, "blue")
     manager = red.read_environment("services", "manager")
     other = blue.read_environment("people", "operator")
@@ -123,10 +122,10 @@ def test_an_operator_cannot_end_another_teams_connections(
 
 
 @pytest.mark.system
-def test_boards_of_one_name_come_and_go_apart(
+def test_same_named_devices_are_enrolled_and_revoked_per_team(
     secured: SecuredBroker, serve: Serve, tmp_path: Path
 ) -> None:
-    """All at the site's one port for joining (BROKER-072)."""
+    """BROKER-072."""
     site = secured.folder
     folders = {"site": site, "red": team(site, "red"), "blue": team(site, "blue")}
     serve(site)
@@ -157,10 +156,10 @@ def test_boards_of_one_name_come_and_go_apart(
 
 
 @pytest.mark.system
-def test_a_removed_team_leaves_nothing_at_the_broker(
+def test_removing_a_team_clears_only_its_connections_and_messages(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """The others stay connected, also when the site is set up again (BROKER-073)."""
+    """BROKER-073."""
     red = everybody(secured, team(secured.folder, "red"), connect)
     blue = everybody(secured, team(secured.folder, "blue"), connect)
     root = connect(secured, None, port=secured.site.loopback_port)
@@ -232,10 +231,9 @@ def test_an_interrupted_removal_passes_no_password_on_to_a_later_team(
         (f"broker user add {'a' * 50} --role viewer --team red", "at most 47 characters"),
     ],
 )
-def test_a_slip_is_named(
+def test_invalid_team_command_is_rejected_without_changing_the_environment(
     folder: BrokerFolder, capsys: pytest.CaptureFixture[str], words: str, said: str
 ) -> None:
-    """And the team's settings do not outlast the command."""
     at, before = ["--state", str(folder.paths.root.parent)], dict(os.environ)
     assert app.main(["team", "add", "red", *at]) == 0
     assert app.main([*words.split(), *at]) != 0
@@ -243,10 +241,9 @@ def test_a_slip_is_named(
     assert dict(os.environ) == before
 
 
-def test_a_backup_of_the_site_brings_its_teams_back(
+def test_site_backup_restores_teams_without_private_data(
     folder: BrokerFolder, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """With their users and states, but no private data."""
     outside = tmp_path_factory.mktemp("outside")
     file, restored = str(outside / "all.tar.gz"), StateDir(outside / "restored")
     assert app.main(["team", "add", "red", "--state", str(tmp_path)]) == 0
@@ -283,12 +280,11 @@ def background(argv: list[str], until: str) -> Iterator[None]:
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.thorough
-def test_the_page_as_printed(
+def test_teams_guide_commands_run_as_documented(
     hosts: dict[str, Host],  # noqa: F811 - a fixture
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """On three hosts; then the team's board learns, and neither site nor other team sees it."""
     marked = re.findall(r"<!-- run: (\w+).*? -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     blocks, (hub, attic, laptop) = dict(marked), hosts.values()
     monkeypatch.chdir(tmp_path)

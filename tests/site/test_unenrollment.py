@@ -39,10 +39,9 @@ def settings(board: DeviceFolder) -> dict[str, str]:
     return {name: shlex.split(value)[0] for name, _, value in lines}
 
 
-def test_nothing_stays(
+def test_leave_removes_the_broker_user_and_the_device_folder(
     board: DeviceFolder, folder: BrokerFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Neither its user at the site nor its data; this environment has others' packages."""
     assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 0
     said = capsys.readouterr()
     assert "attic has left" in said.out
@@ -51,8 +50,9 @@ def test_nothing_stays(
     assert folder.users().names_with_role(Role.DEVICE) == []
 
 
-def test_a_stranger_removes_nobody(board: DeviceFolder, folder: BrokerFolder) -> None:
-    """Only who has the board's password can be the board."""
+def test_unenroll_requires_a_device_name_and_its_password(
+    board: DeviceFolder, folder: BrokerFolder
+) -> None:
     stranger = {**settings(board), "ROOST_PASSWORD": "guessed"}
     with pytest.raises(RoostError, match="wrong password"):
         unenroll(stranger, board.ca_file.read_bytes())
@@ -61,10 +61,9 @@ def test_a_stranger_removes_nobody(board: DeviceFolder, folder: BrokerFolder) ->
     assert folder.users().names_with_role(Role.DEVICE) == ["attic"]
 
 
-def test_a_site_that_is_gone_keeps_nobody(
+def test_leave_succeeds_with_a_revoke_hint_if_the_site_is_unreachable(
     board: DeviceFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The board's owner hears what is left to do there."""
     board.write_settings({**settings(board), "ROOST_JOIN_PORT": "1"})
     assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 0
     assert "run `roost proplet revoke attic` there" in capsys.readouterr().err

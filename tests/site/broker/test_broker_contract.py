@@ -128,7 +128,7 @@ def test_retained_messages_cross_versions(connect: Connect, service: BrokerConne
 def test_wildcard_at_qos_1_receives_all_retained_messages(
     connect: Connect, service: BrokerConnection, protocol: int
 ) -> None:
-    """They exceed the window of unacknowledged messages."""
+    """The messages exceed the window of unacknowledged messages."""
     topics = {f"many/{number}" for number in range(250)}
     publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), TIMEOUT_S)
     client = connect(protocol=protocol)
@@ -137,7 +137,6 @@ def test_wildcard_at_qos_1_receives_all_retained_messages(
 
 
 def test_will_is_published_only_for_a_lost_connection(connect: Connect) -> None:
-    """A clean disconnect discards it."""
     reader = connect()
     reader.listen("wills/+", 0)
     connect(will="wills/clean").close()
@@ -174,7 +173,7 @@ def test_topic_may_start_with_any_letter(service: BrokerConnection) -> None:
 
 
 def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
-    """The first one names two filters that are held, and the second one none."""
+    """The first UNSUBSCRIBE matches two subscriptions, and the second matches none."""
     exchanges = [
         (CONNECT, ACCEPTED),
         (b"\x82\x0a\0\1\0\1a\0\0\1b\1", b"\x90\4\0\1\0\1"),
@@ -189,7 +188,7 @@ def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
 
 
 def test_broker_listens_only_on_loopback(plan: BrokerLaunchPlan) -> None:
-    """It accepts clients without a password."""
+    """The broker accepts clients without a password."""
     listeners = [c.laddr for c in psutil.net_connections() if c.status == psutil.CONN_LISTEN]
     assert [address.ip for address in listeners if address.port == plan.port] == ["127.0.0.1"]
 

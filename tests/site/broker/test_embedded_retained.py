@@ -101,7 +101,7 @@ def test_listing_of_more_than_100_topics_is_complete(client: BrokerConnection) -
 
 
 def test_asyncio_client_receives_more_than_100_topics(client: BrokerConnection) -> None:
-    """It uses another MQTT library."""
+    """The asyncio client uses another MQTT library."""
 
     def collect(loop: asyncio.AbstractEventLoop) -> set[str]:
         with subscribed(AsyncioSession(BrokerSettings(broker=client.url), "aio", loop)) as inbox:

@@ -52,17 +52,16 @@ def lacking(
         yield url, LACKS[request.param]
 
 
-def test_each_feature_is_tried(lacking: tuple[str, MissingBrokerFeature]) -> None:
-    """Only what is missing is named (BROKER-060)."""
+def test_probe_reports_exactly_the_missing_feature(
+    lacking: tuple[str, MissingBrokerFeature],
+) -> None:
+    """BROKER-060."""
     url, lack = lacking
     assert find_missing_features(broker_settings(broker=url)) == [lack]
 
 
-def test_doctor_and_start_name_what_is_missing(make_broker: MakeBroker, roost: Roost) -> None:
-    """Nothing starts where Roost cannot work (BROKER-060).
-
-    Regression: lists were empty at RabbitMQ, and doctor said that all was well.
-    """
+def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, roost: Roost) -> None:
+    """Regression: lists were empty on RabbitMQ while doctor reported no problem (BROKER-060)."""
     with limited_brokers.altered(make_broker().port, limited_brokers.keep_from_wildcards) as url:
         told = roost("doctor", "--json", "--broker", url)
         refused = roost("up", "--broker", url)
@@ -73,10 +72,10 @@ def test_doctor_and_start_name_what_is_missing(make_broker: MakeBroker, roost: R
 
 
 @pytest.mark.parametrize("today", [True, False])
-def test_doctor_knows_bindings_of_an_earlier_release(
+def test_doctor_reports_bindings_from_an_earlier_release(
     today: bool, make_broker: MakeBroker, roost: Roost
 ) -> None:
-    """A folder that people copied stays as it was, and devices measure no models by it."""
+    """Copied bindings are not upgraded, so devices would not evaluate models."""
     launches = (ROUND_START.template, *((ROUND_EVALUATE.template,) if today else ()))
     binding = BindingState(file="fl.toml", sha256="0" * 64, launches=launches)
     url = make_broker().url
@@ -88,8 +87,9 @@ def test_doctor_knows_bindings_of_an_earlier_release(
     assert ["earlier release" in each for each in found] == ([] if today else [True])
 
 
-def test_our_own_brokers_lack_nothing(broker: BrokerLaunchPlan) -> None:
-    """Nor does trying leave anything behind."""
+def test_managed_brokers_pass_the_probe_with_no_topics_left_behind(
+    broker: BrokerLaunchPlan,
+) -> None:
     assert find_missing_features(broker_settings(broker=broker.url)) == []
     with BrokerConnection.connect(broker.url) as wire:
         assert wire.collect("#") == []
@@ -102,10 +102,10 @@ def test_our_own_brokers_lack_nothing(broker: BrokerLaunchPlan) -> None:
         ("retain_available false", "does not support retained messages, which Roost needs"),
     ],
 )
-def test_what_mosquitto_was_told_not_to_do(
+def test_doctor_reports_restrictive_mosquitto_settings(
     setting: str, why: str, make_broker: MakeBroker, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The message names the setting (BROKER-060)."""
+    """BROKER-060."""
     settings = broker_setup.CONFIG.replace("max_packet_size 4194304\n", "") + setting + "\n"
     monkeypatch.setattr(broker_setup, "CONFIG", settings)
     told = roost("doctor", "--broker", make_broker().url)
@@ -114,13 +114,10 @@ def test_what_mosquitto_was_told_not_to_do(
 
 
 @pytest.mark.parametrize("refuses", [True, False], ids=["refuses", "hangs up"])
-def test_a_broker_of_an_older_mqtt(
+def test_doctor_and_up_reject_an_mqtt3_broker(
     refuses: bool, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Start and doctor name the version that is needed (BROKER-060).
-
-    Regression: services were started again for ever.
-    """
+    """Regression: services restarted forever (BROKER-060)."""
     monkeypatch.setattr("roost.client.mqtt.connection._CONNECT_TIMEOUT_S", 0.5)
     with limited_brokers.old_broker(refuses=refuses) as url:
         refused, told = roost("up", "--broker", url), roost("doctor", "--broker", url)

@@ -22,8 +22,9 @@ MOST = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 @pytest.mark.parametrize(
     ("soft", "hard", "after"), [(256, 2048, 2048), (256, 256, 256), (300, MOST, min(MOST, 65_536))]
 )
-def test_as_many_as_are_allowed(soft: int, hard: int, after: int) -> None:
-    """The limit that a process can lift itself is lifted, to what a broker can need."""
+def test_soft_file_limit_is_raised_to_the_hard_limit_up_to_65536(
+    soft: int, hard: int, after: int
+) -> None:
     said = subprocess.run(
         [sys.executable, "-c", CODE.format(soft=soft, hard=hard)],
         capture_output=True,

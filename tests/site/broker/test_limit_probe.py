@@ -38,14 +38,17 @@ def verdict(roost: Roost, url: str) -> dict[str, str]:
     return {row["found"]: row["level"] for row in findings if row["what"] == "broker features"}
 
 
-def test_nodes_that_do_not_share_retained_messages(make_broker: MakeBroker, roost: Roost) -> None:
+def test_cluster_without_shared_retained_messages_is_reported_as_a_problem(
+    make_broker: MakeBroker, roost: Roost
+) -> None:
     """Regression: the probe wrote and read on one connection, so it passed and rounds failed."""
     with limited_brokers.round_robin(make_broker().port, make_broker().port) as url:
         assert verdict(roost, url) == {str(missing.NO_SHARED_RETAINED): "problem"}
 
 
-def test_ejabberd_with_its_defaults(roost: Roost, tmp_path: Path) -> None:
-    """Its cap on wildcard results and its short sessions are warnings."""
+def test_default_ejabberd_gets_wildcard_cap_and_short_session_warnings(
+    roost: Roost, tmp_path: Path
+) -> None:
     with running_ejabberd(tmp_path) as broker:
         assert verdict(roost, broker.url) == {
             str(missing.capped_wildcards(1000, [])): "warning",
@@ -53,8 +56,9 @@ def test_ejabberd_with_its_defaults(roost: Roost, tmp_path: Path) -> None:
         }
 
 
-def test_a_cap_that_a_list_has_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The finding names the truncated list."""
+def test_reached_wildcard_cap_is_fatal_and_names_the_truncated_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limit_probe, "WILDCARD_TOPICS", 30)
     with (
         running_ejabberd(tmp_path, RECOMMENDED.replace("infinity", "20")) as broker,
@@ -89,8 +93,7 @@ def test_dropped_retained_messages_are_not_reported_as_a_wildcard_cap(
 
 
 @pytest.mark.thorough
-def test_ejabberd_with_the_recommended_options(roost: Roost, tmp_path: Path) -> None:
-    """It lacks nothing."""
+def test_ejabberd_with_recommended_options_passes(roost: Roost, tmp_path: Path) -> None:
     with running_ejabberd(tmp_path, RECOMMENDED) as broker:
         assert list(verdict(roost, broker.url).values()) == ["ok"]
 
@@ -104,10 +107,10 @@ def test_late_batches_are_not_mistaken_for_a_cap(make_broker: MakeBroker) -> Non
         assert connection.collect("blobs/#") == []
 
 
-def test_an_unannounced_packet_limit(
+def test_unannounced_packet_limit_is_fatal_until_configured(
     make_broker: MakeBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The finding gives a value for the setting, with which nothing is lost (WIRE-019)."""
+    """WIRE-019."""
     with limited_brokers.unannounced_limit(make_broker().port, 131_072) as url:
         (before,) = find_missing_features(broker_settings(broker=url))
         monkeypatch.setenv("ROOST_MAX_PACKET_BYTES", "131072")
@@ -118,8 +121,10 @@ def test_an_unannounced_packet_limit(
     assert not after[0].is_fatal
 
 
-def test_an_imposed_keepalive(make_broker: MakeBroker, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is reported, and clients use it (WIRE-028)."""
+def test_broker_imposed_keepalive_is_reported_and_used(
+    make_broker: MakeBroker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """WIRE-028."""
     monkeypatch.setattr(broker_setup, "CONFIG", broker_setup.CONFIG + "max_keepalive 10\n")
     settings = broker_settings(broker=make_broker().url)
     assert list(limit_probe.probe_connack(settings, "probe")) == [missing.changed_keepalive(10, 15)]
@@ -127,8 +132,7 @@ def test_an_imposed_keepalive(make_broker: MakeBroker, monkeypatch: pytest.Monke
         assert connection.session._client.keepalive == 10
 
 
-def test_a_limit_on_subscriptions(make_broker: MakeBroker) -> None:
-    """The finding gives the number that the broker granted."""
+def test_subscription_limit_is_reported_with_the_granted_count(make_broker: MakeBroker) -> None:
     with limited_brokers.few_subscriptions(make_broker().port, 10) as url:
         found = list(limit_probe.probe_subscriptions(broker_settings(broker=url), "probe"))
     assert found == [missing.few_subscriptions(10, limit_probe.NEEDED_SUBSCRIPTIONS)]

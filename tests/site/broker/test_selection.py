@@ -24,8 +24,7 @@ from tests.support.cli import BROKERS
 from tests.support.ports import wait_open
 
 
-def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
-    """Its own program is run with the configuration below the state folder."""
+def test_auto_selects_mosquitto_when_installed(state: StateDir) -> None:
     port = free_port()
     plan = plan_broker("auto", port, state, find=lambda: "/usr/sbin/mosquitto")
     assert (plan.kind, plan.port) == ("mosquitto", port)
@@ -34,15 +33,13 @@ def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
 
 
 def test_auto_falls_back_to_the_embedded_broker(state: StateDir) -> None:
-    """One line, with the reason."""
     plan = plan_broker("auto", free_port(), state, find=lambda: None)
     assert plan.kind == "embedded"
     assert "mosquitto is not installed" in plan.description
     assert "\n" not in plan.description
 
 
-def test_mosquitto_that_is_not_there_is_a_usage_problem_with_a_cure(state: StateDir) -> None:
-    """Asked for by name, so nothing else is taken instead."""
+def test_requesting_missing_mosquitto_fails_with_an_install_hint(state: StateDir) -> None:
     with pytest.raises(UsageError, match="apt-get install mosquitto"):
         plan_broker("mosquitto", free_port(), state, find=lambda: None)
 
@@ -56,8 +53,7 @@ def test_mac_without_mosquitto_is_referred_to_homebrew(
         plan_broker("mosquitto", free_port(), state, find=lambda: None)
 
 
-def test_a_taken_port_says_who_holds_it_and_the_ways_out(state: StateDir) -> None:
-    """The holder is this very process."""
+def test_port_in_use_error_names_the_process_and_the_fixes(state: StateDir) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with pytest.raises(NoBroker) as caught:
@@ -71,10 +67,10 @@ def test_a_taken_port_says_who_holds_it_and_the_ways_out(state: StateDir) -> Non
 
 
 @pytest.mark.parametrize("kind", BROKERS)
-def test_a_broker_whose_roost_was_killed_is_waited_for(
+def test_startup_waits_for_an_orphaned_broker_to_exit(
     state: StateDir, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    """Regression: whoever started Roost again at once was told to end it, with its own pid."""
+    """Regression: an immediate restart asked the user to stop the new process itself."""
     if kind == "mosquitto" and find_mosquitto() is None:
         pytest.skip("mosquitto is not installed: only the embedded broker is tested")
     port = free_port()
@@ -91,7 +87,7 @@ def test_a_broker_whose_roost_was_killed_is_waited_for(
         assert plan_broker(kind, port, state) == plan
 
 
-def test_a_holder_that_may_not_be_looked_at_is_named_by_its_user(tmp_path: Path) -> None:
+def test_inaccessible_port_owner_is_identified_by_user(tmp_path: Path) -> None:
     """Another user's process shows its socket's uid and nothing else."""
     (tmp_path / "net").mkdir()
     row = "0: 0100007F:075B 00000000:0000 0A 0:0 00:0 0 0 0 4711 1 0 100 0 0 10 0"
@@ -110,13 +106,11 @@ def test_a_listener_on_ipv6_is_found() -> None:
 
 
 @given(port=st.integers(1, 65535), scheme=st.sampled_from(["mqtt", "mqtts"]))
-def test_a_broker_url_is_taken_apart(port: int, scheme: str) -> None:
-    """Scheme, host and port come back as they went in."""
+def test_broker_url_is_parsed_into_scheme_host_and_port(port: int, scheme: str) -> None:
     assert parse_broker_url(f"{scheme}://broker.example:{port}") == (scheme, "broker.example", port)
 
 
 def test_the_port_of_a_url_defaults_by_scheme() -> None:
-    """1883, or 8883 with TLS."""
     assert parse_broker_url("mqtt://h") == ("mqtt", "h", 1883)
     assert parse_broker_url("mqtts://h") == ("mqtts", "h", 8883)
 
@@ -124,14 +118,12 @@ def test_the_port_of_a_url_defaults_by_scheme() -> None:
 @pytest.mark.parametrize(
     "text", ["", "h:1883", "http://h", "mqtt://", "mqtt://h:x", "mqtt://h:70000"]
 )
-def test_what_is_no_broker_is_refused(text: str) -> None:
-    """And the message lists what would be one."""
+def test_invalid_broker_url_is_rejected_with_the_valid_forms(text: str) -> None:
     with pytest.raises(UsageError, match="auto, embedded, mosquitto, mqtt://HOST"):
         parse_broker_url(text)
 
 
-def test_an_external_broker_must_answer(state: StateDir) -> None:
-    """No half-started Roost."""
+def test_unreachable_external_broker_is_rejected(state: StateDir) -> None:
     with pytest.raises(NoBroker, match="cannot connect to"):
         plan_broker(f"mqtt://127.0.0.1:{free_port()}", 1, state)
     with pytest.raises(NoBroker, match="set ROOST_USERNAME and ROOST_PASSWORD"):
@@ -145,12 +137,12 @@ def test_an_external_broker_is_not_started(state: StateDir, broker: BrokerLaunch
 
 
 def test_mosquitto_listens_on_loopback_only() -> None:
-    """Nobody outside this machine reaches a broker without passwords."""
+    """The broker has no passwords, so other machines must not reach it."""
     assert "listener 1234 127.0.0.1\n" in mosquitto_config(Path("/state/broker"), 1234)
 
 
-def test_mosquitto_keeps_what_it_has_acknowledged() -> None:
-    """The measured limits: its defaults drop messages silently."""
+def test_mosquitto_config_enables_persistence_and_raises_limits() -> None:
+    """Mosquitto's default limits drop messages silently."""
     lines = mosquitto_config(Path("/s"), 1).splitlines()
     assert "max_queued_messages 1000000" in lines
     assert "persistence true" in lines
@@ -158,22 +150,21 @@ def test_mosquitto_keeps_what_it_has_acknowledged() -> None:
     assert "max_packet_size 4194304" in lines
 
 
-def test_a_folder_that_mosquitto_cannot_name_is_refused() -> None:
-    """Its configuration has no quotes."""
+def test_state_path_with_a_newline_is_rejected() -> None:
+    """Mosquitto's configuration format has no quoting."""
     with pytest.raises(UsageError, match="--state"):
         mosquitto_config(Path("/tmp/a\nb"), 1)
 
 
-def test_mosquitto_is_found_beside_path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Debian installs it where an ordinary user's PATH does not look."""
+def test_mosquitto_is_found_in_usr_sbin_outside_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Debian installs Mosquitto outside an ordinary user's PATH."""
     if not Path("/usr/sbin/mosquitto").exists():
         pytest.skip("mosquitto is not in /usr/sbin here")
     monkeypatch.setenv("PATH", "/nowhere")
     assert find_mosquitto() == "/usr/sbin/mosquitto"
 
 
-def test_both_brokers_keep_and_hand_out_retained_messages(broker: BrokerLaunchPlan) -> None:
-    """Also with a path of spaces, user properties, and payloads beyond 20 KB."""
+def test_both_brokers_store_and_deliver_retained_messages(broker: BrokerLaunchPlan) -> None:
     payload = bytes(range(256)) * 4000
     with BrokerConnection.connect(broker.url) as wire:
         wire.publish("a/1/x", b"one", retain=True, expiry_s=None)
@@ -185,8 +176,7 @@ def test_both_brokers_keep_and_hand_out_retained_messages(broker: BrokerLaunchPl
         assert wire.retained("a/4/x") is None
 
 
-def test_a_blob_goes_out_and_comes_back(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
-    """In chunks, verified."""
+def test_uploaded_blob_is_fetched_intact(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
     file = tmp_path / "app.wasm"
     file.write_bytes(os.urandom(700_000))
     with BrokerConnection.connect(broker.url) as wire:
@@ -198,10 +188,9 @@ def test_a_blob_goes_out_and_comes_back(broker: BrokerLaunchPlan, tmp_path: Path
         assert wire.fetch(topic, 5) == file.read_bytes()
 
 
-def test_a_broker_that_stays_away_ends_the_waiting(
+def test_prolonged_broker_outage_raises_no_broker(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One that is only restarted does not; but nobody waits for ever for one that is gone."""
     monkeypatch.setattr("roost.client.mqtt.connection._MAX_OUTAGE_S", 0.1)
     plan = plan_broker("auto", free_port(), state)
     with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as process:
@@ -212,16 +201,14 @@ def test_a_broker_that_stays_away_ends_the_waiting(
                 wire.next(None)
 
 
-def test_nobody_listening_is_no_broker() -> None:
-    """With a hint how to start one."""
+def test_closed_port_raises_no_broker_and_suggests_roost_up() -> None:
     url = f"mqtt://127.0.0.1:{free_port()}"
     with pytest.raises(NoBroker, match="roost up"), BrokerConnection.connect(url):
         pass
     assert not is_port_open("127.0.0.1", int(url.rpartition(":")[2]))
 
 
-def test_something_else_listening_is_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A port that accepts and says nothing."""
+def test_non_mqtt_listener_raises_no_broker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("roost.client.mqtt.connection._CONNECT_TIMEOUT_S", 0.5)
     monkeypatch.setattr("roost.chassis.mqtt.broker_faults._PROBE_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as server:

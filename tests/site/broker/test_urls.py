@@ -21,7 +21,9 @@ URLS = [
 
 @pytest.mark.parametrize("url", URLS)
 @pytest.mark.parametrize("command", ["task list", "up", "work --node pc --dir pc"])
-def test_a_command_rejects_it(url, command, tmp_path, monkeypatch, capsys):
+def test_command_rejects_a_malformed_url_without_showing_the_password(
+    url, command, tmp_path, monkeypatch, capsys
+):
     monkeypatch.chdir(tmp_path)
     assert main([*command.split(), "--broker", url]) == 2
     [line] = capsys.readouterr().err.splitlines()
@@ -30,7 +32,7 @@ def test_a_command_rejects_it(url, command, tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize("url", URLS)
-def test_a_service_rejects_it(url, monkeypatch, capsys):
+def test_service_rejects_a_malformed_url_without_showing_the_password(url, monkeypatch, capsys):
     monkeypatch.setenv("ROOST_BROKER", url)
     with pytest.raises(SystemExit, match="2"):
         load_settings(ServiceSettings)
@@ -39,7 +41,7 @@ def test_a_service_rejects_it(url, monkeypatch, capsys):
     assert "secret" not in line
 
 
-def test_an_at_sign_in_another_value_is_shown():
+def test_at_sign_in_an_image_reference_is_not_redacted():
     with pytest.raises(ValidationError) as raised:
         TaskSpec(image="oci://host/app@sha256:abc", mounts=("oci://host/app@x",))
     assert "***" not in summarize_validation_error(raised.value)

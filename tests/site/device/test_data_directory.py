@@ -26,17 +26,17 @@ def data(tmp_path, monkeypatch):
     return folder
 
 
-def test_a_table_is_imported_where_the_device_reads(data, capsys):
+def test_table_is_imported_into_the_device_data_directory(data, capsys):
     assert main(IMPORT) == 0
     assert (data / "fruit/x.npy").exists()
     assert "no proplet" not in capsys.readouterr().err
 
 
-def test_a_rule_is_written_where_the_device_reads(data):
+def test_rule_is_written_to_the_device_data_directory(data):
     assert main(["data", "allow", "--mount", "fruit", "--sum-of", "3"]) == 0
     assert "fruit" in (data / "mounts.toml").read_text()
 
 
-def test_an_import_into_another_folder_names_the_right_one(data, capsys):
+def test_import_into_another_folder_reports_the_device_data_directory(data, capsys):
     assert main([*IMPORT, "--data", ".roost/board/data"]) == 0
     assert f"pc reads {data}" in capsys.readouterr().err

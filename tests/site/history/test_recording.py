@@ -81,8 +81,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     return request.getfixturevalue("server").new_database()
 
 
-def test_each_thing_is_one_row(place: str) -> None:
-    """What a broker repeats adds nothing, and says when it was heard first."""
+def test_duplicate_messages_keep_one_row_with_the_first_timestamp(place: str) -> None:
     with open_database(place) as database:
         for at in (NOW, LATER):
             database.write(
@@ -105,8 +104,7 @@ def test_each_thing_is_one_row(place: str) -> None:
         assert tuple(cursor.fetchone()) == ("nul'; DROP TABLE",), "a text stays one"
 
 
-def test_what_is_no_database_is_named(tmp_path: Path) -> None:
-    """And what would be one."""
+def test_unsupported_url_or_non_database_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="specify a file for SQLite"), open_database("mysql://x/y"):
         pass
     (tmp_path / "text").write_text("no database" * 100)
@@ -259,8 +257,7 @@ def test_recorder_reconnects_before_any_telemetry_arrived(place, telemetry, roos
 
 @pytest.mark.system
 @pytest.mark.parametrize("broker", ["embedded"], indirect=True)
-def test_the_command_writes_what_the_broker_keeps(broker: BrokerLaunchPlan, roost: Roost) -> None:
-    """Also what happened before it began."""
+def test_record_once_stores_retained_messages(broker: BrokerLaunchPlan, roost: Roost) -> None:
     ended = TaskState(task_id="t", state=TaskStatus.SUCCEEDED)
     with BrokerConnection.connect(broker.url) as wire:
         wire.publish(STATE.format(task_id="t"), ended, retain=True)
