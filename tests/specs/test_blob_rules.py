@@ -37,8 +37,8 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def test_the_numbers_of_the_page() -> None:
-    """Limits and content type are those of the page (BLOB-001, BLOB-002, BLOB-003)."""
+def test_blob_constants_match_the_spec() -> None:
+    """BLOB-001, BLOB-002, BLOB-003."""
     assert INLINE_LIMIT == 1_000_000
     assert MANIFEST_CONTENT_TYPE == "application/vnd.roost.manifest+json"
     assert CHUNK_BYTES == 262_144
@@ -50,13 +50,13 @@ def test_the_numbers_of_the_page() -> None:
     [(-1, 1024), (MAX_BLOB_BYTES + 1, CHUNK_BYTES), (1, 1023), (1, 1_048_577)],
 )
 def test_manifests_out_of_bounds_are_refused(size: int, chunk_bytes: int) -> None:
-    """No blob above 1 TiB, no chunk below 1 KiB or above 1 MiB (BLOB-003)."""
+    """A blob is at most 1 TiB, and a chunk is between 1 KiB and 1 MiB (BLOB-003)."""
     with pytest.raises(ValidationError):
         Manifest(owner="o", sha256="0" * 64, size=size, chunk_bytes=chunk_bytes)
 
 
-def test_chunks_go_first_and_all_is_retained(file: Path) -> None:
-    """Chunks in their order, then the manifest, with its content type (BLOB-002, BLOB-004)."""
+def test_chunks_precede_the_manifest_and_all_are_retained(file: Path) -> None:
+    """BLOB-002, BLOB-004."""
     manifest = build_manifest("owner-1", file)
     sent = list(blob_messages(manifest, file))
     found = [BLOB_CHUNK.match(each.topic) for each in sent[:-1]]
@@ -70,14 +70,14 @@ def test_chunks_go_first_and_all_is_retained(file: Path) -> None:
 
 
 def test_an_empty_blob_has_no_chunk(tmp_path: Path) -> None:
-    """Its manifest is all there is (BLOB-003)."""
+    """BLOB-003."""
     (tmp_path / "empty").touch()
     manifest = build_manifest("owner-1", tmp_path / "empty")
     assert len(list(blob_messages(manifest, tmp_path / "empty"))) == 1
 
 
 def test_the_manifest_is_cleared_first(file: Path) -> None:
-    """Nobody finds a manifest whose chunks are going (BLOB-006)."""
+    """A reader must not find a manifest whose chunks are being cleared (BLOB-006)."""
     manifest = build_manifest("owner-1", file)
     offered = [each.topic for each in blob_messages(manifest, file)]
     cleared = list(clear_blob_messages(manifest))
@@ -85,10 +85,10 @@ def test_the_manifest_is_cleared_first(file: Path) -> None:
     assert all(each.retain and each.payload == b"" for each in cleared)
 
 
-def test_a_reader_takes_a_few_exact_topics_at_a_time(
+def test_reader_subscribes_to_at_most_16_chunks_without_wildcards(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Never a wildcard, never more than 16 chunks subscribed at once (BLOB-005)."""
+    """BLOB-005."""
     broker = MemoryBroker()
     session = broker.session()
     session.start()

@@ -30,30 +30,30 @@ def tasks_of(rule: LaunchRule, message: str) -> list[TaskRequest]:
     return list(expand_launch_message(rule, read_launch_message(rule, message.encode())))
 
 
-def test_binding_example_is_taken() -> None:
-    """The binding on the workloads page is well formed and breaks no rule (BIND-001, BIND-002)."""
+def test_binding_example_is_valid() -> None:
+    """BIND-001, BIND-002."""
     text, *_ = blocks(WORKLOADS, "toml")
     bindings = check([read_binding("shelf.toml", text.encode())])
     assert [rule.topic for rule in bindings.launches] == ["texts/+"]
     assert [str(rule) for rule in bindings.forwards] == ["shelves/+/counts/+ -> dashboard/counts"]
 
 
-def test_schedule_example_is_taken() -> None:
-    """The schedule on the workloads page is well formed (BIND-030)."""
+def test_schedule_example_is_valid() -> None:
+    """BIND-030."""
     (text,) = (block for block in blocks(WORKLOADS, "toml") if "[[schedule]]" in block)
     (rule,) = check([read_binding("nightly.toml", text.encode())]).schedules
     assert rule.name == "backup"
 
 
-def test_service_example_is_taken() -> None:
-    """The service on the workloads page is well formed (BIND-031)."""
+def test_service_example_is_valid() -> None:
+    """BIND-031."""
     *_, text = blocks(WORKLOADS, "toml")
     (rule,) = check([read_binding("display.toml", text.encode())]).services
     assert rule.name == "display"
 
 
-def test_message_of_the_example_launches() -> None:
-    """The message on the workloads page makes the task that the page promises (BIND-020)."""
+def test_example_message_launches_the_documented_task() -> None:
+    """BIND-020."""
     text, *_ = blocks(WORKLOADS, "toml")
     rule = check([read_binding("shelf.toml", text.encode())]).launches[0]
     page = WORKLOADS.read_text()
@@ -67,8 +67,7 @@ def test_message_of_the_example_launches() -> None:
     assert task.outputs[0].topic == "shelves/fiction/counts/t1"
 
 
-def test_task_request_example_is_taken() -> None:
-    """Each task request on the task protocol's page is one."""
+def test_task_request_examples_are_valid() -> None:
     hello, scan, report, display, watched, updated, digits, disk = (
         TaskRequest.decode(text.encode()) for text in blocks("task-protocol.md", "json")
     )
@@ -82,8 +81,8 @@ def test_task_request_example_is_taken() -> None:
     assert digits.image.split() == ["program:digits", "oci://registry.example/digits:1"]
 
 
-def test_update_example_is_taken() -> None:
-    """The update on the round protocol's page is one (UPDATE-001, UPDATE-002)."""
+def test_update_example_is_valid() -> None:
+    """UPDATE-001, UPDATE-002."""
     (text,) = blocks("round-protocol.md", "json")
     update = parse_update(text.encode())
     assert update.num_samples == 512
@@ -100,10 +99,10 @@ def test_update_example_is_taken() -> None:
         (None, "{}", "train?"),
     ],
 )
-def test_what_a_training_guest_gets(
+def test_training_task_has_the_documented_env_inputs_and_outputs(
     hyperparams: dict[str, object] | None, text: str, mount: str
 ) -> None:
-    """Environment, model, mount, deadline and output are those of the page (ROUND-008)."""
+    """ROUND-008."""
     rule, measuring = load(SPECS.parent / "workloads").files[0].launches
     start: dict[str, object] = {
         "round_id": "r-1", "model_uri": "fl/models/global_model_v0", "participants": ["p1", "p2"],
@@ -140,8 +139,8 @@ def test_what_a_training_guest_gets(
     )
 
 
-def test_a_training_guest_may_get_less_time_than_the_round() -> None:
-    """One that hangs then fails long before a device that is away is given up (ROUND-008)."""
+def test_guest_s_sets_a_time_limit_shorter_than_the_round() -> None:
+    """A hung guest then fails long before an offline device times out (ROUND-008)."""
     rule, _ = load(SPECS.parent / "workloads").files[0].launches
     start = {
         "round_id": "r-1", "model_uri": "fl/models/global_model_v0", "participants": ["p1"],

@@ -44,14 +44,13 @@ def copy(tmp_path: Path) -> Path:
     return specs
 
 
-def test_nothing_is_stale(capsys: pytest.CaptureFixture[str]) -> None:
-    """What is generated is what the code says: run `python -m specs.generate`."""
+def test_generated_files_are_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
+    """To fix a failure, run `python -m specs.generate`."""
     stale = main(["--check", str(SPECS)])
     assert not stale, capsys.readouterr().err
 
 
 def test_a_stale_file_fails_with_a_diff(copy: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A changed file, and a missing one, are told with what should be there; writing mends it."""
     changes = {
         "task-protocol.md": ("| `boot_id` | id |", "queued --> dispatched"),
         "round-protocol.md": ("| 320 | `duplicate` |",),
@@ -79,21 +78,18 @@ def test_a_stale_file_fails_with_a_diff(copy: Path, capsys: pytest.CaptureFixtur
     assert {path: (copy / path).read_text() for path in changes} == right
 
 
-def test_nothing_is_left_over() -> None:
-    """Below generated/ there is no file that nobody generates any more."""
+def test_schema_folder_has_no_orphaned_files() -> None:
     named = {topic.payload.__name__ for topic in TOPICS if topic.payload}
     assert {path.stem for path in (SPECS / "generated" / "schemas").iterdir()} == named
 
 
-def test_a_page_names_parts_that_exist() -> None:
-    """A marker with an unknown name is an error, not an empty part."""
+def test_unknown_section_marker_is_rejected() -> None:
     with pytest.raises(UnknownSectionError, match="unknown section 'nothing'"):
         fill("<!-- generated: nothing -->\n<!-- end of generated -->\n", {})
 
 
 @pytest.mark.parametrize("name", ASYNCAPI)
-def test_asyncapi_is_sound(name: str) -> None:
-    """References lead somewhere, addresses have their parameters, operations have channels."""
+def test_asyncapi_references_parameters_and_channels_are_consistent(name: str) -> None:
     document = json.loads((SPECS / "generated" / name).read_text())
     assert document["asyncapi"] == "3.0.0"
     for reference in references(document):
@@ -138,8 +134,7 @@ def resolve(document: Any, reference: str) -> Any:
 
 
 @pytest.mark.parametrize("path", sorted((SPECS / "generated" / "schemas").iterdir()), ids=str)
-def test_schemas_are_sound(path: Path) -> None:
-    """Each schema is an object's, and its references lead somewhere."""
+def test_schemas_are_objects_with_resolvable_references(path: Path) -> None:
     schema = json.loads(path.read_text())
     assert schema["type"] == "object"
     assert schema["title"] == path.stem
@@ -147,15 +142,17 @@ def test_schemas_are_sound(path: Path) -> None:
         assert resolve(schema, reference) is not None, reference
 
 
-def test_schemas_say_what_is_required() -> None:
-    """A schema names the fields without which a message is refused, and no others."""
+def test_schemas_list_exactly_the_required_fields() -> None:
     assert json_schema(TaskRequest)["required"] == ["image", "task_id"]
     wanted = {"task_wasm_image", "participants", "k_of_n", "round_id", "model_uri"}
     assert set(json_schema(RoundStart)["required"]) == wanted
 
 
 def test_refusal_numbers_are_unique_and_in_range() -> None:
-    """1xx is the wire's, 2xx the tasks', 3xx the rounds', 4xx the phones' (WIRE-021)."""
+    """The ranges are 1xx for wire, 2xx for task, 3xx for round and 4xx for phone errors.
+
+    WIRE-021.
+    """
     ranges = (WIRE_REFUSALS, TASK_REFUSALS, ROUND_REFUSALS, PHONE_REFUSALS)
     numbers = [each.code for refusals in ranges for each in refusals]
     names = [each.name for refusals in ranges for each in refusals]
@@ -173,8 +170,7 @@ def test_every_failure_reason_is_explained() -> None:
 
 
 @pytest.mark.parametrize("name", MACHINES)
-def test_diagrams_end(name: str) -> None:
-    """From the first state of each machine every state can be reached, and an end from each."""
+def test_every_diagram_state_is_reachable_and_can_reach_a_final_state(name: str) -> None:
     rows = MACHINES[name]()
     ends = {row.target for row in rows} - {row.source for row in rows} or {END}
     assert reachable(rows, {rows[0].source}) >= {row.source for row in rows} | ends
@@ -191,22 +187,20 @@ def reachable(rows: list[Row], start: set[str]) -> set[str]:
 
 
 def test_diagram_labels_hold_no_colon() -> None:
-    """Mermaid ends a label at a colon; such a diagram would not be drawn."""
+    """Mermaid cannot render a label that contains a colon."""
     drawn = mermaid([Row("a", "lost: again; and again", "b")])
     assert "a --> b: lost, again, and again" in drawn
 
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_every_setting_is_described(service: str) -> None:
-    """Each setting of each service has a description and stands in the table."""
     page = (DOCS / "reference" / "settings.md").read_text()
     for name, field in settings_class(service).model_fields.items():
         assert field.description, name
         assert f"`ROOST_{name.upper()}`" in page
 
 
-def test_links_lead_somewhere() -> None:
-    """Each relative link of a page names a file, and a heading of it where it says one."""
+def test_relative_links_and_anchors_resolve() -> None:
     others = (*SPECS.parent.glob("*.md"), *SPECS.parent.glob("*/*.md"))
     for page in (*others, *SPECS.glob("*/*.md"), *DOCS.rglob("*.md")):
         prose = re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
@@ -226,8 +220,7 @@ def headings(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", text.lower()).replace(" ", "-") for text in found}
 
 
-def test_every_topic_has_its_place_among_the_owned() -> None:
-    """The ownership tables name each topic once, retained ones apart from the others."""
+def test_every_topic_is_in_the_correct_ownership_table() -> None:
     page = (DOCS / "concepts" / "fault-tolerance.md").read_text()
     passing = page.split("### Requests and events")[1].split("### Retained topics")[0]
     retained = page.split("### Retained topics")[1].split("### Files")[0]

@@ -19,8 +19,11 @@ from roost.protocol.round.topics import MODEL, MODEL_INDEX, MODEL_PUBLISH, MODEL
 
 
 @pytest.mark.parametrize("name", ["global_model", "m", "a_b_c_d", "digits-2", "X" * 32])
-def test_model_names(name: str) -> None:
-    """At most four words of letters, digits and dashes, joined by underscores (MODEL-001)."""
+def test_valid_model_names_are_accepted(name: str) -> None:
+    """A name has up to four words of letters, digits and dashes, joined by underscores.
+
+    MODEL-001.
+    """
     assert TypeAdapter(ModelName).validate_python(name) == name
     topic = MODEL.format(name=name, version=12)
     assert topic == f"fl/models/{name}_v12"
@@ -28,20 +31,20 @@ def test_model_names(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "_a", "a_", "a__b", "a_b_c_d_e", "-a", "a.b", "a/b", "a:b"])
-def test_no_model_names(name: str) -> None:
-    """Anything else is no name (MODEL-001)."""
+def test_invalid_model_names_are_rejected(name: str) -> None:
+    """MODEL-001."""
     with pytest.raises(ValidationError):
         TypeAdapter(ModelName).validate_python(name)
 
 
-def test_no_model_is_called_like_another_topic() -> None:
-    """No name makes the topic of an order or of the index (MODEL-001)."""
+def test_model_topic_does_not_match_index_or_request_topics() -> None:
+    """MODEL-001."""
     for topic in (MODEL_INDEX, MODEL_PUBLISH, MODEL_ROLLBACK):
         assert MODEL.match(topic.template) is None
 
 
-def test_the_numbers_of_the_page() -> None:
-    """What the page says in numbers is what the code has (ROUND-001, ROUND-034, MODEL-035)."""
+def test_round_limits_and_defaults_match_the_spec() -> None:
+    """ROUND-001, ROUND-034, MODEL-035."""
     assert MAX_PARTICIPANTS == 10_000
     assert MAX_TENSORS == 32_768
     assert MAX_DEPTH == 8
@@ -52,15 +55,15 @@ def test_the_numbers_of_the_page() -> None:
     assert ModelServerSettings.model_fields["keep_versions"].default == 50
 
 
-def test_versions_are_numbers() -> None:
-    """A version is said in at most nine decimal digits (MODEL-001)."""
+def test_model_version_has_at_most_nine_digits() -> None:
+    """MODEL-001."""
     assert re.fullmatch(r"fl/models/\w+_v999999999", MODEL.format(name="m", version=999_999_999))
     with pytest.raises(ValueError, match="are not valid ids for the topic"):
         MODEL.format(name="m", version=1_000_000_000)
 
 
-def test_a_state_names_at_most_fifty_who_are_missing() -> None:
-    """So that a round of thousands fits its retained state (ROUND-030)."""
+def test_round_state_lists_at_most_fifty_missing_participants() -> None:
+    """The limit keeps the retained state small with thousands of participants (ROUND-030)."""
     invited = tuple(f"p{number}" for number in range(60))
     changes = StateChanges(EntityStates(), RetentionLimits())
     round_ = Round("r", "0" * 64, "fl/models/m_v1", Policy(60), RoundStatus.OPEN, 0.0)

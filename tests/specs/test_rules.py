@@ -14,8 +14,7 @@ from .rules import (
 )
 
 
-def test_rules_are_there_once() -> None:
-    """Each family has rules, and no id is given twice."""
+def test_rule_ids_are_unique_and_every_family_has_rules() -> None:
     ids = defined(pages())
     assert len(ids) == len(set(ids))
     assert {id_.split("-")[0] for id_ in ids} == set(FAMILIES)
@@ -27,15 +26,13 @@ def test_the_list_of_rules_without_test_is_exact() -> None:
     assert untested() == missing, "correct tests/specs/rules_without_test.txt"
 
 
-def test_nobody_names_a_rule_that_is_not_there() -> None:
-    """Sources, tests and pages name only rules that some page states."""
+def test_every_referenced_rule_is_defined() -> None:
     rules = set(defined(pages()))
     strange = {id_: who for id_, who in named(source_files()).items() if id_ not in rules}
     assert strange == {}
 
 
 def test_a_rule_without_test_is_found(tmp_path: Path) -> None:
-    """The collector sees a rule that no test names, and lets go of it once one does."""
     page, test = tmp_path / "page.md", tmp_path / "test_it.py"
     page.write_text("* **TASK-997** A rule.\n* **TASK-998** Another; see TASK-997.\n")
     test.write_text('"""Proves it (TASK-998)."""\n')

@@ -62,8 +62,10 @@ def collect(session: Session, topic_filter: str) -> "queue.SimpleQueue[ReceivedM
     return inbox
 
 
-def test_filters_are_subscribed_again(broker: Broker, connect: Callable[[str], Session]) -> None:
-    """A broker that forgot everything is told all filters anew (WIRE-017)."""
+def test_filters_are_resubscribed_after_a_broker_restart(
+    broker: Broker, connect: Callable[[str], Session]
+) -> None:
+    """WIRE-017."""
     session = connect("one")
     again = threading.Event()
     inboxes = [collect(session, "a/+"), collect(session, "b")]
@@ -76,8 +78,8 @@ def test_filters_are_subscribed_again(broker: Broker, connect: Callable[[str], S
     assert max(MAX_BACKOFF_S) <= 30
 
 
-def test_a_session_taken_over_is_told(connect: Callable[[str], Session]) -> None:
-    """The first of two connections with one client id hears why it must end (WIRE-018)."""
+def test_session_takeover_is_reported_as_fatal(connect: Callable[[str], Session]) -> None:
+    """WIRE-018."""
     first = connect("same")
     told: queue.SimpleQueue[str] = queue.SimpleQueue()
     first.on_fatal = told.put
@@ -85,10 +87,10 @@ def test_a_session_taken_over_is_told(connect: Callable[[str], Session]) -> None
     assert "another process connected with this client id" in told.get(timeout=WAIT_S)
 
 
-def test_the_prefix_is_nowhere_but_before_topics(
+def test_topic_prefix_is_added_on_publish_and_stripped_on_receive(
     broker: Broker, connect: Callable[[str], Session]
 ) -> None:
-    """On the broker topics have it, inside they have not (WIRE-006); QoS is 1 (WIRE-005)."""
+    """Messages are published with QoS 1 (WIRE-006, WIRE-005)."""
     session = connect("one")
     inbox = collect(session, "a/b")
     raw: queue.SimpleQueue[tuple[str, int]] = queue.SimpleQueue()

@@ -114,7 +114,7 @@ def refusal(message: type[Message], content: object) -> Refusal:
 
 @pytest.mark.parametrize("message", MESSAGES)
 def test_unknown_fields_are_ignored(message: type[Message]) -> None:
-    """What a reader does not know changes nothing (WIRE-011)."""
+    """WIRE-011."""
     content = smallest(message)
     plain = message.decode(json.dumps(content).encode())
     assert message.decode(json.dumps({**content, "newer": {"a": [1]}}).encode()) == plain
@@ -134,10 +134,7 @@ def with_more(value: Any) -> Iterator[Any]:
 
 @pytest.mark.parametrize("part", sorted(set(parts()), key=lambda each: each.__qualname__))
 def test_unknown_fields_are_ignored_at_every_depth(part: type[MessagePart]) -> None:
-    """A newer side may say more, in each object of each payload; objects of free names aside.
-
-    (WIRE-011, TASK-101)
-    """
+    """Maps with free-form keys are excluded (WIRE-011, TASK-101)."""
     content = smallest(part)
     plain = part.model_validate_json(json.dumps(content))
     for each in with_more(content):
@@ -146,7 +143,7 @@ def test_unknown_fields_are_ignored_at_every_depth(part: type[MessagePart]) -> N
 
 @pytest.mark.parametrize("message", MESSAGES)
 def test_a_higher_version_is_refused(message: type[Message]) -> None:
-    """An absent v means 1; what is above the reader's is refused (WIRE-013)."""
+    """A missing `v` means version 1 (WIRE-013)."""
     content = smallest(message)
     assert message.decode(json.dumps(content).encode()).v == 1
     assert message.decode(json.dumps({**content, "v": 1}).encode()).v == 1
@@ -155,16 +152,18 @@ def test_a_higher_version_is_refused(message: type[Message]) -> None:
 
 @pytest.mark.parametrize("message", MESSAGES)
 @pytest.mark.parametrize("payload", [b"[]", b"null", b"3", b"\xff", b"{", b""])
-def test_a_payload_is_one_object(message: type[Message], payload: bytes) -> None:
-    """Whatever is no JSON object in UTF-8 is malformed (WIRE-010)."""
+def test_payload_that_is_not_a_json_object_is_malformed(
+    message: type[Message], payload: bytes
+) -> None:
+    """WIRE-010."""
     with pytest.raises(RejectedError) as caught:
         message.decode(payload)
     assert caught.value.refusal is MALFORMED
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_a_payload_has_at_most_4_mib(message: type[Message]) -> None:
-    """Size is looked at before content, and the limit is exact (WIRE-010, TASK-063)."""
+def test_payload_size_limit_is_exact(message: type[Message]) -> None:
+    """WIRE-010, TASK-063."""
     limit = 262_144 if message in (Report, PhoneReport) else 4 * 1024 * 1024
     content = json.dumps(smallest(message)).encode()
     message.decode(content.ljust(limit))
@@ -182,8 +181,8 @@ def test_a_payload_has_at_most_4_mib(message: type[Message]) -> None:
         {"task": {"image": "file:x", "env": {"A": 1}}},
     ],
 )  # fmt: skip
-def test_types_are_exact(wrong: dict[str, Any]) -> None:
-    """No text is a number, no number a text, no number a truth (WIRE-011, WIRE-020)."""
+def test_field_types_are_not_coerced(wrong: dict[str, Any]) -> None:
+    """WIRE-011, WIRE-020."""
     right = {"attempt": 1, "remaining_s": 2.0, "task": {"image": "file:x"}}
     StartTask.decode(json.dumps(right).encode())
     assert refusal(StartTask, {**right, **wrong}) is MALFORMED
@@ -205,16 +204,16 @@ def test_types_are_exact(wrong: dict[str, Any]) -> None:
         (RoundStart, START),
     ],
 )  # fmt: skip
-def test_numbers_are_finite(message: type[Message], content: str, word: str) -> None:
-    """NaN and infinity are refused where a number stands, bounded or not (WIRE-012)."""
+def test_nan_and_infinity_are_rejected(message: type[Message], content: str, word: str) -> None:
+    """WIRE-012."""
     message.decode(content.replace("#", "1").encode())
     with pytest.raises(RejectedError) as caught:
         message.decode(content.replace("#", word).encode())
     assert caught.value.refusal is MALFORMED
 
 
-def test_absent_fields_are_left_out() -> None:
-    """What has no value is not written, and null is read as absent (WIRE-014)."""
+def test_unset_fields_are_omitted_and_null_is_read_as_unset() -> None:
+    """WIRE-014."""
     request = TaskRequest(task_id="t", image="file:x")
     written = json.loads(request.encode())
     assert "proplet" not in written
@@ -233,8 +232,8 @@ def numbers(schema: Any, name: str = "") -> Iterator[tuple[str, dict[str, Any]]]
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_times_are_durations(message: type[Message]) -> None:
-    """No field is a clock time, and no order's or report's time exceeds a week (WIRE-015)."""
+def test_time_fields_are_durations_of_at_most_a_week(message: type[Message]) -> None:
+    """WIRE-015."""
     for name, schema in numbers(json_schema(message)):
         assert not name.endswith(("_at", "time", "timestamp", "date"))
         if name.endswith("_s") and name not in PAST_OR_LEFT:
@@ -242,20 +241,20 @@ def test_times_are_durations(message: type[Message]) -> None:
 
 
 @given(st.text(alphabet=LETTERS, min_size=1, max_size=64).filter(lambda s: s[0].isalnum()))
-def test_ids(id_: str) -> None:
-    """Letters, digits, dot, underscore and dash, first a letter or digit, 64 at most (WIRE-001)."""
+def test_valid_ids_are_accepted(id_: str) -> None:
+    """WIRE-001."""
     assert TypeAdapter(Id).validate_python(id_) == id_
 
 
 @pytest.mark.parametrize("id_", ["", ".a", "-a", "_a", "a b", "a/b", "a:b", "ä", "a\n", "a" * 65])
-def test_no_ids(id_: str) -> None:
-    """Anything else is no id (WIRE-001)."""
+def test_invalid_ids_are_rejected(id_: str) -> None:
+    """WIRE-001."""
     with pytest.raises(ValidationError):
         TypeAdapter(Id).validate_python(id_)
 
 
-def test_derived_ids() -> None:
-    """Ids joined by colons, 200 characters in all; each of them an id (WIRE-002)."""
+def test_derived_ids_are_colon_joined_ids_of_at_most_200_characters() -> None:
+    """WIRE-002."""
     adapter = TypeAdapter(DerivedId)
     assert adapter.validate_python(derive_id("r1", "p1", "x")) == "r1:p1:x"
     assert adapter.validate_python("alone") == "alone"
@@ -267,8 +266,8 @@ def test_derived_ids() -> None:
             adapter.validate_python(wrong)
 
 
-def test_digests() -> None:
-    """64 hexadecimal digits in lower case (WIRE-003)."""
+def test_digests_must_be_64_lowercase_hex_digits() -> None:
+    """WIRE-003."""
     adapter = TypeAdapter(Sha256)
     assert adapter.validate_python("0a" * 32) == "0a" * 32
     for wrong in ("0A" * 32, "0a" * 31, "0a" * 33, "0g" * 32, "0a" * 32 + "\n"):
@@ -276,22 +275,22 @@ def test_digests() -> None:
             adapter.validate_python(wrong)
 
 
-def test_orders_are_not_retained() -> None:
-    """No topic of an order is one that the broker keeps (WIRE-007)."""
+def test_request_topics_are_not_retained() -> None:
+    """WIRE-007."""
     for topic in EVERY_TOPIC:
         is_order = topic.template.rsplit("/", 1)[-1] in ORDERS
         assert not (is_order and topic.retained), topic.template
 
 
 def test_retained_topics_have_one_writer() -> None:
-    """Whatever is retained has one owner (WIRE-008)."""
+    """WIRE-008."""
     for topic in EVERY_TOPIC:
         if topic.retained:
             assert len(topic.writers) == 1, topic.template
 
 
-def test_samples_reach_every_message() -> None:
-    """The samples of this file are real: each round trips (WIRE-014)."""
+def test_minimal_sample_of_every_message_round_trips() -> None:
+    """WIRE-014."""
     for message in MESSAGES:
         read = message.decode(json.dumps(smallest(message)).encode())
         assert message.decode(read.encode()) == read
