@@ -33,7 +33,7 @@ def counts_of(result, column):
 
 
 @pytest.mark.parametrize("min_count", [1, 5])
-def test_description_equals_that_of_the_pooled_table(fleet, min_count):
+def test_describe_matches_the_pooled_table(fleet, min_count):
     """STAT-060, STAT-064."""
     result = fleet.describe(DATA, min_count=min_count)
     rows = {row["column"]: row for row in result.rows()}
@@ -48,7 +48,7 @@ def test_description_equals_that_of_the_pooled_table(fleet, min_count):
     assert json.loads(json.dumps(result.to_dict(), allow_nan=False))["cohort"]["sums"] == 5
 
 
-def test_filters_and_groups(fleet):
+def test_describe_applies_filters_and_groups(fleet):
     where = ["age >= 40 and (ward in (east, 'west') or smoker = yes)", "weight is not missing"]
     result = fleet.describe(DATA, ["weight"], where=where, by="sex")
     chosen = np.isin(POOLED["ward"], ["east", "west"]) | (POOLED["smoker"] == "yes")
@@ -67,7 +67,7 @@ def test_an_outlier_does_not_ruin_the_quantiles(tmp_path):
     assert row["error"] < 0.5
 
 
-def test_people_dates_spellings_and_absent_columns(tmp_path):
+def test_describe_handles_person_ids_dates_case_variants_and_absent_columns(tmp_path):
     def site(words, **more):
         dates = np.datetime64("2024-01-01") + np.arange(40)
         return {"patient": np.arange(40) // 2, "day": dates.astype(str), "sex": words * 20, **more}
@@ -151,7 +151,7 @@ def test_a_column_of_zeros_and_ones_has_no_mean_that_reveals_a_small_count(tmp_p
     assert counts_of(result, "died") == {"0": 60, "1": 60}
 
 
-def test_a_rare_group_is_hidden_in_a_larger_one(rare):
+def test_rare_group_is_merged_into_other(rare):
     """STAT-063."""
     result = rare.describe(DATA, ["age"], by="ward")
     assert [row["group"] for row in result.rows()] == ["east", "north", "(other)"]
@@ -159,12 +159,12 @@ def test_a_rare_group_is_hidden_in_a_larger_one(rare):
     assert "The group (other) includes west" in str(result)
 
 
-def test_a_small_selection_has_no_total(fleet):
+def test_selection_below_the_minimum_count_is_rejected(fleet):
     with pytest.raises(RoostError, match=r"below the minimum of 5.*'est' is not a known category"):
         fleet.describe(DATA, ["age"], where="ward == est")
 
 
-def test_results_per_device_need_every_owner(fleet):
+def test_per_device_results_require_consent_from_every_owner(fleet):
     fleet.settings = {name: {"per_device": True} for name in fleet.names[:2]}
     with pytest.raises(AnalysisRefusedError, match=r"site-3 would refuse.*--per-device"):
         fleet.describe(DATA, ["age"], per_device=True)
@@ -193,7 +193,7 @@ def test_published_policies_are_checked_before_any_query(fleet, settings, fields
     assert (fleet.queries, refused.value.details["devices"]) == ([], ["site-2"])
 
 
-def test_a_misspelt_column_is_not_blamed_on_an_owner(fleet):
+def test_misspelled_column_gets_a_suggestion_under_a_column_policy(fleet):
     """STAT-061."""
     fleet.settings = {"site-2": {"columns": ["age", "smoker", "height"]}}
     with pytest.raises(UsageError, match=r"no column 'smokr' \(did you mean 'smoker'\?\)"):
@@ -216,7 +216,7 @@ def test_a_misspelt_column_is_not_blamed_on_an_owner(fleet):
         ({"bonn": 1, "leeds": 1, "lyon": 1, "ohio": 1}, False),
     ],
 )
-def test_categories_that_suggest_different_codings(levels, is_suspect):
+def test_mixed_codings_are_detected_from_category_names(levels, is_suspect):
     items = {("level", "x", name): count for name, count in levels.items()}
     columns = merge_columns({("column", "x", "words", None, 0): 4, **items}, 4)
     assert bool(columns["x"].mixed_codings) == is_suspect
@@ -242,8 +242,8 @@ def test_offline_devices_are_named(tmp_path):
         fleet.describe(DATA, devices=fleet.names)
 
 
-def test_a_table_that_is_imported_again_fails_the_analysis_by_name(tmp_path):
-    """Even with the same rows, so that only the snapshot differs (STAT-060)."""
+def test_reimport_during_an_analysis_fails_and_names_the_device(tmp_path):
+    """The rows are identical, so only the snapshot differs (STAT-060)."""
     fleet = LocalFleet(tmp_path, clinics())
     fleet.before_sum = lambda q: q["op"] == "counts" and fleet.import_table("site-2", clinics()[1])
     with pytest.raises(CohortChangedError, match="imported again on site-2 during"):
@@ -292,7 +292,7 @@ def test_a_budget_is_checked_before_any_of_it_is_spent(fleet):
         ("age", {"bounds": {"age": (5, 5)}}, "finite and ascending"),
     ],
 )
-def test_invalid_arguments(fleet, column, options, message):
+def test_invalid_histogram_arguments_are_rejected(fleet, column, options, message):
     with pytest.raises(UsageError, match=message):
         fleet.histogram(DATA, column, **options)
 
@@ -305,7 +305,7 @@ def test_category_names_cannot_control_the_terminal(tmp_path):
     assert r"\x1b[31mred" in report
 
 
-def test_only_inference_needs_the_extra(fleet, monkeypatch):
+def test_describe_needs_no_stats_extra_but_glm_plot_and_frame_do(fleet, monkeypatch):
     for name in ("scipy", "formulaic", "matplotlib", "pandas"):
         monkeypatch.setitem(sys.modules, name, None)
     result = fleet.describe(DATA, ["age"])
@@ -316,6 +316,6 @@ def test_only_inference_needs_the_extra(fleet, monkeypatch):
 
 
 def test_the_command_group_loads_without_numpy():
-    """Owners run `roost stats allow` on boards, which lack it."""
+    """Owners run `roost stats allow` on devices that lack NumPy."""
     code = "import sys, roost.cli.commands.stats; sys.exit('numpy' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -24,7 +24,7 @@ def trial(seed):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_everything_drawn_contains_the_exact_survival_curve(tmp_path, seed):
+def test_plotted_regions_contain_the_exact_survival_curve(tmp_path, seed):
     frame = trial(seed)
     fleet = LocalFleet(tmp_path, [dict(frame[n::3].items()) for n in range(3)])
     for options in ({}, {"step": 6, "until": 60}, {"step": 20, "min_count": 1}):

@@ -70,7 +70,7 @@ def check_glm(coefficients, summary, reference):
         ("weight ~ age + sex:ward:age", "gaussian"),
     ],
 )
-def test_glm(fleet, table, formula, family):
+def test_glm_matches_statsmodels(fleet, table, formula, family):
     """STAT-065."""
     result = fleet.glm(DATA, formula, family=family)
     table = table.assign(late=(table["years"] > 2.5) * 1)
@@ -80,8 +80,8 @@ def test_glm(fleet, table, formula, family):
     assert result.cohort.dropped == len(table) - reference.nobs
 
 
-def test_glm_with_timestamps(fleet, table):
-    """The references lose precision on timestamps, so they get them shifted."""
+def test_glm_with_timestamps_matches_statsmodels(fleet, table):
+    """The reference loses precision on timestamps, so its input is shifted."""
     shifted = table.assign(seen=table["seen"] - 1.7e9)
     reference = fit_reference("died ~ seen + age", shifted, "binomial")
     result = fleet.glm(DATA, "died ~ seen + age", family="binomial")
@@ -99,7 +99,7 @@ def test_glm_with_timestamps(fleet, table):
     assert_close(result.rows("fit")[0]["r_squared"], reference.rsquared)
 
 
-def test_poisson_with_an_offset_by_group_and_device(fleet, table):
+def test_poisson_with_an_offset_matches_statsmodels_per_group_and_device(fleet, table):
     fleet.settings = {name: {"per_device": True, "min_subset": 5} for name in fleet.names}
     formula = "visits ~ age + offset(log(years))"
     result = fleet.glm(DATA, formula, family="poisson", by="sex", per_device=True)
@@ -110,7 +110,7 @@ def test_poisson_with_an_offset_by_group_and_device(fleet, table):
         check_glm(part, summary, fit_reference("visits ~ age", rows, "poisson", offset=offset))
 
 
-def test_reference_category_and_dot(fleet):
+def test_formula_supports_reference_category_and_dot_expansion(fleet):
     result = fleet.glm(DATA, "weight ~ C(ward, Treatment('north'))", where="ward != east")
     assert [row["term"] for row in result.rows()] == ["Intercept", "C(ward)[T.west]"]
     terms = fleet.glm(DATA, "weight ~ . - seen - ward - visits - days", by="died").frame()["term"]
@@ -141,7 +141,9 @@ def awkward(tmp_path_factory):
         ("old ~ weight + age", "separation", ["age"]),
     ],
 )
-def test_models_without_estimates_name_their_terms(awkward, formula, reason, terms, settings):
+def test_unfittable_model_error_names_the_reason_and_terms(
+    awkward, formula, reason, terms, settings
+):
     """STAT-065."""
     awkward.settings = dict.fromkeys(awkward.names, settings)
     with pytest.raises(FitError, match=", ".join(terms)) as failure:
@@ -149,7 +151,7 @@ def test_models_without_estimates_name_their_terms(awkward, formula, reason, ter
     assert failure.value.details == {"reason": reason, "terms": terms}
 
 
-def test_other_failures_of_a_fit(awkward, monkeypatch):
+def test_constant_terms_separation_and_non_convergence_are_reported(awkward, monkeypatch):
     awkward.settings = {}
     with pytest.raises(FitError, match="beds is constant"):
         awkward.cox(DATA, "age + beds", time="days", event="died")
@@ -185,12 +187,12 @@ def test_other_failures_of_a_fit(awkward, monkeypatch):
         ("died ~ log(age - 60)", r"log\(age - 60\) is undefined"),
     ],
 )
-def test_invalid_formulas(fleet, formula, message):
+def test_invalid_formulas_are_rejected(fleet, formula, message):
     with pytest.raises(RoostError, match=message):
         fleet.glm(DATA, formula, family="binomial")
 
 
-def test_correlations(fleet, table):
+def test_correlations_match_scipy(fleet, table):
     for row in fleet.corr(DATA, ["age", "weight", "seen", "visits", "smoker"]).rows():
         both = table[[row["x"], row["y"]]].dropna().astype(float)
         reference = stats.pearsonr(both[row["x"]], both[row["y"]])
@@ -205,7 +207,7 @@ def check_crosstab(result, first, second):
     assert_close([test["statistic"], test["p"], test["df"]], reference[:3])
 
 
-def test_crosstab(fleet, table):
+def test_crosstab_matches_the_reference_and_withholds_small_counts(fleet, table):
     check_crosstab(fleet.crosstab(DATA, "ward", "died"), table["ward"], table["died"])
     sparse = fleet.crosstab(DATA, "ward", "died", where="age > 86")
     assert sparse.rows("tests") == []
@@ -232,7 +234,7 @@ def heart(request, tmp_path_factory):
     return LocalFleet(tmp_path_factory.mktemp("heart"), sites), pooled(sites)
 
 
-def test_four_hospitals(heart):
+def test_analyses_of_four_hospitals_match_the_pooled_references(heart):
     """One hospital never measured cholesterol, and one has a category too rare to name."""
     fleet, frame = heart
     ours, expected = fleet.describe(DATA).frame().set_index("column"), frame.describe().T
@@ -258,7 +260,7 @@ def cancer(tmp_path_factory):
 
 
 @pytest.mark.parametrize("min_count", [1, 5])
-def test_kaplan_meier(cancer, min_count):
+def test_kaplan_meier_and_log_rank_match_lifelines(cancer, min_count):
     """Times are rounded up to the published intervals: each group's, or the shared ones."""
     fleet, frame = cancer
     options = {"step": 30, "until": 2000, "by": "horTh", "min_count": min_count}
@@ -351,21 +353,21 @@ def test_a_caret_has_the_precedence_of_a_power():
     assert parsed == [("x", 3, 0, 2), ("x", 1, 5, 2), ("a^b", 1, 0, 1)]
 
 
-def test_every_test_warns_about_repeated_rows(tmp_path):
+def test_significance_tests_warn_about_multiple_rows_per_person(tmp_path):
     sites = [{**site, "patient": np.arange(len(site["age"])) // 2} for site in clinics()]
     fleet = LocalFleet(tmp_path, sites, id="patient")
     for result in (fleet.crosstab(DATA, "sex", "died"), fleet.corr(DATA, ["age", "days"])):
         assert "Some people have several rows" in str(result)
 
 
-def test_log_rank_of_three_groups(fleet, table):
+def test_log_rank_of_three_groups_matches_lifelines(fleet, table):
     result = fleet.km(DATA, time="days", event="died == 1", by="ward", step=1, min_count=1)
     reference = multivariate_logrank_test(table["days"], table["ward"], table["died"])
     assert_close(result.rows("tests")[0]["p"], reference.p_value)
 
 
 @pytest.mark.parametrize("step", [None, 30])
-def test_cox(cancer, step):
+def test_cox_matches_lifelines(cancer, step):
     fleet, frame = cancer
     formula = "age + tsize + tgrade + pnodes + menostat"
     result = fleet.cox(DATA, formula, time="days", event="cens", step=step)
@@ -393,7 +395,7 @@ def scored(tmp_path_factory, table):
     return fleet, special.softmax(compute_scores(fleet.model.tensors, x).astype(float), 1)[:, 1]
 
 
-def test_roc(scored, table):
+def test_roc_and_calibration_match_scikit_learn(scored, table):
     (fleet, scores), labels = scored, table["died"]
     result = fleet.roc(DATA, all_rows=True, bins=200, min_count=1)
     (summary,), (confusion,) = result.rows(), result.rows("confusion")
@@ -438,7 +440,7 @@ def test_every_analysis_prints_and_plots(fleet, scored, tmp_path):
         assert "3 devices, 660 people" in "".join(ET.parse(file).getroot().itertext())
 
 
-def test_names_stay_text_in_plots(tmp_path):
+def test_special_characters_in_names_are_plotted_literally(tmp_path):
     names = [r"$\frac{a$", "_<script>&", "東京"]
     sites = [{"kind $x$": names * 20, "t": range(1, 61), "e": [1] * 60}] * 3
     result = LocalFleet(tmp_path, sites).km(DATA, time="t", event="e", by="kind $x$")

@@ -76,7 +76,7 @@ def test_events_terms_groups_and_filters_are_compared(fleet):
         assert any(note.startswith("Warning") and repr(column) in note for note in result.notes)
 
 
-def test_two_equal_camps_are_reported(tmp_path):
+def test_disagreement_between_equally_many_devices_is_reported(tmp_path):
     fleet = LocalFleet(tmp_path, [site(n, differs=n % 2) for n in range(4)])
     notes = fleet.describe(DATA, ["outcome", "status", "mass"], quantiles=()).notes
     assert [note.split("'")[1] for note in notes] == ["outcome", "status", "mass"]
@@ -153,13 +153,13 @@ def incomplete(tmp_path_factory):
 
 
 @pytest.mark.parametrize("selection", [{"where": "early == 0"}, {"by": "early"}])
-def test_no_total_adds_the_one_value_that_a_result_omits(incomplete, selection):
+def test_comparison_total_excludes_the_value_that_the_selection_omits(incomplete, selection):
     result = incomplete.describe(DATA, ["mass"], quantiles=(), **selection)
     assert published_sizes(incomplete, "moments") == {"260"}
     assert "the magnitude of 'mass'" in str(result.notes)
 
 
-def test_no_total_adds_the_one_row_that_a_model_drops(incomplete):
+def test_comparison_total_excludes_the_row_that_the_model_drops(incomplete):
     result = incomplete.glm(DATA, "creatinine ~ change + I(outcome == 'dead') + grade")
     assert published_sizes(incomplete, "moments") == {"269"}
     assert not published_sizes(incomplete, "counts")
@@ -177,7 +177,7 @@ def test_a_filter_on_an_analysed_column_applies_to_every_sum_and_is_noted(fleet)
     assert "could hide a device that has another unit for 'mass'" in result.notes[-1]
 
 
-def test_categories_that_are_too_rare_to_name_are_not_taken_for_other_codes(tmp_path):
+def test_withheld_rare_categories_cause_no_coding_warning(tmp_path):
     names = ["adeno", "large", "smallcell", "squamous"]
     sizes = [(8, 3, 9, 4), (3, 8, 4, 9), (4, 4, 9, 9)]
     sites = [{"cell": np.repeat(names, size), "x": np.arange(sum(size)) / 3} for size in sizes]

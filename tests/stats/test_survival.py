@@ -53,7 +53,7 @@ def test_the_intervals_of_a_group_subdivide_the_shared_ones(staged):
     assert "The log-rank test is approximate" in str(result)
 
 
-def test_a_sparse_group_leaves_the_other_curves_but_no_test(tmp_path):
+def test_sparse_group_omits_the_log_rank_test_but_keeps_other_curves(tmp_path):
     """STAT-068."""
     result = study(tmp_path, [370, 400, 390, 30])[0].km(DATA, **ARGUMENTS)
     sizes = result.frame().groupby("group").size()
