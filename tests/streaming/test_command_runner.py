@@ -37,9 +37,9 @@ def places(folder: Path, args: str = "[]", env: str = "{}") -> dict[str, str]:
     return {"ROOST_TASK": str(folder / "task.json"), **folders}
 
 
-def test_one_that_can_stays_loaded(command: CommandRunner, tmp_path: Path) -> None:
-    """It ends when it fails, which is told in its words, and with the block."""
-
+def test_process_is_reused_until_a_failure_or_context_exit(
+    command: CommandRunner, tmp_path: Path
+) -> None:
     def pid() -> int:
         return int((tmp_path / "pid").read_text())
 
@@ -56,8 +56,9 @@ def test_one_that_can_stays_loaded(command: CommandRunner, tmp_path: Path) -> No
         os.kill(second, 0)
 
 
-def test_one_that_left_is_started_again(command: CommandRunner, tmp_path: Path) -> None:
-    """It may end between two tasks, or when it is given the next one."""
+def test_exited_process_is_restarted_for_the_next_task(
+    command: CommandRunner, tmp_path: Path
+) -> None:
     assert command.run_task(places(tmp_path, env='{"LEAVE": "1"}'), WAIT_S) is None
     (tmp_path / "pid").unlink()
     assert command.run_task(places(tmp_path), WAIT_S) is None
@@ -72,20 +73,19 @@ def test_one_that_left_is_started_again(command: CommandRunner, tmp_path: Path) 
         ("import signal; signal.pause()", 0.3, "timed out after the remaining 0 s"),
     ],
 )
-def test_why_one_failed(tmp_path: Path, code: str, left_s: float, said: str) -> None:
-    """One that takes too long is ended; some close all that they did not open."""
+def test_exit_code_or_timeout_is_reported(
+    tmp_path: Path, code: str, left_s: float, said: str
+) -> None:
     with CommandRunner((sys.executable, "-c", code)) as program:
         assert (program.run_task(places(tmp_path), left_s) or "").startswith(said)
 
 
-def test_one_that_is_not_there(tmp_path: Path) -> None:
-    """The message names it."""
+def test_missing_command_is_named_in_the_error(tmp_path: Path) -> None:
     with CommandRunner(("/nowhere",)) as program:
         assert "/nowhere" in (program.run_task(places(tmp_path), WAIT_S) or "")
 
 
-def test_one_that_fails_without_a_word(tmp_path: Path) -> None:
-    """The message says where words were expected."""
+def test_failure_with_empty_stderr_is_reported(tmp_path: Path) -> None:
     with CommandRunner(("sh", "-c", "echo no cake; exit 3")) as program:
         said = program.run_task(places(tmp_path), WAIT_S)
     assert said == "exit code 3: it wrote nothing to standard error"

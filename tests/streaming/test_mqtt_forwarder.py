@@ -35,8 +35,8 @@ class Enough(Exception):  # noqa: N818 - ends a loop that has no end
     """All has come."""
 
 
-def test_what_the_log_did_not_take_comes_again(broker: Mosquitto) -> None:
-    """The broker keeps it, also while nobody copies; large messages go in pieces."""
+def test_messages_are_redelivered_after_a_log_outage(broker: Mosquitto) -> None:
+    """The broker queues messages while the forwarder is down; large ones are chunked."""
     settings = BrokerSettings(broker=broker.url, topic_prefix="here/")
     log = Log()
     there = log.topics["telemetry"]
@@ -66,8 +66,8 @@ def test_what_the_log_did_not_take_comes_again(broker: Mosquitto) -> None:
     assert unpack_file(MemoryLog(log, "any"), parse_record(there[4][1])) == large
 
 
-def test_what_was_asked_for_before_is_copied_no_longer(broker: Mosquitto) -> None:
-    """The broker goes on with it, for it knows the name."""
+def test_filters_of_a_previous_run_are_no_longer_forwarded(broker: Mosquitto) -> None:
+    """The broker's persistent session still has the old subscription."""
     settings, log = BrokerSettings(broker=broker.url), Log()
     there = log.topics["telemetry"]
 
@@ -88,8 +88,7 @@ def test_what_was_asked_for_before_is_copied_no_longer(broker: Mosquitto) -> Non
     assert there == [("room/1", b"1"), ("yard/1", b"3")]
 
 
-def test_a_second_one_of_the_same_name(broker: Mosquitto) -> None:
-    """The broker gives each message to one of them, so one of them ends and says why."""
+def test_duplicate_forwarder_name_stops_one_forwarder_with_an_error(broker: Mosquitto) -> None:
     settings, connection = BrokerSettings(broker=broker.url), MemoryLog(Log(), "x")
     ends = queue.SimpleQueue[Exception]()
 
@@ -108,8 +107,9 @@ def test_a_second_one_of_the_same_name(broker: Mosquitto) -> None:
         assert isinstance(ends.get(timeout=60), LogUnavailableError)
 
 
-def test_a_broker_that_lets_nobody_read(broker: Mosquitto, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is told which topics."""
+def test_denied_subscription_raises_with_the_topic_filter(
+    broker: Mosquitto, monkeypatch: pytest.MonkeyPatch
+) -> None:
     answered = Session._on_subscribe
     refused = ReasonCode(PacketTypes.SUBACK, "Not authorized")
 
@@ -122,8 +122,9 @@ def test_a_broker_that_lets_nobody_read(broker: Mosquitto, monkeypatch: pytest.M
         forward_messages(settings, connection, "one", ["room/+"], "telemetry")
 
 
-def test_two_copies_at_once(broker: Mosquitto, kafka: str) -> None:
-    """Each has its messages in its own Kafka topic, without a word about names."""
+def test_concurrent_unnamed_forwarders_write_to_their_own_kafka_topics(
+    broker: Mosquitto, kafka: str
+) -> None:
     run, wanted = secrets.token_hex(4), ("rooms", "yards")
     found: dict[str, set[bytes]] = {name: set() for name in wanted}
     command = [sys.executable, "-m", "roost.cli", "kafka", "copy", "--servers", kafka]
@@ -145,8 +146,10 @@ def test_two_copies_at_once(broker: Mosquitto, kafka: str) -> None:
         assert {each.split(b"/")[0] for each in keys} == {name.encode()}
 
 
-def test_nothing_is_lost_however_often_it_is_killed(broker: Mosquitto, kafka: str) -> None:
-    """Each message is there at least once: the broker has its answer when Kafka has the record."""
+def test_no_message_is_lost_when_the_forwarder_is_killed_repeatedly(
+    broker: Mosquitto, kafka: str
+) -> None:
+    """A message is acknowledged only after Kafka has stored its record."""
     dice, topic = random.Random(14), f"kills-{secrets.token_hex(4)}"
     where = ["--servers", kafka, "--broker", broker.url, "--topic", topic]
     command = [sys.executable, "-m", "roost.cli", "kafka", "copy", "room/+", *where]
@@ -175,8 +178,10 @@ def test_nothing_is_lost_however_often_it_is_killed(broker: Mosquitto, kafka: st
 
 
 @pytest.mark.parametrize("prefix", ["", "here/"])
-def test_copies_that_share_messages(broker: Mosquitto, prefix: str) -> None:
-    """A topic prefix stands before the filter, not before the group, nor the broker's topics."""
+def test_shared_and_sys_subscriptions_work_with_a_topic_prefix(
+    broker: Mosquitto, prefix: str
+) -> None:
+    """The prefix goes before the filter, not before `$share/GROUP` or `$SYS`."""
     settings, log = BrokerSettings(broker=broker.url, topic_prefix=prefix), Log()
     there = log.topics["telemetry"]
     name = f"share-{prefix.strip('/')}"
@@ -207,7 +212,7 @@ def test_copies_that_share_messages(broker: Mosquitto, prefix: str) -> None:
 def test_a_lost_connections_messages_are_not_acknowledged_on_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Their numbers stand for others there, which would be lost if Kafka went away then."""
+    """The new connection reuses packet IDs, so other messages could be lost."""
     acknowledged: list[int] = []
     success = ReasonCode(PacketTypes.CONNACK, "Success")
     lost = ReasonCode(PacketTypes.DISCONNECT, "Unspecified error")

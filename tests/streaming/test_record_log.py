@@ -24,8 +24,7 @@ def some(records: Iterator[Record | None]) -> Record:
     return next(each for each in records if each is not None)
 
 
-def test_who_comes_back_goes_on_after_what_was_committed(connections: Connections) -> None:
-    """In order; what was read and not committed comes again, and others begin at the first one."""
+def test_reader_resumes_after_its_committed_offset(connections: Connections) -> None:
     topic, name = secrets.token_hex(4), secrets.token_hex(4)
     first = connections(name).follow(topic, 0.01)
     assert next(first) is None
@@ -40,8 +39,8 @@ def test_who_comes_back_goes_on_after_what_was_committed(connections: Connection
 
 
 @pytest.mark.parametrize("size", [0, 10, 500_000, 500_001, 1_700_000])
-def test_any_file_goes_through(connections: Connections, size: int) -> None:
-    """Large ones in pieces, between which others write."""
+def test_files_of_any_size_round_trip(connections: Connections, size: int) -> None:
+    """Large files are split into chunks."""
     content = secrets.token_bytes(size)
     connection = connections("writer")
     told = pack_file(connection, content)
@@ -50,15 +49,13 @@ def test_any_file_goes_through(connections: Connections, size: int) -> None:
     assert unpack_file(connections("reader"), told) == content
 
 
-def test_json_stays_readable(connections: Connections) -> None:
-    """With the same numbers."""
+def test_json_file_is_packed_as_plain_json(connections: Connections) -> None:
     told = pack_file(connections("writer"), b'{"w": [0.1, 1e-7], "name": "\xc3\xa4"}')
     assert told == {"json": {"w": [0.1, 1e-7], "name": "ä"}}
     assert unpack_file(connections("reader"), told) == '{"w":[0.1,1e-07],"name":"ä"}'.encode()
 
 
-def test_pieces_that_are_others_by_now(connections: Connections) -> None:
-    """They are not taken for the file."""
+def test_unpack_rejects_a_checksum_mismatch_or_unknown_encoding(connections: Connections) -> None:
     connection = connections("writer")
     told = pack_file(connection, secrets.token_bytes(500_001))
     with pytest.raises(ValueError, match="no longer match their checksum"):
@@ -67,10 +64,9 @@ def test_pieces_that_are_others_by_now(connections: Connections) -> None:
         unpack_file(connection, {"text": ""})
 
 
-def test_a_topic_that_a_writer_makes_at_the_same_moment(
+def test_reader_gets_all_partitions_of_a_concurrently_created_topic(
     kafka: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It has as many partitions as the server likes, and the reader reads all of them."""
     topic = secrets.token_hex(4)
 
     class Admin(AdminClient):
@@ -86,8 +82,9 @@ def test_a_topic_that_a_writer_makes_at_the_same_moment(
     assert found == {str(key).encode() for key in range(9)}
 
 
-def test_a_topic_that_gets_more_partitions(kafka: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever reads it for long reads them, too, and nothing twice that it has committed."""
+def test_reader_picks_up_new_partitions_without_duplicates(
+    kafka: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     topic, first = secrets.token_hex(4), iter([1])
 
     class Admin(AdminClient):
@@ -110,8 +107,7 @@ def test_a_topic_that_gets_more_partitions(kafka: str, monkeypatch: pytest.Monke
     assert sorted(found) == sorted(str(key).encode() for key in range(30))
 
 
-def test_nobody_there() -> None:
-    """The message names the address."""
+def test_unreachable_kafka_error_names_the_address() -> None:
     connection = Kafka(
         "127.0.0.1:9", "any", {"message.timeout.ms": "300", "delivery.timeout.ms": "300"}
     )
@@ -119,8 +115,7 @@ def test_nobody_there() -> None:
         connection.send("topic", [("", b"")])
 
 
-def test_an_option_that_there_is_not(kafka: str) -> None:
-    """The message names it, whoever needs the connection first."""
+def test_unknown_kafka_option_is_reported_on_send_and_follow(kafka: str) -> None:
     connection = Kafka(kafka, "any", {"no.such": "1"})
     with pytest.raises(LogUnavailableError, match="No such configuration property"):
         connection.send("topic", [("", b"")])

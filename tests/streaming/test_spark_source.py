@@ -15,7 +15,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 
 
 def test_all_partitions_are_read_once(kafka: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also by a reader that starts again, and once more if Spark asks for what it had before."""
+    """A restarted reader resumes, and Spark can replay an offset range."""
     pytest.importorskip("pyspark", reason="SKIPPED LOUDLY: PySpark is not installed (make spark)")
     monkeypatch.syspath_prepend(EXAMPLE)
     source: Any = importlib.import_module("kafka_source")

@@ -75,8 +75,9 @@ def start_work(log: Log, *, now: float = 0.0, tasks: int = 1) -> threading.Threa
     return thread
 
 
-def test_a_task_is_done_elsewhere(log: Log, tmp_path: Path) -> None:
-    """Its inputs go there, its outputs come back; answers to others are passed over."""
+def test_delegated_task_returns_outputs_and_skips_unrelated_responses(
+    log: Log, tmp_path: Path
+) -> None:
     MemoryLog(log, "x").send("answers", [("", b"no JSON"), ("", b"1"), ("", b'{"task_id": "b"}')])
     worker = start_work(log)
     task = given(tmp_path, "a")
@@ -85,8 +86,7 @@ def test_a_task_is_done_elsewhere(log: Log, tmp_path: Path) -> None:
     assert (task.outputs / "count").read_text() == "4"
 
 
-def test_why_it_failed_there_is_told_here(log: Log, tmp_path: Path) -> None:
-    """In the words of the program."""
+def test_remote_failure_is_raised_with_the_program_error(log: Log, tmp_path: Path) -> None:
     worker = start_work(log)
     with pytest.raises(RemoteTaskError, match="exit code 1: no cake here"):
         delegate_task(
@@ -95,8 +95,9 @@ def test_why_it_failed_there_is_told_here(log: Log, tmp_path: Path) -> None:
     worker.join()
 
 
-def test_nobody_answers(log: Log, tmp_path: Path) -> None:
-    """The task ends with its time; whoever comes back later does not begin with old ones."""
+def test_unanswered_task_times_out_and_is_skipped_by_a_late_worker(
+    log: Log, tmp_path: Path
+) -> None:
     times = iter([0.0, 61.0])
     with pytest.raises(RemoteTaskError, match="north did not respond within 57 s"):
         delegate_task(
@@ -117,10 +118,9 @@ def test_nobody_answers(log: Log, tmp_path: Path) -> None:
     )
 
 
-def test_the_log_is_away_for_a_while(
+def test_delegation_retries_during_a_log_outage_until_the_deadline(
     log: Log, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The task waits for it as long as it has time, and is sent once."""
     monkeypatch.setattr("roost.streaming.task_delegation._RETRY_DELAY_S", 0.0)
     connection = MemoryLog(log, "ask", is_down=True)
     times = iter([0.0, 1.0, 2.0])
@@ -139,8 +139,7 @@ def test_the_log_is_away_for_a_while(
         delegate_task(connection, given(tmp_path, "b"), "north", TOPICS, lambda: next(later))
 
 
-def test_an_answer_that_is_none(log: Log, tmp_path: Path) -> None:
-    """Whoever wrote it reads so when the time is over."""
+def test_malformed_response_is_mentioned_in_the_timeout_error(log: Log, tmp_path: Path) -> None:
     MemoryLog(log, "x").send("answers", [("north", b"{'task_id': 'a'}"), ("", b"?")])
     times = iter([0.0, 1.0, 61.0])
     with pytest.raises(RemoteTaskError, match="is not a JSON object with a task_id"):
@@ -171,8 +170,9 @@ WHOLE = {"node": "north", "task_id": "a", "until": 60, "args": [], "env": {}, "i
         ({"until": -9.5}, "skipped: its deadline passed 10 s ago, by this machine's clock"),
     ],
 )
-def test_a_record_that_somebody_wrote_by_hand(log: Log, changed: dict[str, Any], why: str) -> None:
-    """What is wrong with it is told, and the next one is done."""
+def test_invalid_task_record_is_reported_and_the_next_task_runs(
+    log: Log, changed: dict[str, Any], why: str
+) -> None:
     heard: list[tuple[str, str | None]] = []
 
     def on_done(task: str, problem: str | None) -> None:
@@ -191,8 +191,8 @@ def test_a_record_that_somebody_wrote_by_hand(log: Log, changed: dict[str, Any],
     assert answers[-1] == {"node": "north", "task_id": "b", "out": {}}
 
 
-def test_more_files_than_a_record_holds(log: Log) -> None:
-    """Servers take 1 MB in a record. Folders among them are nobody's output."""
+def test_outputs_too_large_for_one_record_are_chunked(log: Log) -> None:
+    """Kafka accepts 1 MB per record. Folders are not outputs."""
     script = "cd $ROOST_OUT; mkdir x; for i in 1 2 3; do head -c 450000 /dev/urandom > $i; done"
     connection = MemoryLog(log, "x")
     connection.send("tasks", [("north", json.dumps(WHOLE).encode())])
@@ -213,8 +213,7 @@ def test_more_files_than_a_record_holds(log: Log) -> None:
     } == dict.fromkeys("123", 450_000)
 
 
-def test_who_was_killed_before_the_commit_answers_twice(log: Log, tmp_path: Path) -> None:
-    """The first answer counts, and the second one disturbs no later task."""
+def test_duplicate_response_after_a_worker_crash_is_ignored(log: Log, tmp_path: Path) -> None:
     first = start_work(log)  # ends before it can commit
     delegate_task(MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
     first.join()
@@ -228,16 +227,14 @@ def test_who_was_killed_before_the_commit_answers_twice(log: Log, tmp_path: Path
 
 
 @pytest.mark.parametrize("answer", [{}, {"out": 1}, {"out": {"f": {}}}, {"out": {"f": None}}])
-def test_an_answer_that_makes_no_sense(log: Log, tmp_path: Path, answer: dict[str, Any]) -> None:
-    """Is the failure of the task."""
+def test_invalid_response_fails_the_task(log: Log, tmp_path: Path, answer: dict[str, Any]) -> None:
     told = json.dumps({"task_id": "a", "node": "north", **answer}).encode()
     MemoryLog(log, "x").send("answers", [("north", told)])
     with pytest.raises(RemoteTaskError, match="north sent an invalid response"):
         delegate_task(MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
 
 
-def test_names_of_files_lead_nowhere_else(log: Log, tmp_path: Path) -> None:
-    """An answer writes into the folder of outputs alone."""
+def test_output_names_cannot_escape_the_output_folder(log: Log, tmp_path: Path) -> None:
     told = {"task_id": "a", "out": {"../../x": {"json": 1}}}
     MemoryLog(log, "x").send("answers", [("north", json.dumps(told).encode())])
     task = given(tmp_path, "a")
@@ -245,8 +242,7 @@ def test_names_of_files_lead_nowhere_else(log: Log, tmp_path: Path) -> None:
     assert [each.name for each in task.outputs.iterdir()] == ["x"]
 
 
-def test_a_program_gets_one_task_after_another(tmp_path: Path) -> None:
-    """As long as its proplet has some, if it stays loaded; none where no proplet started it."""
+def test_iter_tasks_yields_tasks_until_the_control_socket_closes(tmp_path: Path) -> None:
     assert list(iter_tasks({})) == []
     ours, theirs = socket.socketpair()
 
@@ -269,10 +265,10 @@ def test_a_program_gets_one_task_after_another(tmp_path: Path) -> None:
     ours.close()
 
 
-def test_old_answers_of_others_are_passed_over(
+def test_old_responses_of_other_nodes_are_skipped(
     kafka: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: those in other partitions than the last answer came again, days of models."""
+    """Regression: days of old responses in other partitions were read again."""
     tasks, answers = secrets.token_hex(4), secrets.token_hex(4)
     admin = AdminClient({"bootstrap.servers": kafka})
     admin.create_topics([NewTopic(answers, 4)])[answers].result(30)
@@ -303,10 +299,8 @@ def test_old_answers_of_others_are_passed_over(
     assert came == [0, 0]
 
 
-def test_how_far_is_noted_again_while_nothing_comes(
-    kafka: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Kafka forgets it after 7 days, and a node would go through all old tasks."""
+def test_offset_is_recommitted_periodically(kafka: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Kafka expires offsets after 7 days, and a node would then reread all old tasks."""
     monkeypatch.setattr("roost.streaming.kafka._RECOMMIT_INTERVAL_S", 0.0)
     noted: list[int] = []
 
