@@ -19,8 +19,10 @@ def decode(tmp_path: Path) -> Decoder:
 
 
 @pytest.mark.parametrize(("left_s", "within_s"), [(60, 50.5), (20, 20), (-9, 0)])
-def test_an_order_that_waited_has_less_time(decode: Decoder, left_s: int, within_s: float) -> None:
-    """The broker tells how long it still keeps it (SUM-050)."""
+def test_time_spent_at_the_broker_is_deducted_from_the_request_deadline(
+    decode: Decoder, left_s: int, within_s: float
+) -> None:
+    """The wait is derived from the remaining message expiry (SUM-050)."""
     order = OrderSum(devices=("a", "b", "c"), at_least=3, topic="t", within_s=50.5)
     came = ReceivedMessage(
         "tasks/sums/s/order", order.encode(), retain=True, expiry_s=SUM_REQUEST_RETENTION_S + left_s
@@ -28,21 +30,20 @@ def test_an_order_that_waited_has_less_time(decode: Decoder, left_s: int, within
     assert decode(came, 1.0).order.within_s == within_s
 
 
-def test_cleared_topics_mean_nothing(decode: Decoder) -> None:
-    """Of orders, keys and task states."""
+def test_cleared_topics_produce_no_event(decode: Decoder) -> None:
     for topic in ("tasks/sums/s/order", "tasks/s/state"):
         assert decode(ReceivedMessage(topic, b""), 1.0) is None
 
 
-def test_who_cancels_a_task_ends_its_sum(decode: Decoder) -> None:
-    """With what he said (SUM-052)."""
+def test_cancelled_task_state_decodes_to_task_finished_with_its_reason(decode: Decoder) -> None:
+    """SUM-052."""
     state = TaskState(task_id="s", state=TaskStatus.CANCELLED, message="it is summer")
     told = TaskFinished(1.0, "s", succeeded=False, why="it is summer", cancelled=True)
     assert decode(ReceivedMessage("tasks/s/state", state.encode(), retain=True), 1.0) == told
 
 
-def test_wishes_for_totals(decode: Decoder) -> None:
-    """They are not retained: the broker would repeat them (SUM-051)."""
+def test_resend_and_discard_requests_are_decoded_unless_retained(decode: Decoder) -> None:
+    """The broker would repeat a retained request (SUM-051)."""
     assert decode(ReceivedMessage("tasks/sums/s/resend"), 1.0) == TotalResendRequested(1.0, "s")
     assert decode(ReceivedMessage("tasks/sums/s/discard"), 1.0) == TotalDiscarded(1.0, "s")
     with pytest.raises(RejectedError, match="retained"):

@@ -25,8 +25,8 @@ def reasons(core: CoreHarness) -> list[str]:
     return [each.event for each in core.done if isinstance(each, Note)]
 
 
-def test_a_large_part_is_fetched_once() -> None:
-    """Each device's by itself, and none that is here (SUM-015)."""
+def test_large_masked_input_is_fetched_once() -> None:
+    """SUM-015."""
     core, manifest = CoreHarness(), Manifest(owner=name(1), sha256="ab" * 32, size=2_000_000)
     core.order()
     offered = MaskedInputOffered(1.0, SUM, name(1), manifest)
@@ -40,8 +40,8 @@ def test_a_large_part_is_fetched_once() -> None:
     assert lanes == {Add(SUM, "t", None, 1, (), None).lane} == {"add:sum-1"}
 
 
-def test_a_part_for_another_plan_is_left_out() -> None:
-    """Its masks would not cancel (SUM-011)."""
+def test_masked_input_for_another_plan_is_ignored() -> None:
+    """The input's masks would not cancel (SUM-011)."""
     core = CoreHarness()
     core.order()
     core.arrive(0, Device(plan_for(4), 0, words([1]), Random(0)).payload)
@@ -49,8 +49,8 @@ def test_a_part_for_another_plan_is_left_out() -> None:
     assert "part.ignored" in reasons(core)
 
 
-def test_devices_that_disagree_on_the_length_are_too_few() -> None:
-    """The message says so (SUM-016)."""
+def test_too_few_inputs_of_equal_length_fail_the_sum() -> None:
+    """SUM-016."""
     core = CoreHarness()
     core.order(at_least=4)
     for number in range(5):
@@ -62,8 +62,8 @@ def test_devices_that_disagree_on_the_length_are_too_few() -> None:
     )
 
 
-def test_a_wrong_share_waits_for_another_member() -> None:
-    """Four of five must help: one of the first four lies, so the fifth is needed (SUM-013)."""
+def test_wrong_share_is_replaced_by_another_committee_member() -> None:
+    """Four of five shares are required, and one of the first four is wrong (SUM-013)."""
     core = CoreHarness()
     core.lies = {1}
     core.order()
@@ -73,8 +73,8 @@ def test_a_wrong_share_waits_for_another_member() -> None:
     assert core.total == [5, 10]
 
 
-def test_who_refuses_is_not_needed() -> None:
-    """While enough others help (SUM-013)."""
+def test_sum_completes_when_one_committee_member_refuses() -> None:
+    """SUM-013."""
     core = CoreHarness()
     core.refuse = {2}
     core.order()
@@ -84,8 +84,7 @@ def test_who_refuses_is_not_needed() -> None:
     assert core.total == [5, 10]
 
 
-def test_what_comes_after_the_end_changes_nothing() -> None:
-    """Nor is a sum of last week remembered."""
+def test_finished_sum_ignores_late_events_and_eventually_expires() -> None:
     core = CoreHarness()
     core.order()
     for number in range(5):
@@ -102,8 +101,8 @@ def test_what_comes_after_the_end_changes_nothing() -> None:
     core.wait()
 
 
-def test_many_devices_are_not_counted_one_by_one() -> None:
-    """Twenty times is often enough."""
+def test_progress_updates_are_throttled_for_large_sums() -> None:
+    """Progress is published at most twenty times per sum."""
     core = CoreHarness(40)
     core.order()
     core.hand_in(0)
@@ -112,8 +111,8 @@ def test_many_devices_are_not_counted_one_by_one() -> None:
     assert len(core.said) == 2
 
 
-def test_a_plan_names_each_device_once() -> None:
-    """And members that there are (SUM-011)."""
+def test_plan_rejects_duplicate_or_out_of_range_committee_members() -> None:
+    """SUM-011."""
     says = plan_for(3).content.model_dump()
     for change in ({"members": (0, 0, 1)}, {"members": (0, 1, 3)}):
         with pytest.raises(ValidationError, match=r"occurs twice|member index 3"):

@@ -9,8 +9,8 @@ from tests.sums.devices import known, name
 from tests.sums.key_certificates import carded
 
 
-def test_a_sum_of_five() -> None:
-    """It closes with the last part, and all that is left is the total (SUM-010)."""
+def test_sum_completes_when_the_last_input_arrives() -> None:
+    """SUM-010."""
     core = CoreHarness()
     core.order()
     for number in range(5):
@@ -21,8 +21,8 @@ def test_a_sum_of_five() -> None:
     assert core.last.state is SumStatus.ADDED
 
 
-def test_an_order_may_overtake_the_keys() -> None:
-    """A server that starts hears both from the broker, in any order (SUM-050)."""
+def test_request_that_arrives_before_the_keys_waits_for_the_keys() -> None:
+    """At startup the broker delivers retained requests and keys in any order (SUM-050)."""
     core = CoreHarness()
     core.restart()
     core.order()
@@ -32,8 +32,8 @@ def test_an_order_may_overtake_the_keys() -> None:
     assert (core.last.state, core.last.devices) == (SumStatus.COLLECTING, 5)
 
 
-def test_who_fails_is_not_waited_for() -> None:
-    """The sum closes without a device whose task has ended, and names it (SUM-014)."""
+def test_sum_does_not_wait_for_a_failed_device() -> None:
+    """SUM-014."""
     core = CoreHarness()
     core.order()
     for number in range(4):
@@ -42,8 +42,8 @@ def test_who_fails_is_not_waited_for() -> None:
     assert (core.total, core.last.parts, core.last.missing) == ([4, 8], 4, (name(4),))
 
 
-def test_at_the_deadline_it_closes_with_those_who_are_there() -> None:
-    """A part that comes later is not added, and stays hidden for ever (SUM-014)."""
+def test_sum_closes_at_the_deadline_and_ignores_late_inputs() -> None:
+    """SUM-014."""
     core = CoreHarness()
     core.order()
     for number in range(3):
@@ -54,8 +54,8 @@ def test_at_the_deadline_it_closes_with_those_who_are_there() -> None:
     assert (core.total, len(core.files)) == ([3, 6], 3)
 
 
-def test_too_few_devices_give_no_sum() -> None:
-    """Nothing is opened, and the state says who is missing (SUM-014)."""
+def test_sum_with_too_few_inputs_fails_and_lists_missing_devices() -> None:
+    """SUM-014."""
     core = CoreHarness()
     core.order(at_least=4)
     for number in range(3):
@@ -72,8 +72,8 @@ def test_too_few_devices_give_no_sum() -> None:
     assert not core.files
 
 
-def test_what_the_first_device_said_is_told() -> None:
-    """Else nobody would know which device the others do not believe (SUM-004)."""
+def test_failure_message_includes_the_first_device_error() -> None:
+    """The error identifies the device that the others do not trust (SUM-004)."""
     core = CoreHarness(3)
     core.order()
     for number, why in enumerate((None, "nobody vouches for device-2", "other words")):
@@ -81,8 +81,8 @@ def test_what_the_first_device_said_is_told() -> None:
     assert str(core.last.message).endswith("; device-1: nobody vouches for device-2")
 
 
-def test_devices_without_keys_are_named() -> None:
-    """They run a Roost from before private sums (SUM-001)."""
+def test_devices_without_keys_are_listed_with_an_upgrade_hint() -> None:
+    """These devices run a release that predates secure sums (SUM-001)."""
     core = CoreHarness(4)
     for number in (1, 3):
         core.happen(KeysPublished(0.0, name(number), None))
@@ -92,8 +92,8 @@ def test_devices_without_keys_are_named() -> None:
 
 
 @pytest.mark.parametrize("away", [{4}, {0}])
-def test_a_member_may_be_away(away: set[int]) -> None:
-    """Of five members four open the sum, whoever is missing (SUM-013)."""
+def test_sum_is_unmasked_with_one_committee_member_offline(away: set[int]) -> None:
+    """SUM-013."""
     core = CoreHarness(away=away)
     core.order()
     for number in range(5):
@@ -101,8 +101,8 @@ def test_a_member_may_be_away(away: set[int]) -> None:
     assert core.total == [5, 10]
 
 
-def test_with_too_few_members_it_stays_closed() -> None:
-    """They are asked again for a minute, then it has failed and names them (SUM-013)."""
+def test_sum_fails_after_retries_if_too_few_committee_members_respond() -> None:
+    """SUM-013."""
     core = CoreHarness(away={1, 2})
     core.order()
     for number in range(5):
@@ -116,8 +116,8 @@ def test_with_too_few_members_it_stays_closed() -> None:
     assert core.total is None
 
 
-def test_a_restart_at_any_time_changes_nothing() -> None:
-    """Parts, signatures and shares are stored, and who was asked is asked again (SUM-015)."""
+def test_sum_survives_a_restart_at_every_step() -> None:
+    """SUM-015."""
     core = CoreHarness(away=range(5))
     core.order()
     for number in range(5):
@@ -129,8 +129,8 @@ def test_a_restart_at_any_time_changes_nothing() -> None:
     assert core.total == [5, 10]
 
 
-def test_another_length_is_left_out() -> None:
-    """Most devices decide how many numbers there are (SUM-016)."""
+def test_input_with_a_minority_length_is_excluded() -> None:
+    """SUM-016."""
     core = CoreHarness()
     core.order()
     core.hand_in(0, [1, 2, 3])
@@ -139,8 +139,8 @@ def test_another_length_is_left_out() -> None:
     assert (core.total, core.last.missing) == ([4, 8], (name(0),))
 
 
-def test_whose_length_is_another_one_is_told() -> None:
-    """Regression: the total lacked a device, and nobody said why (SUM-016)."""
+def test_device_excluded_for_its_input_length_is_reported() -> None:
+    """Regression: the device was dropped from the total without an explanation (SUM-016)."""
     core = CoreHarness()
     core.order()
     core.hand_in(0, range(6))
@@ -153,11 +153,8 @@ def test_whose_length_is_another_one_is_told() -> None:
 
 
 @pytest.mark.parametrize(("limit", "words"), [(None, 3), (1.0, 1)])
-def test_if_all_lengths_differ_each_is_told(limit: float | None, words: int) -> None:
-    """As people count: a number of a text has three words (SUM-016).
-
-    Regression: it said that 0 of 3 devices had handed in 9 numbers.
-    """
+def test_each_length_is_reported_if_all_inputs_differ(limit: float | None, words: int) -> None:
+    """Lengths count values, not words; a value from a text output takes three words (SUM-016)."""
     core = CoreHarness(3)
     core.order(limit=limit)
     for number in range(3):
@@ -168,8 +165,8 @@ def test_if_all_lengths_differ_each_is_told(limit: float | None, words: int) -> 
     )
 
 
-def test_the_parts_of_the_last_five_sums_are_kept() -> None:
-    """Whoever doubts a total can add them again."""
+def test_masked_inputs_of_the_last_five_sums_are_retained() -> None:
+    """The inputs allow a total to be verified."""
     core = CoreHarness()
     for number in range(7):
         core.now = float(number)
@@ -181,8 +178,8 @@ def test_the_parts_of_the_last_five_sums_are_kept() -> None:
     assert kept == {f"sum-{number}" for number in range(2, 7)}
 
 
-def test_a_part_that_should_be_there_is_asked_for() -> None:
-    """Its task has succeeded, so the device still has it (SUM-015)."""
+def test_missing_input_of_a_succeeded_task_is_requested_again() -> None:
+    """SUM-015."""
     core = CoreHarness()
     core.order()
     core.end(0, succeeded=True)
@@ -190,8 +187,8 @@ def test_a_part_that_should_be_there_is_asked_for() -> None:
     assert core.last.state is SumStatus.COLLECTING
 
 
-def test_a_sum_tells_whether_anybody_vouches_for_its_devices() -> None:
-    """For all of them, or it says no (SUM-005)."""
+def test_sum_is_marked_vouched_only_if_all_devices_have_key_certificates() -> None:
+    """SUM-005."""
     for unvouched in (0, 1):
         core = CoreHarness(3)
         for number in range(unvouched, 3):
@@ -201,8 +198,8 @@ def test_a_sum_tells_whether_anybody_vouches_for_its_devices() -> None:
         assert core.last.vouched is not bool(unvouched)
 
 
-def test_phones_do_not_make_up_for_boards() -> None:
-    """No board with a card would open such a sum (SUM-009)."""
+def test_uncertified_phones_do_not_count_toward_the_certified_minimum() -> None:
+    """Certified devices would refuse to unmask the sum (SUM-009)."""
     core = CoreHarness(5)
     for number in range(5):
         more = {"card": carded(number).card} if number < 3 else {"leaves": True}
@@ -218,8 +215,8 @@ def test_phones_do_not_make_up_for_boards() -> None:
 
 
 @pytest.mark.parametrize("short", [(), (1,), (0, 1, 2, 4)])
-def test_extended_parts_are_added_up_to_the_end_of_the_shortest(short):
-    """The masks of the common prefix cancel, whoever sent more (SUM-017)."""
+def test_extended_inputs_are_summed_up_to_the_shortest_length(short):
+    """The masks of the common prefix cancel regardless of the input lengths (SUM-017)."""
     core = CoreHarness()
     core.order(extension_factor=2)
     for number in range(5):
@@ -229,7 +226,7 @@ def test_extended_parts_are_added_up_to_the_end_of_the_shortest(short):
     assert (core.last.missing, core.last.message) == ((), None)
 
 
-def test_a_slightly_longer_part_is_no_extension():
+def test_slightly_longer_input_is_excluded_not_treated_as_extended():
     core = CoreHarness()
     core.order(extension_factor=2)
     for number, count in enumerate((2, 3, 2, 4, 4)):

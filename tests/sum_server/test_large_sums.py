@@ -42,7 +42,7 @@ def complete(core: CoreHarness, sum_id: str = SUM, **request: object) -> None:
 
 @pytest.mark.parametrize("on_demand", [None, True])
 def test_the_request_decides_whether_transfers_are_on_demand(*, on_demand: bool | None) -> None:
-    """Otherwise the plan is the same as in earlier releases (SUM-055)."""
+    """Without `on_demand`, the plan is the same as in earlier releases (SUM-055)."""
     core = CoreHarness()
     complete(core, on_demand=on_demand)
     core.happen(TotalResendRequested(0.0, SUM))
@@ -143,9 +143,9 @@ def test_cancelling_does_not_wait_for_queued_downloads(
     assert fetcher.fetch_blob.call_count <= MAX_DOWNLOADS
 
 
-def test_a_masked_input_is_written_back_early(
+def test_masked_input_is_downloaded_with_early_writeback(
     downloader: MaskedInputDownloader, fetcher: Mock
 ) -> None:
-    """It is synced before the sum counts it."""
+    """The file is synced before the sum counts it."""
     downloader.fetch(FETCH)
     assert fetcher.fetch_blob.call_args.kwargs["will_sync"]

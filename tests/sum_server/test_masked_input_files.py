@@ -16,10 +16,10 @@ PART = PartHead(plan="0" * 64, count=1, boxes=(), checks="00").encode() + b"\n" 
 
 
 @pytest.mark.parametrize("is_fetched", [False, True])
-def test_a_disk_that_does_not_keep_a_part_ends_the_process(
+def test_failed_fsync_of_a_masked_input_is_fatal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_fetched: bool
 ) -> None:
-    """Regression: that was waited out as a full disk, and the part was then taken for durable."""
+    """Regression: the error was retried like a full disk, and the file assumed durable."""
 
     def fail(_handle: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")

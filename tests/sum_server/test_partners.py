@@ -16,7 +16,7 @@ def submit(core: CoreHarness, number: int, named: Partnership | None = None) -> 
     core.arrive(number, device.payload)
 
 
-def test_other_devices_may_join_or_drop_out() -> None:
+def test_non_partner_devices_may_join_or_drop_out() -> None:
     """SUM-073."""
     core = CoreHarness()
     core.order()

@@ -36,8 +36,8 @@ def adding(folder: Path, transport: MemoryTransport) -> TotalStore:
     )
 
 
-def test_a_total_waits_for_the_broker(tmp_path: Path) -> None:
-    """However long that is away: no sum fails of it (SUM-051)."""
+def test_total_is_published_on_retry_after_a_broker_outage(tmp_path: Path) -> None:
+    """SUM-051."""
     transport = MemoryTransport(away=True)
     made = adding(tmp_path, transport)
     with pytest.raises(BrokerUnavailableError):
@@ -47,8 +47,8 @@ def test_a_total_waits_for_the_broker(tmp_path: Path) -> None:
     assert [each.payload for each in transport.sent] == [b"1.048576\n"]
 
 
-def test_who_missed_a_total_gets_it_again(tmp_path: Path) -> None:
-    """Also from the next process, which has no parts any more, until it is dropped (SUM-051)."""
+def test_total_can_be_resent_after_a_restart_until_dropped(tmp_path: Path) -> None:
+    """SUM-051."""
     transport = MemoryTransport()
     adding(tmp_path, transport).add(ADD)
     later = adding(tmp_path, transport)
@@ -63,8 +63,8 @@ def test_who_missed_a_total_gets_it_again(tmp_path: Path) -> None:
     assert not list(later.folder.iterdir())
 
 
-def test_what_a_killed_server_left_goes(tmp_path: Path) -> None:
-    """Parts that no stored sum knows, and totals; what came since the start stays (SUM-015)."""
+def test_prune_removes_orphaned_inputs_and_totals_but_keeps_new_files(tmp_path: Path) -> None:
+    """SUM-015."""
     transport = MemoryTransport()
     adding(tmp_path, transport).add(ADD)
     files = MaskedInputFiles(tmp_path / "parts", lambda: "new")
@@ -76,8 +76,8 @@ def test_what_a_killed_server_left_goes(tmp_path: Path) -> None:
     assert not list(later.folder.iterdir())
 
 
-def test_a_total_is_here_for_an_hour() -> None:
-    """Or until somebody says that it is needed no more (SUM-051)."""
+def test_total_expires_after_an_hour() -> None:
+    """SUM-051."""
     core = CoreHarness()
     core.order()
     assert asked(core, TotalResendRequested(0.0, SUM)) == []
@@ -94,8 +94,8 @@ def test_a_total_is_here_for_an_hour() -> None:
     assert asked(core, TotalResendRequested(0.0, SUM)) == []
 
 
-def test_a_total_can_be_discarded() -> None:
-    """Once (SUM-051)."""
+def test_discarding_a_total_is_idempotent() -> None:
+    """SUM-051."""
     core = CoreHarness()
     core.order()
     for number in range(5):
@@ -105,8 +105,8 @@ def test_a_total_can_be_discarded() -> None:
 
 
 @pytest.mark.parametrize("parts", [0, 4])
-def test_a_cancelled_sum_ends_at_once(parts: int) -> None:
-    """Also if enough devices have handed in: nobody wants it any more (SUM-052)."""
+def test_cancelled_sum_fails_immediately_even_with_enough_inputs(parts: int) -> None:
+    """SUM-052."""
     core = CoreHarness()
     core.order()
     for number in range(parts):
