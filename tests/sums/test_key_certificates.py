@@ -34,8 +34,8 @@ def judged(device: SummingDevice, trust: TrustAnchors | None = TRUST) -> str | N
     return find_plan_error(plan, "sum-1", name(0), known(0)[1], trust)
 
 
-def test_devices_with_cards_of_the_site_are_believed() -> None:
-    """All of them, by who trusts the authority (SUM-003)."""
+def test_devices_certified_by_a_trusted_ca_are_accepted() -> None:
+    """SUM-003."""
     assert judged(carded(3)) is None
     older = TrustAnchors((bytes(65), *TRUST.authorities), NOW)
     assert judged(carded(3), older) is None
@@ -53,10 +53,10 @@ def test_devices_with_cards_of_the_site_are_believed() -> None:
         (carded(3, by=STRANGER), "its key certificate is from another site"),
     ],
 )
-def test_a_device_nobody_vouches_for_is_named_with_the_cure(
+def test_uncertified_device_is_reported_with_the_vouch_command(
     device: SummingDevice, why: str
 ) -> None:
-    """Missing, of another name, self-made, of another site (SUM-004)."""
+    """SUM-004."""
     said = judged(device)
     assert said is not None
     assert said.startswith(f"the keys of device-3 are not certified: {why}.")
@@ -64,20 +64,20 @@ def test_a_device_nobody_vouches_for_is_named_with_the_cure(
 
 
 @pytest.mark.parametrize("device", [carded(3, until=NOW - 1), carded(3, by=ENDED)])
-def test_a_card_ends(device: SummingDevice) -> None:
-    """So nobody has to hear that a device was revoked (SUM-006)."""
+def test_expired_key_certificate_is_rejected(device: SummingDevice) -> None:
+    """Expiry removes the need to distribute revocations (SUM-006)."""
     assert str(judged(device)).startswith("the key certificate of device-3 has expired")
 
 
-def test_another_key_does_not_get_the_card() -> None:
-    """What the broker would put in between (SUM-004)."""
+def test_certificate_for_a_different_key_is_rejected() -> None:
+    """A malicious broker could substitute its own key (SUM-004)."""
     card = carded(3).card
     other = carded(5).model_copy(update={"id": name(3), "card": card})
     assert "for another name or key" in str(judged(other))
 
 
-def test_without_a_card_of_its_own_a_device_asks_for_none() -> None:
-    """As on a loopback broker (SUM-005)."""
+def test_uncertified_device_does_not_require_certificates() -> None:
+    """This is the case on a loopback broker (SUM-005)."""
     plain = SummingDevice(id=name(3), **known(3)[1].model_dump(exclude={"v"}))
     assert judged(plain, None) is None
 
@@ -91,8 +91,10 @@ def test_without_a_card_of_its_own_a_device_asks_for_none() -> None:
         (2, 9, "the sum has 2 devices; 3 are required"),
     ],
 )
-def test_phones_take_part_and_do_not_count(boards: int, phones: int, why: str | None) -> None:
-    """Nobody vouches for them: the promise holds without them (SUM-009)."""
+def test_phones_participate_but_do_not_count_toward_the_minimum(
+    boards: int, phones: int, why: str | None
+) -> None:
+    """Phones are uncertified, so the privacy guarantee must hold without them (SUM-009)."""
     devices = [carded(n) for n in range(boards)]
     devices += [phone(n) for n in range(boards, boards + phones)]
     plan = PublishedSumPlan(make_plan("sum-1", devices, 3, None).encode())
@@ -106,8 +108,8 @@ def test_phones_take_part_and_do_not_count(boards: int, phones: int, why: str | 
     )
 
 
-def test_a_card_is_renewed_weekly_and_ends_with_its_registrar() -> None:
-    """So a revoked device is believed for 30 days at most (SUM-006)."""
+def test_certificate_is_renewed_weekly_and_never_outlives_its_registrar() -> None:
+    """A revoked device therefore stays trusted for at most 30 days (SUM-006)."""
     card = key_certificates.issue_certificate(
         REGISTRAR, name(0), known(0)[1].sign, NOW + CERTIFICATE_LIFETIME_S
     )

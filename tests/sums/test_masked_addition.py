@@ -16,8 +16,10 @@ PIECE = 1 << 17  # what is added at once
 
 @pytest.mark.parametrize("steps", [None, 1000.5])
 @pytest.mark.parametrize("count", [1, 3, 17, PIECE, 2 * PIECE + 5])
-def test_the_same_bytes_as_the_program(count: int, steps: float | None, tmp_path: Path) -> None:
-    """Else the masks of a board and of a phone would not cancel (SUM-043)."""
+def test_in_process_addition_matches_the_wasm_program(
+    count: int, steps: float | None, tmp_path: Path
+) -> None:
+    """Otherwise the masks of a proplet and a phone would not cancel (SUM-043)."""
     rng = random.Random(count)
     floats = struct.pack(f"<{count}f", 0.1, *(rng.uniform(-0.1, 0.1) for _ in range(count - 1)))
     files = [floats, rng.randbytes(7 + 4 * count)]
@@ -45,15 +47,16 @@ def test_the_same_bytes_as_the_program(count: int, steps: float | None, tmp_path
         (b"\0\0", f"numbers ends before number {PIECE + 1}"),
     ],
 )
-def test_what_cannot_be_added_has_its_place(last: bytes, why: str, tmp_path: Path) -> None:
-    """And never its value."""
+def test_invalid_number_error_gives_the_index_but_not_the_value(
+    last: bytes, why: str, tmp_path: Path
+) -> None:
     (tmp_path / "numbers").write_bytes(bytes(4 * (PIECE + 1)) + last)
     with pytest.raises(AdditionError, match=why) as refused:
         add(io.BytesIO(), PIECE + 2, [Float32File(tmp_path / "numbers", 1.0, 8.0)], [])
     assert "1.5" not in str(refused.value)
 
 
-def test_a_file_that_is_gone_is_named(tmp_path: Path) -> None:
-    """So a sum fails by a name, and is not tried for ever."""
+def test_missing_file_raises_addition_error(tmp_path: Path) -> None:
+    """The sum must fail instead of being retried forever."""
     with pytest.raises(AdditionError, match="cannot read part: No such file"):
         add(io.BytesIO(), 1, [Uint32File(tmp_path / "part")], [])

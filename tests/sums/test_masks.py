@@ -48,8 +48,7 @@ def floats(*numbers: float) -> bytes:
     return struct.pack(f"<{len(numbers)}f", *numbers)
 
 
-def test_known_masks() -> None:
-    """Those of a seed, from the first number to one beyond many pieces."""
+def test_mask_stream_matches_test_vectors() -> None:
     known = VECTORS["stream"]
     seed = bytes.fromhex(known["seed"])
     key = hashlib.sha256(b"roost-sum/1 stream" + seed).hexdigest()
@@ -61,8 +60,8 @@ def test_known_masks() -> None:
 
 
 @pytest.mark.parametrize("known", VECTORS["fixed_point"], ids=lambda known: f"{known['limit']}")
-def test_known_steps(known: dict[str, Any]) -> None:
-    """Floats in steps; a limit of 0.1 takes the float32 that stands for 0.1, which is more."""
+def test_fixed_point_encoding_matches_test_vectors(known: dict[str, Any]) -> None:
+    """A limit of 0.1 accepts float32(0.1), which is slightly larger."""
     limit, steps = known["limit"], known["steps"]
     most = struct.unpack("<f", floats(limit))[0]
     pairs = zip(known["values"], known["encoded"], strict=True)
@@ -75,8 +74,9 @@ def test_known_steps(known: dict[str, Any]) -> None:
 
 @examples(40)
 @given(st.randoms(use_true_random=False), st.integers(0, 200), st.integers(0, 5), st.integers(0, 5))
-def test_any_sum(draw: random.Random, count: int, files: int, keys: int) -> None:
-    """Equals the model's, whole and in parts that begin anywhere."""
+def test_random_sums_match_the_reference_whole_and_split(
+    draw: random.Random, count: int, files: int, keys: int
+) -> None:
     numbers = [[draw.getrandbits(32) for _ in range(count)] for _ in range(files)]
     offsets = [draw.randrange(10) for _ in numbers]
     contents = [bytes(at) + words(each) for at, each in zip(offsets, numbers, strict=True)]
@@ -99,15 +99,13 @@ def test_any_sum(draw: random.Random, count: int, files: int, keys: int) -> None
 
 
 @pytest.mark.parametrize("count", [PIECE - 1, PIECE, PIECE + 1, 2 * PIECE + 65])
-def test_pieces(count: int) -> None:
-    """Nothing is lost or doubled where one piece ends."""
+def test_sum_is_correct_at_chunk_boundaries(count: int) -> None:
     numbers = range(count)
     found = run(count, f"+{KEY}", "u32:0:/in/0", files=[words(numbers)])
     assert found.out == words([a + b for a, b in zip(numbers, stream(KEY, count), strict=True)])
 
 
-def test_masked_sum_of_floats() -> None:
-    """Two devices mask their numbers, a third party adds them: the masks cancel."""
+def test_masks_cancel_in_a_sum_of_floats() -> None:
     one, other = (0.5, -1.0, 0.25, 0.0), (0.25, -1.0, -0.75, -0.0)
     coding, own = "f32:1.0:1024.0:/in/0", "f" * 64
     masked = [
@@ -120,8 +118,7 @@ def test_masked_sum_of_floats() -> None:
     assert total.read("f") == (0.75, -2.0, -0.5, 0.0)
 
 
-def test_more_files_than_a_process_may_open() -> None:
-    """A server adds the parts of a thousand devices, and holds connections open beside them."""
+def test_adds_more_files_than_the_open_file_limit() -> None:
     files = [words([i, 1]) for i in range(300)]
     already = len([*Path("/proc/self/fd").iterdir()])  # of earlier tests in this process
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -159,10 +156,9 @@ NAN, INFINITE = float("nan"), float("inf")
         (2, "usage: masks OUT COUNT STEP...", 1, [], ()),
     ],
 )
-def test_what_it_refuses(
+def test_invalid_input_gives_a_one_line_error_and_no_output(
     code: int, why: str, count: int, steps: Sequence[str], content: Sequence[float]
 ) -> None:
-    """In one line, with a code, and without a file that looks like a sum."""
     ended = run(count, *steps, files=[floats(*content)])
     assert (ended.code, ended.out) == (code, None), ended.stderr
     assert why in ended.stderr
@@ -172,21 +168,20 @@ def test_what_it_refuses(
 
 
 @pytest.mark.parametrize("key", [KEY[:-1], KEY + "0", KEY[:-1] + "g", ""])
-def test_a_wrong_key_is_not_told(key: str) -> None:
-    """What is wrong with it may be one digit; the others are a secret."""
+def test_malformed_key_is_not_echoed_in_the_error(key: str) -> None:
+    """A key with one wrong digit is still a secret."""
     ended = run(1, "@0", f"-{key}")
     assert ended == Run(2, "error: the key of step 2 must have 64 hexadecimal digits\n", None)
 
 
-def test_no_place_for_the_total() -> None:
-    """It may write below /out only."""
+def test_unwritable_output_path_is_reported() -> None:
     ended = run(1, f"+{KEY}", out="/in/n")
     assert (ended.code, ended.out) == (2, None)
     assert "cannot write /in/n: " in ended.stderr
 
 
-def test_it_was_built_from_its_source() -> None:
-    """`make guest ARGS=--check` builds it again and compares; here the digests do."""
+def test_recorded_digests_match_the_wasm_module_and_its_source() -> None:
+    """`make guest ARGS=--check` does a full rebuild and comparison."""
     guest = run_path(str(ROOT / "libs/chassis/build.py"))["GUEST"]
     built = hashlib.sha256(MODULE.read_bytes()).hexdigest()
     assert guest.record.read_text() == (

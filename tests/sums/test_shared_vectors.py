@@ -16,23 +16,23 @@ KEPT: dict[str, Any] = json.loads(shared_vectors.FILE.read_text())
 ANEW = "run `python -m tests.sums.shared_vectors`, and the page's tests"
 
 
-def test_what_follows_from_numbers() -> None:
-    """Texts, steps, members and neighbours are as they were written down (SUM-043)."""
+def test_encodings_committees_and_neighbours_match_the_vectors() -> None:
+    """SUM-043."""
     made = json.loads(json.dumps(shared_vectors.made()))
     for part in ("texts", "steps", "members", "neighbours"):
         assert made[part] == KEPT[part], ANEW
 
 
 @pytest.mark.parametrize("case", KEPT["plans"], ids=lambda case: str(case["name"]))
-def test_plans(case: dict[str, Any]) -> None:
-    """Who bent a plan is found out in the same words (SUM-011, SUM-043)."""
+def test_plan_validation_matches_the_vectors(case: dict[str, Any]) -> None:
+    """SUM-011, SUM-043."""
     own = DeviceKeys(**case["own"])
     why = find_plan_error(PublishedSumPlan(case["plan"].encode()), "sum-1", case["device"], own)
     assert why == case["why"], ANEW
 
 
-def test_a_part() -> None:
-    """From the same chance comes the same part, to the byte (SUM-043)."""
+def test_masked_input_matches_the_vector_given_the_same_randomness() -> None:
+    """SUM-043."""
     case = KEPT["part"]
     plan, numbers = (
         PublishedSumPlan(case["plan"].encode()),
@@ -54,8 +54,8 @@ def test_a_part() -> None:
     assert part.hex() == case["part"], ANEW
 
 
-def test_shares() -> None:
-    """A member tells the shares that open the total, and no others (SUM-012, SUM-046)."""
+def test_revealed_shares_match_the_vector() -> None:
+    """SUM-012, SUM-046."""
     case = KEPT["opening"]
     plan = PublishedSumPlan(case["plan"].encode())
     place = plan.indexes[case["device"]]

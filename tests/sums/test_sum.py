@@ -45,8 +45,8 @@ def open_sum(
 
 @given(st.data())
 @examples(30)
-def test_a_total_is_exact_whoever_is_missing(data: st.DataObject) -> None:
-    """Of 3 to 9 devices any may be absent, and a third of the members (SUM-010, SUM-013)."""
+def test_total_is_exact_despite_device_and_committee_dropouts(data: st.DataObject) -> None:
+    """SUM-010, SUM-013."""
     size = data.draw(st.integers(3, 9))
     plan, draw = plan_for(size), Random(data.draw(st.integers(0, 9)))
     inputs = {n: words([draw.getrandbits(32) for _ in range(NUMBERS)]) for n in range(size)}
@@ -72,8 +72,8 @@ def numbers(text: bytes) -> list[int]:
     return [int.from_bytes(text[at : at + 4], "little") for at in range(0, len(text), 4)]
 
 
-def test_members_open_nothing_but_what_enough_of_them_signed() -> None:
-    """Not for other devices than they agreed to, not for too few, not with too few (SUM-012)."""
+def test_unmasking_requires_enough_devices_and_signatures_on_the_same_list() -> None:
+    """SUM-012."""
     plan, draw = plan_for(5), Random(1)
     devices = {n: Device(plan, n, words([n]), draw) for n in range(5)}
     everybody = [0, 1, 2, 3, 4]
@@ -89,8 +89,8 @@ def test_members_open_nothing_but_what_enough_of_them_signed() -> None:
         masks.reveal_shares(plan, 0, devices[0].own, everybody, signatures, boxes)
 
 
-def test_a_wrong_share_is_found_and_left_out() -> None:
-    """One member that lies, or is broken, spoils no total while enough others help (SUM-013)."""
+def test_wrong_share_is_detected_and_excluded() -> None:
+    """SUM-013."""
     plan, draw = plan_for(6), Random(2)
     devices = {n: Device(plan, n, words([n]), draw) for n in range(6)}
     present = list(range(6))
@@ -112,8 +112,8 @@ def test_a_wrong_share_is_found_and_left_out() -> None:
         masks.recover_masks(plan, present, checks, {**few, 2: bytes(len(answers[2]))})
 
 
-def test_a_device_follows_no_plan_that_somebody_bent() -> None:
-    """Members, masks and keys are what the protocol makes of the devices (SUM-011)."""
+def test_tampered_plan_is_rejected() -> None:
+    """SUM-011."""
     plan, own = plan_for(5), known(2)[1]
     assert find_plan_error(plan, "sum-1", name(2), own) is None
     assert "correct keys" in str(find_plan_error(plan, "sum-1", name(2), known(3)[1]))
@@ -133,8 +133,8 @@ def test_a_device_follows_no_plan_that_somebody_bent() -> None:
         ), change
 
 
-def test_who_may_leave_opens_no_sum_that_others_can() -> None:
-    """A phone hands in and is gone; with fewer than four others it has to stay (SUM-013)."""
+def test_phones_join_the_committee_only_with_fewer_than_four_other_devices() -> None:
+    """A phone may go offline after submitting its input (SUM-013)."""
     says = plan_for(6).content
     phones = [each.model_copy(update={"leaves": n < 2}) for n, each in enumerate(says.devices)]
     assert make_plan("sum-1", phones, 3, None).members == (2, 3, 4, 5)
@@ -142,8 +142,9 @@ def test_who_may_leave_opens_no_sum_that_others_can() -> None:
 
 
 @given(st.binary(min_size=1, max_size=40), st.integers(3, 20), st.randoms(use_true_random=False))
-def test_enough_shares_give_a_secret(secret: bytes, members: int, draw: Random) -> None:
-    """Any that are enough, in any order."""
+def test_any_threshold_of_shares_recovers_the_secret(
+    secret: bytes, members: int, draw: Random
+) -> None:
     need = unmask_threshold(members)
     dealt = split_secret(secret, need, members, draw.randbytes((need - 1) * len(secret)))
     chosen = draw.sample(range(members), need)
@@ -154,8 +155,8 @@ decimals = st.decimals(-(10**11), 10**11, allow_nan=False, places=6)
 
 
 @given(st.lists(decimals, min_size=1, max_size=4), st.integers(1, 4))
-def test_numbers_of_a_text_add_up_to_the_very_sum(found: list[object], devices: int) -> None:
-    """To a millionth, whatever their signs (SUM-020)."""
+def test_text_numbers_sum_exactly_to_six_decimal_places(found: list[object], devices: int) -> None:
+    """SUM-020."""
     text = "\n".join(f"{each:f}" for each in found).encode()
     total = words([0] * 3 * len(found))
     for _ in range(devices):
@@ -174,15 +175,15 @@ def test_numbers_of_a_text_add_up_to_the_very_sum(found: list[object], devices: 
         (b"1 " * 600_000, "exceeds 1000000 bytes"),
     ],
 )  # fmt: skip
-def test_what_is_no_number_is_refused_without_telling_it(text: bytes, why: str) -> None:
-    """The message says where, and none of the content (SUM-021)."""
+def test_invalid_text_is_rejected_without_revealing_its_content(text: bytes, why: str) -> None:
+    """SUM-021."""
     with pytest.raises(InvalidNumbersError, match=why) as refused:
         encode_text_numbers(text)
     assert "secret" not in str(refused.value)
 
 
 @pytest.mark.parametrize("devices", [3, 5, 1000, 2000])
-def test_no_sum_of_floats_overflows(devices: int) -> None:
-    """All at the limit, and one step is as small as that allows (SUM-022)."""
+def test_fixed_point_scale_is_the_finest_that_cannot_overflow(devices: int) -> None:
+    """SUM-022."""
     per_one = fixed_point_scale(2.0, devices)
     assert devices * (2.0 * per_one + 1) < 2**31 <= devices * (4.0 * per_one + 1) + devices

@@ -29,7 +29,7 @@ def random_counts(draw: Random, size: int) -> list[int]:
 
 
 @pytest.mark.parametrize("count", [0, 4])
-def test_a_required_count_fails_the_sum_without_revealing_it(count: int) -> None:
+def test_required_count_below_the_minimum_fails_without_being_revealed(count: int) -> None:
     """SUM-062."""
     assert publish([9, 5], "require", cells=2) == ["9", "5"]
     with pytest.raises(BelowThresholdError) as caught:
@@ -67,7 +67,7 @@ def test_a_cell_is_withheld_whole_and_other_values_are_unchanged() -> None:
     assert published == ["1", *[WITHHELD] * 4, "9", "1", "1"]
 
 
-def test_one_small_cell_of_a_table_costs_the_cheapest_rectangle() -> None:
+def test_small_table_cell_is_withheld_with_the_cheapest_rectangle() -> None:
     """SUM-063."""
     published = publish([1, 90, 8, 70, 80, 60, 9, 50, 7], "withhold", cells=9, columns=3)
     assert [cell for cell, value in enumerate(published) if value == WITHHELD] == [0, 2, 6, 8]
@@ -103,7 +103,10 @@ def test_the_margins_of_a_table_determine_no_withheld_cell() -> None:
 
 
 def test_a_cell_that_joins_two_withheld_blocks_is_protected() -> None:
-    """Each of its lines has other withheld cells, yet the margins would reveal it (SUM-063)."""
+    """The margins would reveal the cell despite other withheld cells in its row and column.
+
+    SUM-063.
+    """
     counts = [4, 4, 1, 50, 4, 4, 50, 50, 50, 50, 4, 4, 50, 50, 4, 4]
     published = publish(counts, "withhold", cells=16, columns=4)
     withheld = {divmod(n, 4) for n, value in enumerate(published) if value == WITHHELD}
