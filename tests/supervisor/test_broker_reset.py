@@ -28,12 +28,12 @@ def test_an_abandoned_broker_is_restarted_once() -> None:
     assert resets(CLIENT + health_checks(3 * IDLE_POLLS)) == [len(CLIENT) + IDLE_POLLS]
 
 
-def test_a_short_absence_of_the_clients_does_not_count() -> None:
+def test_brief_client_absence_does_not_restart_the_broker() -> None:
     assert resets((CLIENT + health_checks(IDLE_POLLS - 2)) * 3) == []
 
 
 @pytest.mark.parametrize(("address", "wildcard"), [("127.0.0.1", "0.0.0.0"), ("::1", "::")])
-def test_peers_are_those_of_one_address_and_port(address: str, wildcard: str) -> None:
+def test_connected_peers_are_filtered_by_address_and_port(address: str, wildcard: str) -> None:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         server = socket.create_server((address, 0), family=family)

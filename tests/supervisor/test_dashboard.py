@@ -29,8 +29,7 @@ def changes(lines: Iterator[str]) -> Iterator[dict[str, Any]]:
 
 
 @pytest.mark.system
-def test_a_round_is_started_watched_and_taken(running: RunningRoost) -> None:
-    """As a program would, without a word of MQTT; a killed dashboard comes back at its address."""
+def test_round_runs_through_the_http_api_after_a_dashboard_restart(running: RunningRoost) -> None:
     url = running.ready["dashboard"]
     with httpx.Client(base_url=f"{url}/api/v1/", timeout=60) as api:
         with api.stream("GET", "events") as events:
@@ -71,10 +70,10 @@ def succeeded(api: httpx.Client, task_id: str) -> dict[str, Any]:
 
 
 @pytest.mark.system
-def test_a_task_that_others_launched_is_run_again(
+def test_cli_launched_task_can_be_rerun_over_http_and_cli(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """Over HTTP and by command; what it was is known to the manager alone."""
+    """Only the manager knows the original task specification."""
     pushed = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
     out = "greeting=greetings/first"
     launched = roost(
@@ -96,10 +95,10 @@ def test_a_task_that_others_launched_is_run_again(
     )
 
 
-def test_other_machines_are_told_an_address_and_a_token(
+def test_remote_access_hints_show_the_lan_address_and_token_file(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Regression: `http://0.0.0.0:8080` was printed, and no word of a token."""
+    """Regression: `http://0.0.0.0:8080` was printed without mention of the token."""
 
     class Unbound(socket.socket):
         def getsockname(self) -> tuple[str, int]:
@@ -122,8 +121,9 @@ def test_other_machines_are_told_an_address_and_a_token(
     assert str(state.root / "dashboard/operator-token") in token
 
 
-def test_the_port_is_free_or_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a wish the next free one is taken; one that was said and is taken is an error."""
+def test_default_port_falls_back_but_an_explicit_port_in_use_fails(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.delenv("ROOST_DASHBOARD_PORT")
     first = open_dashboard_port()
     assert first is not None

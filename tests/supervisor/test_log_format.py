@@ -37,7 +37,7 @@ def test_the_upstream_proplet_inherits_the_format(tmp_path):
     assert {**os.environ, **program.env}["ROOST_LOG_FORMAT"] == "json"
 
 
-def test_the_end_of_a_process_is_logged_as_json_that_the_doctor_reads(tmp_path):
+def test_process_exit_is_logged_as_json_that_the_doctor_parses(tmp_path):
     sink = LogSink(tmp_path, None, ["manager"])
     sink.log_exit("manager", 0, 3, 1.0)
     sink.close()

@@ -43,8 +43,10 @@ def folder(tmp_path: Path) -> BrokerFolder:
     return made
 
 
-def test_plain_http(ports: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without --listen it is plain HTTP at an address that others can call (PHONE-044)."""
+def test_bridge_uses_plain_http_at_a_reachable_address_without_listen(
+    ports: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PHONE-044."""
     found = bridge_settings((), None, NOW)
     assert found["ROOST_PHONE_HOST"] == "0.0.0.0"
     assert "ROOST_PHONE_CERT_FILE" not in found
@@ -58,10 +60,10 @@ def test_plain_http(ports: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> N
     assert bridge_url("http", six, ("fd00::5",)) == "http://[fd00::5]:1"
 
 
-def test_https_with_the_sites_authority(
+def test_bridge_uses_https_with_an_ios_compatible_site_certificate(
     folder: BrokerFolder, ports: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With --listen: HTTPS, with a certificate that iOS takes, and /trust (PHONE-045)."""
+    """PHONE-045."""
     found = bridge_settings((), folder, NOW)
     assert found["ROOST_PHONE_URL"] == f"https://127.0.0.1:{ports['ROOST_PHONE_PORT']}"
     for name, value in found.items():
@@ -81,8 +83,8 @@ def test_https_with_the_sites_authority(
     assert settings.certificate[1].stat().st_mode & 0o077 == 0
 
 
-def test_a_certificate_from_elsewhere(folder: BrokerFolder) -> None:
-    """It serves as it is, and phones need no profile (PHONE-045)."""
+def test_external_certificate_is_used_without_a_trust_profile(folder: BrokerFolder) -> None:
+    """PHONE-045."""
     site = folder.site()
     given = SiteSettings(**{**site.__dict__, "given_certificate": True})
     folder.paths.site.write_text(given.dump())
@@ -106,10 +108,10 @@ def unsaid(monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
     return monkeypatch
 
 
-def test_a_second_roost_takes_the_next_free_ports(
+def test_second_instance_uses_the_next_free_ports(
     folder: BrokerFolder, unsaid: pytest.MonkeyPatch
 ) -> None:
-    """Two of them run side by side, and each one's code leads to its own (PHONE-057)."""
+    """PHONE-057."""
     found = bridge_settings((), folder, NOW)
     assert bridge_ports(found) == {"ROOST_PHONE_PORT": 8472, "ROOST_PHONE_TRUST_PORT": 8474}
     assert found["ROOST_PHONE_URL"] == "https://127.0.0.1:8472"
@@ -118,8 +120,8 @@ def test_a_second_roost_takes_the_next_free_ports(
     assert bridge_ports(bridge_settings((), None, NOW))["ROOST_PHONE_PORT"] > 0
 
 
-def test_phones_find_it_where_it_was(unsaid: pytest.MonkeyPatch) -> None:
-    """A port is kept; if another one has it now, that is said: phones look there (PHONE-057)."""
+def test_previous_port_is_reused_and_a_conflict_is_an_error(unsaid: pytest.MonkeyPatch) -> None:
+    """Paired phones connect to the previous port (PHONE-057)."""
     last = {"ROOST_PHONE_PORT": 8490}
     assert bridge_ports(bridge_settings((), None, NOW, last)) == last
     with pytest.raises(NoBroker, match=r"8470.*paired.*ROOST_PHONE_PORT"):
@@ -128,15 +130,15 @@ def test_phones_find_it_where_it_was(unsaid: pytest.MonkeyPatch) -> None:
     assert bridge_ports(bridge_settings((), None, NOW, last)) == {"ROOST_PHONE_PORT": 8499}
 
 
-def test_a_port_that_is_taken(unsaid: pytest.MonkeyPatch) -> None:
-    """It is named before anything is started, if it was said (PHONE-057)."""
+def test_explicit_port_in_use_is_rejected(unsaid: pytest.MonkeyPatch) -> None:
+    """PHONE-057."""
     unsaid.setenv("ROOST_PHONE_PORT", "8473")
     with pytest.raises(NoBroker, match=r"8473.*somebody.*ROOST_PHONE_PORT"):
         bridge_settings((), None, NOW)
 
 
-def test_the_ports_are_remembered(tmp_path: Path) -> None:
-    """With what else is known of the instance; an older Roost's knows none (PHONE-057)."""
+def test_bridge_ports_are_stored_in_the_instance_file(tmp_path: Path) -> None:
+    """Instance files from older releases have no ports (PHONE-057)."""
     state = StateDir.at(tmp_path)
     kept = LocalInstance(1, "mqtt://h:1", "embedded", 1, 2, {"ROOST_PHONE_PORT": 8472})
     state.write_instance(kept)
@@ -146,8 +148,8 @@ def test_the_ports_are_remembered(tmp_path: Path) -> None:
     assert state.read_instance() == LocalInstance(1, "b", "embedded", 1, 2, {})
 
 
-def test_what_a_person_sees(tmp_path: Path) -> None:
-    """Plain HTTP says so; an authority of our own comes first, with its digest (PHONE-045)."""
+def test_invitation_and_status_show_link_qr_codes_and_security_notes(tmp_path: Path) -> None:
+    """PHONE-045."""
     plain = PhoneInvitation("iphone-1", "http://192.168.1.5:8470", TOKEN, 60)
     assert plain.link == f"http://192.168.1.5:8470/#t={TOKEN}"
     assert "plain HTTP" in plain.render_qr_codes()

@@ -53,17 +53,19 @@ def readiness(broker: BrokerLaunchPlan, images: Path) -> Iterator[IO[str]]:
             process.kill()
 
 
-def test_the_first_training_guest_stays_on_offer(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
-    """Orders name it by its digest, as the first README did; nobody had to push it."""
+def test_first_released_training_guest_stays_available(
+    broker: BrokerLaunchPlan, tmp_path: Path
+) -> None:
+    """Requests copied from the first README reference this guest by digest."""
     topic = BLOB_MANIFEST.format(owner=OPERATOR, sha256=FIRST_GUEST)
     with BrokerConnection.connect(broker.url) as wire, readiness(broker, tmp_path):
         assert hashlib.sha256(wire.fetch(topic, DEADLINE_S)).hexdigest() == FIRST_GUEST
 
 
-def test_models_that_are_unknown_are_told_however_late(
+def test_unadopted_models_are_reported_once_even_after_startup(
     broker: BrokerLaunchPlan, tmp_path: Path
 ) -> None:
-    """A busy coordinator finds them after everything was said to be up; each is told once."""
+    """A busy coordinator may find the models after readiness was reported."""
 
     def state(*unadopted: str) -> CoordinatorState:
         return CoordinatorState(unadopted=unadopted)
@@ -103,7 +105,7 @@ def started_with(url: str, images: Path) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_it_waits_for_a_broker_that_starts_later(tmp_path):
+def test_readiness_waits_for_a_broker_that_starts_later(tmp_path):
     broker = Mosquitto(tmp_path)
     with started_with(broker.url, tmp_path) as process:
         events = (json.loads(line)["event"] for line in process.stderr)
@@ -115,7 +117,7 @@ def test_it_waits_for_a_broker_that_starts_later(tmp_path):
             broker.kill()
 
 
-def test_it_exits_without_a_traceback_if_waiting_cannot_help(tmp_path):
+def test_invalid_broker_url_exits_without_a_traceback(tmp_path):
     with started_with("mqtt://127.0.0.1:port", tmp_path) as process:
         [line] = process.stderr
         assert (process.wait(), line[:7]) == (2, "error: ")

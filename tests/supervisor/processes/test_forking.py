@@ -44,10 +44,10 @@ if __name__ == "__main__":
         ("time.sleep(60)", ["signal"], ["", "-15"]),
     ],
 )
-def test_it_runs_as_a_program_of_its_own(
+def test_forked_service_has_its_own_environment_and_exit_code(
     tmp_path: Path, ends: str, how: list[str], said: list[str]
 ) -> None:
-    """With its own environment and end; of its parent it has neither files nor signals."""
+    """The service inherits neither open files nor signal handlers."""
     (tmp_path / "service.py").write_text(_SERVICE.replace("{ends}", ends))
     command = [sys.executable, "-c", _PARENT, *how]
     done = subprocess.run(

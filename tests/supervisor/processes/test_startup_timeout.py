@@ -30,13 +30,13 @@ def waited_s(at: Callable[[int], tuple[int, bool]]) -> int:
         pytest.param(lambda now: (now % 10, now % 2), 120, id="fails again and again"),
     ],
 )
-def test_it_follows_progress_and_ends(at: Callable[[int], tuple[int, bool]], seconds: int) -> None:
-    """Sixty seconds without progress."""
+def test_startup_times_out_after_60_seconds_without_progress(
+    at: Callable[[int], tuple[int, bool]], seconds: int
+) -> None:
     assert waited_s(at) == pytest.approx(seconds, abs=2)
 
 
-def test_processes_are_seen() -> None:
-    """With what they have loaded."""
+def test_process_sampling_reports_memory_and_exit() -> None:
     code = "held = b'x' * 50 * 2**20; print(flush=True); input()"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", code], **pipes) as process:

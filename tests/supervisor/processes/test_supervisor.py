@@ -78,7 +78,6 @@ class Story:
 
 
 def test_the_broker_listens_before_any_service_starts(tmp_path: Path) -> None:
-    """A service that connects at once finds the broker."""
     port = free_port()
     probe = f"import socket;socket.create_connection(('127.0.0.1',{port}));print('connected')"
     story = Story(lambda s: "probe" in s.names("ended"))
@@ -87,8 +86,7 @@ def test_the_broker_listens_before_any_service_starts(tmp_path: Path) -> None:
     assert "probe  | connected" in story.console.getvalue()
 
 
-def test_a_broker_that_ends_at_once_is_an_error_with_its_last_words(tmp_path: Path) -> None:
-    """The user reads the broker's own words, and no service was started."""
+def test_broker_exit_at_startup_raises_with_its_output(tmp_path: Path) -> None:
     story = Story(lambda _: False)
     broker = python("broker", "print('bad option in line 3');raise SystemExit(1)")
     with pytest.raises(NoBroker, match="bad option in line 3"):
@@ -96,8 +94,7 @@ def test_a_broker_that_ends_at_once_is_an_error_with_its_last_words(tmp_path: Pa
     assert "service" not in story.names("started")
 
 
-def test_a_service_that_ends_is_started_again_with_growing_delays(tmp_path: Path) -> None:
-    """Each quick end doubles the wait; the exit code is told."""
+def test_exited_service_is_restarted_with_exponential_backoff(tmp_path: Path) -> None:
     story = Story(lambda s: len(s.names("ended")) == 2)
     story.run(tmp_path, None, python("flaky", "raise SystemExit(7)"))
     ended = [fields for event, _, fields in story.events if event == "ended"]
@@ -105,13 +102,11 @@ def test_a_service_that_ends_is_started_again_with_growing_delays(tmp_path: Path
     assert story.names("started") == ["flaky", "flaky"]
 
 
-def test_the_delay_is_capped() -> None:
-    """0.5, 1, 2 … 30 seconds."""
+def test_restart_delay_is_capped_at_30_seconds() -> None:
     assert [restart_delay(n) for n in (1, 2, 3, 6, 7, 60)] == [0.5, 1.0, 2.0, 16.0, 30.0, 30.0]
 
 
-def test_what_ran_well_comes_back_at_once() -> None:
-    """Then the delays begin anew."""
+def test_stable_run_resets_the_restart_backoff() -> None:
     child = ChildProcess(python("steady", "pass"))
     delays = []
     for lived_s in (1, 1, 60, 1, 60):
@@ -120,8 +115,8 @@ def test_what_ran_well_comes_back_at_once() -> None:
     assert delays == [0.5, 1.0, 0.1, 0.5, 0.1]
 
 
-def test_lines_reach_the_console_with_a_prefix_and_a_file_without(tmp_path: Path) -> None:
-    """Both streams, long lines and a last line without an end."""
+def test_output_is_prefixed_on_the_console_but_not_in_the_log_file(tmp_path: Path) -> None:
+    """This covers both streams, long lines and a final line without a newline."""
     code = (
         "import sys;print('one');print('two',file=sys.stderr);sys.stderr.flush();"
         "print('x'*200000);sys.stdout.write('last')"
@@ -135,7 +130,7 @@ def test_lines_reach_the_console_with_a_prefix_and_a_file_without(tmp_path: Path
     assert "talker | one\n" in story.console.getvalue()
 
 
-def test_a_report_arrives_as_an_object(tmp_path: Path) -> None:
+def test_child_report_is_parsed_as_json(tmp_path: Path) -> None:
     """The report pipe is separate from the output."""
     code = (
         "import os,signal;f=os.fdopen(int(os.environ['ROOST_REPORT_FD']),'w');"
@@ -147,8 +142,8 @@ def test_a_report_arrives_as_an_object(tmp_path: Path) -> None:
     assert story.console.getvalue() == ""
 
 
-def test_services_end_before_the_broker(tmp_path: Path) -> None:
-    """Their last messages still find it."""
+def test_services_stop_before_the_broker(tmp_path: Path) -> None:
+    """Services still need the broker for their final messages."""
     port = free_port()
     farewell = (
         "import signal,socket,sys\n"
@@ -182,10 +177,10 @@ def test_a_service_that_ignores_sigterm_is_killed(
     assert not Path(f"/proc/{pid}").exists()
 
 
-def test_the_broker_gets_the_time_that_its_store_takes(
+def test_broker_gets_extra_shutdown_time_to_save_its_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It writes all of it when it ends; killed before, it would have saved nothing."""
+    """The broker writes its whole store on exit, so an early kill loses it."""
     monkeypatch.setattr("roost.supervisor.processes.supervisor._GRACE_S", 0.1)
     port = free_port()
     slow = (
@@ -246,9 +241,7 @@ def _gone(pid: int) -> bool:
     return False
 
 
-def test_what_nohup_started_outlives_its_terminal(tmp_path: Path) -> None:
-    """Who starts it may have said that SIGHUP is to be ignored."""
-
+def test_sighup_is_ignored_under_nohup(tmp_path: Path) -> None:
     def hang_up(_: Story) -> bool:
         os.kill(os.getpid(), signal.SIGHUP)
         return True
@@ -269,8 +262,7 @@ class Closed(io.StringIO):
         raise BrokenPipeError
 
 
-def test_all_end_in_good_order_when_nobody_reads_along_any_more(tmp_path: Path) -> None:
-    """Their last words are in the files."""
+def test_closed_console_pipe_stops_services_gracefully(tmp_path: Path) -> None:
     code = (
         "import signal,sys\ndef bye(*_): print('good\\nbye'); sys.exit()\n"
         "signal.signal(signal.SIGTERM,bye); print('up'); signal.pause()"
