@@ -7,8 +7,8 @@ import pytest
 from tests.support import ports
 
 
-def test_a_port_is_given_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also before its server listens there: another run of the tests may begin at the same one."""
+def test_free_port_never_returns_the_same_port_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A concurrent test run may try the port before its server listens."""
     first = ports.free_port()
     monkeypatch.setattr(ports, "_ROWS", chain([first], ports._rows()))
     assert ports.free_port() != first
