@@ -60,8 +60,10 @@ def report(roost: Roost, app: App, round_id: str, wanted: str) -> Any:
     return roost.operator.wait(topic, lambda said: wanted in json.dumps(said))
 
 
-def test_three_rounds(roost: Roost, app: App, tmp_path: Path) -> None:
-    """Beside proplets and a browser's phone; in between it sleeps, and is killed (PHONE-019)."""
+def test_app_completes_three_mixed_rounds_despite_sleep_and_kill(
+    roost: Roost, app: App, tmp_path: Path
+) -> None:
+    """PHONE-019."""
     if (lacking := missing("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path) as page:
@@ -93,8 +95,7 @@ def test_three_rounds(roost: Roost, app: App, tmp_path: Path) -> None:
     assert all(each["byteCount"] > 4 * 64 * 32 for each in history)
 
 
-def test_the_same_bytes_as_webassembly(roost: Roost, tmp_path: Path) -> None:
-    """With a proplet's data and seed its update is that proplet's, for each kind of model."""
+def test_update_is_byte_identical_to_the_wasm_guest(roost: Roost, tmp_path: Path) -> None:
     mounts = {"train": roost.state.mount(LINUX[0], "train")}
     # The model's words are in lower case: the guest must know that of Ü and É.
     for name, text in (("lower", TABLE.lower()), ("upper", TABLE)):
@@ -127,8 +128,8 @@ def test_the_same_bytes_as_webassembly(roost: Roost, tmp_path: Path) -> None:
             assert ours == theirs, cases[number]
 
 
-def test_noise_is_new_each_time(roost: Roost, app: App) -> None:
-    """It comes from the system's generator, also where the guest runs in one process twice."""
+def test_dp_noise_differs_between_rounds_with_the_same_seed(roost: Roost, app: App) -> None:
+    """The noise comes from the system's random generator."""
     base = "fl/models/global_model_v0"
     numbers = []
     for name in ("noise-1", "noise-2"):
@@ -138,8 +139,10 @@ def test_noise_is_new_each_time(roost: Roost, app: App) -> None:
     assert numbers[0] != numbers[1]
 
 
-def test_a_private_sum(roost: Roost, app: App) -> None:
-    """It masks, signs and opens; of three devices all must (SUM-040, SUM-043, SUM-044, SUM-046)."""
+def test_app_masks_its_update_and_reveals_shares_in_secure_aggregation(
+    roost: Roost, app: App
+) -> None:
+    """SUM-040, SUM-043, SUM-044, SUM-046."""
     roost.order("masked", *LINUX, app.device, options=("--update-type", "sum"))
     heard = roost.finish("masked")
     assert f"fl/rounds/masked/updates/{app.device}" not in heard
@@ -149,8 +152,10 @@ def test_a_private_sum(roost: Roost, app: App) -> None:
     )
 
 
-def test_killed_while_it_hands_in(roost: Roost, app: App) -> None:
-    """The next launch hands in what is finished; it has no data to do it again (PHONE-019)."""
+def test_upload_interrupted_by_a_kill_is_completed_on_the_next_launch(
+    roost: Roost, app: App
+) -> None:
+    """The relaunched app has no data, so it cannot train again (PHONE-019)."""
     app.network.loses = b"PUT "
     roost.order("killed", app.device)
     app.command.expect("sending killed")
@@ -160,8 +165,10 @@ def test_killed_while_it_hands_in(roost: Roost, app: App) -> None:
     roost.finish("killed")
 
 
-def test_cut_off(roost: Roost, app: App) -> None:
-    """It notices a network that falls silent, comes back, and goes on (PHONE-010, PHONE-015)."""
+def test_app_detects_a_silent_network_and_resumes_after_reconnecting(
+    roost: Roost, app: App
+) -> None:
+    """PHONE-010, PHONE-015."""
     app.network.loses = b""
     app.command.expect("unreachable")
     app.network.loses = b"GET /images"
@@ -172,14 +179,14 @@ def test_cut_off(roost: Roost, app: App) -> None:
     roost.finish("cut")
 
 
-def test_it_stays_connected(roost: Roost, app: App) -> None:
-    """It answers the bridge's pings, and says its state every ten seconds (PHONE-011)."""
+def test_idle_app_keeps_the_same_connection(roost: Roost, app: App) -> None:
+    """The app answers the bridge's pings and reports its state every ten seconds (PHONE-011)."""
     states = [roost.operator.wait(f"ios/{app.device}/up/state") for _ in range(7)]
     assert len({each["connection_id"] for each in states}) == 1
 
 
-def test_it_rests(roost: Roost, app: App) -> None:
-    """A guest that would run for long is stopped by battery and sleep (PHONE-016, PHONE-019)."""
+def test_low_battery_and_sleep_pause_a_running_task(roost: Roost, app: App) -> None:
+    """PHONE-016, PHONE-019."""
     roost.order("long", app.device, options=("--hyperparams", '{"epochs": 100000, "lr": 0.001}'))
     report(roost, app, "long", '"epoch"')
     app.command.tell('{"battery": 15}')
@@ -192,8 +199,7 @@ def test_it_rests(roost: Roost, app: App) -> None:
     assert app.command.process.wait(DEADLINE_S) == 0
 
 
-def test_at_night(roost: Roost, app: App) -> None:
-    """Woken as by a background task, it does what the bridge held, and sleeps by itself."""
+def test_background_wakeup_runs_the_queued_task_and_sleeps_again(roost: Roost, app: App) -> None:
     app.command.tell("sleep")
     app.command.expect("asleep")
     roost.order("night", app.device)
@@ -202,8 +208,7 @@ def test_at_night(roost: Roost, app: App) -> None:
     app.command.expect("asleep")
 
 
-def test_another_program(roost: Roost, app: App, tmp_path: Path) -> None:
-    """What is not built in is refused by name."""
+def test_image_that_is_not_built_in_is_refused(roost: Roost, app: App, tmp_path: Path) -> None:
     image = roost.run("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")))["image"]
     roost.run("task", "run", image, "--on", app.device, "--detach")
     said = roost.operator.wait(f"ios/{app.device}/up/report")
@@ -211,8 +216,10 @@ def test_another_program(roost: Roost, app: App, tmp_path: Path) -> None:
     assert re.search(r"no code for .*\([0-9a-f]{64}\).*the training guest", said["message"])
 
 
-def test_replaced_and_revoked(roost: Roost, app: App, tmp_path: Path) -> None:
-    """The older of two connections stays away; a revoked phone forgets (PHONE-053, PHONE-055)."""
+def test_newer_connection_replaces_the_older_and_revocation_deletes_data(
+    roost: Roost, app: App, tmp_path: Path
+) -> None:
+    """PHONE-053, PHONE-055."""
     first = app.command
     assert "Another phone uses" in app.launch().expect("error")
     app.folder = Path(shutil.copytree(app.folder, tmp_path / "copy"))
@@ -223,8 +230,8 @@ def test_replaced_and_revoked(roost: Roost, app: App, tmp_path: Path) -> None:
     assert list((app.folder / "phone").iterdir()) == []
 
 
-def test_leaving(roost: Roost, app: App) -> None:
-    """Nothing is left here or there, and its link is good no more (PHONE-051, PHONE-054)."""
+def test_leaving_deletes_state_and_the_invitation_cannot_be_reused(roost: Roost, app: App) -> None:
+    """PHONE-051, PHONE-054."""
     link = app.command.process.args[-1]
     app.command.tell("leave")
     assert app.command.expect("left") == "left\n"

@@ -20,8 +20,8 @@ let package = Package(name: "App", platforms: [.macOS(.v13)],
 """
 
 
-def test_an_app_takes_it_by_the_repositorys_address(tmp_path: Path) -> None:
-    """What is committed, with the page's own code and the example's words, in Swift 6 mode."""
+def test_app_with_the_guide_code_builds_against_the_repository_url(tmp_path: Path) -> None:
+    """The build uses the committed files in Swift 6 mode."""
     page = (ROOT / "docs/guides/devices/swift.md").read_text()
     lines, *blocks = re.findall(r"```swift\n(.*?)```", page, re.DOTALL)
     address, sources = tmp_path / "roost", tmp_path / "app" / "Sources" / "App"
@@ -39,13 +39,13 @@ def test_an_app_takes_it_by_the_repositorys_address(tmp_path: Path) -> None:
     subprocess.run(build, check=True)
 
 
-def test_the_example_has_no_mistake_of_syntax() -> None:
-    """Swift parses what `#if canImport` leaves out, and checks no types there."""
+def test_example_app_has_no_syntax_errors() -> None:
+    """Swift parses code excluded by `#if canImport` but does not type-check it."""
     subprocess.run(with_swift("swiftc", "-parse", *PACKAGE.glob("Example/*.swift")), check=True)
 
 
-def test_the_c_reaches_nothing_of_the_app() -> None:
-    """It defines no name that an app may have, and ends, allocates and opens through CRoost."""
+def test_c_objects_have_no_unexpected_global_symbols() -> None:
+    """Names must not clash with the app's; exit, allocation and files go through CRoost."""
     built = swift_build.COMMAND.parent
     objects = [*built.glob("CRoostTraining.build/generated/*.o"), built / "CRoost.build/masks.c.o"]
     listed = subprocess.check_output(swift_build.with_swift("nm", "-gj", *objects), text=True)

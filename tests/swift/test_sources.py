@@ -23,22 +23,24 @@ def text_of(folder: Path, pattern: str = "*.swift") -> str:
     return "".join(path.read_text() for path in sorted(folder.rglob(pattern)))
 
 
-def test_it_has_the_guest_of_today() -> None:
-    """Its files, their functions and the digest: run `make guest`."""
+def test_generated_sources_match_the_current_guest() -> None:
+    """To fix a failure, run `make guest`."""
     assert swift_sources.stale() == []
     assert guest_digest() in (swift_sources.GENERATED / "digest.c").read_text()
 
 
-def test_a_guest_that_changed_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Another digest would make the app refuse each round, or take one for a guest it has not."""
+def test_changed_guest_digest_is_reported_as_stale(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a wrong digest, the app would refuse rounds or run the wrong guest."""
     (tmp_path / "record").write_text("0" * 64)
     monkeypatch.setattr(swift_sources, "RECORD", tmp_path / "record")
     assert swift_sources.stale() == ["digest.c"]
 
 
 @pytest.mark.extra
-def test_the_c_includes_only_what_is_redirected() -> None:
-    """A header that came after the macros of redirect.h would be changed by them."""
+def test_c_sources_include_only_headers_listed_in_redirect_h() -> None:
+    """The macros of redirect.h would alter any header included later."""
     included = re.compile(r"^#include <(.+)>", re.MULTILINE)
     known = set(included.findall((PACKAGE / "Sources" / "CRoost" / "redirect.h").read_text()))
     used = set(included.findall(text_of(swift_sources.GUEST, "*.[ch]") + MASKS.read_text()))
@@ -54,8 +56,8 @@ def symbols_of(sources: list[Path], folder: Path) -> list[str]:
 
 
 @pytest.mark.system
-def test_the_c_calls_only_redirected_or_harmless_functions(tmp_path: Path):
-    """The check of `make swift`, for machines without Swift."""
+def test_c_sources_call_only_redirected_or_harmless_functions(tmp_path: Path):
+    """This repeats a check of `make swift` for machines without Swift."""
     sources = [*swift_sources.GENERATED.glob("*.c"), PACKAGE / "Sources" / "CRoost" / "masks.c"]
     assert symbols_of(sources, tmp_path) == NOISE_ONLY
     uses_them = re.compile(r"= .*\b(exp|log)\(")
@@ -73,8 +75,7 @@ def test_a_call_that_is_not_redirected_is_noticed(tmp_path: Path):
 @pytest.mark.extra
 @pytest.mark.slow
 @pytest.mark.thorough
-def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
-    """With the headers of macOS, and without the fused operations that ARM has."""
+def test_c_sources_compile_for_apple_arm_without_fused_multiply_add(tmp_path: Path) -> None:
     pytest.importorskip("ziglang")
     compiler = [sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos", "-O2"]
     compiler.append("-fno-builtin-fma")  # An explicit fma() rounds once in WebAssembly too.
@@ -87,21 +88,20 @@ def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
     assert re.findall(r"\b(?:fn?madd|fn?msub|fmla|fmls)\b", listing) == []
 
 
-def test_every_vector_file_is_run() -> None:
-    """As in Python and JavaScript (PHONE-002)."""
+def test_swift_tests_use_every_vector_file() -> None:
+    """PHONE-002."""
     vectors, tests = ROOT / "specs" / "vectors", text_of(PACKAGE / "Tests")
     for path in (*(vectors / "phone").iterdir(), vectors / "sums.json"):
         assert f'vectors("{path.relative_to(vectors).as_posix()}")' in tests
 
 
-def test_the_phone_knows_no_learning() -> None:
-    """It is on the task side; RoostTraining brings the guest."""
+def test_task_side_sources_contain_no_learning_terms() -> None:
     for name in ("Roost", "CRoost"):
         assert WORDS.findall(text_of(PACKAGE / "Sources" / name, "*.*")) == []
 
 
-def test_the_example_is_short_and_may_work_at_night() -> None:
-    """IOS ends an app that registers a background task which its Info.plist does not name."""
+def test_example_is_short_and_declares_its_background_task() -> None:
+    """iOS terminates an app that registers a background task missing from Info.plist."""
     example = text_of(PACKAGE / "Example")
     assert example.count("\n") < 300
     (identifier,) = re.findall(r'let backgroundTaskID = "(.+)"', example)
