@@ -54,7 +54,7 @@ def online_proplets(server: Machine) -> list[str]:
 
 
 @pytest.mark.thorough
-def test_the_site_survives_its_first_server_and_its_first_broker(
+def test_site_survives_the_loss_of_its_first_server_and_broker(
     roost: Roost, tmp_path: Path, postgresql: Server, s3_bucket: Bucket
 ) -> None:
     """BROKER-104, BROKER-105, BROKER-106, BROKER-107."""

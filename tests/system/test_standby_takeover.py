@@ -227,10 +227,9 @@ def test_a_large_round_completes_with_the_upload_that_was_in_progress(takeover: 
 
 
 def test_secure_aggregation_resumes_with_the_momentum_and_the_phone(takeover: Takeover) -> None:
-    """OBJ-003, BROKER-101.
+    """Needs the stored masked inputs and momentum; the new bridge certifies the phone.
 
-    The interrupted round needs the stored masked inputs and momentum, and the phone's answer to
-    unmask the sum. The next round also needs the new bridge to certify the phone's keys.
+    OBJ-003, BROKER-101.
     """
     assert takeover.site.finish("summed-2", "summed") == takeover.undisturbed["small"]
 
