@@ -51,8 +51,7 @@ def start_round(page: Browser, **fields: str) -> None:
     page.when("document.querySelector('dialog') === null")
 
 
-def test_a_round_from_its_start_to_its_end(page: Browser) -> None:
-    """The form knows devices and model; the page says by itself what came of it."""
+def test_round_started_from_the_form_shows_its_result(page: Browser) -> None:
     page.when(SAID, "[data-testid=devices]", "proplet-2")
     page.when(SAID, "#begin", "No experiments yet")
     start_round(page)
@@ -62,8 +61,7 @@ def test_a_round_from_its_start_to_its_end(page: Browser) -> None:
     assert page.run(FITS)
 
 
-def test_an_experiment_with_a_strategy_and_a_goal(page: Browser) -> None:
-    """What is folded away in the form reaches the coordinator, which refuses what is wrong."""
+def test_experiment_form_validates_the_strategy_and_stops_at_the_target(page: Browser) -> None:
     page.click("start")
     fill(page, rounds="3", strategy="medium", accuracy="0.05", testOn="proplet-2")
     page.click("start-go")
@@ -74,8 +72,7 @@ def test_an_experiment_with_a_strategy_and_a_goal(page: Browser) -> None:
     page.when(SAID, "[data-testid=far]", "reached the target of 0.05")
 
 
-def test_a_program_on_every_device(page: Browser, site: Deployment) -> None:
-    """It is one task in the list, and what it printed on each device is below it."""
+def test_task_on_all_devices_shows_each_devices_output(page: Browser, site: Deployment) -> None:
     with BrokerConnection.connect(site.broker.url) as wire:
         image = f"blob:operator/{wire.upload_blob(COUNTER).sha256}"
     page.click("to-tasks")
@@ -90,8 +87,7 @@ def test_a_program_on_every_device(page: Browser, site: Deployment) -> None:
     assert page.run(FITS)
 
 
-def test_an_invitation_to_scan(page: Browser) -> None:
-    """A phone is invited with a code, and the address that is in it."""
+def test_phone_invitation_shows_a_qr_code_and_its_url(page: Browser) -> None:
     page.click("invite")
     page.click("invite-phone")
     page.when("document.querySelector('dialog svg.code path')?.getAttribute('d').length > 999")
@@ -99,8 +95,8 @@ def test_an_invitation_to_scan(page: Browser) -> None:
     page.run("document.querySelector('dialog').close()")
 
 
-def test_windows_share_a_stream(window: tuple[Browser, str]) -> None:
-    """With two connections left for both, each shows what is started in the other."""
+def test_browser_windows_share_one_event_stream(window: tuple[Browser, str]) -> None:
+    """Only two connections are left for both windows."""
     page, address = window
     visit(page, "rounds")
     with page.new_tab("window"):
@@ -111,8 +107,9 @@ def test_windows_share_a_stream(window: tuple[Browser, str]) -> None:
     page.when(SAID, "#rounds", "from-the-second")
 
 
-def test_a_device_is_killed_while_it_trains(page: Browser, site: Deployment) -> None:
-    """The page says who is gone while the round waits, and how it ended once that one is back."""
+def test_device_killed_mid_round_shows_offline_and_finishes_after_restart(
+    page: Browser, site: Deployment
+) -> None:
     data = site.folder / "attic" / "data"
     settings = {
         "ROOST_BROKER": site.broker.url,
@@ -139,8 +136,9 @@ def test_a_device_is_killed_while_it_trains(page: Browser, site: Deployment) -> 
         page.when(SAID, "#round", "3 of 3 devices trained")
 
 
-def test_the_broker_restarts(page: Browser, site: Deployment) -> None:
-    """The page says so, and goes on without being loaded again; nothing is there twice."""
+def test_dashboard_recovers_from_a_broker_restart_without_a_reload(
+    page: Browser, site: Deployment
+) -> None:
     page.when(SAID, "#devices", "proplet-2")
     before = page.run(f"window.isSame = true; return {_DEVICES}")
     site.broker.kill()

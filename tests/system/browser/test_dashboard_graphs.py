@@ -14,8 +14,10 @@ pytestmark = [pytest.mark.system, pytest.mark.thorough]
 ANSWER = "[data-testid=answer]"
 
 
-def test_photo_text_and_readings(site: Deployment, tmp_path: Path, pictures: Path) -> None:
-    """Each kind of model has its form, which fits a phone's screen (API-048)."""
+def test_image_text_and_series_models_each_have_an_inference_form(
+    site: Deployment, tmp_path: Path, pictures: Path
+) -> None:
+    """API-048."""
     models = {"colors": image_model(), "words": text_model(), "pump": series_model()}
     for name, model in models.items():
         site.publish_model(name, model)

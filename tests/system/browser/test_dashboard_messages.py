@@ -94,8 +94,7 @@ def trial(name: str, rate: float, accuracy: float) -> list[ReceivedMessage]:
     ]
 
 
-def test_names_stay_texts(both: tuple[Browser, Operator]) -> None:
-    """What looks like HTML is shown as it was written, wherever somebody can write."""
+def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -> None:
     page, operator = both
     tell(
         operator,
@@ -132,8 +131,7 @@ def test_names_stay_texts(both: tuple[Browser, Operator]) -> None:
     page.run("document.querySelector('dialog').close()")
 
 
-def test_everything_is_asked_for_once(both: tuple[Browser, Operator]) -> None:
-    """However many parts of the page show it."""
+def test_page_load_requests_each_resource_once(both: tuple[Browser, Operator]) -> None:
     page, _ = both
     visit(page, "")
     page.call("POST", "/refresh")
@@ -142,8 +140,9 @@ def test_everything_is_asked_for_once(both: tuple[Browser, Operator]) -> None:
     assert len(asked) == len(set(asked)) > 0, asked
 
 
-def test_the_real_reason(both: tuple[Browser, Operator]) -> None:
-    """It stands in the round, on the device's card, and among what needs attention."""
+def test_wait_reason_is_shown_on_round_device_and_attention_panels(
+    both: tuple[Browser, Operator],
+) -> None:
     page, operator = both
     tell(
         operator,
@@ -164,7 +163,6 @@ def test_the_real_reason(both: tuple[Browser, Operator]) -> None:
 
 
 def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> None:
-    """The table says what was set differently; two that are ticked stand side by side."""
     page, operator = both
     tell(operator, *trial("brisk", 0.1, 0.9), *trial("timid", 0.01, 0.3))
     visit(page, "experiments")
@@ -182,8 +180,9 @@ def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> 
     assert page.run(FITS)
 
 
-def test_a_thousand_devices(both: tuple[Browser, Operator]) -> None:
-    """The page shows a part of them, and reads a part when one changes."""
+def test_list_of_a_thousand_devices_is_paginated_and_searchable(
+    both: tuple[Browser, Operator],
+) -> None:
     page, operator = both
     visit(page, "devices?q=board")
     rooms = {f"board-{n}": {"room": "attic" if n % 100 == 7 else "hall"} for n in range(DEVICES)}
@@ -209,8 +208,9 @@ def test_a_thousand_devices(both: tuple[Browser, Operator]) -> None:
     page.run("document.querySelector('dialog').close()")
 
 
-def test_what_is_odd_about_a_round_that_completed(both: tuple[Browser, Operator]) -> None:
-    """Such as that it taught the model nothing, beside the version that it made."""
+def test_completed_round_shows_its_warning_beside_the_model_version(
+    both: tuple[Browser, Operator],
+) -> None:
     page, operator = both
     said = "this round taught the model nothing"
     tell(operator, ended("idle", message=said, model_topic="fl/models/m_v1"))

@@ -62,8 +62,7 @@ def choose_file(page: Browser, test_id: str, file: Path) -> None:
     page.type(test_id, str(file))
 
 
-def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
-    """It is learned on two devices and answers; the page says what left these, and what did not."""
+def test_uploaded_table_trains_a_model_that_predicts(page: Browser, tmp_path: Path) -> None:
     choose_file(page, "table-file", fruit(tmp_path))
     page.when(SAID, "[data-testid=question]", "could begin with the day or the month")
     page.click("answer-0")
@@ -105,8 +104,7 @@ def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
     page.when(SAID, "#state", "Data\nnone")
 
 
-def test_digits_with_one_click(page: Browser) -> None:
-    """They are learned, one that is drawn is read, and learning goes on from the best version."""
+def test_digits_demo_trains_predicts_and_resumes_from_the_best_version(page: Browser) -> None:
     page.click("to-models")
     page.click("new-model")
     page.click("digits")
@@ -127,8 +125,7 @@ def test_digits_with_one_click(page: Browser) -> None:
 
 
 @pytest.mark.thorough
-def test_learning_with_noise(page: Browser) -> None:
-    """It begins with the untrained version, warns of few rows, and draws what is spent."""
+def test_dp_experiment_warns_about_few_rows_and_charts_epsilon(page: Browser) -> None:
     page.click("start")
     page.when(SAID, "[data-testid=start-go]", "Start with")
     page.click("noisy")
@@ -141,8 +138,7 @@ def test_learning_with_noise(page: Browser) -> None:
     assert 1 < float(page.when(_SPENT)) <= 2
 
 
-def test_a_program_once_by_the_clock_and_for_good(page: Browser) -> None:
-    """A file that was dropped has a name from then on."""
+def test_uploaded_program_runs_once_on_a_schedule_and_as_a_service(page: Browser) -> None:
     page.click("to-tasks")
     page.click("run")
     choose_file(page, "program-file", COUNTER)
@@ -168,7 +164,7 @@ def test_a_program_once_by_the_clock_and_for_good(page: Browser) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize(("width", "scheme"), [(1440, "light"), (390, "dark"), (320, "light")])
 def test_every_view_is_accessible(page: Browser, width: int, scheme: str) -> None:
-    """With what the tests before have made: axe-core finds nothing, and nothing is too wide."""
+    """Run axe-core and overflow checks on the state left by the earlier tests."""
     if not AXE.exists():
         pytest.skip("SKIPPED LOUDLY: axe-core is not installed: npm ci, in web")
     page.devtools(

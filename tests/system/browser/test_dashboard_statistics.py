@@ -54,7 +54,7 @@ def write_visits(file: Path) -> list[float]:
     return weights
 
 
-def test_a_table_is_imported_described_and_refused(
+def test_imported_table_is_described_and_refusals_are_shown(
     site: tuple[Browser, StateDir, str], tmp_path: Path
 ) -> None:
     """API-060, API-061."""

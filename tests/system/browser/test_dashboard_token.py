@@ -41,8 +41,9 @@ def guarded(folder: Path, broker: str, port: int) -> Iterator[AccessTokens]:
             process.kill()
 
 
-def test_a_token_is_wanted_while_the_page_is_open(tmp_path: Path, broker: Mosquitto) -> None:
-    """The page asks for it by itself; a viewer is offered nothing that would be refused."""
+def test_open_dashboard_prompts_for_a_token_and_hides_actions_from_viewers(
+    tmp_path: Path, broker: Mosquitto
+) -> None:
     port = free_port()
     with chromium(tmp_path) as page:
         with serving(tmp_path, broker.url, port) as address:

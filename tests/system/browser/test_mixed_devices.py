@@ -17,8 +17,9 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 COMPUTERS = {"macbook": "darwin", "gaming-pc": "win32"}
 
 
-def test_a_proplet_a_mac_a_pc_and_a_phone_are_all_counted(site: Deployment, tmp_path: Path) -> None:
-    """Each computer has the table, and `roost work`."""
+def test_round_accepts_updates_from_linux_macos_windows_and_a_phone(
+    site: Deployment, tmp_path: Path
+) -> None:
     if (lacking := missing("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with ExitStack() as stack:

@@ -36,15 +36,15 @@ SCREEN = "document.querySelector('[data-testid=screen-text]').dataset.wake"
 PROGRESS = "document.querySelector('[data-testid=progress]').getAttribute('aria-valuenow')"
 
 
-def test_pairing(phone: Phone) -> None:
-    """The link makes a phone of a page; its token is gone from the address (PHONE-051)."""
+def test_pairing_removes_the_token_from_the_url(phone: Phone) -> None:
+    """PHONE-051."""
     assert phone.browser.run("return location.hash") == ""
     assert phone.browser.run("return isSecureContext") is True
     assert phone.browser.await_phase("waiting", "standby")
 
 
-def test_the_screen_stays_on(phone: Phone) -> None:
-    """Start's tap keeps it on; Pause lets it go, and the bridge hears of it (PHONE-019)."""
+def test_start_and_pause_toggle_the_wake_lock_and_presence(phone: Phone) -> None:
+    """PHONE-019."""
     browser = phone.browser
     browser.when(f"{SCREEN} === 'on'")
     browser.click("pause")
@@ -56,11 +56,8 @@ def test_the_screen_stays_on(phone: Phone) -> None:
     browser.when(f"{SCREEN} === 'on'")
 
 
-def test_a_round_together(phone: Phone) -> None:
-    """Two proplets and a phone, paused by its battery in the middle; the very same bytes come out.
-
-    (PHONE-015, PHONE-016, PHONE-021, PHONE-026, PHONE-032, PHONE-033)
-    """
+def test_phone_paused_mid_round_produces_the_same_update_as_a_proplet(phone: Phone) -> None:
+    """PHONE-015, PHONE-016, PHONE-021, PHONE-026, PHONE-032, PHONE-033."""
     site, device = phone.site, phone.device
     phone.plug_in()
     round_id = f"r-{device}"
@@ -87,8 +84,8 @@ def test_a_round_together(phone: Phone) -> None:
     assert_base_is_measured(outcome, json.loads(update))
 
 
-def test_a_graph_model_gives_the_bytes_of_wasmtime(phone: Phone) -> None:
-    """It has a convolution, an LSTM, attention, dropout and a frozen layer (GUEST-088)."""
+def test_graph_model_update_is_byte_identical_to_wasmtime(phone: Phone) -> None:
+    """The model has a convolution, an LSTM, attention, dropout and a frozen layer (GUEST-088)."""
     site, device, name = phone.site, phone.device, f"graph-{phone.device}"
     file = Path(__file__).parents[2] / "client_wasm/sampler.safetensors"
     site.publish_model(name, parse_model(file.read_bytes()))
@@ -123,8 +120,8 @@ def on_a_proplet(phone: Phone, order: Any) -> bytes:
     return phone.site.operator.wait_bytes(topic)
 
 
-def test_a_second_tab(phone: Phone) -> None:
-    """Two tabs would take the connection from each other: the second one does not begin."""
+def test_second_tab_does_not_connect(phone: Phone) -> None:
+    """Two tabs would keep taking over each other's connection."""
     browser = phone.browser
     browser.await_phase("waiting", "standby", "sent", "paused")
     with browser.new_tab():
@@ -133,8 +130,7 @@ def test_a_second_tab(phone: Phone) -> None:
     browser.await_phase("waiting", "standby", "sent")
 
 
-def test_it_comes_back(phone: Phone) -> None:
-    """A page that was closed knows who it is, and what data it has; one tap, and it is awake."""
+def test_reopened_page_restores_its_pairing_and_data(phone: Phone) -> None:
     phone.browser.open(phone.site.bridge.url)
     phone.browser.await_phase("ready")
     assert f"{ROWS} rows" in phone.browser.text("data-text")
@@ -144,11 +140,8 @@ def test_it_comes_back(phone: Phone) -> None:
     phone.plug_in()
 
 
-def test_the_bridge_is_killed(phone: Phone) -> None:
-    """The guest works on without it; what it made is kept, and handed in when the bridge is back.
-
-    (PHONE-010, PHONE-017, PHONE-019, PHONE-036)
-    """
+def test_update_finished_during_a_bridge_outage_is_submitted_afterwards(phone: Phone) -> None:
+    """PHONE-010, PHONE-017, PHONE-019, PHONE-036."""
     site, device = phone.site, phone.device
     phone.plug_in()
     round_id = f"again-{device}"
@@ -165,8 +158,7 @@ def test_the_bridge_is_killed(phone: Phone) -> None:
     phone.browser.await_phase("waiting", "sent")
 
 
-def test_copies_for_shortcuts(phone: Phone) -> None:
-    """The address, the header and the body of an automation are what their buttons copy."""
+def test_copied_shortcut_fields_form_a_valid_request(phone: Phone) -> None:
     browser = phone.browser
     browser.click("shortcut-show")
     lines = []
@@ -182,8 +174,7 @@ def test_copies_for_shortcuts(phone: Phone) -> None:
     browser.click("shortcut-show")
 
 
-def test_digits_by_finger(phone: Phone) -> None:
-    """What a finger draws becomes an example with the label that is tapped."""
+def test_drawn_digit_is_saved_as_a_labeled_example(phone: Phone) -> None:
     browser = phone.browser
     browser.click("data-draw")
     shown = "document.querySelector('[data-testid=\"data-text\"]').innerText"
@@ -194,15 +185,16 @@ def test_digits_by_finger(phone: Phone) -> None:
     browser.click("data-csv")
 
 
-def test_a_stroke_is_no_gesture(phone: Phone) -> None:
-    """Chromium took every second tap after one for the end of a scroll, and kept no digit."""
+def test_drawing_pad_cancels_touch_gestures(phone: Phone) -> None:
+    """Regression: Chromium treated taps after a stroke as the end of a scroll."""
     touch = "new Event('touchstart', { cancelable: true })"
     pad = "document.querySelector('[data-testid=pad]')"
     assert phone.browser.run(f"return {pad}.dispatchEvent({touch})") is False
 
 
-def test_a_table_and_its_model(phone: Phone, tmp_path: Path) -> None:
-    """A spreadsheet's table is learned from by the names of its columns, and the model answers."""
+def test_csv_table_trains_by_column_name_and_the_model_predicts(
+    phone: Phone, tmp_path: Path
+) -> None:
     site, browser, name = phone.site, phone.browser, f"fruit-{phone.device}"
     phone.plug_in()
     browser.click("data-csv")
@@ -225,8 +217,8 @@ def test_a_table_and_its_model(phone: Phone, tmp_path: Path) -> None:
         browser.when(shown, "trial-answer", f"kind: {kind}, ")
 
 
-def test_revoked(phone: Phone) -> None:
-    """It is told so, and no longer begins (PHONE-053)."""
+def test_revoked_phone_shows_removed_and_cannot_start(phone: Phone) -> None:
+    """PHONE-053."""
     phone.site.operator.publish(f"phones/{phone.device}/revoke", b"")
     assert phone.browser.await_phase("removed")
     assert "start" not in phone.browser.text("status").lower()

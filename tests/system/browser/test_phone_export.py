@@ -41,8 +41,8 @@ def shown(browser: Browser, test_id: str, text: str) -> None:
     browser.when(f"{element}.innerText.includes(args[0])", text)
 
 
-def test_what_an_earlier_page_kept(phone: Phone) -> None:
-    """A phone that was paired with the first page has all of its data with this one (PHONE-049)."""
+def test_data_stored_by_an_earlier_page_version_is_loaded(phone: Phone) -> None:
+    """PHONE-049."""
     browser = phone.browser
     own: dict[str, Any] = json.loads((RECORDED / "own-1.json").read_text())
     browser.call("POST", "/execute/async", {"script": _KEEP, "args": [own]})
@@ -53,8 +53,8 @@ def test_what_an_earlier_page_kept(phone: Phone) -> None:
     shown(browser, "data-text", "2 digits of your own")
 
 
-def test_a_copy_brings_everything_back(phone: Phone) -> None:
-    """Exported, deleted, imported: the same data; a foreign file is named as such (PHONE-049)."""
+def test_import_restores_exported_data_and_rejects_invalid_files(phone: Phone) -> None:
+    """PHONE-049."""
     browser = phone.browser
     browser.run(_CATCH)
     browser.click("copy-save")
@@ -74,8 +74,8 @@ def test_a_copy_brings_everything_back(phone: Phone) -> None:
     assert browser.text("copy-problem") == ""
 
 
-def test_the_browsers_answer_is_shown(phone: Phone) -> None:
-    """The page asked to keep its data at Start, and says what came of it (PHONE-049)."""
+def test_persistent_storage_status_is_shown_after_start(phone: Phone) -> None:
+    """PHONE-049."""
     browser = phone.browser
     browser.click("start")
     answer = "document.querySelector('[data-testid=kept-text]').dataset.persistence"

@@ -104,8 +104,8 @@ def sideways_photo(path: Path) -> Path:
     return path
 
 
-def test_model_and_os(phone: Phone) -> None:
-    """Android's client hints reach the list of phones (PHONE-062)."""
+def test_android_model_and_os_appear_in_the_phone_list(phone: Phone) -> None:
+    """PHONE-062."""
     if phone.device == "android":
         phone.browser.click("pause")  # Any change publishes the list again.
         phone.site.await_phone(phone.device, device_model="Pixel 8", os="Android 15")
@@ -114,8 +114,10 @@ def test_model_and_os(phone: Phone) -> None:
     phone.await_text("reveal-text", "unless differential privacy is on")
 
 
-def test_photos(phone: Phone, tmp_path: Path) -> None:
-    """Photos train like Python's import, although the phone lacks a class (PHONE-063)."""
+def test_photos_train_like_the_python_import_despite_a_missing_class(
+    phone: Phone, tmp_path: Path
+) -> None:
+    """PHONE-063."""
     name, spec = publish(phone, "colors", image_model())
     rng = np.random.default_rng(0)
     for label in ("blue", "red"):
@@ -149,8 +151,10 @@ def test_photos(phone: Phone, tmp_path: Path) -> None:
     assert {photo["label"] for photo in stored(phone, "photo ")} == {"blue", "red"}
 
 
-def test_text(phone: Phone, tmp_path: Path) -> None:
-    """Text trains like Python's import, and the model suggests next words (PHONE-064)."""
+def test_text_trains_like_the_python_import_and_predicts_next_words(
+    phone: Phone, tmp_path: Path
+) -> None:
+    """PHONE-064."""
     name, spec = publish(phone, "words", text_model())
     phone.add_text(TEXT)
     (tmp_path / "play.txt").write_bytes(TEXT.encode())
@@ -160,8 +164,7 @@ def test_text(phone: Phone, tmp_path: Path) -> None:
     phone.await_text("trial-answer", "Next: prince, ")
 
 
-def test_unsuitable_data_is_not_quoted(phone: Phone) -> None:
-    """The task fails with a reason that the page shows, and that has none of the data."""
+def test_incompatible_data_fails_the_task_without_revealing_content(phone: Phone) -> None:
     round_id, device = f"unfit-{phone.device}", phone.device
     phone.site.start_round(round_id, [device], model_uri=f"fl/models/colors-{device}_v0")
     report = phone.site.operator.wait(
@@ -173,8 +176,10 @@ def test_unsuitable_data_is_not_quoted(phone: Phone) -> None:
     assert not re.search("prince|grandma", json.dumps(report))
 
 
-def test_series(phone: Phone, tmp_path: Path) -> None:
-    """A CSV file and Python's files both train like Python's import (DATASET-032)."""
+def test_series_from_csv_or_prepared_files_trains_like_the_python_import(
+    phone: Phone, tmp_path: Path
+) -> None:
+    """DATASET-032."""
     name, spec = publish(phone, "pump", series_model())
     rows = [
         f"2026-03-01 10:{minute:02}:00,{20 + minute % 7}.5,{'' if minute == 9 else minute / 8}"
@@ -195,8 +200,8 @@ def test_series(phone: Phone, tmp_path: Path) -> None:
     assert_trains_like_proplet(phone, f"files-{name}", name)
 
 
-def test_reload_and_leave(phone: Phone) -> None:
-    """Data and model survive a reload, and leaving deletes them (PHONE-049, PHONE-054)."""
+def test_data_and_model_survive_a_reload_and_are_deleted_on_leaving(phone: Phone) -> None:
+    """PHONE-049, PHONE-054."""
     browser = phone.browser
     browser.open(phone.site.bridge.url)
     browser.await_phase("ready")
@@ -211,8 +216,8 @@ def test_reload_and_leave(phone: Phone) -> None:
     assert stored(phone, "") == []
 
 
-def test_recorded_storage(phone: Phone) -> None:
-    """Prepared files, a graph model with its guest, and the history are restored (PHONE-049)."""
+def test_recorded_storage_restores_data_model_and_history(phone: Phone) -> None:
+    """PHONE-049."""
     browser = phone.browser
     phone.pair()
     browser.call("POST", "/execute/async", {"script": _RESTORE, "args": [RECORDED.read_text()]})
@@ -224,8 +229,9 @@ def test_recorded_storage(phone: Phone) -> None:
 
 
 @pytest.mark.thorough
-def test_screens_fit(site: Deployment, tmp_path: Path, pictures: Path) -> None:
-    """No control is cut off or unnamed on a small or large screen."""
+def test_controls_are_labeled_and_fit_small_and_large_screens(
+    site: Deployment, tmp_path: Path, pictures: Path
+) -> None:
     if (lacking := missing("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path / "browser", SMALL, android=True) as browser:

@@ -90,14 +90,15 @@ def tell(phone: Phone, **reading: Any) -> None:
     assert status == 204
 
 
-def test_what_it_lacks_is_said(phone: Phone) -> None:
-    """Such a page keeps no screen on, and says so and what to do."""
+def test_missing_wake_lock_shows_auto_lock_advice(phone: Phone) -> None:
     assert phone.browser.run(_POWERS) == [False, *["undefined"] * 4]
     assert "Auto-Lock" in phone.browser.text("screen-text")
 
 
-def test_private_sums_need_https(phone: Phone, plain: Deployment) -> None:
-    """The page says so, and so does the bridge's list of phones (SUM-041)."""
+def test_page_and_bridge_report_that_secure_aggregation_needs_https(
+    phone: Phone, plain: Deployment
+) -> None:
+    """SUM-041."""
     assert "secure aggregation" in phone.browser.text("who-reads")
     newcomer = Operator(plain.broker.url)
     try:
@@ -108,8 +109,7 @@ def test_private_sums_need_https(phone: Phone, plain: Deployment) -> None:
 
 
 @pytest.mark.parametrize("line", ["address", "header", "body"])
-def test_copies_without_a_clipboard(phone: Phone, line: str) -> None:
-    """A browser that gives plain HTTP no clipboard copies all the same, and says that it did."""
+def test_copy_works_without_the_clipboard_api(phone: Phone, line: str) -> None:
     browser = phone.browser
     browser.run("document.querySelector('[data-testid=shortcut]').open = true")
     browser.click(f"copy-{line}")
@@ -120,8 +120,7 @@ def test_copies_without_a_clipboard(phone: Phone, line: str) -> None:
     assert browser.paste() == shown
 
 
-def test_a_copy_that_fails_says_so(phone: Phone) -> None:
-    """Where a browser copies nothing at all, the line is selected and no button lies."""
+def test_failed_copy_selects_the_text_and_does_not_claim_success(phone: Phone) -> None:
     browser = phone.browser
     browser.run("document.querySelector('[data-testid=shortcut]').open = true")
     browser.run("document.execCommand = () => false")
@@ -132,8 +131,8 @@ def test_a_copy_that_fails_says_so(phone: Phone) -> None:
     assert browser.text("copy-body") == "Copy"
 
 
-def test_the_page_says_what_the_bridge_knows(phone: Phone) -> None:
-    """A reading that the page has not decides, and is shown (PHONE-026, PHONE-028, PHONE-047)."""
+def test_page_shows_and_follows_battery_readings_sent_to_the_bridge(phone: Phone) -> None:
+    """PHONE-026, PHONE-028, PHONE-047."""
     browser = phone.browser
     assert "cannot read the battery" in browser.text("power-text")
     tell(phone, battery=80)
@@ -146,8 +145,8 @@ def test_the_page_says_what_the_bridge_knows(phone: Phone) -> None:
     browser.when("document.querySelector('[data-testid=status]').innerText.includes('power')")
 
 
-def test_owntracks(phone: Phone) -> None:
-    """The app's reports on the same broker are readings, too (PHONE-026)."""
+def test_owntracks_reports_are_used_as_battery_readings(phone: Phone) -> None:
+    """PHONE-026."""
     for battery, state, phase, words in (
         (80, 1, "waiting", "more than 50%"),
         (40, 2, "waiting", "charger is connected"),
@@ -160,8 +159,8 @@ def test_owntracks(phone: Phone) -> None:
         phone.browser.await_phase(phase)
 
 
-def test_a_newer_reading_wins_over_the_switch(phone: Phone) -> None:
-    """The page repeats what the person said, and that is no newer for it (PHONE-027)."""
+def test_newer_reading_overrides_the_manual_power_switch(phone: Phone) -> None:
+    """Resending the switch's state does not make it newer (PHONE-027)."""
     browser, operator = phone.browser, phone.site.operator
     operator.catch_up()  # orders of other tests came before it
     browser.click("power")
@@ -185,11 +184,8 @@ def test_a_newer_reading_wins_over_the_switch(phone: Phone) -> None:
     browser.await_phase("waiting")
 
 
-def test_a_task(phone: Phone) -> None:
-    """Files are checked by a digest in JavaScript, the guest runs, its output is handed in.
-
-    (PHONE-015, PHONE-017)
-    """
+def test_task_runs_and_submits_its_output(phone: Phone) -> None:
+    """Without a secure context, file digests are computed in JavaScript (PHONE-015, PHONE-017)."""
     browser, operator = phone.browser, phone.site.operator
     tell(phone, on_power=True)
     browser.await_phase("waiting")
@@ -202,8 +198,7 @@ def test_a_task(phone: Phone) -> None:
     browser.when("document.querySelector('[data-outcome=\"sent\"]') !== null")
 
 
-def test_a_second_tab(phone: Phone) -> None:
-    """Without locks, tabs ask each other: the second one does not begin."""
+def test_second_tab_does_not_connect_without_web_locks(phone: Phone) -> None:
     browser = phone.browser
     with browser.new_tab():
         browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=_PATIENT)
@@ -211,8 +206,8 @@ def test_a_second_tab(phone: Phone) -> None:
         browser.await_phase("elsewhere")
 
 
-def test_a_second_window_that_nobody_answered(phone: Phone) -> None:
-    """It begins if the first one is too slow; then that one rests, and says why (PHONE-055)."""
+def test_second_window_takes_over_if_the_first_does_not_respond(phone: Phone) -> None:
+    """PHONE-055."""
     browser = phone.browser
     first = browser.call("GET", "/window")
     with browser.new_tab("window"):
@@ -232,8 +227,8 @@ def test_a_second_window_that_nobody_answered(phone: Phone) -> None:
     assert browser.text("problem") == ""
 
 
-def test_leaving_although_the_browser_deletes_nothing(phone: Phone) -> None:
-    """The phone has left, and the person hears what is still there (PHONE-054)."""
+def test_leaving_warns_if_local_data_cannot_be_deleted(phone: Phone) -> None:
+    """PHONE-054."""
     browser = phone.browser
     browser.run("IDBObjectStore.prototype.clear = () => { throw new Error('lost') }")
     browser.click("leave")

@@ -81,8 +81,7 @@ def screen_of(screen: Screen, height: int) -> Screen:
 
 
 @pytest.mark.thorough
-def test_every_look(phone: Phone, pictures: Path) -> None:
-    """Invited, waiting, drawing, removed."""
+def test_invited_waiting_drawing_and_removed_screens_render(phone: Phone, pictures: Path) -> None:
     browser = phone.browser
     browser.open(phone.site.invite(phone.device))
     browser.await_phase("invited")
@@ -110,8 +109,10 @@ def test_every_look(phone: Phone, pictures: Path) -> None:
     look(browser, pictures, "removed")
 
 
-def test_how_to_trust(phone: Phone, pictures: Path) -> None:
-    """The walk-through reads well, too (PHONE-045)."""
+def test_certificate_trust_page_shows_the_fingerprint_and_fits_the_screen(
+    phone: Phone, pictures: Path
+) -> None:
+    """PHONE-045."""
     browser = phone.browser
     browser.open(phone.site.bridge.card["trust_url"])
     assert format_fingerprint(phone.site.bridge.card["trust_sha256"]) in browser.run(

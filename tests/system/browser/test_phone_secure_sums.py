@@ -20,10 +20,10 @@ WARM = """
   (drop (call $write (i32.const 1) (i32.const 1024) (i32.const 5)))"""
 
 
-def test_only_the_total_can_be_read(phone: Phone) -> None:
-    """Of two boards and a phone, which read 21.5 each; with few boards the page signs and opens.
+def test_secure_sum_reveals_the_total_but_not_the_phone_value(phone: Phone) -> None:
+    """With only two other devices, the phone is also a committee member.
 
-    (SUM-040, SUM-043, SUM-044, SUM-046)
+    SUM-040, SUM-043, SUM-044, SUM-046.
     """
     device = phone.device
     assert "can still isolate" in phone.browser.text("who-reads")
@@ -53,8 +53,8 @@ def add_up(
     return said[topic][0], said
 
 
-def test_a_page_that_is_loaded_again_hands_in_the_same_part(phone: Phone) -> None:
-    """Its bridge was killed while the part was on its way (SUM-015)."""
+def test_reloaded_page_resubmits_the_same_masked_input(phone: Phone) -> None:
+    """The bridge is killed before the upload completes (SUM-015)."""
     site, browser = phone.site, phone.browser
     phone.plug_in()
     phone.hold_end()
@@ -72,8 +72,8 @@ def test_a_page_that_is_loaded_again_hands_in_the_same_part(phone: Phone) -> Non
     assert add_up(phone, "again", vanish)[0] == b"64.5\n"
 
 
-def test_a_round_of_which_only_the_sum_is_known(phone: Phone) -> None:
-    """The model learns from all three, and no update of the phone is anywhere (SUM-044)."""
+def test_secure_aggregation_round_publishes_no_plain_phone_update(phone: Phone) -> None:
+    """SUM-044."""
     site, device = phone.site, phone.device
     phone.plug_in()
     round_id = f"masked-{device}"

@@ -28,11 +28,8 @@ def phone(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield made
 
 
-def test_what_was_not_sent_is_sent_once(phone: Phone) -> None:
-    """A page that is closed with a finished update sends it when it is opened again.
-
-    The guest does not run a second time: there is no more progress (PHONE-017, PHONE-019).
-    """
+def test_unsent_update_is_sent_after_reopening_without_retraining(phone: Phone) -> None:
+    """PHONE-017, PHONE-019."""
     site, browser = phone.site, phone.browser
     phone.hold_end()
     site.start_round("unsent", [DEVICE])
@@ -55,8 +52,8 @@ def test_what_was_not_sent_is_sent_once(phone: Phone) -> None:
     browser.when("document.querySelectorAll('[data-outcome=\"sent\"]').length === 1")
 
 
-def test_a_page_that_was_left_locks_nobody_out(phone: Phone) -> None:
-    """Safari keeps a page that was left, and whatever it was just writing (PHONE-019)."""
+def test_navigating_away_during_writes_does_not_lock_storage(phone: Phone) -> None:
+    """Safari keeps a previous page alive, including its pending writes (PHONE-019)."""
     browser = phone.browser
     browser.run(
         "const radio = document.querySelector('[data-testid=data-csv]');"
@@ -67,15 +64,15 @@ def test_a_page_that_was_left_locks_nobody_out(phone: Phone) -> None:
     browser.await_phase("ready")
 
 
-def test_a_file_that_cannot_be_read(phone: Phone) -> None:
-    """A file in a cloud, or changed since it was chosen: the page says so."""
+def test_unreadable_file_shows_an_error(phone: Phone) -> None:
+    """The file may be in cloud storage, or may have changed since it was chosen."""
     phone.browser.run("Blob.prototype.arrayBuffer = () => Promise.reject(new Error('gone'))")
     phone.choose_file()
     phone.browser.when("document.querySelector('#csv-problem').innerText.includes('choose it')")
 
 
-def test_leaving(phone: Phone) -> None:
-    """Whoever leaves is forgotten, by the bridge and by the phone (PHONE-054)."""
+def test_leaving_unpairs_the_phone_and_deletes_local_data(phone: Phone) -> None:
+    """PHONE-054."""
     site, browser = phone.site, phone.browser
     browser.click("leave")
     browser.click("leave-no")

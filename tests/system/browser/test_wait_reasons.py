@@ -137,8 +137,9 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         yield Fleet(stack.enter_context(sites.running_site(tmp_path_factory.mktemp("site"))), stack)
 
 
-def test_charger_heat_battery_and_sleep(fleet: Fleet, tmp_path: Path) -> None:
-    """One round waits through all of them, and ends when the phone is well."""
+def test_round_reports_charger_heat_battery_and_sleep_as_wait_reasons(
+    fleet: Fleet, tmp_path: Path
+) -> None:
     if (lacking := missing("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path) as browser:
@@ -160,8 +161,7 @@ def test_charger_heat_battery_and_sleep(fleet: Fleet, tmp_path: Path) -> None:
         assert "is asleep" in [each.text for each in told.events]
 
 
-def test_what_leaves_with_and_without_a_private_sum(fleet: Fleet) -> None:
-    """Nothing is said to stay that left: in a sum no task tells its progress either."""
+def test_egress_summary_distinguishes_secure_aggregation_from_plain_rounds(fleet: Fleet) -> None:
     fleet.start("third")
     three = [*LINUX, "third"]
 
@@ -178,8 +178,7 @@ def test_what_leaves_with_and_without_a_private_sum(fleet: Fleet) -> None:
     assert "new parameters (in 1 round, recently " in leaves_after("plain")
 
 
-def test_busy(fleet: Fleet) -> None:
-    """Its one slot is taken; that passes by itself, so nobody is called."""
+def test_busy_device_is_reported_without_an_alert(fleet: Fleet) -> None:
     fleet.start("one-slot", ROOST_SLOTS="1")
     image = fleet.site.publish_image(guests.SLEEPS)
     launch = {"task_id": "long", "image": image, "proplet": "one-slot"}
@@ -189,30 +188,26 @@ def test_busy(fleet: Fleet) -> None:
     assert fleet.says("behind", "one-slot", "is busy with 1 other task") is None
 
 
-def test_drained(fleet: Fleet) -> None:
-    """The cure is the command that undoes it."""
+def test_drained_device_is_reported_with_the_undo_command(fleet: Fleet) -> None:
     fleet.site.operator.publish("proplets/proplet-2/drain", b'{"drain": true}')
     fleet.site.operator.wait("proplets/proplet-2/presence", lambda said: said.get("draining"))
     assert "drain proplet-2 --undo" in fleet.waits_for("proplet-2", "is drained").cure
 
 
-def test_offline_since(fleet: Fleet) -> None:
-    """Since it was killed."""
+def test_offline_device_is_reported_with_its_disconnect_time(fleet: Fleet) -> None:
     process, before = fleet.start("gone"), time()
     process.kill()
     fleet.site.operator.wait("proplets/gone/state", lambda said: said["status"] == "offline")
     assert before - 1 <= fleet.waits_for("gone", "is offline").since <= time()
 
 
-def test_too_old(fleet: Fleet) -> None:
-    """The manager gives it nothing, and the page says why."""
+def test_outdated_protocol_version_is_reported(fleet: Fleet) -> None:
     fleet.start("old", version=0)
     fleet.waits_for("old", "has a version of Roost that is too old")
     fleet.until(lambda known: "protocol_version" in (known.task("with-old:old").message or ""))
 
 
-def test_data_refused(fleet: Fleet) -> None:
-    """While the round goes on with others, and in the device's history afterwards."""
+def test_data_refusal_is_reported_in_the_round_and_device_history(fleet: Fleet) -> None:
     rules = fleet.site.folder / "rules.toml"
     rules.write_text('[[allow]]\nmount = "train"\nimages = ["program:count"]\ntopics = ["a"]\n')
     fleet.start("shy", ROOST_MOUNT_RULES=str(rules))
@@ -222,8 +217,7 @@ def test_data_refused(fleet: Fleet) -> None:
     assert (part.text, part.counted) == ("denies this task access to its data", False)
 
 
-def test_disk_full(fleet: Fleet, tmp_path: Path) -> None:
-    """A small disk that only this proplet sees is filled to its last byte."""
+def test_full_disk_is_reported_with_the_fix(fleet: Fleet, tmp_path: Path) -> None:
     mount = f"mount -t tmpfs -o size=8m tmpfs '{tmp_path}'"
     if subprocess.run([*IN_A_SPACE, mount], capture_output=True, check=False).returncode != 0:
         pytest.skip("SKIPPED LOUDLY: nothing may be mounted here")
