@@ -68,8 +68,8 @@ def fuzz(folder: Path) -> int:
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.thorough
-def test_schemathesis_finds_nothing(tmp_path: Path) -> None:
-    """No failure of the server, and each answer is as the document says (API-005)."""
+def test_schemathesis_finds_no_server_errors_or_schema_violations(tmp_path: Path) -> None:
+    """API-005."""
     pytest.importorskip("schemathesis")
     tried = subprocess.run(["sh", "-c", f"{' '.join(ALONE)} {LOOPBACK_UP}"], check=False)
     if tried.returncode != 0:

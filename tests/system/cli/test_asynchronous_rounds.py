@@ -42,13 +42,13 @@ pathlib.Path(os.environ["ROOST_OUT"], "update").write_text(json.dumps(update))
 
 
 @pytest.mark.system
-def test_a_slow_device_counts_in_the_next_round(
+def test_stale_update_is_down_weighted_and_applied_in_the_next_round(
     state: StateDir,
     roost: Callable[..., CommandResult],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its step is added to the model that the other one made meanwhile (EXP-011, ROUND-072)."""
+    """EXP-011, ROUND-072."""
     (tmp_path / "train.py").write_text(SCRIPT)
     fast, slow = ("proplet-1", "proplet-2")
     folders = {who: state.root / "proplets" / who / "data" / "train" for who in (fast, slow)}
@@ -86,8 +86,8 @@ def test_a_slow_device_counts_in_the_next_round(
     assert json.loads(model.out)["w"] == pytest.approx(1 + 2 / 2**0.5)
 
 
-def test_late_updates_need_a_quorum() -> None:
-    """A round that waits for all has none."""
+def test_max_staleness_requires_a_quorum() -> None:
+    """A round that waits for every device has no stale updates."""
     model = {"model_uri": BASE, "task_wasm_image": "program:fit"}
     fields = {**model, "participants": ["a", "b", "c"], "max_staleness": 2}
     with pytest.raises(UsageError, match=r"late updates need a quorum.*, such as 2"):

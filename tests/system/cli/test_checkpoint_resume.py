@@ -74,8 +74,9 @@ def made(roost: Roost, site: RunningRoost, name: str) -> tuple[str, Any]:
     return answer.json[-1]["model_digest"], shown["usage"].get("resumed")
 
 
-def test_the_guest_and_then_its_proplet_are_killed(roost: Roost, site: RunningRoost) -> None:
-    """The round makes the model of an undisturbed one."""
+def test_guest_resumes_to_the_same_model_after_guest_and_proplet_kills(
+    roost: Roost, site: RunningRoost
+) -> None:
     assert roost("model", "init", "--arch", "mlp", "--layers", "64,64,10", *site.at).code == 0
     settings = json.dumps({"epochs": 500, "momentum": 0.5, "seed": 1, "checkpoint_s": 0.1})
     start = (
@@ -102,10 +103,9 @@ def test_the_guest_and_then_its_proplet_are_killed(roost: Roost, site: RunningRo
 
 
 @pytest.mark.thorough
-def test_a_script_and_then_its_proplet_are_killed(
+def test_script_resumes_to_the_same_model_after_script_and_proplet_kills(
     roost: Roost, site: RunningRoost, tmp_path: Path
 ) -> None:
-    """One that stays loaded, in its sandbox."""
     (tmp_path / "train.py").write_text(SCRIPT)
     tmp_path.chmod(0o755)  # under root it runs as a user of its own
     command = (sys.executable, "-m", "roost.train", "train.py")

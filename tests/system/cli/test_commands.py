@@ -30,8 +30,9 @@ from tests.support.success_messages import breaks
 pytestmark = pytest.mark.system
 
 
-def test_everything_is_there(running: RunningRoost, roost: Roost) -> None:
-    """The ready event, the doctor and the list agree."""
+def test_ready_event_doctor_and_list_report_all_proplets(
+    running: RunningRoost, roost: Roost
+) -> None:
     assert running.ready["missing"] == []
     assert sorted(running.ready["proplets"]) == list(PROPLETS)
     assert "proplet-2  online" in roost("top", *running.at).out
@@ -48,7 +49,7 @@ def test_everything_is_there(running: RunningRoost, roost: Roost) -> None:
 
 
 def test_a_second_up_on_the_same_state_is_refused(running: RunningRoost, roost: Roost) -> None:
-    """It names the pid of the first."""
+    """The error names the PID of the running instance."""
     answer = roost("up", *running.at)
     assert answer.code == 2
     assert f"pid {running.ready['pid']}" in answer.err
@@ -57,7 +58,7 @@ def test_a_second_up_on_the_same_state_is_refused(running: RunningRoost, roost: 
 def test_a_second_up_on_the_same_port_is_refused(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """It names who holds the port and what to do."""
+    """The error names the instance that holds the port and how to stop it."""
     instance = running.state.read_instance()
     assert instance is not None
     answer = roost("up", "--port", instance.port, "--state", tmp_path / "other")
@@ -67,8 +68,9 @@ def test_a_second_up_on_the_same_port_is_refused(
     assert "--broker" not in answer.err
 
 
-def test_a_round_from_start_to_show(running: RunningRoost, roost: Roost) -> None:
-    """Defaults: newest model, own image, everyone online."""
+def test_round_with_defaults_completes_and_is_listed_and_shown(
+    running: RunningRoost, roost: Roost
+) -> None:
     done = roost("round", "start", "--id", "r-cli", "--hyperparams", '{"lr":0.05}', *running.at)
     assert done.code == 0, done
     assert "round r-cli completed" in done.out
@@ -100,8 +102,9 @@ def test_verify_names_a_deleted_version(
 
 
 @breaks("ROUND_VERIFIED")
-def test_a_round_is_averaged_again(running: RunningRoost, roost: Roost) -> None:
-    """From the kept updates, while the coordinator runs; one that was touched is found out."""
+def test_verify_recomputes_the_aggregate_and_detects_a_modified_update(
+    running: RunningRoost, roost: Roost
+) -> None:
     assert (
         roost("round", "start", "--id", "r-again", "--strategy", "fedavgm", *running.at).code == 0
     )
@@ -131,8 +134,9 @@ def test_a_round_is_averaged_again(running: RunningRoost, roost: Roost) -> None:
     assert "on the coordinator's machine" in roost("round", "verify", "r-again", *elsewhere).err
 
 
-def test_a_wrong_participant_names_the_known_ones(running: RunningRoost, roost: Roost) -> None:
-    """A failed outcome: exit code 1."""
+def test_unknown_participant_error_lists_the_known_proplets(
+    running: RunningRoost, roost: Roost
+) -> None:
     answer = roost("round", "start", "--participants", "proplet-1,nobody", *running.at)
     assert answer.code == 1
     assert "nobody" in answer.out
@@ -140,8 +144,9 @@ def test_a_wrong_participant_names_the_known_ones(running: RunningRoost, roost: 
     assert "proplet-2" in answer.out
 
 
-def test_a_model_is_named_as_the_list_names_it(running: RunningRoost, roost: Roost) -> None:
-    """Its name means its newest version; one that is not there names those that are."""
+def test_model_name_resolves_to_newest_version_and_unknown_name_is_rejected(
+    running: RunningRoost, roost: Roost
+) -> None:
     given = ["--participants", "proplet-1", "--json", *running.at]
     listed = roost("model", "list", "--json", *running.at).json
     newest = [row["topic"] for row in listed if row["model"] == "global_model"][-1]
@@ -153,16 +158,16 @@ def test_a_model_is_named_as_the_list_names_it(running: RunningRoost, roost: Roo
         assert "there is no model 'nobodys'; available models: " in answer.err
 
 
-def test_a_model_that_is_not_there_fails_the_round(running: RunningRoost, roost: Roost) -> None:
-    """And the message says which there are."""
+def test_missing_model_version_fails_the_round(running: RunningRoost, roost: Roost) -> None:
     missing = ["--model", "fl/models/global_model_v999"]
     answer = roost("round", "start", *missing, "--timeout", 40, *running.at)
     assert answer.code == 1
     assert "global_model_v999" in answer.out
 
 
-def test_an_experiment_is_watched_and_stopped(running: RunningRoost, roost: Roost) -> None:
-    """Detached, then stopped, then watched to its end."""
+def test_detached_experiment_can_be_stopped_and_watched(
+    running: RunningRoost, roost: Roost
+) -> None:
     args = ["--id", "e-cli", "--rounds", 500, "--detach", "--hyperparams", '{"lr":0.05}']
     assert roost("experiment", "start", *args, *running.at).code == 0
     stopped = roost("experiment", "stop", "e-cli", "--json", *running.at)
@@ -181,8 +186,9 @@ def test_an_experiment_is_watched_and_stopped(running: RunningRoost, roost: Roos
     assert "a different request: rounds was 500 and is now 2" in other.err
 
 
-def test_an_old_id_with_another_order_is_refused(running: RunningRoost, roost: Roost) -> None:
-    """The first outcome is not passed off as that of the second order, which names what differs."""
+def test_reused_round_id_with_a_different_request_is_rejected(
+    running: RunningRoost, roost: Roost
+) -> None:
     first = ["round", "start", "--id", "r-reused", "--participants", "proplet-1", *running.at]
     quick = ["--hyperparams", '{"lr":0.05,"epochs":1}']
     assert roost(*first, *quick).code == 0
@@ -199,16 +205,18 @@ def test_an_old_id_with_another_order_is_refused(running: RunningRoost, roost: R
     }
 
 
-def test_an_experiment_invites_some_to_each_round(running: RunningRoost, roost: Roost) -> None:
-    """All of them suffice by default, and each round's outcome names them alone."""
+def test_per_round_option_samples_participants_for_each_round(
+    running: RunningRoost, roost: Roost
+) -> None:
     options = ["--id", "e-some", "--rounds", 2, "--per-round", 1, "--hyperparams", '{"lr":0.05}']
     *rounds, end = roost("experiment", "start", "--json", *options, *running.at).json
     assert (end["state"], end["rounds_completed"]) == ("completed", 2)
     assert [list(each["verdicts"].values()) for each in rounds] == [["accepted"]] * 2
 
 
-def test_experiments_can_begin_alike(running: RunningRoost, roost: Roost) -> None:
-    """One that goes on from another's model says so; with --fresh it begins where that began."""
+def test_experiment_continues_the_latest_model_unless_fresh(
+    running: RunningRoost, roost: Roost
+) -> None:
     start = ("experiment", "start", "--rounds", 1, "--hyperparams", '{"lr":0.05}', *running.at)
     assert roost(*start, "--id", "e-one").code == 0
     second = roost(*start, "--id", "e-two")
@@ -224,8 +232,9 @@ def test_experiments_can_begin_alike(running: RunningRoost, roost: Roost) -> Non
     assert "specify a model name" in topic.err
 
 
-def test_one_model_is_trained_by_one_experiment(running: RunningRoost, roost: Roost) -> None:
-    """The second is refused, and names the first and the cure; in Python as well."""
+def test_concurrent_experiment_on_the_same_model_is_rejected(
+    running: RunningRoost, roost: Roost
+) -> None:
     long = ("--rounds", 1000, "--hyperparams", '{"lr":0.01}', "--detach")
     assert roost("experiment", "start", "--id", "e-long", *long, *running.at).code == 0
     try:
@@ -238,10 +247,10 @@ def test_one_model_is_trained_by_one_experiment(running: RunningRoost, roost: Ro
         assert roost("experiment", "stop", "e-long", *running.at).code == 0
 
 
-def test_a_round_that_ruins_the_model_says_how_to_go_back(
+def test_round_that_degrades_the_model_suggests_or_performs_a_rollback(
     running: RunningRoost, roost: Roost
 ) -> None:
-    """Or goes back by itself; the best version is the one that measured best (ROUND-060, 061)."""
+    """ROUND-060."""
     made = roost(
         "model", "init", "--arch", "mlp", "--layers", "64,16,10", "--name", "m", *running.at
     )
@@ -274,7 +283,7 @@ def test_a_round_that_ruins_the_model_says_how_to_go_back(
 def test_models_are_listed_pulled_and_rolled_back(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """A rollback makes a new version with the old content, once."""
+    """A rollback creates one new version with the old content."""
     assert roost("round", "start", "--hyperparams", '{"lr":0.05}', *running.at).code == 0
     listed = roost("model", "list", "--json", *running.at).json
     rows = [row for row in listed if row["topic"].startswith("fl/models/global_model_v")]
@@ -309,8 +318,9 @@ def test_models_are_listed_pulled_and_rolled_back(
     assert re.search("there is no model 'nope'; available models: .*global_model", nobody.err)
 
 
-def test_a_version_is_never_overwritten(running: RunningRoost, roost: Roost) -> None:
-    """The same again is harmless, another one is refused, another name is fine."""
+def test_model_init_is_idempotent_and_never_overwrites_a_version(
+    running: RunningRoost, roost: Roost
+) -> None:
     init = ["model", "init", "--arch", "mlp", "--layers", "64,16,10"]
     assert roost(*init, *running.at).code == 0
     other = roost(*init, "--seed", 1, *running.at)
@@ -325,7 +335,6 @@ def test_a_version_is_never_overwritten(running: RunningRoost, roost: Roost) -> 
 
 
 def test_workloads_are_listed_and_reloaded(running: RunningRoost, roost: Roost) -> None:
-    """As the manager tells them."""
     listed = roost("workload", "list", "--json", *running.at)
     assert listed.code == 0
     rows = {row["file"]: row for row in listed.json}
@@ -341,8 +350,9 @@ def test_workloads_are_listed_and_reloaded(running: RunningRoost, roost: Roost) 
     assert "user manager" in rights.read_text(), "they follow from the bindings"
 
 
-def test_a_broken_binding_is_found_without_a_manager(roost: Roost, tmp_path: Path) -> None:
-    """By file and line; the checkout's own bindings are fine."""
+def test_workload_check_locates_an_invalid_binding_without_a_manager(
+    roost: Roost, tmp_path: Path
+) -> None:
     found = {row["file"]: row for row in roost("workload", "check", "--json").json}
     own = Path(find_workload_folders(None).paths[-1]) / "sensor-summary.toml"
     assert found[own.name] == {
@@ -369,15 +379,13 @@ def test_a_broken_binding_is_found_without_a_manager(roost: Roost, tmp_path: Pat
     assert (problem["file"], problem["line"]) == ("x.toml", 1)
 
 
-def test_waiting_ends_with_4(running: RunningRoost, roost: Roost) -> None:
-    """Nobody tells anything about a round that was never started."""
+def test_watch_timeout_exits_with_code_4(running: RunningRoost, roost: Roost) -> None:
     answer = roost("round", "watch", "r-never", "--timeout", 0.5, *running.at)
     assert answer.code == 4
     assert "r-never" in answer.err
 
 
-def test_waiting_is_interrupted_with_130(running: RunningRoost) -> None:
-    """Ctrl-C while waiting."""
+def test_ctrl_c_during_watch_exits_with_code_130(running: RunningRoost) -> None:
     process = start("round", "watch", "r-never", "--timeout", 60, *running.at)
     with process:
         # It waits once its connection is there; the interpreter is up long before.
@@ -399,8 +407,7 @@ def _target(link: Path) -> str:
         return ""
 
 
-def test_a_killed_proplet_is_started_again(running: RunningRoost) -> None:
-    """It comes back under its name with another boot."""
+def test_killed_proplet_restarts_with_a_new_boot_id(running: RunningRoost) -> None:
     instance = running.state.read_instance()
     assert instance is not None
     with BrokerConnection.connect(instance.broker) as wire:
@@ -420,8 +427,7 @@ def test_a_killed_proplet_is_started_again(running: RunningRoost) -> None:
         )
 
 
-def test_up_prints_what_can_be_pasted(tmp_path: Path) -> None:
-    """Without a model: how to get one first; the round message is whole JSON."""
+def test_up_prints_next_steps_with_a_valid_round_request(tmp_path: Path) -> None:
     argv = [sys.executable, "-m", "roost.cli", "up", "--proplets", "1"]
     argv += ["--state", str(tmp_path / "s"), "--port", str(free_port())]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:

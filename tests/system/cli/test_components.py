@@ -25,8 +25,11 @@ pytestmark = [
 ]
 
 
-def test_a_released_proplet_is_not_sent_a_component(tmp_path: Path) -> None:
-    """The owner's rules apply as to a module (TASK-114, TASK-115, TASK-116, GUEST-006)."""
+def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> None:
+    """Data policies apply to components as they do to modules.
+
+    TASK-114, TASK-115, TASK-116, GUEST-006.
+    """
     port, at, app = free_port(), ("--state", tmp_path / "state"), tmp_path / "app.wasm"
     app.write_bytes(components.prints("hello"))
     data = tmp_path / "state/proplets/proplet-1/data"

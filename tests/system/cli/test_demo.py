@@ -83,8 +83,7 @@ def demo(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     return Demo(request.param, state, process.returncode, events, said)
 
 
-def test_the_demo_reaches_95_percent(demo: Demo) -> None:
-    """Fifteen rounds, all five updates in each, and exit code 0."""
+def test_demo_reaches_95_percent_accuracy(demo: Demo) -> None:
     assert demo.code == 0, (demo.events, demo.said)
     rounds = demo.of("round")
     assert [event["round"] for event in rounds] == list(range(1, ROUNDS + 1))
@@ -97,7 +96,7 @@ def test_the_demo_reaches_95_percent(demo: Demo) -> None:
 
 
 def test_the_test_split_is_in_no_proplets_folder(demo: Demo) -> None:
-    """Neither its file nor any of its samples (the set itself holds no image twice)."""
+    """The dataset has no duplicate images, so samples can be compared by value."""
     assert len(demo.state.proplet_names()) == 5
     held_back = {x.tobytes() for x in np.load(demo.state.held_out_dir("digits-test") / "x.npy")}
     assert len(held_back) == 359
@@ -106,18 +105,16 @@ def test_the_test_split_is_in_no_proplets_folder(demo: Demo) -> None:
     assert not any(x.tobytes() in held_back for part in parts for x in part)
 
 
-def test_nothing_is_left_running(demo: Demo) -> None:
-    """Its broker is gone, its lock is free."""
+def test_finished_demo_stops_its_broker_and_releases_the_lock(demo: Demo) -> None:
     instance = demo.state.read_instance()
     assert instance is not None
     assert not is_port_open("127.0.0.1", instance.port)
     assert demo.state.running_pid() is None
 
 
-def test_up_goes_on_where_the_demo_ended(
+def test_up_continues_from_the_final_demo_model(
     demo: Demo, roost: Callable[..., CommandResult], tmp_path: Path
 ) -> None:
-    """The last model is there, byte for byte good for what the demo said; a round continues it."""
     at = ["--state", demo.state.root]
     with up(demo.state, forked=False) as ready:
         assert ready["missing"] == []
@@ -138,8 +135,9 @@ def test_up_goes_on_where_the_demo_ended(
         assert "fl/models/global_model_v16" in again.out
 
 
-def test_a_second_demo_learns_on(demo: Demo, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A new experiment from the newest model; its page stays until Ctrl-C, if that is wanted."""
+def test_second_demo_continues_training_and_stay_keeps_the_dashboard_up(
+    demo: Demo, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("ROOST_DASHBOARD_PORT", str(free_port()))
     options = ["--rounds", 1, "--stay", "--state", demo.state.root, "--broker", demo.broker]
     process = start("demo", *options)
@@ -193,10 +191,9 @@ def read_lines(options: list[str], wanted: list[bytes]) -> dict[bytes, bytes]:
 
 
 @pytest.mark.parametrize("broker", BROKERS)
-def test_a_first_round_by_hand(
+def test_round_can_be_run_with_plain_mosquitto_clients(
     broker: str, roost: Callable[..., CommandResult], state: StateDir
 ) -> None:
-    """The message of the card with nothing but the image replaced, by plain mosquitto clients."""
     if shutil.which("mosquitto_pub") is None or (broker == "mosquitto" and not find_mosquitto()):
         pytest.skip("mosquitto or its clients are not installed")
     port, at = free_port(), ["--state", state.root]
@@ -240,10 +237,9 @@ def test_a_first_round_by_hand(
     assert outcome["verdicts"] == dict.fromkeys(message["participants"], "accepted")
 
 
-def test_the_demo_does_not_replace_other_data(
+def test_demo_does_not_overwrite_imported_data(
     roost: Callable[..., CommandResult], state: StateDir, tmp_path: Path
 ) -> None:
-    """Whoever imported data of their own keeps it."""
     (tmp_path / "own.csv").write_text("a,y\n1,0\n")
     own = ["--label", "y", "--proplet", "proplet-2", "--state", state.root]
     assert roost("data", "import", "own.csv", *own).code == 0
@@ -253,8 +249,7 @@ def test_the_demo_does_not_replace_other_data(
     assert np.load(state.mount("proplet-2", "train") / "x.npy").shape == (1, 1)
 
 
-def test_ctrl_c_ends_the_demo_and_all_it_started_and_the_next_one_goes_on(state: StateDir) -> None:
-    """With 130, and without waiting for the rounds; nothing of what was learned is lost."""
+def test_ctrl_c_stops_all_demo_processes_and_next_demo_resumes(state: StateDir) -> None:
     process = start("demo", "--json", "--state", state.root)
     with process:
         assert process.stdout is not None
@@ -276,8 +271,10 @@ def test_ctrl_c_ends_the_demo_and_all_it_started_and_the_next_one_goes_on(state:
     assert "round 15 of 15" in out
 
 
-def test_a_demo_that_went_on_by_itself_is_told(broker: BrokerLaunchPlan, state: StateDir) -> None:
-    """Regression: its rounds may all be over before the next demo can look, which began anew."""
+def test_resumed_demo_reports_rounds_that_already_finished(
+    broker: BrokerLaunchPlan, state: StateDir
+) -> None:
+    """Regression: the demo started over if its experiment had already completed."""
     model, out = create_model("mlp", [64, 10], 0), io.StringIO()
     name, topic = "demo-v0", "fl/models/global_model_v3"
     end = {"state": ExperimentStatus.COMPLETED, "rounds": 3, "rounds_completed": 3}
@@ -307,10 +304,9 @@ def test_a_demo_that_went_on_by_itself_is_told(broker: BrokerLaunchPlan, state: 
     assert DemoProgress.load(state) == DemoProgress(state)
 
 
-def test_what_follows_names_the_state_folder(
+def test_next_steps_include_a_non_default_state_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Every command that is printed works as it stands, whichever folder was chosen."""
     monkeypatch.chdir(tmp_path)
     plan = BrokerLaunchPlan("embedded", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     found = {"image": "blob:a/b", "proplets": ["proplet-1"], "model": None, "round_id": "r-1"}
@@ -322,8 +318,7 @@ def test_what_follows_names_the_state_folder(
         assert "-R -v -t 'fl/rounds/+/state' -t 'fl/rounds/+/complete'\n" in text
 
 
-def test_a_roost_without_proplets_is_not_told_to_give_them_data(tmp_path: Path) -> None:
-    """At a head office, whose devices are elsewhere, there is nobody to give digits to."""
+def test_next_steps_omit_data_setup_without_local_proplets(tmp_path: Path) -> None:
     plan = BrokerLaunchPlan("embedded", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     found = {"image": "blob:a/b", "proplets": [], "model": None, "round_id": "r-1"}
     text = "\n".join(format_next_steps(plan, found, StateDir.at(tmp_path)))
@@ -332,8 +327,7 @@ def test_a_roost_without_proplets_is_not_told_to_give_them_data(tmp_path: Path) 
     assert "each round_id" not in text
 
 
-def test_every_order_that_is_printed_is_one(tmp_path: Path) -> None:
-    """Where boards come later none is: a start names who takes part."""
+def test_printed_round_request_is_valid_and_omitted_without_proplets(tmp_path: Path) -> None:
     plan = BrokerLaunchPlan("embedded", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     found = {"image": "blob:a/" + "0" * 64, "model": "fl/models/m_v7", "round_id": "r-1"}
     for proplets in ([], ["p1", "p2"]):
@@ -345,8 +339,7 @@ def test_every_order_that_is_printed_is_one(tmp_path: Path) -> None:
         assert any("round start" in line for line in lines)
 
 
-def test_models_that_nobody_knows_are_told_with_the_cure(tmp_path: Path) -> None:
-    """A coordinator whose state is gone starts no round on them: said before one is tried."""
+def test_next_steps_suggest_adopting_models_unknown_to_the_coordinator(tmp_path: Path) -> None:
     plan = BrokerLaunchPlan("embedded", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     found = {"image": "blob:a/b", "proplets": ["p"], "model": "fl/models/m_v7", "round_id": "r-1"}
     state = StateDir.at(tmp_path)
@@ -359,8 +352,9 @@ def test_models_that_nobody_knows_are_told_with_the_cure(tmp_path: Path) -> None
     assert "\n".join(format_model_adoption_hints(["m", "other"], state)) in lost  # told later, too
 
 
-def test_a_taken_port_is_told(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Who has it, and which one the demo takes instead."""
+def test_busy_port_is_reported_with_its_pid_and_the_fallback_port(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         state = StateDir.at(tmp_path)
@@ -372,8 +366,7 @@ def test_a_taken_port_is_told(tmp_path: Path, capfd: pytest.CaptureFixture[str])
     assert f"this demo uses {chosen}, and `roost up` will too" in said
 
 
-def test_an_accuracy_below_the_goal_is_not_shown_as_the_goal() -> None:
-    """A demo that says "95.0%, the goal was 95%: missed" seems to be broken."""
+def test_accuracy_is_not_rounded_up_to_the_target() -> None:
     assert [format_percent(share) for share in (0.9499, 0.95, 1.0)] == [
         "94.9%", "95.0%", "100.0%",
     ]  # fmt: skip

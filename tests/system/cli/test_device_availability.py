@@ -35,14 +35,13 @@ def ordered(given: dict[str, Any], **filled: Any) -> dict[str, Any]:
     return restore_device_selector(whole, kept, GUEST)
 
 
-def test_an_order_without_a_rule_names_its_devices_as_ever() -> None:
-    """Also with a reserve."""
+def test_request_without_a_selection_rule_lists_its_participants() -> None:
     sent = ordered({"reserve": ["x"], "idle": False})
     assert (sent["participants"], sent["k_of_n"], "at_least" in sent) == (["a", "b"], 2, False)
 
 
-def test_a_rule_takes_the_place_of_names() -> None:
-    """And a second time it stays as it is: `roost tune` completes orders twice."""
+def test_selection_rule_replaces_the_participant_list_idempotently() -> None:
+    """`roost tune` applies the defaults to a request twice."""
     sent = ordered({"labels": {"room": "attic"}, "cron": "2:05"})
     assert sent == {
         "task_wasm_image": GUEST, "participants": [], "k_of_n": MAX_PARTICIPANTS, "at_least": 1,
@@ -61,10 +60,9 @@ def test_a_rule_takes_the_place_of_names() -> None:
         ({"task_wasm_image": f"program:site {GUEST}"}, {}, 1, None),
     ],
 )
-def test_what_a_rule_leaves_open(
+def test_selection_rule_gets_a_default_minimum_and_mount(
     given: dict[str, Any], filled: dict[str, Any], least: int, mount: str | None
 ) -> None:
-    """How many it waits for, and which data they must have."""
     sent = ordered({"idle": True, **given}, **filled)
     assert (sent["at_least"], sent["among"].get("mount")) == (least, mount)
 
@@ -77,8 +75,7 @@ def test_what_a_rule_leaves_open(
         ("02:00", "Berlin", "unknown time zone 'Berlin'"),
     ],
 )
-def test_a_time_that_is_none_is_refused(said: str, zone: str, why: str) -> None:
-    """Before anything is ordered."""
+def test_invalid_schedule_or_time_zone_is_rejected(said: str, zone: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         parse_schedule(said, zone)
 
@@ -87,8 +84,10 @@ def test_a_time_that_is_none_is_refused(said: str, zone: str, why: str) -> None:
     ("said", "stops"),
     [({"state": "running"}, 1), ({"state": "failed", "message": "participants is empty"}, 0)],
 )
-def test_an_earlier_coordinator_is_found_out(said: dict[str, str], stops: int) -> None:
-    """It reads over the rule, and would run all rounds of a month's nights at once."""
+def test_coordinator_without_selection_rule_support_is_detected(
+    said: dict[str, str], stops: int
+) -> None:
+    """An older coordinator ignores the rule and would run scheduled rounds immediately."""
     order = {"at_least": 1, "among": {}}
     state = {"experiment_id": "e", "rounds": 1, "rounds_completed": 0, "order": order, **said}
     wire = Mock()
@@ -105,8 +104,9 @@ def printed() -> list[list[str]]:
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_the_page_as_printed(roost: Roost, running: RunningRoost, monkeypatch: Any) -> None:
-    """And the API says the same of them."""
+def test_documented_commands_work_and_match_the_rest_api(
+    roost: Roost, running: RunningRoost, monkeypatch: Any
+) -> None:
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     opened, nightly, stopped, backed = (roost(*line, *running.at) for line in printed())
     assert [each.code for each in (opened, nightly, stopped, backed)] == [0] * 4
@@ -136,10 +136,10 @@ def test_the_page_as_printed(roost: Roost, running: RunningRoost, monkeypatch: A
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_it_waits_through_a_kill_for_a_device_that_comes(
+def test_experiment_waits_for_a_drained_device_across_a_coordinator_crash(
     roost: Roost, running: RunningRoost
 ) -> None:
-    """Ordered by asyncio, while one of two is drained (RULE-003)."""
+    """RULE-003."""
     client = connect(state=running.state.root)
     assert roost("proplet", "drain", "proplet-2", *running.at).code == 0
 
@@ -162,8 +162,8 @@ def test_it_waits_through_a_kill_for_a_device_that_comes(
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.thorough
-def test_a_round_begins_at_its_time(running: RunningRoost) -> None:
-    """By the real clock, in a zone that is 45 minutes off the hour (RULE-007)."""
+def test_round_starts_at_its_scheduled_time(running: RunningRoost) -> None:
+    """Uses the real clock and a time zone with a 45-minute offset (RULE-007)."""
     zone = "Asia/Kathmandu"
     due = (datetime.now(ZoneInfo(zone)) + timedelta(seconds=70)).replace(second=0, microsecond=0)
     started = connect(state=running.state.root).experiments.start(

@@ -15,8 +15,9 @@ pytestmark = pytest.mark.system
 FULL = "/var/lib/roost: No space left on device; it is tried again"
 
 
-def test_what_keeps_a_board_from_its_work_is_shown(roost: Roost, broker: BrokerLaunchPlan) -> None:
-    """In the list and by the doctor, by name; of a board that is away, and so may be well, not."""
+def test_list_and_doctor_show_faults_of_online_devices_only(
+    roost: Roost, broker: BrokerLaunchPlan
+) -> None:
     with BrokerConnection.connect(broker.url) as wire:
         for name, status in (("full", "online"), ("gone", "offline")):
             card = Presence(proplet_id=name, status=PresenceStatus(status), boot_id="b")

@@ -57,8 +57,9 @@ def new_model(
     return "--model", name, *site.at
 
 
-def test_the_demos_digits_get_a_warning(roost: Roost, site: RunningRoost) -> None:
-    """By the command of the page; then what is spent grows to what was ordered (DP-010)."""
+def test_small_dataset_warns_and_spends_the_requested_epsilon(
+    roost: Roost, site: RunningRoost
+) -> None:
     page = (ROOT / "docs/guides/privacy/differential-privacy.md").read_text()
     (command,) = re.findall(r"<!-- run: epsilon -->\n```sh\nroost (.*)\n", page)
     new_model(roost, site, "global_model", "64,16,10")
@@ -81,8 +82,10 @@ def test_the_demos_digits_get_a_warning(roost: Roost, site: RunningRoost) -> Non
         connect(state=site.state.root).rounds.start(epsilon=1, model="fl/models/global_model_v0")
 
 
-def test_with_sums_a_model_learns_and_keeps_what_it_spent(roost: Roost, site: RunningRoost) -> None:
-    """Also under another name, until a round has no noise (DP-011)."""
+def test_secure_aggregation_trains_and_spent_epsilon_follows_the_model(
+    roost: Roost, site: RunningRoost
+) -> None:
+    """A copy inherits the spent epsilon; a round without noise voids the guarantee."""
     order = ("experiment", "start", "--id", "e", "--rounds", 2, "--update-type", "sum", *MANY)
     on = new_model(roost, site, "summed")
     done = roost(*order, "--epsilon", 2, *on, "--json")
@@ -105,9 +108,7 @@ def test_with_sums_a_model_learns_and_keeps_what_it_spent(roost: Roost, site: Ru
     assert "trained without differential privacy" in roost(*copy, "--epsilon", 8).err
 
 
-def test_an_imbalanced_table_gives_a_calibrated_model_and_shows_it(
-    roost: Roost, site: RunningRoost
-):
+def test_imbalanced_table_trains_a_calibrated_model(roost: Roost, site: RunningRoost):
     """About a fifth of the rows are positive; the evaluation's cost is announced and itemized."""
     options = ("--data", "study", "--rounds", 2, "--update-type", "sum", "--epsilon", 3)
     done = roost("experiment", "start", *options, *site.at)
@@ -123,8 +124,9 @@ def test_an_imbalanced_table_gives_a_calibrated_model_and_shows_it(
     assert re.search(r"epsilon spent: 2\.\d+ up to \S+_v2, \S+ with 1 evaluation round", done.out)
 
 
-def test_a_budget_of_3_allows_an_experiment_of_3(roost: Roost, site: RunningRoost) -> None:
-    """The device counts the same as the coordinator, and refuses the round that would make 3.1."""
+def test_device_budget_allows_an_equal_epsilon_and_rejects_more(
+    roost: Roost, site: RunningRoost
+) -> None:
     allow = ("data", "allow", "--proplet", "proplet-1", "--mount", "guarded", "--epsilon", 3)
     assert roost(*allow, *site.at).code == 0
     order = ("--hyperparams", '{"dataset": "guarded"}', *new_model(roost, site, "guarded"))
@@ -166,7 +168,7 @@ def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site)
 
 
 def test_the_same_fresh_command_gets_the_same_noise(roost, site):
-    """An earlier evaluation of version 0 is not charged to it (DP-012)."""
+    """An earlier evaluation of version 0 is not charged to the new experiment."""
     client, model = connect(state=site.state.root), new_model(roost, site, "again")
     start = ("experiment", "start", "--fresh", "--rounds", 1, "--epsilon", 3, *MANY, *model)
     noises = [float(re.findall(r"noise multiplier ([\d.]+)", roost(*start).err)[0])]
@@ -178,8 +180,8 @@ def test_the_same_fresh_command_gets_the_same_noise(roost, site):
     assert noises[1] == pytest.approx(noises[0], rel=0.1)
 
 
-def test_a_binding_of_before_gets_no_such_order(roost: Roost, site: RunningRoost) -> None:
-    """It would give the model to scripts that know no noise (DP-001)."""
+def test_epsilon_is_rejected_with_an_outdated_binding(roost: Roost, site: RunningRoost) -> None:
+    """The old binding would let scripts train without noise."""
     file = site.state.root.parent / "workloads" / BINDING
     today = file.read_text()
     earlier = today.replace("{hyperparams.dp_sgd.input}", "model").replace('"hyperparams.dp', "#")

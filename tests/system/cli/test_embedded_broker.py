@@ -151,7 +151,7 @@ def test_rounds_complete_after_a_restart(
 
 @both_signals
 def test_restarted_dashboard_lists_every_task(site: Site, stop: signal.Signals) -> None:
-    """Its port stays open, so the request waits for the new process."""
+    """The port stays open, so the request waits for the new process."""
     site.stop("dashboard", stop)
     url = f"{site.ready['dashboard'].rstrip('/')}/api/v1/tasks?limit=500"
     with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
@@ -160,7 +160,6 @@ def test_restarted_dashboard_lists_every_task(site: Site, stop: signal.Signals) 
 
 @both_signals
 def test_restarted_bridge_invites_a_phone(site: Site, roost: Roost, stop: signal.Signals) -> None:
-    """It publishes a new card, and handles requests again."""
     site.connection.subscribe(CARD.template)
     before = json.loads(site.connection.retained(CARD.template).payload)["boot_id"]
     site.stop(BRIDGE, stop)
@@ -173,8 +172,7 @@ def test_restarted_bridge_invites_a_phone(site: Site, roost: Roost, stop: signal
     assert invited.code == 0, invited
 
 
-def test_task_list_is_complete(site: Site, roost: Roost) -> None:
-    """It has more than 100 entries."""
+def test_task_list_is_complete_with_over_100_tasks(site: Site, roost: Roost) -> None:
     listed = roost("task", "list", "--all", *site.at)
     assert set(listed.out.split()) >= OLD_TASKS
     assert "incomplete" not in listed.err
@@ -197,7 +195,7 @@ def test_doctor_reports_a_stuck_round(
 
 
 def test_round_completes_after_the_broker_is_killed(site: Site, roost: Roost) -> None:
-    """It returns on both of its ports, and the services republish their state."""
+    """The broker reopens both ports, and the services republish their state."""
     with site.suspended("proplet-3"):
         site.start_round(roost, "broker", "--detach")
         site.await_round("broker", updates=2)

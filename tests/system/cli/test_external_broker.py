@@ -19,10 +19,9 @@ from tests.support.cli import PROPLETS, Roost, RunningRoost, up
 pytestmark = pytest.mark.system
 
 
-def test_a_round_on_a_broker_of_ones_own(
+def test_round_completes_and_external_broker_outlives_roost_up(
     make_broker: Callable[..., Mosquitto], roost: Roost, state: StateDir
 ) -> None:
-    """`roost up --broker mqtt://host:1883` starts all but the broker and leaves it alone."""
     own = make_broker()
     partition_digits(state, list(PROPLETS), 0)
     at = ["--state", state.root]
@@ -35,7 +34,7 @@ def test_a_round_on_a_broker_of_ones_own(
 
 
 @pytest.mark.parametrize("name", ["anna", "Jörg Maier"])
-def test_a_round_on_a_broker_with_one_user(
+def test_round_completes_with_one_broker_account_for_all_services(
     name: str,
     make_broker: Callable[..., Mosquitto],
     roost: Roost,
@@ -43,11 +42,7 @@ def test_a_round_on_a_broker_with_one_user(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """One user name and password do for everything that `roost up` starts.
-
-    Regression: the manager forwarded as `anna-fwd`, was refused, and no update ever arrived. A name
-    that makes no topic ended every command with a traceback.
-    """
+    """Regression: the `-fwd` login was refused, and names invalid in a topic crashed."""
     passwords = tmp_path / "passwords"
     passwords.write_text(f"{name}:{hash_password('secret')}\n")
     root = "user root\n" if tmp_path.owner() == "root" else ""
@@ -67,13 +62,10 @@ def test_a_round_on_a_broker_with_one_user(
     assert done.code == 0, done
 
 
-def test_a_broker_that_another_roost_uses(
+def test_up_rejects_a_broker_used_by_another_instance(
     running: RunningRoost, roost: Roost, state: StateDir
 ) -> None:
-    """The second one says whose it is, and starts nothing; the first one notices nothing.
-
-    Regression: each took the other's connections, again and again (BROKER-061).
-    """
+    """Regression: the two instances repeatedly took over each other's connections (BROKER-061)."""
     instance = running.state.read_instance()
     assert instance is not None
     logs = running.state.logs / "manager.log", running.state.logs / "coordinator.log"
@@ -86,10 +78,10 @@ def test_a_broker_that_another_roost_uses(
     assert [log.read_text() for log in logs] == before
 
 
-def test_two_roosts_at_one_broker(
+def test_topic_prefix_lets_two_instances_share_a_broker(
     running: RunningRoost, roost: Roost, state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With topics of its own the second one disturbs nobody (BROKER-061)."""
+    """BROKER-061."""
     instance = running.state.read_instance()
     assert instance is not None
     logs = running.state.logs / "manager.log", running.state.logs / "coordinator.log"

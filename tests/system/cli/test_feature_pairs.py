@@ -308,7 +308,7 @@ def restored_rejection(site: Site) -> str:
     return str(raised.value)
 
 
-def test_a_restored_budget_is_rejected_until_its_owner_resumes_it(restored_rejection):
+def test_restored_budget_is_rejected_with_the_resume_command(restored_rejection):
     assert "`roost data budget --resume --mount datab`" in restored_rejection
 
 
@@ -379,15 +379,15 @@ def test_the_advice_for_a_budget_suits_the_command(roost, site):
 
 
 @pytest.mark.parametrize("features", [{F.SUM_POLICY, F.QUANTIZED_UPDATES}, {F.BUDGET}], ids=label)
-def test_a_device_that_refuses_is_a_warning_if_the_others_reach_the_quorum(roost, site, features):
-    """Such a request has always worked (COMPAT-002)."""
+def test_refusing_device_only_warns_if_quorum_is_reachable(roost, site, features):
+    """COMPAT-002."""
     request = Request(frozenset(features), site.new_model())
     quorum = ("--participants", f"{GUARDED},{TESTER},{RESERVE}", "-k", 2)
     answer = roost(*request.command, *quorum, *site.at)
     assert (answer.code, f"warning: {GUARDED} cannot take part" in answer.err) == (0, True)
 
 
-def test_tuning_checks_every_trial_before_it_starts_one(roost, site):
+def test_tuning_validates_all_trials_before_starting(roost, site):
     request = Request(frozenset({F.TUNING, F.SECURE_AGGREGATION}))
     before = site.activity()
     answer = roost(*request.command, "--vary", "strategy=fedavg,median", *site.at)
@@ -404,8 +404,8 @@ def test_tuning_checks_every_trial_before_it_starts_one(roost, site):
         ("databs", {"update_type": "I8"}),
     ],
 )
-def test_a_directly_published_round_charges_no_budget(site, mount, fields):
-    """The manager or the device refuses it first (COMPAT-005)."""
+def test_invalid_directly_published_round_charges_no_budget(site, mount, fields):
+    """COMPAT-005."""
     dp_sgd = DpSgd(noise=2, rate=0.1, steps=5, clip=1, count_noise=40, input="private_model")
     round_id = f"raw-{next(site.numbers)}"
     start = {

@@ -12,8 +12,9 @@ from tests.support.cli import GREETER, Roost, RunningRoost, start, wasm
 pytestmark = pytest.mark.system
 
 
-def test_a_model_of_ones_own_is_pushed(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
-    """JSON and safetensors, once under a name; what was pulled can be pushed under another."""
+def test_model_push_accepts_json_and_safetensors_and_rejects_invalid_files(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
     own = tmp_path / "own.json"
     own.write_text('{"w":[1.5,2.5],"b":0.5}')
     push = ["model", "push", own, "--name", "own"]
@@ -33,10 +34,9 @@ def test_a_model_of_ones_own_is_pushed(running: RunningRoost, roost: Roost, tmp_
     assert roost("model", "push", own, *running.at).code == 2
 
 
-def test_a_failing_participant_tells_its_reason(
+def test_participant_failure_reason_is_printed_once(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """At the end, when shown later, and once only."""
     app = wasm(tmp_path, GREETER.replace("CODE", "3"))
     image = roost("image", "push", app, *running.at).out.strip()
     done = roost("round", "start", "--id", "r-bad", "--image", image, *running.at)
@@ -50,8 +50,9 @@ def test_a_failing_participant_tells_its_reason(
     assert roost("task", "show", "r-bad:proplet-1", *running.at).code == 0
 
 
-def test_what_was_never_started_is_told_at_once(running: RunningRoost, roost: Roost) -> None:
-    """Unless --timeout asks for patience."""
+def test_unknown_round_task_or_experiment_fails_immediately(
+    running: RunningRoost, roost: Roost
+) -> None:
     for kind in ("round", "task", "experiment"):
         answer = roost(kind, "watch", "nope", *running.at)
         assert answer.code == 1, answer
@@ -63,15 +64,17 @@ def test_what_was_never_started_is_told_at_once(running: RunningRoost, roost: Ro
 
 
 @pytest.mark.parametrize("command", ["task launch", "round start --image"])
-def test_a_path_is_no_image(command: str, running: RunningRoost, roost: Roost) -> None:
-    """The cure is at hand."""
+def test_local_path_as_image_is_rejected_with_a_push_hint(
+    command: str, running: RunningRoost, roost: Roost
+) -> None:
     answer = roost(*command.split(), "mine/temp.wasm", *running.at)
     assert answer.code == 2
     assert "For a local file, run `roost image push mine/temp.wasm` first" in answer.err
 
 
-def test_an_interrupted_experiment_says_how_to_go_on(running: RunningRoost, roost: Roost) -> None:
-    """Both commands can be pasted; it is in the list."""
+def test_interrupted_experiment_prints_watch_and_stop_commands(
+    running: RunningRoost, roost: Roost
+) -> None:
     args = ["--id", "e-int", "--rounds", 500, "--hyperparams", '{"lr":0.05}', *running.at]
     process = start("experiment", "start", *args)
     with process:

@@ -63,13 +63,12 @@ def encode_update(base: Model, trained: Model, update_type: str) -> SimpleNamesp
 
 @examples(25)
 @given(base=NUMBERS, last=NUMBERS, newest=NUMBERS)
-def test_what_was_learned_alone_is_added(
+def test_local_progress_since_last_update_is_added_to_the_upstream_model(
     tmp_path_factory: pytest.TempPathFactory,
     base: list[float],
     last: list[float],
     newest: list[float],
 ) -> None:
-    """The next model from above gets what changed here since the last update, and only that."""
     memory = UpstreamUpdateTracker(tmp_path_factory.mktemp("site") / "m.safetensors")
     came, now = model(*base), model(*newest)
     assert memory.add_local_progress(came, now)["w"].tolist() == base
@@ -79,8 +78,8 @@ def test_what_was_learned_alone_is_added(
     assert memory.add_local_progress(came, now)["w"] == pytest.approx(wanted, rel=1e-5, abs=1e-3)
 
 
-def test_nothing_is_added_to_what_was_measured(tmp_path: Path) -> None:
-    """The variance fell from 1 to 0.2 here, and is 0.3 above: a difference would make it -0.5."""
+def test_local_progress_is_not_added_to_running_statistics(tmp_path: Path) -> None:
+    """Adding the local delta (1 to 0.2) to the upstream variance (0.3) would give -0.5."""
     memory = UpstreamUpdateTracker(tmp_path / "m.safetensors")
     last, newest, base = (
         Model(ModelFormat.SAFETENSORS, {"w": np.array([w]), "bn.running_var": np.array([v])})
@@ -94,8 +93,7 @@ def test_nothing_is_added_to_what_was_measured(tmp_path: Path) -> None:
         assert sent.tensors["bn.running_var"] + (0 if kind == "F32" else 0.3) >= 0.2
 
 
-def test_another_model_adds_nothing(tmp_path: Path) -> None:
-    """Nor does one whose numbers would leave the range of their type."""
+def test_local_progress_is_skipped_on_shape_mismatch_or_overflow(tmp_path: Path) -> None:
     memory = UpstreamUpdateTracker(tmp_path / "m.safetensors")
     memory.store(model(1), "r-1")
     assert memory.add_local_progress(model(1, 2), model(3, 4))["w"].tolist() == [1, 2]
@@ -103,8 +101,8 @@ def test_another_model_adds_nothing(tmp_path: Path) -> None:
     assert memory.add_local_progress(model(5), model(3e38))["w"].tolist() == [5]
 
 
-def test_what_was_closed_without_the_site_is_not_taken_for_its_own(tmp_path: Path) -> None:
-    """Such a round may end after the next one; its model goes on from an older one."""
+def test_late_upstream_round_does_not_descend_from_the_stored_update(tmp_path: Path) -> None:
+    """The round can finish after its successor, but is based on an older model."""
     memory = UpstreamUpdateTracker(tmp_path / "m.safetensors")
     late, mine, alone = (version(1, each) for each in ("above:e:0001:1", "above:e:0002:1", "r-7"))
     assert memory.may_descend_from_stored(late)
@@ -119,8 +117,7 @@ def test_what_was_closed_without_the_site_is_not_taken_for_its_own(tmp_path: Pat
 @pytest.mark.parametrize(
     ("kind", "most", "off"), [("F32", 4, 0), ("F16", 2, 1e-3), ("I8", 1, 0.02)]
 )
-def test_a_site_sends_as_little_as_the_round_wants(kind: str, most: int, off: float) -> None:
-    """Its devices' mean, or what they changed of the copy that came from above."""
+def test_site_encodes_its_update_in_the_requested_type(kind: str, most: int, off: float) -> None:
     came, change = np.random.default_rng(1).normal(size=(2, 40, 50)).astype(np.float32)
     base, learned = (
         Model(ModelFormat.SAFETENSORS, {"w": array}) for array in (came, came + change)
@@ -132,8 +129,8 @@ def test_a_site_sends_as_little_as_the_round_wants(kind: str, most: int, off: fl
     assert np.abs(found - wanted).max() <= off
 
 
-def test_a_site_sends_the_largest_changes_and_owes_the_rest() -> None:
-    """Regression: an order with `topk` got ten times the bytes that it asked for."""
+def test_topk_site_update_contains_only_the_largest_deltas() -> None:
+    """Regression: a `topk` update was ten times the requested size."""
     came, change = np.random.default_rng(2).normal(size=(2, 40, 50)).astype(np.float32)
     base, learned = (
         Model(ModelFormat.SAFETENSORS, {"w": array}) for array in (came, came + change)
@@ -146,8 +143,7 @@ def test_a_site_sends_the_largest_changes_and_owes_the_rest() -> None:
     assert changed[largest] == pytest.approx(change[largest], rel=0.02)
 
 
-def test_a_site_needs_a_name(state: StateDir, roost: Run) -> None:
-    """And a name needs somebody who is to know it."""
+def test_upstream_and_site_options_require_each_other(state: StateDir, roost: Run) -> None:
     at = ("--state", state.root, "--port", free_port())
     told = roost("up", "--upstream", "mqtt://127.0.0.1:1", *at)
     assert (told.code, "--site NAME" in told.err) == (2, True), told
@@ -155,8 +151,7 @@ def test_a_site_needs_a_name(state: StateDir, roost: Run) -> None:
     assert (told.code, "--upstream URL" in told.err) == (2, True), told
 
 
-def test_the_doctor_looks_at_the_line(state: StateDir, roost: Run) -> None:
-    """Regression: whether the head office could be reached stood in a log alone."""
+def test_doctor_reports_upstream_reachability(state: StateDir, roost: Run) -> None:
     at = ("--state", state.root)
     assert "upstream" not in roost("doctor", *at).out
     url = f"mqtt://127.0.0.1:{(port := free_port())}"
@@ -166,8 +161,8 @@ def test_the_doctor_looks_at_the_line(state: StateDir, roost: Run) -> None:
     assert f"{url} is unreachable; this site continues" in roost("doctor", *at).out
 
 
-def test_a_site_says_why_it_learned_nothing(tmp_path: Path) -> None:
-    """Regression: the head office was told of a training script that hands nothing in."""
+def test_failed_site_round_names_the_unreachable_broker(tmp_path: Path) -> None:
+    """Regression: the upstream error blamed a training script for submitting no update."""
     task = tmp_path / "task.json"
     task.write_text('{"task_id": "r:north", "env": {"MODEL_URI": "fl/models/m_v1"}}')
     given = {"ROOST_TASK": str(task), "ROOST_IN": str(tmp_path), "ROOST_OUT": str(tmp_path)}
@@ -184,8 +179,9 @@ def test_a_site_says_why_it_learned_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-def test_who_left_for_good_is_forgotten(running: RunningRoost, roost: Run) -> None:
-    """Regression: where no password is asked, a site that had left stayed on the list for ever."""
+def test_revoke_removes_an_offline_proplet_on_an_anonymous_broker(
+    running: RunningRoost, roost: Run
+) -> None:
     gone = Presence(proplet_id="gone", status=PresenceStatus.OFFLINE, boot_id="b")
     with connect(state=running.state.root).wire() as wire:
         wire.publish(PRESENCE.format(proplet_id="gone"), gone, retain=True, expiry_s=None)
@@ -208,8 +204,9 @@ def test_who_left_for_good_is_forgotten(running: RunningRoost, roost: Run) -> No
 
 
 @pytest.mark.system
-def test_a_site_takes_part_and_survives(running: RunningRoost, state: StateDir, roost: Run) -> None:
-    """It counts once, also if it is killed in a round, and keeps what it learned alone."""
+def test_site_counts_once_after_a_crash_and_retains_local_progress(
+    running: RunningRoost, state: StateDir, roost: Run
+) -> None:
     above = connect(state=running.state.root)
     partition_digits(state, ["proplet-1"], 0)
     at = ("--proplets", "1", "--port", str(free_port()), "--dashboard-port", "off")
@@ -323,8 +320,10 @@ def test_site_trains_a_large_bf16_model(
     assert (to_floats(trained) == 3).all()
 
 
-def test_what_was_handed_in_is_kept_apart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Regression: behind Kafka it lay in a person's home, and sites there shared it."""
+def test_last_submitted_update_is_stored_separately_per_site(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: behind Kafka, sites shared one file in the user's home directory."""
     monkeypatch.setenv("HOME", str(tmp_path))
     task = ProgramTask("r:north", (), {"MODEL_URI": "fl/models/m_v1"}, tmp_path, tmp_path)
     one, other = (SiteRound(Roost(f"mqtt://127.0.0.1:{port}"), task) for port in (1, 2))

@@ -34,8 +34,9 @@ def wait_until(process: subprocess.Popen[bytes], module: str) -> None:
         time.sleep(0.05)
 
 
-def test_it_sleeps_and_obeys(broker: BrokerLaunchPlan, tmp_path: Path) -> None:
-    """An order that finds it asleep is carried out, and nobody takes it for gone meanwhile."""
+def test_sleeping_proplet_stays_online_and_handles_requests(
+    broker: BrokerLaunchPlan, tmp_path: Path
+) -> None:
     settings = {
         "ROOST_BROKER": broker.url, "ROOST_PROPLET_ID": "p", "ROOST_IDLE_S": "0.1",
         "ROOST_STATE_DIR": str(tmp_path / "state"), "ROOST_DATA_DIR": str(tmp_path / "data"),

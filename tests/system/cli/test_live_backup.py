@@ -68,10 +68,10 @@ def versions_in(folder: Path) -> list[int]:
 
 
 @pytest.mark.thorough
-def test_rounds_go_on_from_a_backup_that_was_made_between_them(
+def test_experiment_resumes_from_a_live_backup_without_duplicate_versions(
     tmp_path: Path, state: StateDir, roost: Callable[..., CommandResult]
 ) -> None:
-    """UPKEEP-006: the experiment ends as it would have, and no version is given twice."""
+    """UPKEEP-006."""
     partition_digits(state, list(PROPLETS), 0)
     with up(state, *options()):
         assert roost(*MODEL, "--state", state.root).code == 0
@@ -124,10 +124,10 @@ def board(folder: Path, port: int) -> Iterator[None]:
             process.terminate()
 
 
-def test_a_board_does_again_what_is_ordered_again(
+def test_device_reruns_a_reused_task_id_after_a_restore(
     tmp_path: Path, state: StateDir, roost: Callable[..., CommandResult]
 ) -> None:
-    """Regression: it gave what it had done under that id in the time undone (UPKEEP-006)."""
+    """Regression: the device returned its result from before the restore (UPKEEP-006)."""
     port = free_port()
     options = ["--proplets", 0, "--port", port, "--dashboard-port", "off"]
 

@@ -22,8 +22,7 @@ open("best.txt", "w").close()
 """
 
 
-def test_the_demo_learns(tmp_path: Path) -> None:
-    """With the embedded broker, for a Mac has no mosquitto."""
+def test_demo_trains_with_the_embedded_broker(tmp_path: Path) -> None:
     how = ("--rounds", 3, "--proplets", 2, "--port", free_port(), "--broker", "embedded")
     ended = said_on("darwin", "demo", *how, "--json", cwd=tmp_path)
     last = json.loads(ended.stdout.splitlines()[-1])
@@ -31,8 +30,7 @@ def test_the_demo_learns(tmp_path: Path) -> None:
     assert last["accuracy"] > 0.8
 
 
-def test_a_script_is_tried(tmp_path: Path) -> None:
-    """Its devices share the folder there, which is said."""
+def test_try_runs_a_script_and_warns_about_the_shared_folder(tmp_path: Path) -> None:
     (tmp_path / "ones.py").write_text(SCRIPT)
     ended = said_on("darwin", "try", "ones.py", "--devices", 2, "--rounds", 2, cwd=tmp_path)
     assert ended.returncode == 0, ended
@@ -40,8 +38,7 @@ def test_a_script_is_tried(tmp_path: Path) -> None:
     assert "all devices wrote the same files" in ended.stderr
 
 
-def test_nothing_outlives_a_killed_supervisor(tmp_path: Path) -> None:
-    """Until then a second one is told who has its port."""
+def test_child_processes_exit_when_the_supervisor_is_killed(tmp_path: Path) -> None:
     how = ("--proplets", 1, "--port", free_port(), "--dashboard-port", "off")
     with going_on("darwin", "up", *how, cwd=tmp_path) as mac:
         mac.says(lambda said: said.get("event") == "ready")

@@ -17,10 +17,10 @@ wc -w < "$ROOST_IN/text" > "$ROOST_OUT/counts"
 
 
 @pytest.mark.system
-def test_a_program_here_and_a_guest_there(
+def test_each_device_runs_its_first_supported_image(
     roost: Callable[..., CommandResult], state: StateDir
 ) -> None:
-    """And a task that only one of them can run names that one to the other (TASK-111, TASK-112)."""
+    """TASK-111, TASK-112."""
     folder = state.root.parent
     script, text = folder / "words.sh", folder / "text"
     script.write_text(SCRIPT)

@@ -44,13 +44,13 @@ def fruit(seed: int) -> str:
     return "\n".join(["weight,redness,kind", *rows]) + "\n"
 
 
-def test_a_script_a_guest_and_a_phone_teach_one_model(
+def test_script_guest_and_phone_train_the_same_model(
     state: StateDir,
     roost: Callable[..., CommandResult],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Each device runs the first of the images that it can (ROUND-062, TASK-112)."""
+    """Each device runs the first image that it supports (ROUND-062, TASK-112)."""
     monkeypatch.setenv("ROOST_PHONE_HOST", "127.0.0.1")
     for name in ("ROOST_PHONE_PORT", "ROOST_PHONE_TRUST_PORT"):
         monkeypatch.setenv(name, str(free_port()))

@@ -93,17 +93,16 @@ def run_round_with_mosquitto_pub(url: str, round_id: str, model: str, image: str
 
 
 @pytest.mark.skipif(not shutil.which("mosquitto_pub"), reason="SKIPPED LOUDLY: no mosquitto_pub")
-def test_the_main_journey(
+def test_rounds_tasks_and_secure_sums_work_across_a_broker_restart(
     other: OtherBroker,
     roost: Roost,
     state: StateDir,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Rounds, large models, tasks and secure sums work, also after a restart (BROKER-062).
+    """Regression: lost subscriptions, empty lists and a guest that was never published.
 
-    Regression: on ejabberd a listing cancelled the services' subscriptions, late retained messages
-    made lists empty, and with 128 kB packets the training guest was never published (BLOB-029).
+    BROKER-062, BLOB-029.
     """
     # A file cannot be a folder, so all blobs pass through the broker, as for remote devices.
     (tmp_path / "file").touch()

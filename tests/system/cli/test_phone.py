@@ -83,8 +83,10 @@ def phone(roost: Callable[..., Any], broker: Any, tmp_path: Path) -> Callable[..
     return lambda *words: roost("phone", *words, *at)
 
 
-def test_a_bridge_listens_where_its_settings_say(broker: Any, tmp_path: Path) -> None:
-    """As `roost up --phones` does; an option wins over them (PHONE-044)."""
+def test_bridge_address_comes_from_environment_unless_options_override(
+    broker: Any, tmp_path: Path
+) -> None:
+    """PHONE-044."""
     elsewhere = str(free_port())
     command = [sys.executable, "-m", "roost.cli", "phone", "bridge", "--broker", broker.url]
     for host, port, words in (
@@ -102,8 +104,9 @@ def test_a_bridge_listens_where_its_settings_say(broker: Any, tmp_path: Path) ->
             process.wait(DEADLINE_S)
 
 
-def test_without_a_bridge(phone: Callable[..., Any], tmp_path: Path) -> None:
-    """Nothing is listed, and an invitation says what is missing and leaves no file."""
+def test_invite_and_simulate_fail_with_a_hint_without_a_bridge(
+    phone: Callable[..., Any], tmp_path: Path
+) -> None:
     code = tmp_path / "code.png"
     listed = phone("list")
     assert (listed.code, "roost phone invite NAME" in listed.out + listed.err) == (0, True)
@@ -114,11 +117,10 @@ def test_without_a_bridge(phone: Callable[..., Any], tmp_path: Path) -> None:
     assert not code.exists()
 
 
-def test_an_invitation(phone: Callable[..., Any], bridge: str, tmp_path: Path) -> None:
-    """A link for people and one for machines; its code as text and as PNG; shown until used.
-
-    (PHONE-050, PHONE-052)
-    """
+def test_invitation_has_a_link_and_qr_code_and_can_be_revoked(
+    phone: Callable[..., Any], bridge: str, tmp_path: Path
+) -> None:
+    """PHONE-050, PHONE-052."""
     for_people = phone("invite", "mine", "--png", tmp_path / "code.png")
     assert for_people.code == 0
     assert f"{bridge}/#t=" in for_people.out
@@ -141,8 +143,10 @@ def test_an_invitation(phone: Callable[..., Any], bridge: str, tmp_path: Path) -
     assert phone("revoke", "other").code == 1
 
 
-def test_a_camera_reads_the_code(phone: Callable[..., Any], bridge: str, tmp_path: Path) -> None:
-    """What is scanned is the link, whole, with its token behind the # (PHONE-051)."""
+def test_qr_code_decodes_to_the_full_invitation_link(
+    phone: Callable[..., Any], bridge: str, tmp_path: Path
+) -> None:
+    """PHONE-051."""
     if shutil.which("zbarimg") is None:
         pytest.skip("SKIPPED LOUDLY: zbarimg is missing (Debian: apt install zbar-tools)")
     code = tmp_path / "code.png"
@@ -152,24 +156,24 @@ def test_a_camera_reads_the_code(phone: Callable[..., Any], bridge: str, tmp_pat
     assert found["link"].startswith(f"{bridge}/#t=")
 
 
-def test_a_code_that_cannot_be_written(phone: Callable[..., Any], tmp_path: Path) -> None:
-    """That is said before anybody is invited (PHONE-051)."""
+def test_unwritable_qr_code_path_fails_before_inviting(
+    phone: Callable[..., Any], tmp_path: Path
+) -> None:
+    """PHONE-051."""
     refused = phone("invite", "mine", "--png", tmp_path / "none" / "code.png")
     assert (refused.code, refused.out) == (1, "")
     assert "cannot write the QR code" in refused.err
 
 
 @pytest.mark.parametrize("device", ["a:b", "a/b", ""])
-def test_a_name_that_is_none(phone: Callable[..., Any], device: str) -> None:
-    """It is refused before anything is sent."""
+def test_invalid_phone_name_is_rejected(phone: Callable[..., Any], device: str) -> None:
     assert phone("invite", device).code == 2
 
 
-def test_simulated_phones(phone: Callable[..., Any], bridge: str, tmp_path: Path) -> None:
-    """They pair, wake, are listed, come again with the same password, and are revoked.
-
-    (PHONE-037, PHONE-052, PHONE-053)
-    """
+def test_simulated_phones_pair_reconnect_and_can_be_revoked(
+    phone: Callable[..., Any], bridge: str, tmp_path: Path
+) -> None:
+    """PHONE-037, PHONE-052, PHONE-053."""
     assert bridge
     first = phone("simulate", 2, "--seconds", 0.1, "--json")
     assert first.code == 0, first.err
@@ -194,13 +198,10 @@ def test_simulated_phones(phone: Callable[..., Any], bridge: str, tmp_path: Path
     assert "roost phone revoke phone-1" in lost.err
 
 
-def test_simulated_phones_of_a_site_with_its_own_authority(
+def test_simulated_phones_trust_only_the_site_ca_or_the_ca_option(
     phone: Callable[..., Any], broker: Any, site: dict[str, str], tmp_path: Path
 ) -> None:
-    """They trust the site's authority by themselves, or one that is named; else nobody's.
-
-    (PHONE-045)
-    """
+    """PHONE-045."""
     with running_bridge(broker, tmp_path, **site):
         authority = Path(site["ROOST_PHONE_CA_FILE"])
         elsewhere = authority.rename(tmp_path / "elsewhere.pem")
@@ -214,13 +215,10 @@ def test_simulated_phones_of_a_site_with_its_own_authority(
         assert found.code == 0, found.err
 
 
-def test_everything_in_one_command(
+def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
     roost: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`roost up --phones` runs the bridge, invites a phone, and none when there is one.
-
-    (PHONE-051, PHONE-053)
-    """
+    """PHONE-051, PHONE-053."""
     monkeypatch.setenv("ROOST_PHONE_PORT", str(free_port()))
     monkeypatch.setenv("ROOST_PHONE_HOST", "127.0.0.1")
     options = ("--phones", "--proplets", "0", "--port", str(free_port()))

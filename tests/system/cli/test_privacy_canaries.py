@@ -152,7 +152,7 @@ def schema_of(fleet, model):
 
 @pytest.mark.parametrize("mode", MODES)
 def test_no_canary_leaves_a_device(fleet, roost, mode):
-    """Neither for a new model nor an existing one; one more row changes nothing in the clear."""
+    """Covers new and existing models; an extra row changes no cleartext message."""
     study = Study(fleet, mode)
     answer, first = study.train(roost, *MODES[mode])
     assert "each device sends in the clear the names" in answer.err
@@ -203,7 +203,7 @@ def test_data_under_a_policy_trains_from_a_public_sample(fleet, roost, rule):
     assert study.leaks(traffic, study.mount) == {}
 
 
-def test_the_search_finds_what_a_plain_request_sends(fleet, roost):
+def test_canary_search_detects_leaks_of_a_non_private_request(fleet, roost):
     study = Study(fleet, "plain")
     answer, traffic = study.train(roost)
     leaked = set().union(*study.leaks(traffic, "plain").values())

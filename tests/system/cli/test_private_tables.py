@@ -82,7 +82,7 @@ def test_a_sample_makes_the_same_model_in_the_command_and_the_sdk(fleet, roost):
         ),
     ],
 )
-def test_an_unusable_sample_or_option_is_named(roost, options, error):
+def test_invalid_sample_or_option_is_rejected(roost, options, error):
     Path("sample.csv").write_text(SAMPLE)
     Path("pears.csv").write_text(SAMPLE.replace("apple", "pear"))
     answer = roost("model", "init", *options)
@@ -90,8 +90,8 @@ def test_an_unusable_sample_or_option_is_named(roost, options, error):
     assert error in answer.err
 
 
-def test_a_table_that_does_not_fit_is_left_out_without_its_summary(fleet, roost):
-    """TABLE-012: each device checks the fit itself."""
+def test_incompatible_table_is_excluded_without_sending_its_summary(fleet, roost):
+    """Each device checks compatibility locally (TABLE-012)."""
     give(
         fleet, "misfit", table(), table(*["120,80,asthma,secret"] * 5), table().replace("ght", "g")
     )
@@ -125,7 +125,7 @@ def test_a_column_that_one_device_has_is_rounded_before_the_sum(fleet, roost):
     ],
     ids=["two-devices", "tiny-tables"],
 )
-def test_a_private_model_that_cannot_be_built_names_the_sample(fleet, roost, tables, error):
+def test_failed_private_model_init_suggests_a_public_sample(fleet, roost, tables, error):
     mount = f"few-{len(tables)}"
     give(fleet, mount, *tables)
     answer = train(fleet, roost, mount, *SUM)
@@ -135,7 +135,7 @@ def test_a_private_model_that_cannot_be_built_names_the_sample(fleet, roost, tab
     assert mount not in connect(state=fleet.state.root).models()
 
 
-def test_a_plain_request_can_take_rare_categories(fleet, roost):
+def test_non_private_request_can_include_rare_categories(fleet, roost):
     give(fleet, "small", table(rows=4))
     for name, options, inputs in (("common", (), 2), ("all", ("--min-category-rows", 1), 4)):
         answer = roost("model", "init", "--data", "small", "--name", name, *options, *fleet.at)
@@ -150,7 +150,7 @@ def test_a_plain_request_can_take_rare_categories(fleet, roost):
     assert schema_of(fleet, "all-api") == schema_of(fleet, "all-sdk") == schema_of(fleet, "all")
 
 
-def test_the_sdk_and_the_api_name_what_stays_unprotected(fleet, roost, caplog):
+def test_sdk_and_api_report_unprotected_statistics(fleet, roost, caplog):
     give(fleet, "named", *[table()] * 3)
     client = connect(state=fleet.state.root)
     client.models.init_from_devices("named", sum_of=3)
@@ -164,7 +164,7 @@ def test_the_sdk_and_the_api_name_what_stays_unprotected(fleet, roost, caplog):
     assert "the server still sees" in " ".join(response.json()["notes"])
 
 
-def test_a_test_device_keeps_its_statistics_and_rare_classes(fleet, roost):
+def test_evaluation_device_does_not_reveal_statistics_or_rare_classes(fleet, roost):
     give(fleet, "tested", table(), table(), table("120,80,kuru,secret"))
     with recording(fleet) as traffic:
         answer = train(fleet, roost, "tested", "--epsilon", 3, "--test-on", "proplet-3")
@@ -174,8 +174,7 @@ def test_a_test_device_keeps_its_statistics_and_rare_classes(fleet, roost):
     assert b'"sum"' not in reply
 
 
-def test_an_owner_who_allows_the_previous_guest_still_joins_private_requests(fleet, roost):
-    """It reports its columns, adds its statistics and trains beside the current guest."""
+def test_device_pinned_to_the_previous_guest_joins_private_requests(fleet, roost):
     give(fleet, "previous", *[table()] * 3)
     rule = ["--mount", "previous", "--image", released_guest("194a8a96c5a1")]
     topics = ["--topic", "fl/#", "--topic", "outputs/#"]
@@ -185,7 +184,7 @@ def test_an_owner_who_allows_the_previous_guest_still_joins_private_requests(fle
     assert "from 3 updates" in answer.out
 
 
-def test_an_owner_who_allows_only_an_early_guest_gets_no_private_query(fleet, roost):
+def test_device_pinned_to_an_early_guest_gets_no_private_query(fleet, roost):
     give(fleet, "pinned", table("120,80,kuru,ill"))
     image = released_guest("701c8990fe10")
     where = ["--proplet", "proplet-1", "--mount", "pinned", "--image", image]
@@ -200,7 +199,7 @@ def test_an_owner_who_allows_only_an_early_guest_gets_no_private_query(fleet, ro
 
 
 @pytest.mark.parametrize("rule", [("--sum-of", 3), ("--epsilon", 3)], ids=["summed", "budgeted"])
-def test_a_script_under_a_policy_is_told_to_push_its_model(fleet, roost, rule):
+def test_script_under_a_data_policy_gets_a_model_push_hint(fleet, roost, rule):
     name = f"net-{rule[0].strip('-')}"
     Path.cwd().chmod(0o755)  # The program may run as another user.
     Path("net.py").write_text(SCRIPT)
@@ -228,7 +227,7 @@ def test_a_script_under_a_policy_is_told_to_push_its_model(fleet, roost, rule):
         ({}, "no privacy protection"),
     ],
 )
-def test_the_api_previews_what_a_request_reveals(fleet, fields, note):
+def test_api_previews_privacy_disclosures_without_launching_tasks(fleet, fields, note):
     url = f"{fleet.ready['dashboard']}/api/v1/previews"
     with recording(fleet) as traffic:
         response = httpx.post(url, json={"data": "previewed", **fields}, timeout=60)

@@ -22,10 +22,9 @@ with fl.round(model, samples=4):
 
 @pytest.mark.system
 @pytest.mark.parametrize("log", ["print('done')", "fl.log(loss=0.5)"])
-def test_whoever_sees_no_numbers_is_told_why(
+def test_fl_log_hint_appears_only_when_script_reports_no_metrics(
     log: str, running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """The rounds complete either way, and nothing else would show whether it learns."""
     tmp_path.chmod(0o755)
     (tmp_path / "train.py").write_text(SCRIPT.replace("LOG", log))
     name = f"quiet-{log[:2]}"

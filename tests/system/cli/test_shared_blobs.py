@@ -13,8 +13,9 @@ from tests.support.cli import Roost, RunningRoost
 pytestmark = pytest.mark.system
 
 
-def test_a_round_needs_no_chunk_of_the_broker(running: RunningRoost, roost: Roost) -> None:
-    """The model's chunks are gone there, and the proplets learn from it all the same."""
+def test_local_round_completes_without_blob_chunks_on_the_broker(
+    running: RunningRoost, roost: Roost
+) -> None:
     made = roost(
         "model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,4000,10", *running.at
     )

@@ -83,21 +83,18 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             process.communicate(timeout=60)
 
 
-def test_the_demo_learns(site: Site) -> None:
-    """Each round has the updates of all five devices, and the last model is better."""
+def test_demo_improves_accuracy_with_all_five_devices(site: Site) -> None:
     told = re.findall(r"round +(\d) of 3 +5 of 5 updates .* accuracy +([\d.]+)%", site.said)
     assert [number for number, _ in told] == ["1", "2", "3"]
     assert float(told[-1][1]) > max(80, float(told[0][1]))
 
 
 def test_the_demo_prints_one_line_about_the_broker(site: Site) -> None:
-    """It names the broker and its port."""
     (line,) = [line for line in site.said.splitlines() if "embedded" in line]
     assert "embedded broker on port" in line
 
 
-def test_a_device_runs_a_program(site: Site, roost: Roost) -> None:
-    """One that its owner allowed; what it prints is shown."""
+def test_device_runs_an_allowed_program_and_output_is_shown(site: Site, roost: Roost) -> None:
     allowed = roost("program", "allow", "greet", *site.allowing, "--", "echo", "good morning")
     assert allowed.code == 0, allowed
     ran = roost("task", "run", "program:greet", "--on", "proplet-1", *site.at)
@@ -105,8 +102,7 @@ def test_a_device_runs_a_program(site: Site, roost: Roost) -> None:
     assert "good morning" in ran.out
 
 
-def test_only_the_sum_of_word_counts_is_read(site: Site, roost: Roost) -> None:
-    """Each of the five devices counts; neither its answer nor a line of it is kept anywhere."""
+def test_secure_sum_totals_word_counts_of_five_devices(site: Site, roost: Roost) -> None:
     counts = ("--", "sh", "-c", "echo one two three | wc -w")
     allowed = roost("program", "allow", "count", *site.allowing, *counts)
     assert allowed.code == 0, allowed
@@ -116,8 +112,7 @@ def test_only_the_sum_of_word_counts_is_read(site: Site, roost: Roost) -> None:
     assert "are not certified" in ran.err
 
 
-def test_an_owner_lets_out_nothing_but_sums(site: Site, roost: Roost) -> None:
-    """Whatever the order says; and reads on the device what left it."""
+def test_sum_only_policy_is_enforced_and_egress_is_logged(site: Site, roost: Roost) -> None:
     for number in range(1, 6):
         wards = site.state.mount(f"proplet-{number}", "wards")
         wards.mkdir(parents=True)
@@ -138,8 +133,9 @@ def test_an_owner_lets_out_nothing_but_sums(site: Site, roost: Roost) -> None:
     assert [(each["what"], each["devices"]) for each in mine] == [("part of a sum", 5)]
 
 
-def test_a_table_answers_for_its_rows(site: Site, roost: Roost, tmp_path: Path) -> None:
-    """From a file to a model that knows pears from apples."""
+def test_model_trained_on_an_imported_table_predicts_its_labels(
+    site: Site, roost: Roost, tmp_path: Path
+) -> None:
     (tmp_path / "attic.csv").write_text(FRUIT)
     fruit = ["--label", "kind", "--proplet", "proplet-1", "--mount", "fruit"]
     imported = roost("data", "import", "attic.csv", *fruit, *site.at)
@@ -156,8 +152,7 @@ def test_a_table_answers_for_its_rows(site: Site, roost: Roost, tmp_path: Path) 
     ]
 
 
-def test_a_request_starts_a_round(site: Site, roost: Roost) -> None:
-    """Over HTTP, as a program of one's own would."""
+def test_rest_request_starts_a_round(site: Site, roost: Roost) -> None:
     (page,) = set(re.findall(r"http://\S+", site.said))
     order = json.dumps({"round_id": "by-rest", "participants": ["proplet-1"], "k_of_n": 1})
     headers = {"Content-Type": "application/json"}
@@ -168,8 +163,7 @@ def test_a_request_starts_a_round(site: Site, roost: Roost) -> None:
     assert shown.code == 0, shown
 
 
-def test_a_round_reads_only_the_sum_of_updates(site: Site, roost: Roost) -> None:
-    """Its model is as good as that of the round before."""
+def test_secure_aggregation_round_is_accurate_and_verifiable(site: Site, roost: Roost) -> None:
     ran = roost("round", "start", "--update-type", "sum", *site.at)
     assert ran.code == 0, ran
     assert "4 of the 5 devices must be online at the end to unmask the sum" in ran.err
@@ -184,7 +178,7 @@ def test_a_round_reads_only_the_sum_of_updates(site: Site, roost: Roost) -> None
 
 
 def test_a_killed_coordinator_finishes_its_round(site: Site, roost: Roost) -> None:
-    """It is killed between two updates: one device is held until then."""
+    """One device is suspended so that the kill happens between two updates."""
     instance = site.state.read_instance()
     assert instance is not None
     held = site.pid("ROOST_PROPLET_ID=proplet-2")

@@ -64,7 +64,7 @@ def test_roc_evaluates_a_published_model(run, fleet, tmp_path):
     assert (summary["n"], summary["positives"]) == (660, pool(clinics())["died"].sum())
 
 
-def test_results_per_device(run, fleet, tmp_path):
+def test_per_device_histogram_reports_each_device_count(run, fleet, tmp_path):
     prepare(run, fleet, tmp_path, "shared", "--per-device")
     result = run("stats", "histogram", "age", "--data", "shared", "--bins", "0,200", "--per-device")
     counts = {row["device"]: row["count"] for row in result["tables"]["bins"]}

@@ -41,10 +41,9 @@ def learn(running: RunningRoost, roost: Roost, mount: str) -> CommandResult:
     return roost("experiment", "start", *order, *running.at)
 
 
-def test_columns_in_another_order_and_a_spreadsheets_commas(
+def test_tables_with_different_column_order_and_delimiter_train_and_predict(
     running: RunningRoost, roost: Roost
 ) -> None:
-    """The model answers for both devices alike, in the words of the tables."""
     give(running, roost, "fruit", ATTIC, CELLAR)
     answer = learn(running, roost, "fruit")
     assert answer.code == 0, answer.err
@@ -59,8 +58,7 @@ def test_columns_in_another_order_and_a_spreadsheets_commas(
         ]
 
 
-def test_nobody_trains_on_the_test_set(running: RunningRoost, roost: Roost) -> None:
-    """Regression: its device took part, in the rounds that made the model and in later ones."""
+def test_evaluation_device_is_excluded_from_training(running: RunningRoost, roost: Roost) -> None:
     give(running, roost, "tested", ATTIC, CELLAR)
     for _ in range(2):
         order = ["--data", "tested", "--rounds", 1, "--test-on", "proplet-2"]
@@ -70,11 +68,9 @@ def test_nobody_trains_on_the_test_set(running: RunningRoost, roost: Roost) -> N
         assert "on 3 samples of proplet-2" in answer.out
 
 
-def test_a_test_set_scales_nothing(running: RunningRoost, roost: Roost) -> None:
-    """The model knows its classes, which are to be measured, and none of its numbers.
-
-    Regression: means and scales were those of all devices.
-    """
+def test_evaluation_data_adds_classes_but_does_not_affect_scaling(
+    running: RunningRoost, roost: Roost
+) -> None:
     strange = "redness,weight,kind\n900,700,pear\n800,500,plum\n"
     give(running, roost, "apart", ATTIC, strange)
     options = ["--data", "apart", "--rounds", 1, "--test-on", "proplet-2"]
@@ -88,8 +84,9 @@ def test_a_test_set_scales_nothing(running: RunningRoost, roost: Roost) -> None:
     assert [each.mean for each in schema.inputs] == pytest.approx([0.5, 0.6])
 
 
-def test_a_table_that_differs_is_left_out_by_name(running: RunningRoost, roost: Roost) -> None:
-    """The others go on without it."""
+def test_device_with_mismatched_columns_is_excluded_and_named(
+    running: RunningRoost, roost: Roost
+) -> None:
     give(running, roost, "typo", ATTIC, ATTIC.replace("redness", "rednes"))
     answer = learn(running, roost, "typo")
     assert answer.code == 0, answer.err
@@ -100,8 +97,9 @@ def test_a_table_that_differs_is_left_out_by_name(running: RunningRoost, roost: 
     assert "proplet-2 is left out: it has no column redness; it has rednes" in again.err
 
 
-def test_who_tells_nothing_learns_all_the_same(running: RunningRoost, roost: Roost) -> None:
-    """Where there is a model: its owner lets updates out, and nothing else."""
+def test_device_that_withholds_its_schema_can_train_an_existing_model(
+    running: RunningRoost, roost: Roost
+) -> None:
     give(running, roost, "quiet", ATTIC, CELLAR)
     assert learn(running, roost, "quiet").code == 0
     only = [
@@ -119,8 +117,9 @@ def test_who_tells_nothing_learns_all_the_same(running: RunningRoost, roost: Roo
     assert "from 2 updates over 7 samples" in answer.out
 
 
-def test_places_alone_are_not_averaged(running: RunningRoost, roost: Roost) -> None:
-    """A model that knows no names: what has another order is refused, and the cure is named."""
+def test_model_without_a_schema_rejects_a_different_column_order(
+    running: RunningRoost, roost: Roost
+) -> None:
     numbers = ATTIC.replace("pear", "0").replace("apple", "1")
     turned = "".join(
         f"{b},{a},{c}\n" for a, b, c in (line.split(",") for line in numbers.splitlines())
@@ -133,17 +132,15 @@ def test_places_alone_are_not_averaged(running: RunningRoost, roost: Roost) -> N
     assert "other_columns" in answer.out + answer.err
 
 
-def test_a_script_reads_a_table_in_its_own_way() -> None:
-    """Nobody is asked for columns, and all take part that have the program."""
+def test_program_request_gains_only_the_dataset_name() -> None:
     order = {"task_wasm_image": "program:pumps", "model_uri": "pumps"}
     whole = prepare_tabular_request(cast("Any", None), "attic", order)
     assert whole == {**order, "hyperparams": {"dataset": "attic"}}
 
 
-def test_a_scripts_model_of_the_same_name_is_told_before_a_round(
+def test_script_model_is_rejected_for_the_default_guest_before_any_round(
     running: RunningRoost, roost: Roost
 ) -> None:
-    """Roost's guest cannot train it: the message names the model, and both ways on."""
     save_file({"0.weight": np.ones((2, 2)), "0.bias": np.ones(2)}, "pumps.safetensors")
     pushed = roost("model", "push", "pumps.safetensors", "--name", "pumps", *running.at)
     assert pushed.code == 0, pushed.err
@@ -161,7 +158,6 @@ def test_a_scripts_model_of_the_same_name_is_told_before_a_round(
 def test_a_model_of_unknown_architecture_is_fetched_once(
     running: RunningRoost, roost: Roost, monkeypatch: pytest.MonkeyPatch, more: tuple[str, ...]
 ) -> None:
-    """It may be large: whoever looks into it looks for all that there is to find out."""
     name = "chosen" if more else "all"
     give(running, roost, name, *[ATTIC.replace("pear", "0").replace("apple", "1")] * 2)
     layer = {"layers.0.weight": np.ones((2, 2), "f4"), "layers.0.bias": np.ones(2, "f4")}
@@ -181,8 +177,7 @@ def test_a_model_of_unknown_architecture_is_fetched_once(
     assert fetched == [f"fl/models/{name}_v0"]
 
 
-def test_what_has_no_table_is_told(running: RunningRoost, roost: Roost) -> None:
-    """Nobody has such data; a model without a schema cannot answer; a column lacks."""
+def test_missing_table_and_missing_schema_are_reported(running: RunningRoost, roost: Roost) -> None:
     answer = learn(running, roost, "nothing")
     assert answer.code == 1
     assert "no device reported the columns of 'nothing'" in answer.err

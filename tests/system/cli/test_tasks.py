@@ -30,8 +30,9 @@ from tests.support.ports import free_port, wait_open
 pytestmark = pytest.mark.system
 
 
-def test_a_task_from_image_to_output(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
-    """Any Wasm program, on a proplet of one's choice, its stdout on a topic."""
+def test_pushed_image_runs_and_publishes_its_output(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
     image = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
     assert image.code == 0
     reference = image.out.strip()
@@ -58,10 +59,9 @@ def test_a_task_from_image_to_output(running: RunningRoost, roost: Roost, tmp_pa
     assert kept.count((tmp_path / "app.wasm").read_bytes()) == 1
 
 
-def test_a_failed_task_ends_with_1_and_its_reason(
+def test_failed_task_exits_with_1_and_reports_the_guest_exit_code(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """The guest's own exit code is named."""
     image = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "3")), *running.at)
     answer = roost("task", "launch", image.out.strip(), "--proplet", "proplet-1", *running.at)
     assert answer.code == 1
@@ -69,8 +69,7 @@ def test_a_failed_task_ends_with_1_and_its_reason(
     assert "3" in answer.out
 
 
-def test_a_task_is_cancelled(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
-    """One that would run for ever."""
+def test_endless_task_can_be_cancelled(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
     image = roost("image", "push", wasm(tmp_path, SLEEPER), *running.at).out.strip()
     on = ["--proplet", "proplet-1", "--id", "t-loop", "--detach"]
     assert roost("task", "launch", image, *on, *running.at).code == 0
@@ -80,8 +79,10 @@ def test_a_task_is_cancelled(running: RunningRoost, roost: Roost, tmp_path: Path
     assert roost("task", "cancel", "t-nobody", *running.at).code == 1
 
 
-def test_a_task_works_on_messages_as_they_come(running: RunningRoost, roost: Roost) -> None:
-    """Each is a line for it, and what it prints comes out at once (STREAM-001, STREAM-002)."""
+def test_streaming_task_processes_messages_as_they_arrive(
+    running: RunningRoost, roost: Roost
+) -> None:
+    """STREAM-001, STREAM-002."""
     instance = running.state.read_instance()
     assert instance is not None
     command = ["grep", "--line-buffered", "^[3-9][0-9]"]
@@ -102,10 +103,10 @@ def test_a_task_works_on_messages_as_they_come(running: RunningRoost, roost: Roo
 
 
 @pytest.mark.parametrize("devices", [(), ("proplet-1", "proplet-2")])
-def test_what_a_task_prints_is_followed(
+def test_follow_streams_output_with_a_prefix_for_multiple_devices(
     running: RunningRoost, roost: Roost, devices: tuple[str, ...]
 ) -> None:
-    """From its last lines on, to its end; on several devices each line names its own (TASK-180)."""
+    """TASK-180."""
     name = f"t-talks-{len(devices)}"
     where = [word for each in devices for word in ("--on", each)]
     talks = ["sh", "-c", "echo hello; read -r line"]
@@ -132,10 +133,9 @@ def test_what_a_task_prints_is_followed(
 
 
 @pytest.mark.parametrize("broker", BROKERS)
-def test_a_killed_broker_comes_back_and_so_does_everything_on_it(
+def test_killed_broker_restarts_and_retained_state_is_republished(
     broker: str, roost: Roost, state: StateDir, tmp_path: Path
 ) -> None:
-    """Its owners publish models, states and images again; the next round finds them."""
     if broker == "mosquitto" and find_mosquitto() is None:
         pytest.skip("mosquitto is not installed: only the embedded broker is killed")
     at = ["--state", state.root]
@@ -166,8 +166,9 @@ def test_a_killed_broker_comes_back_and_so_does_everything_on_it(
         assert roost(*task, *at).code == 0
 
 
-def test_a_schedule_from_set_to_removed(running: RunningRoost, roost: Roost) -> None:
-    """It is planned, changed, paused and removed; what is wrong with one is said at once."""
+def test_schedule_can_be_added_changed_paused_and_removed(
+    running: RunningRoost, roost: Roost
+) -> None:
     new_year = ("nightly", "0 0 1 1 *", "program:backup", "--zone", "Asia/Tokyo", *running.at)
     assert "runs next at" in roost("schedule", "add", *new_year, "--proplet", "proplet-1").out
     refused = roost("schedule", "add", "nightly", "0 0 30 2 *", "program:backup", *running.at)
@@ -186,10 +187,10 @@ def test_a_schedule_from_set_to_removed(running: RunningRoost, roost: Roost) -> 
 
 
 @pytest.mark.parametrize("where", [("--on", "proplet-2"), ("--all",)])
-def test_a_schedule_is_tried_before_its_time(
+def test_schedule_run_triggers_the_task_immediately(
     running: RunningRoost, roost: Roost, where: tuple[str, ...]
 ) -> None:
-    """Nobody waits for the night to see what a program says (TASK-127)."""
+    """TASK-127."""
     assert roost("program", "allow", "hello", *running.at, "--", "echo", "good night").code == 0
     add = ("schedule", "add", "hello", "0 0 1 1 *", "program:hello", *where, *running.at)
     assert roost(*add).code == 0
@@ -198,10 +199,9 @@ def test_a_schedule_is_tried_before_its_time(
     assert roost("schedule", "remove", "hello", *running.at).code == 0
 
 
-def test_a_task_after_another_reads_what_that_put_out(
+def test_dependent_task_reads_earlier_output_and_respects_run_if(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """The broker keeps the output for it; a task that would run after a failure does not."""
     greeter = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
     launch = ("task", "launch", greeter.out.strip(), "--proplet", "proplet-1", *running.at)
     assert roost(*launch, "--id", "first", "--out", "text=kept/first", "--keep", "60").code == 0
@@ -213,13 +213,10 @@ def test_a_task_after_another_reads_what_that_put_out(
     assert "depends on unknown task 'nothing'" in unknown.err
 
 
-def test_a_service_is_started_again_until_it_is_cancelled(
+def test_crashing_service_restarts_until_cancelled(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """The command returns while it runs, and the task says how it last ended (TASK-170).
-
-    Then its id is free for a service again (TASK-174).
-    """
+    """The ID can be reused after the cancellation (TASK-170, TASK-174)."""
     crasher = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "3")), *running.at)
     instance = running.state.read_instance()
     assert instance is not None
@@ -239,10 +236,9 @@ def test_a_service_is_started_again_until_it_is_cancelled(
 
 
 @pytest.mark.parametrize("devices", [("proplet-1",), ("proplet-1", "proplet-2")])
-def test_a_service_is_restarted(
+def test_restart_works_for_services_and_rejects_one_off_tasks(
     running: RunningRoost, roost: Roost, devices: tuple[str, ...]
 ) -> None:
-    """Under its id, while it runs and after its end; what is not a service is left alone."""
     assert roost("program", "allow", "clock", *running.at, "--", "sleep", "600").code == 0
     name = f"clock-{len(devices)}"
     where = [word for each in devices for word in ("--on", each)]
@@ -268,10 +264,10 @@ def test_a_service_is_restarted(
     assert roost("task", "cancel", f"once-{name}", *running.at).code == 0
 
 
-def test_a_service_gets_a_new_version_or_keeps_the_one_before(
+def test_service_update_rolls_out_or_rolls_back_on_failure(
     running: RunningRoost, roost: Roost
 ) -> None:
-    """On both devices, and the command says which (TASK-200, TASK-202)."""
+    """TASK-200, TASK-202."""
     script = 'case "$(cat "$ROOST_TASK")" in *bad*) exit 3;; esac; exec sleep 600'
     allow = ["program", "allow", "display", *running.at, "--", "/bin/sh", "-c", script]
     assert roost(*allow).code == 0

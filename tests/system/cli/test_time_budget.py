@@ -47,8 +47,7 @@ def command(name: str) -> list[str]:
     return shlex.split(line)
 
 
-def test_lines_for_people() -> None:
-    """Whoever got the fewest steps comes first."""
+def test_step_report_lists_devices_with_the_fewest_steps_first() -> None:
     work = {
         "fast": Work(steps=5239, taken=5239, seconds=0.5, next_steps=5244),
         "slow": Work(steps=101, update_scale=2, taken=101, seconds=0.8, next_steps=59),
@@ -65,18 +64,18 @@ def test_lines_for_people() -> None:
     assert format_device_steps(many)[10:] == ["    and 9990 more (see `--json`)"]
 
 
-def test_a_round_has_time_for_a_device_that_slows_down() -> None:
-    """Unless its order says otherwise (WORK-004)."""
+def test_default_round_timeout_scales_with_the_time_budget() -> None:
+    """WORK-004."""
     assert [with_default_timeout({"work_s": s})["timeout_s"] for s in (1, 600)] == [300, 6000]
     assert with_default_timeout({"work_s": 600, "timeout_s": 700})["timeout_s"] == 700
 
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_each_round_gives_what_the_one_before_found(
+def test_each_round_assigns_the_steps_estimated_by_the_previous_round(
     state: StateDir, roost: Callable[..., CommandResult]
 ) -> None:
-    """However it was ordered, and in a private sum too (WORK-002, WORK-005, WORK-008)."""
+    """Covers secure aggregation too (WORK-002, WORK-005, WORK-008)."""
     partition_digits(state, PROPLETS, 0)
     at, work = ("--state", state.root), ("--work", 0.2)
     options = ("--proplets", 3, "--slow", 2, "--port", free_port(), "--dashboard-port", 0)
@@ -105,10 +104,9 @@ def test_each_round_gives_what_the_one_before_found(
 
 @pytest.mark.system
 @pytest.mark.thorough
-def test_a_phone_takes_its_steps(
+def test_phone_runs_assigned_steps_and_gets_a_new_estimate(
     state: StateDir, roost: Callable[..., CommandResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And is judged by them."""
     monkeypatch.setenv("ROOST_PHONE_HOST", "127.0.0.1")
     for name in ("ROOST_PHONE_PORT", "ROOST_PHONE_TRUST_PORT"):
         monkeypatch.setenv(name, str(free_port()))
@@ -129,8 +127,9 @@ def test_a_phone_takes_its_steps(
 
 @pytest.mark.system
 @pytest.mark.thorough
-def test_the_script_of_the_page(roost: Callable[..., CommandResult]) -> None:
-    """By the page's command, with shorter rounds."""
+def test_documented_script_gives_the_straggler_fewer_steps(
+    roost: Callable[..., CommandResult],
+) -> None:
     (loop,) = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     Path("train.py").write_text(SCRIPT + loop)
     subprocess.run([sys.executable, "train.py"], check=True)
@@ -143,8 +142,9 @@ def test_the_script_of_the_page(roost: Callable[..., CommandResult]) -> None:
 
 @pytest.mark.system
 @pytest.mark.thorough
-def test_the_demo_of_the_page(state: StateDir, roost: Callable[..., CommandResult]) -> None:
-    """All five count in each round."""
+def test_documented_demo_includes_the_straggler_in_every_round(
+    state: StateDir, roost: Callable[..., CommandResult]
+) -> None:
     done = roost(*command("demo"), "--port", free_port(), "--json", "--state", state.root)
     rounds = [each for each in done.json if each.get("event") == "round"]
     assert {each["updates"] for each in rounds} == {5}

@@ -24,8 +24,10 @@ runpy.run_module("roost.proplet", run_name="__main__")
 """
 
 
-def test_a_proplet_of_the_future(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
-    """Number, versions and cure are in the list, the doctor and the task's state (TASK-102)."""
+def test_newer_protocol_proplet_is_reported_by_list_doctor_and_task_state(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
+    """TASK-102."""
     instance = running.state.read_instance()
     assert instance is not None
     env = {

@@ -121,16 +121,17 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
 
 @site_test
 @pytest.mark.parametrize("task_id", ["aux", "Dot."])
-def test_it_runs_the_command(house: House, task_id: str) -> None:
-    """Whatever Windows thinks of the task's name; the device's password is not handed on."""
+def test_command_runs_with_task_ids_that_are_invalid_windows_file_names(
+    house: House, task_id: str
+) -> None:
+    """The command does not inherit the device's password."""
     ended = house.run("program:turtle_count", task_id)
     assert (ended.state, ended.stdout_tail) == (TaskStatus.SUCCEEDED, "żółw 亀 []"), ended
     assert house.pc.says(lambda said: said.get("task_id") == task_id)["state"] == "done"
 
 
 @site_test
-def test_nothing_is_left_of_a_cancelled_command(house: House) -> None:
-    """Nor of what it started."""
+def test_cancel_terminates_the_command_and_its_children(house: House) -> None:
     task = house.roost.tasks.launch("program:turtle_count", proplet="pc", args=["hang"])
     told = next(each.progress for each in house.roost.tasks.watch(task.task_id) if each.progress)
     processes = [psutil.Process(pid) for pid in told["pids"]]
@@ -139,8 +140,7 @@ def test_nothing_is_left_of_a_cancelled_command(house: House) -> None:
 
 
 @site_test
-def test_on_battery_it_rests(house: House) -> None:
-    """The task that comes meanwhile waits for the charger."""
+def test_device_on_battery_pauses_until_plugged_in(house: House) -> None:
     house.laptop(battery=80, plugged=False)
     house.pc.notes("paused until it is plugged in")
     late = house.run("program:turtle_count", deadline_s=3)
@@ -151,8 +151,8 @@ def test_on_battery_it_rests(house: House) -> None:
 
 
 @site_test
-def test_the_owners_rules_hold(house: House) -> None:
-    """A number leaves inside a sum alone; no script of a task runs that could go around it."""
+def test_sum_only_data_policy_is_enforced(house: House) -> None:
+    """Task-supplied scripts, which could bypass the policy, do not run."""
     (house.data / "ward").mkdir()
     (house.data / "ward/count").write_text("40")
     rule = ("--mount", "ward", "--image", "program:turtle_count", "--sum-of", 3)
@@ -177,8 +177,8 @@ def test_the_owners_rules_hold(house: House) -> None:
 
 @site_test
 @pytest.mark.thorough
-def test_closed_in_a_round_it_takes_part_in_the_next(house: House) -> None:
-    """The broker gives its connection up meanwhile, and an hour passes on its clock."""
+def test_device_suspended_mid_round_joins_the_next_round(house: House) -> None:
+    """The broker drops the connection, and the device's clock advances by an hour."""
     init = ("model", "init", "--arch", "mlp", "--layers", "64,16,10", "--state", house.state.root)
     assert said_on("linux", *init).returncode == 0
     rounds, everyone = house.roost.rounds, ["proplet-1", "pc"]
@@ -200,10 +200,10 @@ def test_closed_in_a_round_it_takes_part_in_the_next(house: House) -> None:
 
 
 @site_test
-def test_asyncio_reaches_it_by_the_sites_name(
+def test_async_client_verifies_tls_by_site_name_and_viewer_cannot_launch(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Over TLS, at an address that the certificate does not have; a viewer gives no order."""
+    """The certificate does not list the address that the client uses."""
     added = answer("broker", "user", "add", "eve", "--role", "viewer", "--state", house.state.root)
     for line in Path(added["settings"]).read_text().splitlines():
         name, _, value = line.partition("=")
@@ -221,16 +221,14 @@ def test_asyncio_reaches_it_by_the_sites_name(
 
 
 @site_test
-def test_the_same_line_again_joins_no_second_time(house: House) -> None:
-    """And a second one leaves the first its command."""
+def test_second_work_with_the_same_invitation_leaves_the_first_intact(house: House) -> None:
     again = said_on("win32", "work", house.line, "--dir", "roost", cwd=house.desk)
     assert f"(pid {house.pc.process.pid})" in again.stderr
     assert "turtle_count" in (house.desk / "roost/work.toml").read_text("utf-8")
 
 
 @site_test
-def test_a_new_invitation_lets_in_who_was_revoked(house: House, tmp_path: Path) -> None:
-    """While its password is good an invitation is left unused, and that is said."""
+def test_new_invitation_reenrolls_only_a_revoked_device(house: House, tmp_path: Path) -> None:
     at = ("--state", house.state.root)
 
     def invited() -> str:
@@ -245,8 +243,9 @@ def test_a_new_invitation_lets_in_who_was_revoked(house: House, tmp_path: Path) 
             laptop.notes("laptop is waiting for tasks")
 
 
-def test_its_name_again_keeps_the_broker(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only --broker changes it."""
+def test_rerun_without_broker_option_uses_the_saved_broker(
+    roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "environ", os.environ.copy())
     monkeypatch.setattr(foreground_proplet, "run_proplet", lambda _out, _program: 0)
     for words in (("--broker", "mqtt://attic.invalid"), ()):
@@ -256,8 +255,9 @@ def test_its_name_again_keeps_the_broker(roost: Roost, monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("words", [("work", "--node", "pc"), ("program", "allow", "x")])
-def test_without_a_sandbox_it_asks_first(words: tuple[str, ...], tmp_path: Path) -> None:
-    """Nothing is allowed or written before the owner has read what cannot be guarded."""
+def test_missing_sandbox_requires_the_no_sandbox_flag(
+    words: tuple[str, ...], tmp_path: Path
+) -> None:
     where = ("--dir", "roost") if words[0] == "work" else ("--file", "programs.toml")
     ended = said_on("darwin", *words, *where, "--", "true", cwd=tmp_path)
     assert ended.returncode == 2
@@ -279,8 +279,9 @@ def test_without_a_sandbox_it_asks_first(words: tuple[str, ...], tmp_path: Path)
         (("roost-join://x", "--node", "pc"), "omit --node"),
     ],
 )
-def test_wrong_words_name_the_cure(roost: Roost, words: tuple[str, ...], cure: str) -> None:
-    """Before anything is written."""
+def test_invalid_arguments_suggest_a_fix_and_write_nothing(
+    roost: Roost, words: tuple[str, ...], cure: str
+) -> None:
     ended = roost("work", "--dir", "here", *words)
     assert (ended.code, cure in ended.err) == (2, True), ended
     assert not Path("here").exists()
