@@ -50,14 +50,12 @@ def all_guides() -> str:
     return "\n".join(guide(name) for name in names)
 
 
-def test_every_command_is_run_or_says_why_not() -> None:
-    """A block says above itself that a test runs it, or why none can."""
+def test_every_block_is_marked_as_run_or_explains_why_not() -> None:
     for fence in FENCE.finditer(all_guides()):
         assert re.fullmatch(r"<!-- (run: [a-z]+|not run: .+) -->", fence["before"]), fence[0]
 
 
-def test_every_command_that_exists_is_listed() -> None:
-    """The table of commands has each of them, and no other."""
+def test_command_overview_matches_the_cli() -> None:
     table = guide("running").split("## Command overview")[1]
     listed = set[str]()
     for row in re.findall(r"^\| (`roost .+?) \|", table, re.MULTILINE):
@@ -81,8 +79,7 @@ def commands(command: click.Command, name: str) -> Iterator[str]:
         yield from commands(found, f"{name} {word}")
 
 
-def test_every_metric_is_watched() -> None:
-    """Each metric that exists has a reason to be looked at, and no other is named."""
+def test_monitoring_guide_lists_exactly_the_exported_metrics() -> None:
     page = guide("monitoring")
     names = {name for name, *_ in metrics()}
     assert names <= set(re.findall(r"`(roost_\w+)`", page))
@@ -92,8 +89,8 @@ def test_every_metric_is_watched() -> None:
     assert all(outcome in about for outcome in outcomes)
 
 
-def test_every_event_that_is_watched_exists() -> None:
-    """An alert on an event that nobody counts would never come."""
+def test_documented_events_are_counted() -> None:
+    """An alert on an uncounted event would never fire."""
     watched = set(re.findall(r"`(\w+\.\w+)`", guide("monitoring")))
     named = {name for name in watched if not name.endswith((".md", ".py"))}
     assert len(named) > 8
@@ -101,8 +98,7 @@ def test_every_event_that_is_watched_exists() -> None:
     assert named <= {*counted_events(), *(f"experiment.{status}" for status in ExperimentStatus)}
 
 
-def test_every_alert_has_a_rule() -> None:
-    """The rules for Prometheus watch what the page says, and Grafana draws what exists."""
+def test_alert_rules_match_the_guide_and_grafana_covers_all_metrics() -> None:
     table = guide("monitoring").split("| Alert when |")[1].split("\n\n")[0]
     rules = YAML(typ="safe").load(MONITORING / "alerts.yml")["groups"][0]["rules"]
     expressions = " ".join(rule["expr"] for rule in rules)
@@ -117,8 +113,9 @@ def test_every_alert_has_a_rule() -> None:
     assert {name.removesuffix("_bucket") for name in drawn} == {name for name, *_ in metrics()}
 
 
-def test_prometheus_finds_each_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where `roost up` lets it answer, as the guide says."""
+def test_prometheus_targets_match_the_service_ports(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (job,) = YAML(typ="safe").load(MONITORING / "prometheus.yml")["scrape_configs"]
     targets = {each["labels"]["instance"]: each["targets"] for each in job["static_configs"]}
     (first,) = re.findall(r"ROOST_HTTP_PORT=(\d+) roost up", guide("monitoring"))
@@ -132,8 +129,7 @@ def test_prometheus_finds_each_service(tmp_path: Path, monkeypatch: pytest.Monke
     assert targets == {name: [f"127.0.0.1:{port}"] for name, port in found.items()}
 
 
-def test_the_metrics_are_those_of_a_service() -> None:
-    """The page of metrics is made of what /metrics prints."""
+def test_metrics_reference_matches_the_registered_metrics() -> None:
     found = Metrics()
     for each in (learning_metrics, proplet_metrics):
         found.register_gauges(each.GAUGES, each.LABEL, dict)
@@ -141,8 +137,7 @@ def test_the_metrics_are_those_of_a_service() -> None:
     assert {name.removesuffix("_total") for name, *_ in metrics()} == printed
 
 
-def test_the_settings_of_mosquitto_are_those_that_are_written(tmp_path: Path) -> None:
-    """Each setting that the guide explains is in what `roost up` and `broker setup` write."""
+def test_documented_mosquitto_settings_match_the_generated_config(tmp_path: Path) -> None:
     table = guide("broker").split("### Mosquitto settings")[1].split("### Persistence")[0]
     rows = [row.split("|")[1] for row in table.splitlines() if row.startswith("| `")]
     named = [name for row in rows for name in re.findall(r"`([a-z_]+ [^`]+)`", row)]
@@ -153,8 +148,7 @@ def test_the_settings_of_mosquitto_are_those_that_are_written(tmp_path: Path) ->
     assert own <= set(named)
 
 
-def test_a_proplet_costs_the_manager_what_the_guide_says() -> None:
-    """The guide's number, with labels, mounts and runtimes as a board has them."""
+def test_manager_memory_per_proplet_is_within_the_documented_limit() -> None:
     world = make_world()
     card = {
         "labels": {"room": "attic", "kind": "pi"},
@@ -218,8 +212,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 @pytest.mark.slow
 @pytest.mark.system
-def test_the_commands_of_the_guide(site: Path) -> None:
-    """From top to bottom, as an operator would type them."""
+def test_guide_commands_run_in_sequence(site: Path) -> None:
     said = {
         name: _run(site, site / "boards" if name in OF_BOARDS else site, found["code"])
         for found in BLOCK.finditer(all_guides())

@@ -73,7 +73,7 @@ def _stored_versions(state: Path, url: str | None = None) -> list[object]:
 @pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed")
-def test_a_model_survives_both_moves_and_both_restores(
+def test_model_survives_migration_and_restore_to_sqlite_and_postgresql(
     postgresql: Server, roost: Roost, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """STORE-020, STORE-022."""

@@ -90,8 +90,8 @@ def site(owner: Owner) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("site")
-def test_the_page_with_a_proplet_that_is_killed(owner: Owner) -> None:
-    """What was spent outlives kill -9, and the third task is refused (BUDGET-012, BUDGET-023)."""
+def test_spent_budget_survives_a_kill_and_blocks_the_third_task(owner: Owner) -> None:
+    """BUDGET-012, BUDGET-023."""
     owner.does(SHELL["spend"])
     owner.kill()
     owner.does(SHELL["spend"])
@@ -107,8 +107,8 @@ def test_the_page_with_a_proplet_that_is_killed(owner: Owner) -> None:
 
 
 @pytest.mark.usefixtures("site")
-def test_a_budget_of_3_refuses_the_round_that_would_make_it_3_1(owner: Owner) -> None:
-    """Over two orders, and whoever ordered reads why; a plain one gets nothing (BUDGET-012)."""
+def test_round_that_exceeds_the_cumulative_budget_is_rejected(owner: Owner) -> None:
+    """BUDGET-012."""
     owner.does("roost model init --arch mlp --layers 64,10")
     noise = {"noise": 2.905, "rate": 1, "steps": 1, "clip": 1, "count_noise": 1000,
              "input": "private_model", "delta": 1e-5}  # fmt: skip
@@ -122,8 +122,8 @@ def test_a_budget_of_3_refuses_the_round_that_would_make_it_3_1(owner: Owner) ->
 
 @pytest.mark.thorough
 @pytest.mark.usefixtures("site")
-def test_a_script_is_held_to_the_budget(owner: Owner) -> None:
-    """The script from the guide: the device counts what the experiment says (BUDGET-010)."""
+def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
+    """BUDGET-010."""
     pytest.importorskip("opacus", reason="SKIPPED LOUDLY: `make torch` installs Opacus")
     (owner.home / "train.py").write_text(printed_script())
     zeros = {"0.weight": np.zeros((2, 20), np.float32), "0.bias": np.zeros(2, np.float32)}
@@ -143,8 +143,8 @@ def test_a_script_is_held_to_the_budget(owner: Owner) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.usefixtures("site")
-def test_a_proplet_that_is_killed_while_a_program_reads(owner: Owner) -> None:
-    """Each run that has read is counted, until the budget ends the retries (BUDGET-013)."""
+def test_killed_runs_are_charged_until_the_budget_stops_retries(owner: Owner) -> None:
+    """BUDGET-013."""
     reads = "    os.system('printf x >> ~/reads; sleep 600')\n"
     (owner.home / "count.py").write_text(COUNT + reads)
     ended: list[tuple[int, str]] = []

@@ -36,8 +36,10 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 @pytest.mark.skipif(
     find_spec("componentize_py") is None, reason="SKIPPED LOUDLY: componentize-py is missing"
 )
-def test_python_workload(shell: Shell, tmp_path: Path) -> None:
-    """It fits the default limits, and its traceback reaches the user (GUEST-005, GUEST-008)."""
+def test_python_workload_runs_within_default_limits_and_reports_tracebacks(
+    shell: Shell, tmp_path: Path
+) -> None:
+    """GUEST-005, GUEST-008."""
     build("python", tmp_path)
     result = shell(COMMANDS["push"] + COMMANDS["launch python"] + COMMANDS["failure"])
     printed = result.stdout + result.stderr
@@ -51,7 +53,7 @@ def test_python_workload(shell: Shell, tmp_path: Path) -> None:
 @pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("npm") is None, reason="SKIPPED LOUDLY: npm is missing")
 @pytest.mark.parametrize("main", ["function main() {", "async function main() { await null;"])
-def test_javascript_workload(
+def test_javascript_workload_runs_and_reports_errors(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, main: str
 ) -> None:
     """`make test-javascript` runs this test, which downloads jco (GUEST-005, GUEST-008)."""

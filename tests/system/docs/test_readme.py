@@ -186,8 +186,7 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 
 @pytest.mark.slow
 @pytest.mark.system
-def test_the_readme_from_top_to_bottom(reader: Reader) -> None:  # noqa: PLR0915 - a long page
-    """Every marked block does what the page says, in the page's order."""
+def test_readme_blocks_run_in_sequence(reader: Reader) -> None:  # noqa: PLR0915 - a long page
     demo = accuracies(reader.run("demo"))
     assert len(demo) == 15
     assert demo[-1] >= 95
@@ -249,8 +248,8 @@ def test_the_readme_from_top_to_bottom(reader: Reader) -> None:  # noqa: PLR0915
 
 @pytest.mark.slow
 @pytest.mark.system
-def test_a_second_machine_joins_as_the_readme_says(reader: Reader) -> None:
-    """Invited, joined and run as printed; the board's folder and the ports alone are the test's."""
+def test_second_machine_enrolls_as_documented(reader: Reader) -> None:
+    """Only the device folder and the ports differ from the README."""
     if shutil.which("mosquitto", path=f"{os.environ['PATH']}:/usr/sbin") is None:
         pytest.skip("SKIPPED LOUDLY: mosquitto is missing (Debian: apt install mosquitto)")
     reader.run("board setup")
@@ -273,11 +272,8 @@ def test_a_second_machine_joins_as_the_readme_says(reader: Reader) -> None:
 
 @pytest.mark.slow
 @pytest.mark.system
-def test_a_phone_is_invited_as_the_readme_says(reader: Reader) -> None:
-    """The first phone's code is printed; who scans it is paired, and in a round that is started.
-
-    The page itself is tested with browsers (tests/system/browser).
-    """
+def test_phone_is_invited_and_paired_as_documented(reader: Reader) -> None:
+    """The phone's web page is tested in tests/system/browser."""
     reader.run("board setup")
     port = free_port()
     reader.settings |= {
@@ -292,8 +288,7 @@ def test_a_phone_is_invited_as_the_readme_says(reader: Reader) -> None:
     reader.instead, reader.settings = {}, {}
 
 
-def test_pytorch_loads_a_model_as_the_inference_guide_says(tmp_path: Path) -> None:
-    """The page's snippet, on a model of its shape, gives what the tensors say."""
+def test_inference_guide_snippet_loads_the_model_into_pytorch(tmp_path: Path) -> None:
     if find_spec("torch") is None:
         pytest.skip("SKIPPED LOUDLY: PyTorch is not installed (pip install torch)")
     tensors = init_mlp((64, 32, 10), seed=1)
@@ -306,8 +301,8 @@ def test_pytorch_loads_a_model_as_the_inference_guide_says(tmp_path: Path) -> No
     assert json.loads(run.stdout) == [array.tolist() for array in tensors.values()]
 
 
-def test_what_contributors_are_told_to_run_and_open_is_there() -> None:
-    """Paths and modules; a `-k` would select nothing once tests have other names."""
+def test_paths_and_modules_in_contributing_guide_exist() -> None:
+    """`-k` is not allowed, because it selects nothing after tests are renamed."""
     text = (ROOT / "CONTRIBUTING.md").read_text()
     modules = [name.replace(".", "/") for name in re.findall(r"python -m ([\w.]+)", text)]
     paths = re.findall(r"\b(?:tests|libs)/[\w/.-]*\w", text)
@@ -317,15 +312,14 @@ def test_what_contributors_are_told_to_run_and_open_is_there() -> None:
     assert " -k " not in text
 
 
-def test_pages_name_the_guest_that_is_shipped() -> None:
-    """The image in the quickstart's request is the one that `roost up` offers."""
+def test_docs_reference_the_digest_of_the_shipped_guest() -> None:
     digest = (ROOT / "client-wasm/src/roost/client_wasm/fl-client.wasm.sha256").read_text()[:64]
     assert f"blob:operator/{digest}" in QUICKSTART.read_text()
     assert f"sha256:{digest}" in (ROOT / "specs/guest.md").read_text()
 
 
-def test_no_two_blocks_have_one_name() -> None:
-    """A block that another one hides would never be run."""
+def test_block_names_are_unique() -> None:
+    """A block with a duplicate name would never run."""
     names = [found["name"] for page in PAGES for found in BLOCK.finditer(page.read_text())]
     assert sorted(names) == sorted(blocks())
 
@@ -352,16 +346,14 @@ def headings(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-def test_every_link_leads_somewhere() -> None:
-    """No page that a page names is missing, nor the heading in it."""
+def test_all_links_and_anchors_resolve() -> None:
     for page in pages():
         for target, heading in links(page):
             assert target.exists(), f"{page}: {target}"
             assert not heading or heading in headings(target), f"{page}: {target}#{heading}"
 
 
-def test_every_page_is_reached_from_the_readme() -> None:
-    """Who follows links finds everything that is written."""
+def test_every_page_is_reachable_from_the_readme() -> None:
     seen, ahead = set[Path](), [README]
     while ahead:
         page = ahead.pop()

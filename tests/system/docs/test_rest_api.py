@@ -35,8 +35,8 @@ def run(line: str, api: str) -> str:
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_each_script_is_one_line(roost: Roost, state: StateDir) -> None:
-    """From nothing to models that answer, and a program's output (API-043, API-047, API-051)."""
+def test_documented_curl_examples_work(roost: Roost, state: StateDir) -> None:
+    """API-043, API-047, API-051."""
     if shutil.which("curl") is None:
         pytest.skip("SKIPPED LOUDLY: curl is not installed")
     (block,) = BLOCK.findall((ROOT / "docs/reference/rest-api.md").read_text())

@@ -164,8 +164,11 @@ def runs_of_four(numbers):
     return {run for run in runs if min(map(abs, run)) >= 10}
 
 
-def test_the_server_holds_no_numbers_of_a_single_device(study):
-    """Each device's answers are computed again here, and searched for (STAT-067)."""
+def test_server_never_sees_per_device_values(study):
+    """The test recomputes each device's results and searches the server's data for them.
+
+    STAT-067.
+    """
     queries = [json.loads(m.payload)["query"] for m in study.traffic if m.topic == "stats/start"]
     single, totals, single_runs, total_runs = set(), set(), set(), set()
     for query in queries:
@@ -247,7 +250,7 @@ def test_roc_uses_the_held_out_rows_of_enrolled_devices(study):
     assert summary["n"] == sum(len(held_out(size, 0.1)) for size in sizes)
 
 
-def test_a_device_that_vanishes_during_a_fit_fails_it_by_name(study, monkeypatch):
+def test_device_lost_during_a_fit_is_named_in_the_error(study, monkeypatch):
     """STAT-060. This test comes last, because the device does not return."""
     monkeypatch.setattr("roost.stats.transport._RECONNECT_S", 0.2)
 

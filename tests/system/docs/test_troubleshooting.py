@@ -86,22 +86,22 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
 @pytest.mark.slow
 @pytest.mark.system
 @pytest.mark.parametrize("words", [each for each in rows() if each not in LOOKING])
-def test_the_words_come(words: str, place: Place, roost: Roost, tmp_path: Path) -> None:
-    """What the page says is printed, is; afterwards a round goes well."""
+def test_fault_prints_the_documented_message_and_next_round_completes(
+    words: str, place: Place, roost: Roost, tmp_path: Path
+) -> None:
     said = SCENARIOS[words](Case(place, roost, tmp_path))
     assert has(said, words), said
     assert "completed" in run_round(place, roost)
 
 
 @pytest.mark.parametrize("words", LOOKING)
-def test_the_words_of_looking_come(words: str, tmp_path: Path) -> None:
-    """A board that finds no broker; here the test says what the network tells (BROKER-031)."""
+def test_discovery_failure_prints_the_documented_message(words: str, tmp_path: Path) -> None:
+    """Discovery responses are simulated (BROKER-031)."""
     said = LOOKING[words](tmp_path)
     assert has(said, words), said
 
 
-def test_every_scenario_is_on_the_page() -> None:
-    """And every row has its scenario."""
+def test_scenarios_match_the_rows_of_the_guide() -> None:
     assert sorted(rows()) == sorted([*SCENARIOS, *LOOKING])
 
 
@@ -109,8 +109,7 @@ COMMANDS = (("round", "start"), ("task", "run"), ("up",))
 """Whose options the page names."""
 
 
-def test_every_cure_is_a_command(roost: Roost) -> None:
-    """What the page says to type exists, with its options."""
+def test_suggested_commands_and_options_exist(roost: Roost) -> None:
     text = PAGE.read_text()
     for command in set(re.findall(r"`roost ([a-z ]+)`", text)):
         assert roost(*command.split(), "--help").code == 0, command
