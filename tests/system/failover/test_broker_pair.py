@@ -190,7 +190,7 @@ def check_access_control(pair: Pair) -> None:
         operator.close()
 
 
-def test_the_fleet_stays_together_through_a_crash_a_reload_and_a_restart(pair: Pair) -> None:
+def test_fleet_shares_one_broker_through_a_crash_proxy_reload_and_restart(pair: Pair) -> None:
     """The first broker returns while the second is in use (BROKER-090, BROKER-091)."""
     check_access_control(pair)
     pair.brokers["first"].kill()

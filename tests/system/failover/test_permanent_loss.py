@@ -13,10 +13,7 @@ ROUNDS = 50
 
 
 def test_fifty_rounds_survive_the_loss_of_the_server_and_of_the_broker(tmp_path: Path) -> None:
-    """Both machines are cut off permanently in mid-round, and every version has the same tensors.
-
-    The devices are enrolled. PostgreSQL, S3 and HAProxy run on a third host.
-    """
+    """Both hosts are lost in mid-round; PostgreSQL, S3 and HAProxy run on a third host."""
     with running_site(tmp_path, devices=3) as site:
         expected = Training(site, "undisturbed").run(ROUNDS)
         assert len(set(expected)) == ROUNDS + 1

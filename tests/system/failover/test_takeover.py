@@ -87,10 +87,10 @@ def _count_resets(broker: Machine) -> int:
     return broker.log.read_text().count("broker.reset")
 
 
-def test_a_broker_that_was_cut_off_stays_passive_and_is_emptied(
+def test_reconnected_broker_stays_passive_and_clears_retained_messages(
     site: Site, expected: list[str]
 ) -> None:
-    """It has no stale retained message when it is needed again (BROKER-091, BROKER-092)."""
+    """BROKER-091, BROKER-092."""
     training, (former,) = Training(site, "after-reset"), site.brokers_in_use()
     successor, resets = site.other(former), _count_resets(former)
     orphan = f"blobs/operator/{'0' * 64}/0"  # No service would clear this.
@@ -145,7 +145,6 @@ def test_a_broker_with_stale_messages_can_become_active_again(
 
 
 def test_the_status_command_shows_the_active_broker(site: Site) -> None:
-    """It runs as the broker failover guide prints it."""
     output = site.third.run(printed_commands("status", GUIDE.with_name("broker-pair.md")))
     rows = [line.split(",") for line in output.splitlines()]
     assert [(name, status) for name, _, status in rows] == [("first", "UP"), ("second", "UP")]
