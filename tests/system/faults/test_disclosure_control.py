@@ -131,7 +131,7 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PartneredFleet]:
 
 
 @pytest.mark.parametrize("case", KILLS, ids=lambda case: case.name)
-def test_a_kill_keeps_the_partners_and_thresholds(fleet: PartneredFleet, case: Case) -> None:
+def test_partners_and_thresholds_survive_a_kill(fleet: PartneredFleet, case: Case) -> None:
     """The server's files never hold the raw total (SUM-015, SUM-065, SUM-073)."""
     fleet.arm_case(case)
     fleet.launch(case.name, THRESHOLDS)
@@ -157,10 +157,8 @@ def test_a_partner_that_dies_after_the_plan_fails_the_sum(fleet: PartneredFleet)
     assert (ended.reason, fleet.operator.last(f"totals/{case.name}")) == ("partner_missing", None)
 
 
-def test_a_released_sum_server_ignores_neither_partners_nor_thresholds(
-    fleet: PartneredFleet,
-) -> None:
-    """It still adds up sums that have neither (SUM-065, SUM-073)."""
+def test_previous_release_sum_server_rejects_partners_and_thresholds(fleet: PartneredFleet) -> None:
+    """Sums without either feature still work (SUM-065, SUM-073)."""
     fleet.services[SERVER].end()
     shutil.rmtree(fleet.state(SERVER))
     fleet.state(SERVER).mkdir()
@@ -185,7 +183,7 @@ def test_a_released_sum_server_ignores_neither_partners_nor_thresholds(
     assert fleet.operator.last(topics.SUM_PLAN.format(sum_id="thresholds")) is None
 
 
-def test_a_released_proplet_does_not_start_with_terms_it_cannot_enforce(
+def test_previous_release_proplet_exits_on_a_policy_it_cannot_enforce(
     fleet: PartneredFleet,
 ) -> None:
     """GUEST-041."""

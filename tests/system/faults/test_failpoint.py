@@ -10,13 +10,10 @@ import pytest
 from .failpoint import Failpoints, Order, Thing
 
 
-def test_an_order_is_counted_from_one_whatever_its_files_number(
+def test_hit_count_resets_for_a_new_failpoint_file_with_the_same_inode(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who killed another lives on and may get another order, in a file of the same number.
-
-    Regression: it went on counting where the first order had ended, and never killed.
-    """
+    """Regression: the count carried over, so the second failpoint never fired."""
     killed: list[int] = []
     monkeypatch.setattr(os, "kill", lambda pid, _signal: killed.append(pid))
     (tmp_path / "broker.pid").write_text("7")

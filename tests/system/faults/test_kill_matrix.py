@@ -144,20 +144,20 @@ def check_in_flight(evidence: dict[str, Any], undone: list[str]) -> None:
 
 
 @pytest.mark.parametrize("case", OF_SERVICES, ids=lambda case: case.name)
-def test_a_killed_service_goes_on(scenes: Scenes, case: Case) -> None:
-    """The round ends as if nothing had happened (TASK-080, TASK-036, MODEL-031, MODEL-033)."""
+def test_round_completes_after_a_service_is_killed(scenes: Scenes, case: Case) -> None:
+    """TASK-080, TASK-036, MODEL-031, MODEL-033."""
     scenes[LIVES].play(case)
 
 
 @pytest.mark.parametrize("case", OF_OTHERS, ids=lambda case: case.name)
-def test_another_is_killed_meanwhile(scenes: Scenes, case: Case) -> None:
-    """Who waits for an answer, or whose answer waits, makes up for it."""
+def test_round_completes_after_a_peer_is_killed_mid_exchange(scenes: Scenes, case: Case) -> None:
     scenes[LIVES].play(case)
 
 
 @pytest.mark.parametrize("broker", BROKEN)
-def test_a_power_cut(scenes: Scenes, broker: str) -> None:
-    """Everything ends at once, in the middle of a round, and the broker forgets."""
+def test_round_completes_after_all_processes_and_the_broker_are_killed(
+    scenes: Scenes, broker: str
+) -> None:
     scene, name = scenes[broker], "power-cut"
     scene.begin(name, "large", {"coordinator": UPDATE_ACCEPTED})
     (evidence,) = scene.fleet.await_kills({"coordinator": "coordinator"})
@@ -171,16 +171,17 @@ def test_a_power_cut(scenes: Scenes, broker: str) -> None:
 
 @pytest.mark.parametrize("broker", BROKEN)
 @pytest.mark.parametrize("case", OF_BROKER, ids=lambda case: case.name)
-def test_a_killed_broker_is_made_up_for(scenes: Scenes, broker: str, case: Case) -> None:
-    """What it had acknowledged and forgot is said again, and counted once.
+def test_round_completes_after_the_broker_is_killed(
+    scenes: Scenes, broker: str, case: Case
+) -> None:
+    """Messages that the broker acknowledged and lost are resent and counted once.
 
-    (TASK-012, TASK-037, ROUND-018, ROUND-031, MODEL-036, MODEL-037)
+    TASK-012, TASK-037, ROUND-018, ROUND-031, MODEL-036, MODEL-037.
     """
     scenes[broker].play(case)
 
 
-def test_all_proplets_at_once(scenes: Scenes) -> None:
-    """Each is killed while its guest runs; nobody is left to take part meanwhile."""
+def test_round_completes_after_all_proplets_are_killed_while_training(scenes: Scenes) -> None:
     scene, name = scenes[LIVES], "all-proplets"
     scene.begin(name, "small", dict.fromkeys(PROPLETS, GUEST_RUNNING))
     for evidence in scene.fleet.await_kills({each: each for each in PROPLETS}):
@@ -189,8 +190,8 @@ def test_all_proplets_at_once(scenes: Scenes) -> None:
     scene.end(name, "small")
 
 
-def test_updates_do_not_pile_up_at_the_broker(scenes: Scenes) -> None:
-    """Those of a round go with the end of the next one, long before their deadlines (ROUND-073)."""
+def test_update_blobs_are_cleared_when_the_next_round_ends(scenes: Scenes) -> None:
+    """ROUND-073."""
     fleet, name = scenes[LIVES].fleet, "in-a-row"
 
     def offered() -> set[str]:
@@ -213,8 +214,9 @@ def test_updates_do_not_pile_up_at_the_broker(scenes: Scenes) -> None:
 
 
 @pytest.mark.parametrize("broker", [LIVES, *BROKEN])
-def test_nothing_is_left_once_all_deadlines_have_passed(scenes: Scenes, broker: str) -> None:
-    """The proplets have forgotten every task, and all end in good order."""
+def test_no_tasks_remain_after_all_deadlines_and_shutdown_is_clean(
+    scenes: Scenes, broker: str
+) -> None:
     scene = scenes[broker]
     scene.at_rest = False  # A later test needs a new fleet, because this one is stopped.
     await_rest(scene.fleet, max(TIMEOUTS_S.values()) + DEADLINE_S, deadlines_passed=True)

@@ -88,11 +88,8 @@ def devices(tmp_path: Path) -> Iterator[Devices]:
         yield Devices(tmp_path, stack)
 
 
-def test_late_updates_outlive_the_coordinator(devices: Devices) -> None:
-    """Each counts once, in the round that is open, whenever it came (EXP-011, ROUND-014).
-
-    What the model is in the end tells what was added to it, and how often.
-    """
+def test_stale_updates_count_once_across_a_coordinator_crash(devices: Devices) -> None:
+    """The final model shows which updates were applied, and how often (EXP-011, ROUND-014)."""
     client, coordinator = devices.client, devices.coordinator
     client.publish("fl/models/publish", {"name": "gated", "version": 0, "w": 0.0})
     client.wait("fl/models/index", lambda m: "gated" in m.json["models"])

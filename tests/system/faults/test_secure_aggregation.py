@@ -94,8 +94,10 @@ def undisturbed(fleet: Fleet) -> RoundComplete:
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_a_round_with_a_kill(fleet: Fleet, undisturbed: RoundComplete, case: Case) -> None:
-    """The same devices make the same model, to the bit (SUM-010, SUM-015, SUM-051)."""
+def test_round_produces_an_identical_model_after_a_kill(
+    fleet: Fleet, undisturbed: RoundComplete, case: Case
+) -> None:
+    """SUM-010, SUM-015, SUM-051."""
     fleet.arm(case.at, replace(case.order, name=case.order.name.replace("{round}", case.name)))
     start(fleet, case.name)
     fleet.await_kills({case.at: case.victim})
@@ -113,7 +115,7 @@ def undisturbed_large(fleet: Fleet) -> RoundComplete:
 
 
 @pytest.mark.parametrize("case", DURING_TRANSFER, ids=lambda case: case.name)
-def test_a_large_transfer_resumes(
+def test_large_transfer_resumes_after_a_kill(
     fleet: Fleet, undisturbed_large: RoundComplete, case: Case
 ) -> None:
     """Masked inputs and the total are sent once, and never retained (SUM-055)."""
@@ -135,8 +137,10 @@ def test_a_large_transfer_resumes(
     assert not list(fleet.folder.glob(f"*/state/{PARTIALS_NAME}/*"))
 
 
-def test_a_total_is_lost(fleet: Fleet, undisturbed: RoundComplete) -> None:
-    """The manager had not passed it on, and the broker forgets: the round asks for it (SUM-051)."""
+def test_total_lost_by_manager_and_broker_is_requested_again(
+    fleet: Fleet, undisturbed: RoundComplete
+) -> None:
+    """SUM-051."""
     fleet.arm("manager", Order("before forward", "took", "fl/rounds/lost/total"))
     start(fleet, "lost")
     fleet.await_kills({"manager": "manager"})

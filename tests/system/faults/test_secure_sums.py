@@ -52,8 +52,8 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SummingFleet]:
 
 
 @pytest.mark.parametrize("case", [*OF_SUMS, *OF_BROKER], ids=lambda case: case.name)
-def test_a_sum_with_a_kill(fleet: SummingFleet, case: Case) -> None:
-    """Whoever is killed comes back, and all devices are in the total, once (SUM-015, SUM-050)."""
+def test_sum_counts_every_device_once_after_a_kill(fleet: SummingFleet, case: Case) -> None:
+    """SUM-015, SUM-050."""
     order = replace(case.order, name=case.order.name.replace("{round}", case.name))
     fleet.arm(case.at, order)
     fleet.begin(case.name, case.size)
@@ -75,8 +75,8 @@ def lose(fleet: SummingFleet, name: str, within_s: float) -> None:
     fleet.await_kills({GONE.at: GONE.at})
 
 
-def test_one_is_gone_for_ever(fleet: SummingFleet) -> None:
-    """The total is that of the others, and names who is missing (SUM-014)."""
+def test_sum_completes_without_a_lost_device_and_reports_it_missing(fleet: SummingFleet) -> None:
+    """SUM-014."""
     lose(fleet, "gone", within_s=8.0)
     ended = fleet.end("gone")
     assert (ended.state, ended.missing) == (SumStatus.ADDED, (GONE.at,)), ended
@@ -85,8 +85,10 @@ def test_one_is_gone_for_ever(fleet: SummingFleet) -> None:
 
 
 @pytest.mark.parametrize("step", [ASKED_TO_SIGN, ASKED_TO_OPEN], ids=["sign", "open"])
-def test_one_freezes(fleet: SummingFleet, step: Case) -> None:
-    """Its part counts, and the others open the sum without it (SUM-013)."""
+def test_sum_includes_a_device_that_freezes_after_sending_its_input(
+    fleet: SummingFleet, step: Case
+) -> None:
+    """SUM-013."""
     name = f"frozen-{step.name}"
     what = step.order.name.replace("{round}", name)
     fleet.arm(step.at, replace(step.order, name=what, signal=signal.SIGSTOP))
@@ -100,8 +102,8 @@ def test_one_freezes(fleet: SummingFleet, step: Case) -> None:
         os.kill(fleet.services[step.at].pids[-1], signal.SIGCONT)
 
 
-def test_the_sum_server_was_away(fleet: SummingFleet) -> None:
-    """Devices wait with their parts until it hears of the sum (SUM-050)."""
+def test_sum_started_while_the_server_is_down_completes(fleet: SummingFleet) -> None:
+    """SUM-050."""
     server = fleet.services[SERVER]
     server.kill()
     fleet.begin("away")
@@ -112,8 +114,8 @@ def test_the_sum_server_was_away(fleet: SummingFleet) -> None:
     assert fleet.total("away") == sum(SUMMING.values())
 
 
-def test_a_cancelled_sum(fleet: SummingFleet) -> None:
-    """It ends at once, and nobody waits for who is gone (SUM-052)."""
+def test_cancelled_sum_ends_without_waiting_for_a_lost_device(fleet: SummingFleet) -> None:
+    """SUM-052."""
     lose(fleet, "cancelled", within_s=600.0)
     cancel = CancelTask(reason="it is summer").encode()
     fleet.operator.send(Publish(topics.CANCEL.format(task_id="cancelled"), cancel))
@@ -122,15 +124,14 @@ def test_a_cancelled_sum(fleet: SummingFleet) -> None:
     fleet.revive()
 
 
-def test_nobody_was_read(fleet: SummingFleet) -> None:
-    """Who heard all of the above and has one device's keys can read totals alone (SUM-012)."""
+def test_eavesdropper_with_keys_of_one_device_learns_only_totals(fleet: SummingFleet) -> None:
+    """Checks the traffic of the preceding tests (SUM-012)."""
     large = {case.name for case in [*OF_SUMS, *OF_BROKER] if case.size == LARGE}
     observer = fleet.observe("proplet-1", but=large)
     assert observer.check() >= len(observer.plans) // 2 > 1
 
 
-def test_nothing_is_left(fleet: SummingFleet) -> None:
-    """Neither parts nor anything undone, whoever was killed; all end in good order."""
+def test_no_inputs_or_pending_work_remain_and_shutdown_is_clean(fleet: SummingFleet) -> None:
     fleet.until(fleet.ready, "all are there again")
     fleet.until(lambda: not fleet.left(), "nothing is left")
     fleet.stop()

@@ -133,8 +133,8 @@ def house(tmp_path: Path) -> Iterator[House]:
     house.close()
 
 
-def test_a_manager_that_lost_its_state_lets_nobody_repeat_for_ever(house: House) -> None:
-    """It ends what it does not know: guests that run, reports that nobody recorded (TASK-084)."""
+def test_manager_with_lost_state_stops_unknown_tasks(house: House) -> None:
+    """TASK-084."""
     house.launch("runs", guests.SLEEPS, proplet="p1")
     house.launch("ends", guests.say('{"n": 1}\n', then=guests.SLEEP), proplet="p2")
     report = "proplets/p2/tasks/ends/report"
@@ -150,11 +150,10 @@ def test_a_manager_that_lost_its_state_lets_nobody_repeat_for_ever(house: House)
         house.presence(proplet, nothing_runs)
 
 
-def test_a_broker_that_comes_back_older_changes_no_outcome(house: House) -> None:
-    """Its retained states, its queues and its healthy sessions are those of before (TASK-021).
-
-    The task ran when the broker saved itself, and was cancelled since.
-    """
+def test_broker_restored_from_an_old_snapshot_does_not_revive_a_cancelled_task(
+    house: House,
+) -> None:
+    """TASK-021."""
     house.launch("t", guests.SLEEPS, proplet="p1")
     house.presence("p1", lambda card: bool(card.get("running")))
     house.broker.save()
@@ -177,8 +176,8 @@ def test_a_broker_that_comes_back_older_changes_no_outcome(house: House) -> None
 
 
 @pytest.mark.slow
-def test_a_task_that_may_move_does_so_and_its_old_attempt_is_stopped(house: House) -> None:
-    """After 30 s of silence, although the old proplet comes back and goes on (TASK-014)."""
+def test_unpinned_task_is_rescheduled_and_its_old_attempt_is_stopped(house: House) -> None:
+    """TASK-014."""
     old = house.launch("t", guests.SLEEPS)["proplet"]
     (new,) = house.proplets.keys() - {old}
     house.proplets[old].kill()
