@@ -45,8 +45,8 @@ def offered(session: MemorySession, folder: Path, owner: str, size: int) -> Mani
     return manifest
 
 
-def test_a_manifest_of_another_blob_is_refused(session: MemorySession, tmp_path: Path) -> None:
-    """Else a program of any digest could be made to run under a trusted one (BLOB-008)."""
+def test_manifest_of_a_different_blob_is_rejected(session: MemorySession, tmp_path: Path) -> None:
+    """Otherwise any program could run under a trusted digest (BLOB-008)."""
     evil = offered(session, tmp_path, "mallory", 3000)
     place = BLOB_MANIFEST.format(owner="operator", sha256=SHA)
     session.publish(manifest_message(place, evil, retain=True))
@@ -54,10 +54,10 @@ def test_a_manifest_of_another_blob_is_refused(session: MemorySession, tmp_path:
         RetainedFetcher(session).fetch_manifest("operator", SHA, 1)
 
 
-def test_no_image_is_kept_under_the_digest_of_another(
+def test_image_is_not_cached_under_a_different_digest(
     session: MemorySession, tmp_path: Path
 ) -> None:
-    """What is in the cache under a digest has that digest (BLOB-008, GUEST-003)."""
+    """BLOB-008, GUEST-003."""
     evil = offered(session, tmp_path, "mallory", 3000)
     place = BLOB_MANIFEST.format(owner="operator", sha256=SHA)
     session.publish(manifest_message(place, evil, retain=True))
@@ -75,10 +75,10 @@ def images(session: Any, folder: Path, max_bytes: int = 100_000) -> ImageStore:
     )
 
 
-def test_an_image_that_would_not_be_kept_is_not_fetched(
+def test_oversized_image_is_rejected_before_download(
     session: MemorySession, tmp_path: Path
 ) -> None:
-    """Its manifest says its size before a byte of it fills the disk (BLOB-009)."""
+    """BLOB-009."""
     large = offered(session, tmp_path, "operator", 200_000)
     chunk = BLOB_CHUNK.format(owner="operator", sha256=large.sha256, n=0)
     session.publish(Publish(chunk, b"never looked at", retain=True))
@@ -86,8 +86,8 @@ def test_an_image_that_would_not_be_kept_is_not_fetched(
         images(session, tmp_path).fetch(f"blob:operator/{large.sha256}")
 
 
-def test_a_digest_never_leads_out_of_the_folder(session: MemorySession, tmp_path: Path) -> None:
-    """A reference of 64 characters with dots and slashes deleted any file ``*.wasm`` (TASK-060)."""
+def test_path_traversal_in_a_digest_is_rejected(session: MemorySession, tmp_path: Path) -> None:
+    """Regression: a crafted 64-character reference could delete any `*.wasm` file (TASK-060)."""
     (tmp_path / "a").mkdir()
     precious = tmp_path / "precious.wasm"
     precious.write_bytes(b"someone's own")
@@ -101,16 +101,18 @@ def test_a_digest_never_leads_out_of_the_folder(session: MemorySession, tmp_path
 
 
 @pytest.mark.parametrize("sha256", ["A" * 64, "0" * 63, "0" * 65, "0" * 63 + "\n", "é" * 64])
-def test_a_digest_is_hexadecimal(session: MemorySession, tmp_path: Path, sha256: str) -> None:
-    """And lower case, as everywhere (WIRE-003, TASK-060)."""
+def test_digest_must_be_64_lowercase_hex_characters(
+    session: MemorySession, tmp_path: Path, sha256: str
+) -> None:
+    """WIRE-003, TASK-060."""
     with pytest.raises(ImageRefusedError, match="is not a blob"):
         images(session, tmp_path).fetch(f"blob:operator/{sha256}")
 
 
-def test_a_manifest_that_announces_millions_of_chunks_costs_nothing(
+def test_manifest_with_a_million_chunks_uses_little_memory(
     session: MemorySession, tmp_path: Path
 ) -> None:
-    """Their topics are made as they are needed (BLOB-011)."""
+    """Chunk topics are generated lazily (BLOB-011)."""
     lie = Manifest(owner="mallory", sha256=SHA, size=1024**3, chunk_bytes=1024)
     assert lie.chunks == 1024**2
     tracemalloc.start()
@@ -133,10 +135,10 @@ def test_a_manifest_that_announces_millions_of_chunks_costs_nothing(
     ],
 )
 @pytest.mark.parametrize("n", [0, 1])
-def test_a_chunk_of_the_wrong_size_ends_the_fetch(
+def test_chunk_of_the_wrong_size_aborts_the_fetch(
     session: MemorySession, tmp_path: Path, change: Callable[[bytes], bytes], n: int
 ) -> None:
-    """At once: chunks of megabytes would fill the disk before the digest is known (BLOB-010)."""
+    """Oversized chunks could fill the disk before the digest is checked (BLOB-010)."""
     path = tmp_path / "blob"
     path.write_bytes(bytes(CHUNK_BYTES + 100))
     manifest = build_manifest("owner", path)
@@ -152,8 +154,8 @@ def test_a_chunk_of_the_wrong_size_ends_the_fetch(
     assert [each.name for each in tmp_path.iterdir()] == ["blob"]
 
 
-def test_the_same_digest_with_other_bytes_is_found(session: MemorySession, tmp_path: Path) -> None:
-    """Whatever an owner publishes later, a reader gets the digest's bytes or none (BLOB-005)."""
+def test_replaced_chunk_fails_the_digest_check(session: MemorySession, tmp_path: Path) -> None:
+    """BLOB-005."""
     manifest = offered(session, tmp_path, "owner", 3 * CHUNK_BYTES)
     fetcher = RetainedFetcher(session)
     fetcher.fetch_blob(manifest, 1, tmp_path / "first")
@@ -176,8 +178,8 @@ class Changing(MemorySession):
         super().subscribe(*args, **more)
 
 
-def test_a_manifest_that_changes_while_it_is_fetched(tmp_path: Path) -> None:
-    """A reader keeps to the manifest with which it began (BLOB-012)."""
+def test_manifest_change_during_a_fetch_is_ignored(tmp_path: Path) -> None:
+    """BLOB-012."""
     broker = MemoryBroker()
     session = Changing(broker)
     broker._sessions.append(session)
@@ -203,8 +205,8 @@ class Flooding(MemorySession):
                 super().publish(Publish(topic, b"junk"))
 
 
-def test_a_flooded_chunk_is_fetched_and_fills_no_memory(tmp_path: Path) -> None:
-    """What follows the first message on a chunk's topic is dropped (BLOB-011)."""
+def test_fetch_ignores_a_flood_on_chunk_topics(tmp_path: Path) -> None:
+    """Only the first message on each topic is used (BLOB-011)."""
     broker = MemoryBroker()
     session = Flooding(broker)
     broker._sessions.append(session)
@@ -229,10 +231,10 @@ class Late(MemorySession):
 
 
 @pytest.mark.parametrize("honest", [True, False])
-def test_chunks_that_are_published_one_by_one_are_not_waited_for(
+def test_fetch_times_out_early_only_for_chunks_published_late(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, *, honest: bool
 ) -> None:
-    """Whose chunks were all there has time; who drips them holds up others (BLOB-014)."""
+    """A publisher that trickles chunks would delay other downloads (BLOB-014)."""
     broker = MemoryBroker()
     session = broker.session() if honest else Late(broker)
     broker._sessions.append(session)
@@ -266,8 +268,10 @@ class Dripping(MemorySession):
         super().subscribe(*args, **more)
 
 
-def test_a_blob_that_drips_is_given_up(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """However patient each chunk may be waited for, all together have an end (BLOB-013)."""
+def test_fetch_below_the_minimum_rate_times_out(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """BLOB-013."""
     broker = MemoryBroker()
     session = Dripping(broker)
     broker._sessions.append(session)

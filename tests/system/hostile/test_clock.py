@@ -53,8 +53,8 @@ def machine(tmp_path: Path) -> Machine:
 
 
 @pytest.mark.parametrize("jump", [-50 * 365 * 24 * HOUR, -HOUR, HOUR, 50 * 365 * 24 * HOUR])
-def test_setting_the_wall_clock_changes_nothing(machine: Machine, jump: float) -> None:
-    """Neither in a process, nor for the next one in the same run of the machine (WIRE-068)."""
+def test_wall_clock_jump_does_not_affect_the_steady_clock(machine: Machine, jump: float) -> None:
+    """WIRE-068."""
     clock = machine.clock()
     assert clock() == 1_000_000.0
     machine.wait(5)
@@ -64,15 +64,15 @@ def test_setting_the_wall_clock_changes_nothing(machine: Machine, jump: float) -
     assert machine.clock()() == 1_000_010.0
 
 
-def test_another_run_of_the_machine_begins_with_its_date(machine: Machine) -> None:
-    """The time without power counts (WIRE-068)."""
+def test_clock_starts_from_wall_time_after_a_reboot(machine: Machine) -> None:
+    """WIRE-068."""
     machine.clock()
     machine.restart(wall=1_000_000.0 + HOUR)
     assert machine.clock()() == 1_000_000.0 + HOUR
 
 
-def test_it_never_runs_back(machine: Machine) -> None:
-    """A board without a clock starts in 1970 every time (WIRE-068)."""
+def test_clock_resumes_from_saved_time_if_wall_time_is_earlier(machine: Machine) -> None:
+    """A board without a real-time clock always boots in 1970 (WIRE-068)."""
     clock = machine.clock()
     machine.wait(SAVE_INTERVAL_S)
     latest = clock()
@@ -89,14 +89,14 @@ def test_it_never_runs_back(machine: Machine) -> None:
 @pytest.mark.parametrize(
     "content", ["", "{", "[]", '{"boot": "first run"}', '{"boot":1,"offset":"x"}']
 )
-def test_a_damaged_memory_is_a_first_start(machine: Machine, content: str) -> None:
-    """A loss of power may cut the file (WIRE-068)."""
+def test_corrupt_clock_file_falls_back_to_wall_time(machine: Machine, content: str) -> None:
+    """A power loss can truncate the file (WIRE-068)."""
     (machine.folder / CLOCK_FILE).write_text(content)
     assert machine.clock()() == machine.wall
 
 
-def test_a_machine_that_cannot_tell_its_runs_apart(machine: Machine) -> None:
-    """Every start counts as one of the machine's (WIRE-068)."""
+def test_missing_boot_id_treats_every_start_as_a_reboot(machine: Machine) -> None:
+    """WIRE-068."""
     machine.run = ""
     machine.clock()
     machine.wait(5)
@@ -104,16 +104,16 @@ def test_a_machine_that_cannot_tell_its_runs_apart(machine: Machine) -> None:
     assert machine.clock()() == 1_000_000.0, "not before the latest time that is remembered"
 
 
-def test_it_works_where_nothing_can_be_kept(machine: Machine) -> None:
-    """On a full disk it forgets, and runs (WIRE-068)."""
+def test_clock_works_when_its_file_is_unwritable(machine: Machine) -> None:
+    """WIRE-068."""
     machine.folder = machine.folder / "nowhere"
     clock = machine.clock()
     machine.wait(2 * SAVE_INTERVAL_S)
     assert clock() == 1_000_000.0 + 2 * SAVE_INTERVAL_S
 
 
-def test_the_real_one_runs(tmp_path: Path) -> None:
-    """On this machine, evenly (WIRE-068)."""
+def test_real_clock_is_monotonic_and_saves_the_boot_id(tmp_path: Path) -> None:
+    """WIRE-068."""
     before = boot_time()
     clock = SteadyClock(tmp_path)
     first, second = clock(), clock()
@@ -121,8 +121,8 @@ def test_the_real_one_runs(tmp_path: Path) -> None:
     assert json.loads((tmp_path / CLOCK_FILE).read_text())["boot"] == boot_id()
 
 
-def test_files_are_tidied_by_the_services_clock(tmp_path: Path) -> None:
-    """The disk's clock may be hours ahead or behind (WIRE-068)."""
+def test_spool_cleanup_uses_the_service_clock(tmp_path: Path) -> None:
+    """The file system's clock may be off by hours (WIRE-068)."""
     numbers = iter(range(100))
     now = 1_000_000.0
     spool = UpdateSpool(tmp_path / "spool", lambda: str(next(numbers)), lambda: now)
@@ -156,8 +156,8 @@ def _told(tasks: Tasks) -> None:
 @given(JUMPS)
 @example([("wait", 3000.0, "a"), ("jump", -1.0, "a"), ("report", 0.0, "b")])
 @example([("wait", 3000.0, "a"), ("jump", -1.0, "a"), ("report", 0.0, "a")])
-def test_tasks_end_however_the_clock_jumps(steps: list[tuple[str, float, str]]) -> None:
-    """What is told can be read, and the last deadline ends every wait (WIRE-069)."""
+def test_tasks_finish_despite_clock_jumps(steps: list[tuple[str, float, str]]) -> None:
+    """WIRE-069."""
     tasks = make_world()
     for name in "abc":
         tasks.presence(name)
@@ -184,8 +184,8 @@ def test_tasks_end_however_the_clock_jumps(steps: list[tuple[str, float, str]]) 
 
 
 @given(JUMPS)
-def test_rounds_end_however_the_clock_jumps(steps: list[tuple[str, float, str]]) -> None:
-    """Nothing accepted is lost, what is told can be read, every round ends (WIRE-069)."""
+def test_rounds_finish_despite_clock_jumps(steps: list[tuple[str, float, str]]) -> None:
+    """WIRE-069."""
     rounds = Rounds()
     rounds.open(k=3)
     for kind, seconds, who in steps:

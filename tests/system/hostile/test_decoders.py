@@ -47,8 +47,7 @@ def read(decode: Callable[[bytes], Any], payload: bytes) -> Any:
 
 
 @pytest.mark.parametrize("kind", samples.MESSAGES)
-def test_the_samples_are_honest(kind: type[Message]) -> None:
-    """From them the hostile ones are made."""
+def test_unmutated_samples_are_valid(kind: type[Message]) -> None:
     payload = samples.text(kind)
     assert oracle.message(kind.__name__, payload) is True
     assert kind.decode(payload).encode()
@@ -57,8 +56,10 @@ def test_the_samples_are_honest(kind: type[Message]) -> None:
 @pytest.mark.parametrize("kind", samples.MESSAGES)
 @given(chance=CHANCE)
 @examples(150)
-def test_a_message_is_what_its_schema_says(kind: type[Message], chance: random.Random) -> None:
-    """Accepted if and only if it is (WIRE-010 to WIRE-014, WIRE-020, WIRE-061, WIRE-062)."""
+def test_message_is_accepted_only_when_valid_under_its_schema(
+    kind: type[Message], chance: random.Random
+) -> None:
+    """WIRE-010, WIRE-014, WIRE-020, WIRE-061, WIRE-062."""
     payload = Mutator(chance).payload(samples.text(kind))
     found = read(kind.decode, payload)
     expected = oracle.message(kind.__name__, payload)
@@ -68,8 +69,8 @@ def test_a_message_is_what_its_schema_says(kind: type[Message], chance: random.R
         assert kind.decode(found.encode()) == found, "what was read can be written again"
 
 
-def test_the_oracle_knows_the_fields_of_a_tensor() -> None:
-    """The library that it asks ignores others, which once in a thousand runs made it disagree."""
+def test_oracle_rejects_unknown_tensor_fields() -> None:
+    """The reference library ignores unknown fields, which caused rare false mismatches."""
     header = b'{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]%s}}'
     assert oracle.tensors(raw(header % b"", bytes(4))) is not None
     assert oracle.tensors(raw(header % b',"x":0', bytes(4))) is None
@@ -77,8 +78,8 @@ def test_the_oracle_knows_the_fields_of_a_tensor() -> None:
 
 @given(chance=CHANCE)
 @examples(150)
-def test_an_update_is_what_the_reference_library_reads(chance: random.Random) -> None:
-    """Its tensors are those, or it is refused (UPDATE-001, UPDATE-002, MODEL-010, MODEL-011)."""
+def test_update_parsing_matches_the_reference_library(chance: random.Random) -> None:
+    """UPDATE-001, UPDATE-002, MODEL-010, MODEL-011."""
     payload = Mutator(chance).payload(chance.choice(samples.updates()))
     found = read(parse_update, payload)
     expected = oracle.update(payload, "r", BASE, samples.ARRAYS)
@@ -104,8 +105,8 @@ def _differs(found: Any) -> bool:
 
 @given(chance=CHANCE)
 @examples(100)
-def test_a_file_is_what_the_reference_library_reads(chance: random.Random) -> None:
-    """What is accepted the library accepts, with the same numbers (MODEL-010 to MODEL-013)."""
+def test_accepted_safetensors_file_matches_the_reference_library(chance: random.Random) -> None:
+    """MODEL-010, MODEL-013."""
     file = samples.MODEL
     for _ in range(chance.choice((0, 1, 1, 2))):
         file = Mutator(chance).tensors(file)
@@ -120,8 +121,8 @@ def test_a_file_is_what_the_reference_library_reads(chance: random.Random) -> No
 
 @given(chance=CHANCE)
 @examples(100)
-def test_a_json_model_is_what_numpy_reads(chance: random.Random) -> None:
-    """Or it is refused (MODEL-002, MODEL-014)."""
+def test_accepted_json_model_matches_numpy(chance: random.Random) -> None:
+    """MODEL-002, MODEL-014."""
     payload = Mutator(chance).payload(samples.JSON_MODEL)
     found = read(parse_model, payload)
     if found is None or found.form is not ModelFormat.JSON:
@@ -136,8 +137,8 @@ def test_a_json_model_is_what_numpy_reads(chance: random.Random) -> None:
 @given(chance=CHANCE)
 @examples(100)
 @example(random.Random(1))
-def test_launching_messages_are_read_as_they_are_spelled(chance: random.Random) -> None:
-    """What is accepted can be written again and means the same (BIND-010, BIND-021)."""
+def test_accepted_launch_messages_round_trip(chance: random.Random) -> None:
+    """BIND-010, BIND-021."""
     payload = Mutator(chance).payload(chance.choice([samples.text(k) for k in samples.MESSAGES]))
     found = read(read_object, payload)
     if found is None:

@@ -64,8 +64,10 @@ def flood(broker: Mosquitto) -> Iterator[Flood]:
 
 
 @pytest.mark.system
-def test_a_round_completes_in_a_flood(broker: Mosquitto, flood: Flood, tmp_path: Path) -> None:
-    """Of orders that cannot be read, updates without a source, models that are none (WIRE-066)."""
+def test_round_completes_with_bounded_memory_in_a_flood_of_invalid_messages(
+    broker: Mosquitto, flood: Flood, tmp_path: Path
+) -> None:
+    """WIRE-066."""
     with opened(broker.url, tmp_path, "model_server", "coordinator") as stage:
         stage.present(*TRIO)
         stage.send("fl/models/publish", MODEL)
@@ -97,8 +99,10 @@ def _answer(stage: SystemHarness, order: bytes) -> None:
 
 
 @pytest.mark.system
-def test_a_task_is_launched_in_a_flood(broker: Mosquitto, flood: Flood, tmp_path: Path) -> None:
-    """Of orders, reports and presences of nobody (WIRE-066)."""
+def test_task_launches_with_bounded_memory_in_a_flood_of_invalid_messages(
+    broker: Mosquitto, flood: Flood, tmp_path: Path
+) -> None:
+    """WIRE-066."""
     (tmp_path / "workloads").mkdir()
     client = Client(broker.url)
     environment = {"ROOST_WORKLOADS": str(tmp_path / "workloads")}
@@ -120,7 +124,7 @@ def test_a_task_is_launched_in_a_flood(broker: Mosquitto, flood: Flood, tmp_path
     client.close()
 
 
-def test_the_broker_is_told_how_much_may_be_on_its_way() -> None:
-    """It keeps the rest: MQTT 5's Receive Maximum (WIRE-066)."""
+def test_session_sets_the_mqtt_receive_maximum() -> None:
+    """WIRE-066."""
     properties: Any = session_expiry_properties(60)
     assert properties.ReceiveMaximum == RECEIVE_MAXIMUM == 128

@@ -55,10 +55,10 @@ def update(**changed: Any) -> bytes:
         (f"fl/rounds/r/updates/{'a:' * 30_000}a",),
     ],
 )
-def test_a_message_that_the_manager_did_not_send_is_refused(
+def test_update_without_exactly_one_valid_source_topic_is_rejected(
     decode: MessageDecoder, tmp_path: Path, sources: tuple[str, ...]
 ) -> None:
-    """It leaves exactly one source topic, and nothing is kept of others (ROUND-040, ROUND-010)."""
+    """ROUND-040, ROUND-010."""
     properties = tuple((SOURCE, source) for source in sources)
     event = decode(ReceivedMessage("fml/updates", update(), properties=properties), 1.0)
     assert isinstance(event, RequestRejected)
@@ -66,15 +66,17 @@ def test_a_message_that_the_manager_did_not_send_is_refused(
     assert [path for path in (tmp_path / "spool").rglob("*") if path.is_file()] == []
 
 
-def test_the_manager_removes_what_a_client_added() -> None:
-    """However often and in whatever order it came (FWD-003, ROUND-040)."""
+def test_manager_replaces_client_supplied_source_properties() -> None:
+    """FWD-003, ROUND-040."""
     forged = [(SOURCE, "fl/rounds/r/updates/victim"), ("x", "y"), (SOURCE, "other")]
     sent = forwarded_copy(ReceivedMessage(OWN, properties=tuple(forged)), "fml/updates")
     assert sent.properties == (("x", "y"), (SOURCE, OWN))
 
 
-def test_what_a_payload_says_about_its_sender_counts_for_nothing(decode: MessageDecoder) -> None:
-    """Sender and round are the source topic's (ROUND-010, ROUND-040)."""
+def test_sender_and_round_come_from_the_source_topic_not_the_payload(
+    decode: MessageDecoder,
+) -> None:
+    """ROUND-010, ROUND-040."""
     payload = update(round_id="other", sender="victim", proplet_id="victim")
     event = decode(ReceivedMessage("fml/updates", payload, properties=((SOURCE, OWN),)), 1.0)
     assert isinstance(event, UpdateArrived)
@@ -82,8 +84,8 @@ def test_what_a_payload_says_about_its_sender_counts_for_nothing(decode: Message
     assert event.arrival.round_id == "other", "which the core refuses as wrong_round"
 
 
-def test_an_update_that_cannot_be_kept_is_still_its_senders(decode: MessageDecoder) -> None:
-    """It is counted on the round, where its sender looks (WIRE-022)."""
+def test_unreadable_update_is_attributed_to_its_sender_and_round(decode: MessageDecoder) -> None:
+    """WIRE-022."""
     for changed in ({"update": {"\ud800": [1.0]}}, {"update": {}}, {"num_samples": 1e999}):
         received = ReceivedMessage("fml/updates", update(**changed), properties=((SOURCE, OWN),))
         event = decode(received, 1.0)
@@ -98,8 +100,8 @@ def state(**changed: Any) -> bytes:
     return json.dumps({**fields, **changed}).encode()
 
 
-def test_a_tasks_state_counts_on_its_own_topic(decode: MessageDecoder) -> None:
-    """Else whoever may write one could end another (ROUND-041)."""
+def test_task_state_on_another_tasks_topic_is_rejected(decode: MessageDecoder) -> None:
+    """Otherwise write access to one task's state could terminate another task (ROUND-041)."""
     event = decode(ReceivedMessage("tasks/r:a/state", state()), 1.0)
     assert isinstance(event, TaskStateChanged)
     with pytest.raises(RejectedError, match="wrong topic, tasks/r:b/state"):
@@ -116,16 +118,19 @@ def test_a_tasks_state_counts_on_its_own_topic(decode: MessageDecoder) -> None:
         {"topic": "fl/rounds/start\n", "sha256": "0" * 64, "key": "r"},
     ],
 )
-def test_a_launch_that_nobody_gave_is_refused(
+def test_task_state_with_a_malformed_launch_is_rejected(
     decode: MessageDecoder, launch: dict[str, str]
 ) -> None:
-    """Its key becomes the id of a round, and of a timer (ROUND-041)."""
+    """The launch key is used as a round ID and a timer ID (ROUND-041)."""
     with pytest.raises(RejectedError, match="malformed"):
         decode(ReceivedMessage("tasks/r:a/state", state(launch=launch)), 1.0)
 
 
-def test_a_start_whose_id_is_too_long_belongs_to_no_round(decode: MessageDecoder) -> None:
-    """It became a topic that no client can publish on, over and over (ROUND-004, WIRE-063)."""
+def test_start_with_an_overlong_id_is_rejected_without_a_round(decode: MessageDecoder) -> None:
+    """Regression: the ID became an unpublishable topic that was retried forever.
+
+    ROUND-004, WIRE-063.
+    """
     long = ":".join(["r" * 50] * 100_00)
     event = decode(ReceivedMessage("fl/rounds/start", b'{"round_id":"%s"}' % long.encode()), 1.0)
     assert isinstance(event, RequestRejected)
@@ -136,8 +141,10 @@ def test_a_start_whose_id_is_too_long_belongs_to_no_round(decode: MessageDecoder
 
 
 @pytest.mark.parametrize("text", ['"\\ud800"', '"r\\n"', '"é"', '"r:"', '""', "{}", "null"])
-def test_a_start_whose_id_is_none_belongs_to_no_round(decode: MessageDecoder, text: str) -> None:
-    """Half a character among them, which ended in an error of its own (ROUND-004, WIRE-065)."""
+def test_start_with_an_invalid_id_is_rejected_as_malformed(
+    decode: MessageDecoder, text: str
+) -> None:
+    """ROUND-004, WIRE-065."""
     event = decode(ReceivedMessage("fl/rounds/start", f'{{"round_id":{text}}}'.encode()), 1.0)
     assert isinstance(event, RequestRejected)
     assert event.refusal.name == "malformed"

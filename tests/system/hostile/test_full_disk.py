@@ -184,8 +184,8 @@ def bench(tmp_path: Path) -> Iterator[Bench]:
 LONG = "w" * 50_000
 
 
-def test_a_database_that_cannot_grow_acknowledges_nothing(bench: Bench) -> None:
-    """SQLite itself says that it is full; later the same turn is written (WIRE-067)."""
+def test_full_database_defers_acknowledgement_until_the_write_succeeds(bench: Bench) -> None:
+    """WIRE-067."""
     with bench.full():
         bench.say(LONG, "second")
         assert not bench.runner.step()
@@ -206,8 +206,8 @@ def test_a_database_that_cannot_grow_acknowledges_nothing(bench: Bench) -> None:
     assert bench.stored() == (LONG, "second", "third") == tuple(bench.said) == tuple(bench.kept)
 
 
-def test_who_listens_is_told_while_it_lasts(bench: Bench) -> None:
-    """Every few seconds, for those who begin to listen later; not at each try (WIRE-074)."""
+def test_disk_fault_is_reported_periodically_until_resolved(bench: Bench) -> None:
+    """WIRE-074."""
 
     def told() -> list[ServiceTrouble]:
         topic = TROUBLE.format(service="words")
@@ -231,8 +231,8 @@ def test_who_listens_is_told_while_it_lasts(bench: Bench) -> None:
     assert len(told()) == 2
 
 
-def test_a_folder_whose_name_is_no_text_is_told_all_the_same() -> None:
-    """Not at the price of the service (WIRE-074)."""
+def test_disk_fault_with_a_non_utf8_path_is_still_reported() -> None:
+    """WIRE-074."""
     broker = MemoryBroker()
     session = broker.session()
     session.start()
@@ -241,8 +241,8 @@ def test_a_folder_whose_name_is_no_text_is_told_all_the_same() -> None:
     assert ServiceTrouble.decode(told.payload).trouble.startswith("cannot write to /srv/?: x")
 
 
-def test_what_could_not_be_kept_waits_its_turn(bench: Bench) -> None:
-    """A decoder writes large payloads to files first: those behind it wait too (WIRE-067)."""
+def test_disk_error_while_decoding_also_delays_later_messages(bench: Bench) -> None:
+    """WIRE-067."""
     bench.errors = [FULL, FULL]
     bench.say("first", "second")
     assert bench.runner.step()
@@ -255,8 +255,8 @@ def test_what_could_not_be_kept_waits_its_turn(bench: Bench) -> None:
     assert bench.stored() == ("first", "second")
 
 
-def test_what_came_before_it_is_done_meanwhile(bench: Bench) -> None:
-    """Only what needs room waits (WIRE-067)."""
+def test_messages_before_a_disk_error_are_still_processed(bench: Bench) -> None:
+    """WIRE-067."""
     taken: list[str] = []
 
     def decode(received: ReceivedMessage, at: float) -> Word:
@@ -275,8 +275,8 @@ def test_what_came_before_it_is_done_meanwhile(bench: Bench) -> None:
     assert bench.stored() == ("first", "second", "third")
 
 
-def test_a_message_of_which_no_file_can_be_made_is_set_aside(bench: Bench) -> None:
-    """An error that is not the disk's comes again for ever: it blocks nobody (WIRE-067)."""
+def test_message_with_a_non_storage_os_error_is_dead_lettered(bench: Bench) -> None:
+    """The error would recur on every retry and block later messages (WIRE-067)."""
     bench.errors = [OSError(errno.ENAMETOOLONG, "File name too long")]
     bench.say("first", "second")
     bench.runner.step()
@@ -284,8 +284,8 @@ def test_a_message_of_which_no_file_can_be_made_is_set_aside(bench: Bench) -> No
     assert bench.stored() == ("second",)
 
 
-def test_an_effect_on_a_full_disk_is_tried_until_it_succeeds(bench: Bench) -> None:
-    """Others are given up after five tries; what a full disk stopped is not lost (WIRE-067)."""
+def test_effect_on_a_full_disk_is_retried_until_success(bench: Bench) -> None:
+    """Other errors are abandoned after five attempts (WIRE-067)."""
     bench.fails_keeping = 9
     bench.say("first")
     bench.runner.step()
@@ -295,8 +295,8 @@ def test_an_effect_on_a_full_disk_is_tried_until_it_succeeds(bench: Bench) -> No
     assert bench.runner.storage_error is None
 
 
-def test_it_can_be_ended_while_the_disk_is_full(bench: Bench) -> None:
-    """It ends without a word to the broker: the next process gets everything again (WIRE-067)."""
+def test_stop_on_a_full_disk_leaves_messages_unacknowledged(bench: Bench) -> None:
+    """WIRE-067."""
     with bench.full():
         bench.say(LONG)
         bench.on_pause = bench.runner.stop
@@ -305,8 +305,8 @@ def test_it_can_be_ended_while_the_disk_is_full(bench: Bench) -> None:
     assert bench.pauses == [RETRY_S]
 
 
-def test_an_effect_that_waits_for_room_is_left_to_the_next_process(bench: Bench) -> None:
-    """It stays in the journal (WIRE-067)."""
+def test_effect_blocked_by_a_full_disk_stays_in_the_outbox_on_stop(bench: Bench) -> None:
+    """WIRE-067."""
     bench.on_pause = bench.runner.stop
     bench.fails_keeping = 9
     bench.say("first")
@@ -315,8 +315,8 @@ def test_an_effect_that_waits_for_room_is_left_to_the_next_process(bench: Bench)
     assert [entry.effect for entry in bench.store.outbox()][-1] == Keep("first")
 
 
-def test_what_was_done_is_written_down_later(bench: Bench) -> None:
-    """Done twice after a restart at worst, which every effect must bear (WIRE-067)."""
+def test_completed_effects_are_recorded_once_the_disk_recovers(bench: Bench) -> None:
+    """At worst an effect repeats after a restart, so effects must be idempotent (WIRE-067)."""
     bench.say("first")
     assert bench.runner.step()
     assert bench.runner.step(), "hears that its effects were carried out"
@@ -358,13 +358,17 @@ class _Failing:
         (ValueError("x"), False),
     ],
 )
-def test_which_errors_pass(error: Exception, answer: bool) -> None:
-    """Those of the machine, not those of a payload (WIRE-067)."""
+def test_storage_errors_are_distinguished_from_payload_errors(
+    error: Exception, answer: bool
+) -> None:
+    """WIRE-067."""
     assert is_storage_error(error) == answer
 
 
-def test_nothing_half_written_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Halves of files, one for each try, would keep the disk full (WIRE-067)."""
+def test_failed_writes_leave_no_partial_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A partial file from each retry would keep the disk full (WIRE-067)."""
 
     def fail(_handle: int) -> None:
         raise FULL
@@ -383,8 +387,8 @@ def test_nothing_half_written_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
 
-def test_a_log_on_a_full_disk_ends_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What cannot be logged is not logged (WIRE-067)."""
+def test_logging_to_a_full_disk_does_not_raise(monkeypatch: pytest.MonkeyPatch) -> None:
+    """WIRE-067."""
 
     class Full:
         """Standard error redirected to a file on a full disk."""
@@ -400,10 +404,10 @@ def test_a_log_on_a_full_disk_ends_nobody(monkeypatch: pytest.MonkeyPatch) -> No
     _StandardError().msg("something happened")
 
 
-def test_a_flood_that_nobody_holds_back_is_dropped_at_a_bound(
+def test_qos_0_flood_is_dropped_at_the_queue_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The broker waits for acknowledgements of QoS 1; QoS 0 has none (WIRE-066)."""
+    """The broker applies flow control to QoS 1, but not to QoS 0 (WIRE-066)."""
     monkeypatch.setattr(waiting, "MAX_WAITING", most := 2000)
     bench = Bench(tmp_path)
     flood = ReceivedMessage("words", b"flood")
@@ -419,8 +423,8 @@ def test_a_flood_that_nobody_holds_back_is_dropped_at_a_bound(
     bench.store.close()
 
 
-def test_the_order_of_the_inbox_is_kept(bench: Bench) -> None:
-    """A hundred words over a disk that is full now and then come out once, in order (WIRE-067)."""
+def test_intermittent_disk_errors_preserve_message_order(bench: Bench) -> None:
+    """WIRE-067."""
     words = [str(n) for n in range(100)]
     asked = queue.SimpleQueue[bool]()
     for n in range(400):

@@ -76,13 +76,10 @@ def client(broker: Mosquitto) -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_full_disk_stops_a_service_until_there_is_room(
+def test_full_disk_pauses_a_service_without_losing_requests(
     name: str, broker: Mosquitto, client: Client, tmp_path: Path
 ) -> None:
-    """An order is neither obeyed nor forgotten, over ``kill -9`` as well.
-
-    (TASK-085, WIRE-016, WIRE-067, WIRE-068)
-    """
+    """Pending requests also survive `kill -9` (TASK-085, WIRE-016, WIRE-067, WIRE-068)."""
     case = CASES[name]
     (tmp_path / "workloads").mkdir()
     environment = {
@@ -117,8 +114,10 @@ def test_a_full_disk_stops_a_service_until_there_is_room(
         assert client.wait(case.answer(3), answered(3))
 
 
-def test_a_service_that_starts_on_a_full_disk_says_so(broker: Mosquitto, tmp_path: Path) -> None:
-    """It names the folder and ends; whoever watches it starts it again (WIRE-034, WIRE-067)."""
+def test_service_started_on_a_full_disk_exits_and_names_the_folder(
+    broker: Mosquitto, tmp_path: Path
+) -> None:
+    """WIRE-034, WIRE-067."""
     state = tmp_path / "state"
     service = Service("coordinator", broker.url, state)
     service.start_full()

@@ -12,8 +12,8 @@ FEWEST = 200
 
 
 @pytest.mark.parametrize("name", TARGETS)
-def test_the_corpus_has_no_finding(name: str) -> None:
-    """Whatever was once found, and what fuzzing begins from (WIRE-020, WIRE-064)."""
+def test_corpus_inputs_cause_no_failure(name: str) -> None:
+    """The corpus holds the seed inputs and earlier findings (WIRE-020, WIRE-064)."""
     found = sorted((CORPUS / name).iterdir())
     assert found
     for path in found:
@@ -24,7 +24,7 @@ def test_the_corpus_has_no_finding(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", TARGETS)
 def test_fuzzing_finds_nothing(name: str) -> None:
-    """Nothing but refusals comes, and second readers agree (WIRE-020, WIRE-064)."""
+    """Decoders raise only rejections, and agree with the reference parsers (WIRE-020, WIRE-064)."""
     if not is_available():
         pytest.skip("SKIPPED LOUDLY: atheris is not installed (uv sync --group fuzz)")
     tried, said = run(name, SECONDS)

@@ -18,32 +18,32 @@ NAN = b"\0\0\xc0\x7f"
 FILE = raw({"a": entry(0, 4), "w": entry(4, 8)}, bytes(4) + NAN)
 
 
-def test_what_is_wrong_with_a_mapped_file_is_said(tmp_path: Path) -> None:
-    """Parts of the view in the error's frames kept it from closing (WIRE-020)."""
+def test_rejection_propagates_out_of_a_memory_map(tmp_path: Path) -> None:
+    """Regression: views held by the traceback prevented the map from closing (WIRE-020)."""
     path = tmp_path / "file"
     path.write_bytes(FILE)
     with pytest.raises(RejectedError, match="not_finite"), map_readonly(path) as content:
         check_file(content)
 
 
-def test_a_model_that_is_not_finite_is_refused_by_that_name(tmp_path: Path) -> None:
-    """And its file is gone (MODEL-011)."""
+def test_non_finite_model_is_rejected_and_its_file_deleted(tmp_path: Path) -> None:
+    """MODEL-011."""
     files = ModelFiles(tmp_path, lambda: "1")
     with pytest.raises(RejectedError, match="not_finite"):
         files.store_submission(FILE, 1.0)
     assert list((tmp_path / "incoming").iterdir()) == []
 
 
-def test_a_large_update_that_is_not_finite_is_refused_by_that_name(tmp_path: Path) -> None:
-    """One that came as a blob is read from its file (MODEL-011, ROUND-011)."""
+def test_non_finite_update_file_is_rejected(tmp_path: Path) -> None:
+    """MODEL-011, ROUND-011."""
     path = tmp_path / "update"
     path.write_bytes(msgpack.packb(update_map(update=FILE)))
     with pytest.raises(RejectedError, match="not_finite"):
         UpdateSpool(tmp_path / "spool", lambda: "1").store_update_file("r", "a", path)
 
 
-def test_a_fetched_base_that_is_not_finite_is_refused_by_that_name(tmp_path: Path) -> None:
-    """The round says what is wrong with its base (MODEL-011)."""
+def test_non_finite_fetched_base_model_is_rejected(tmp_path: Path) -> None:
+    """MODEL-011."""
     models = ModelCache(tmp_path)
     for content in (FILE, samples.JSON_MODEL.replace(b",-2", b",NaN")):
         models.incoming_path("r").write_bytes(content)

@@ -24,13 +24,13 @@ from roost.protocol.task.report import Report, ReportStatus
         b'{"a":"\xff"}',
     ],
 )
-def test_what_could_not_be_reported_is_no_progress(line: bytes) -> None:
-    """Half characters, deep nesting, numbers that are none (TASK-062)."""
+def test_unserializable_progress_line_is_ignored(line: bytes) -> None:
+    """TASK-062."""
     assert parse_progress_line(line) is None
 
 
-def test_the_deepest_progress_can_be_reported() -> None:
-    """And read by the manager (TASK-062)."""
+def test_progress_at_maximum_depth_round_trips() -> None:
+    """TASK-062."""
     depth = MAX_PROGRESS_DEPTH - 1
     found = parse_progress_line(b' {"a":' + b"[" * depth + b"]" * depth + b"} ")
     assert found is not None

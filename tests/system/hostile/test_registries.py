@@ -49,8 +49,8 @@ def bomb() -> Iterator[str]:
     thread.join()
 
 
-def test_a_compressed_answer_is_refused_packed(bomb: str, tmp_path: Path) -> None:
-    """Some hundred bytes would have become 64 MB, or as many as the sender likes (TASK-061)."""
+def test_gzip_response_is_rejected_without_decompression(bomb: str, tmp_path: Path) -> None:
+    """A few hundred bytes would expand to 64 MB (TASK-061)."""
     assert len(_Bomb.body) < 1000
     registry = Registry(RegistryOptions(5.0), MB)
     with registry.open_repository(parse(f"oci://{bomb}/name:tag")) as visit:
@@ -73,8 +73,8 @@ class _Answer:
             yield b"x"
 
 
-def test_an_answer_that_drips_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """No read is late, and yet it would never end (TASK-061)."""
+def test_response_below_the_minimum_rate_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No single read times out (TASK-061)."""
     answer = _Answer()
     monkeypatch.setattr(registry_client.time, "monotonic", lambda: answer.now)
     with RegistryClient(RegistryOptions(30.0), parse("oci://host/name")) as conversation:
@@ -84,15 +84,15 @@ def test_an_answer_that_drips_is_given_up(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize("name", ["a/../b", "a//b", "a/.b", "../a", "a/", "a..b", "a___b"])
-def test_names_that_lead_elsewhere_are_refused(name: str) -> None:
-    """A repository is named as OCI defines it (TASK-061)."""
+def test_path_traversal_and_invalid_repository_names_are_rejected(name: str) -> None:
+    """TASK-061."""
     with pytest.raises(ImageRejectedError, match="not an image reference"):
         parse(f"oci://host/{name}:tag")
 
 
 @pytest.mark.parametrize("name", ["a", "a/b-c/d.e_f__g", "library/a--b"])
-def test_proper_names_are_read(name: str) -> None:
-    """None that registries take is refused (TASK-061)."""
+def test_valid_repository_names_are_accepted(name: str) -> None:
+    """TASK-061."""
     assert parse(f"oci://host/{name}").name == name
 
 
@@ -111,11 +111,8 @@ def test_proper_names_are_read(name: str) -> None:
         + b'","size":1e999}]}',
     ],
 )  # fmt: skip
-def test_a_hostile_manifest_is_refused(body: bytes) -> None:
-    """Nested, cut short, of other types, with numbers that are none (TASK-061).
-
-    The message becomes a task's state: it is short, and is text that can be written down.
-    """
+def test_malformed_manifest_is_rejected_with_a_short_message(body: bytes) -> None:
+    """The message is stored in the task state, so it must be short, valid UTF-8 (TASK-061)."""
     with pytest.raises(ImageRejectedError) as refused:
         read_manifest(body, "url", MB)
     assert len(str(refused.value).encode()) < 1000

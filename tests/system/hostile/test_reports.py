@@ -28,23 +28,23 @@ def report(world: World, proplet: str, **changed: Any) -> list[tuple[str, Any]]:
 
 
 @pytest.mark.parametrize("status", ["accepted", "running", "progress", "succeeded", "failed"])
-def test_another_proplets_report_changes_nothing(world: World, status: str) -> None:
-    """It is told to stop what it never had (TASK-011, TASK-020)."""
+def test_report_from_another_proplet_is_rejected_as_stale(world: World, status: str) -> None:
+    """TASK-011, TASK-020."""
     before = world.state("t")
     assert report(world, "p2", status=status) == [("p2", "stale")]
     assert world.state("t") == before
 
 
 @pytest.mark.parametrize("attempt", [2, 7, 2**53 - 1])
-def test_an_attempt_that_was_never_given_changes_nothing(world: World, attempt: int) -> None:
-    """However large its number (TASK-011, TASK-020, WIRE-061)."""
+def test_report_for_an_unassigned_attempt_is_rejected_as_stale(world: World, attempt: int) -> None:
+    """TASK-011, TASK-020, WIRE-061."""
     before = world.state("t")
     assert report(world, "p1", attempt=attempt) == [("p1", "stale")]
     assert world.state("t") == before
 
 
-def test_a_final_report_before_accepted_counts(world: World) -> None:
-    """The first ones may be lost or late; the attempt is the present one (TASK-010, TASK-011)."""
+def test_final_report_is_recorded_without_a_prior_accepted_report(world: World) -> None:
+    """Earlier reports may be lost or delayed (TASK-010, TASK-011)."""
     assert report(world, "p1") == [("p1", "recorded")]
     assert world.state("t")["state"] == "succeeded"
     assert report(world, "p1", status="accepted") == []
@@ -52,14 +52,14 @@ def test_a_final_report_before_accepted_counts(world: World) -> None:
     assert world.state("t")["state"] == "succeeded", "a final state is never left"
 
 
-def test_a_report_of_an_earlier_process_counts_by_its_attempt(world: World) -> None:
-    """The proplet and the attempt tell, not the process (TASK-011, TASK-027)."""
+def test_report_with_an_old_boot_id_counts_if_the_attempt_matches(world: World) -> None:
+    """TASK-011, TASK-027."""
     report(world, "p1", boot_id="an-earlier-one", status="running")
     assert world.state("t")["state"] == "running"
 
 
-def test_reports_of_tasks_that_nobody_launched_make_none(world: World) -> None:
-    """Each is answered, nothing is kept (TASK-020)."""
+def test_reports_for_unknown_tasks_get_a_stop_and_create_no_state(world: World) -> None:
+    """TASK-020."""
     body = json.dumps({"attempt": 1, "boot_id": "b1", "status": "running"}).encode()
     for n in range(100):
         world.receive(f"proplets/p2/tasks/x{n}/report", body)
@@ -68,8 +68,8 @@ def test_reports_of_tasks_that_nobody_launched_make_none(world: World) -> None:
     assert not world.all("ended")
 
 
-def test_what_a_final_report_says_is_bounded() -> None:
-    """Megabytes of words would be on a retained topic for a week (WIRE-020)."""
+def test_final_report_with_an_oversized_message_is_rejected() -> None:
+    """The message would be retained for a week (WIRE-020)."""
     world = make_world()
     world.presence("p1")
     world.launch("t", proplet="p1")
@@ -79,8 +79,8 @@ def test_what_a_final_report_says_is_bounded() -> None:
     assert not TaskStatus(world.state("t")["state"]).final
 
 
-def test_progress_is_as_short_as_guests_print_it() -> None:
-    """Every reader of tasks would get the rest, for a week (TASK-063)."""
+def test_oversized_progress_is_rejected() -> None:
+    """TASK-063."""
     world = make_world()
     world.presence("p1")
     world.launch("t", proplet="p1")

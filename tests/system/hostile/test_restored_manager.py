@@ -77,10 +77,10 @@ def restore(world: World, backup: World) -> None:
 
 
 @given(before=TASKS, undone=TASKS, after=TASKS)
-def test_what_is_launched_after_a_restore_runs(
+def test_task_ids_reused_after_a_restore_run_again(
     before: list[str], undone: list[str], after: list[str]
 ) -> None:
-    """Whatever a board did under the same ids meanwhile (TASK-011, UPKEEP-006)."""
+    """TASK-011, UPKEEP-006."""
     world = make_world()
     board = Board(world)
     board.connect()
@@ -103,8 +103,8 @@ def test_what_is_launched_after_a_restore_runs(
     assert {world.state(name)["attempt"] for name in board.ran} <= {1}
 
 
-def test_what_was_under_way_is_done_again() -> None:
-    """A board that has long ended an attempt does not hold it: it gets the next one (TASK-013)."""
+def test_task_running_at_backup_time_is_rerun_after_a_restore() -> None:
+    """TASK-013."""
     world = make_world()
     board = Board(world)
     board.connect()
@@ -122,8 +122,7 @@ def test_what_was_under_way_is_done_again() -> None:
 
 
 @pytest.mark.parametrize("counted_from", [0, 5_000])
-def test_a_process_goes_on_with_what_the_one_before_began(counted_from: int) -> None:
-    """Only attempts that begin now are counted anew."""
+def test_new_attempt_offset_does_not_affect_running_attempts(counted_from: int) -> None:
     world = make_world()
     world.presence("board")
     world.launch("t", proplet="board")

@@ -26,17 +26,19 @@ def quiet() -> Iterator[None]:
 @pytest.mark.thorough
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
-def test_rounds_complete_in_a_storm(seed: int, quiet: None, tmp_path: Path) -> None:
-    """No service raises, accepts what the oracle refuses, or loses an honest update.
+def test_rounds_complete_with_bounded_memory_among_mutated_messages(
+    seed: int, quiet: None, tmp_path: Path
+) -> None:
+    """No service crashes, accepts an invalid message or loses a valid update.
 
-    (WIRE-020, ROUND-010, ROUND-011, ROUND-020, ROUND-031, ROUND-040)
+    WIRE-020, ROUND-010, ROUND-011, ROUND-020, ROUND-031, ROUND-040.
     """
     samples = drive(tmp_path, MESSAGES, seed)
     assert samples[-1][1] - samples[len(samples) // 2][1] < MAX_GROWTH_MB
 
 
-def test_growth_is_found() -> None:
-    """A leak of 10 bytes a message is 1 MB in 100,000; what comes at the beginning is none."""
+def test_slope_detects_a_memory_leak_and_ignores_warmup() -> None:
+    """A leak of 10 bytes per message is 1 MB per 100,000 messages."""
     leak = [(n, 70 + n * 10 / 1_000_000) for n in range(0, 100_000, 1000)]
     assert slope(leak) == pytest.approx(1.0)
     assert slope(warm([(0, 0.0)] * 30 + leak[30:])) == pytest.approx(1.0)

@@ -33,16 +33,16 @@ def refusal(payload: bytes) -> str:
 
 
 @pytest.mark.parametrize("name", ["", "a\0b", HALF, "n" * (MAX_NAME + 1)])
-def test_names_that_a_digest_cannot_hold_are_refused(name: str) -> None:
-    """In a file and in JSON: with NUL two models could have one digest (MODEL-012)."""
+def test_invalid_tensor_names_are_rejected(name: str) -> None:
+    """A NUL in a name could give two models the same digest (MODEL-012)."""
     assert refusal(raw({name: entry(0, 4)}, bytes(4))) == "bad_model"
     for update in ({name: [1.0]}, {"w": [1.0], name: 2.0}):
         with pytest.raises(RejectedError, match="bad_update"):
             parse_update(json.dumps(update_map(update=update)).encode())
 
 
-def test_without_this_rule_two_models_would_have_one_digest() -> None:
-    """What the name of one says, the tensors of the other hold (MODEL-012)."""
+def test_nul_in_a_tensor_name_would_cause_a_digest_collision() -> None:
+    """MODEL-012."""
     one = {"a": np.frombuffer(b"b\0<f4\0\x31\0" + bytes(4), "<f4")}
     two = {"a\0<f4\0003\0b": np.zeros(1, "<f4")}
     assert digest(one) == digest(two)
@@ -64,8 +64,8 @@ def test_without_this_rule_two_models_would_have_one_digest() -> None:
         b'{"a":{"dtype":"F32","dtype":"F32","shape":[1],"data_offsets":[0,4]}}',
     ],
 )
-def test_a_header_that_readers_would_not_agree_on_is_refused(header: bytes) -> None:
-    """Other encodings than UTF-8, one name twice, numbers that are none (MODEL-012)."""
+def test_ambiguous_header_is_rejected(header: bytes) -> None:
+    """Covers non-UTF-8 encodings, duplicate names and invalid numbers (MODEL-012)."""
     assert refusal(raw(header, bytes(4))) == "bad_model"
 
 
@@ -80,13 +80,13 @@ def test_a_header_that_readers_would_not_agree_on_is_refused(header: bytes) -> N
         [int("9" * 4000)] * 900,
     ],
 )
-def test_shapes_are_judged_before_they_are_multiplied(shape: list[int]) -> None:
-    """Thousands of huge dimensions took minutes, seventy small ones broke NumPy (MODEL-013)."""
+def test_oversized_shapes_are_rejected_before_computing_their_size(shape: list[int]) -> None:
+    """Regression: huge shapes took minutes, and 70 dimensions broke NumPy (MODEL-013)."""
     assert refusal(raw({"a": entry(0, 4, shape)}, bytes(4))) == "bad_model"
 
 
-def test_as_many_dimensions_as_json_has_are_read() -> None:
-    """The limit is the same in both forms (MODEL-013)."""
+def test_maximum_number_of_dimensions_is_accepted() -> None:
+    """JSON and safetensors have the same limit (MODEL-013)."""
     file = raw({"a": entry(0, 4, [1] * MAX_DIMENSIONS)}, bytes(4))
     assert read_layout(file).entries[0].shape == (1,) * MAX_DIMENSIONS
     assert parse_model(file).tensors["a"].ndim == MAX_DIMENSIONS
@@ -95,8 +95,8 @@ def test_as_many_dimensions_as_json_has_are_read() -> None:
 @pytest.mark.parametrize(
     "metadata", [{"architecture": HALF}, {HALF: "x"}, {"x": f"a{HALF}b"}, {"x": 1}, ["x"]]
 )
-def test_a_files_metadata_can_be_written_again(metadata: Any) -> None:
-    """Else every average of the model would fail (MODEL-014)."""
+def test_unserializable_safetensors_metadata_is_rejected(metadata: Any) -> None:
+    """Otherwise every aggregation of the model would fail (MODEL-014)."""
     header = {"__metadata__": metadata, "a": entry(0, 4)}
     assert refusal(raw(header, bytes(4))) == "bad_model"
 
@@ -111,10 +111,8 @@ def test_a_files_metadata_can_be_written_again(metadata: Any) -> None:
         ('"\\udfff":1', "bad_model"),
     ],
 )
-def test_what_a_json_model_says_beside_its_tensors_can_be_written_again(
-    more: str, name: str
-) -> None:
-    """Infinity and half characters would be published as something that is no JSON (MODEL-014)."""
+def test_unserializable_json_model_metadata_is_rejected(more: str, name: str) -> None:
+    """Infinity and lone surrogates would be republished as invalid JSON (MODEL-014)."""
     assert refusal(b'{"w":[1],%s}' % more.encode()) == name
 
 
@@ -126,27 +124,27 @@ def test_what_a_json_model_says_beside_its_tensors_can_be_written_again(
         b'{"w":[1],"x":[' + b'"",' * 2_000_000 + b'""]}',
     ],
 )
-def test_json_of_many_small_parts_is_refused_unread(payload: bytes) -> None:
-    """It would take thirty times its size in memory (WIRE-064)."""
+def test_json_with_millions_of_tiny_values_is_rejected_before_parsing(payload: bytes) -> None:
+    """Parsing would take 30 times the payload size in memory (WIRE-064)."""
     assert refusal(payload) == "bad_model"
 
 
-def test_what_cannot_be_shown_is_not_shown() -> None:
-    """The repr of a deep object would end in a RecursionError (WIRE-064)."""
+def test_deeply_nested_tensor_is_rejected_without_recursion_error() -> None:
+    """WIRE-064."""
     deep: bytes = b'{"x":' * 300 + b"1" + b"}" * 300
     assert refusal(b'{"w":%s}' % deep) == "bad_model"
 
 
 @pytest.mark.parametrize("depth", [50, 500, 950])
-def test_a_type_that_cannot_be_shown_is_refused(depth: int) -> None:
-    """Nor could a deep list (WIRE-064)."""
+def test_deeply_nested_dtype_is_rejected(depth: int) -> None:
+    """WIRE-064."""
     deep = b"[" * depth + b"]" * depth
     header = b'{"a":{"dtype":%s,"shape":[1],"data_offsets":[0,4]}}' % deep
     assert refusal(raw(header, bytes(4))) == "bad_model"
 
 
-def test_announced_lengths_take_no_memory() -> None:
-    """MessagePack says how many items follow; none do (WIRE-064)."""
+def test_huge_declared_messagepack_lengths_are_rejected() -> None:
+    """WIRE-064."""
     for kind in (b"\xdd", b"\xdf"):
         packed = (kind + (2**31).to_bytes(4, "big")) * 1000
         with pytest.raises(RejectedError, match="bad_update"):
@@ -169,29 +167,32 @@ def test_announced_lengths_take_no_memory() -> None:
         b"\x91" * 5000,
     ],
 )
-def test_broken_messagepack_is_refused(packed: bytes) -> None:
-    """Cut short, too long, of the wrong kind (UPDATE-001)."""
+def test_malformed_messagepack_is_rejected(packed: bytes) -> None:
+    """UPDATE-001."""
     with pytest.raises(RejectedError):
         parse_update(packed)
 
 
-def test_a_metric_whose_name_is_no_text_is_left_out() -> None:
-    """It ended the coordinator: nothing that holds it can be stored (UPDATE-006)."""
+def test_metric_name_with_a_lone_surrogate_is_dropped() -> None:
+    """Regression: the name could not be stored, which crashed the coordinator (UPDATE-006)."""
     payload = json.dumps(update_map(metrics={HALF: 1.0, "loss": 2.0})).encode()
     assert parse_update(payload).metrics == {"loss": 2.0}
 
 
 @pytest.mark.parametrize("field", ["version", "parent"])
-def test_versions_have_nine_digits_at_most(field: str) -> None:
-    """A longer one has no topic (MODEL-001)."""
+def test_version_with_more_than_nine_digits_is_rejected(field: str) -> None:
+    """MODEL-001."""
     with pytest.raises(RejectedError, match="bad_model"):
         read_label(ModelFormat.JSON, {field: 10**9})
     with pytest.raises(RejectedError, match="malformed"):
         Rollback.decode(b'{"version":1000000000}')
 
 
-def test_a_refusal_quotes_little() -> None:
-    """A name of megabytes was kept, logged and published with every state (WIRE-060)."""
+def test_rejection_detail_is_truncated() -> None:
+    """Regression: a multi-megabyte name was stored, logged and published with each state.
+
+    WIRE-060.
+    """
     with pytest.raises(RejectedError) as caught:
         read_layout(raw({"n" * 4_000_000: {}}))
     assert len(str(caught.value)) < 2000
@@ -201,8 +202,8 @@ def test_a_refusal_quotes_little() -> None:
         assert detail.encode().decode() == detail
 
 
-def test_half_a_character_is_no_text() -> None:
-    """Wherever it stands: nothing that holds it can be stored or published again (WIRE-065)."""
+def test_lone_surrogate_is_rejected_by_every_decoder() -> None:
+    """Lone surrogates cannot be stored or republished (WIRE-065)."""
     half = b'"\\ud800"'
     for read, payload in (
         (Report.decode, b'{"attempt":1,"boot_id":"b","status":"running","progress":{"x":%s}}'),
@@ -218,8 +219,8 @@ def test_half_a_character_is_no_text() -> None:
 
 
 @pytest.mark.parametrize("number", ["3.5e38", "-1e300", "1.7976931348623157e308"])
-def test_one_participant_cannot_make_the_mean_infinite(number: str) -> None:
-    """A number that JSON can say and the base's type cannot failed the round (UPDATE-007)."""
+def test_update_values_beyond_float32_range_are_rejected(number: str) -> None:
+    """Regression: one participant could make the mean infinite and fail the round (UPDATE-007)."""
     said = json.dumps(update_map(update={"w": [0.5, 1], "b": 7}))
     for place in ("0.5", "7"):
         with pytest.raises(RejectedError, match="not_finite"):
@@ -230,8 +231,8 @@ def test_one_participant_cannot_make_the_mean_infinite(number: str) -> None:
     parse_model(wide)
 
 
-def test_the_largest_numbers_of_32_bits_are_taken() -> None:
-    """Whatever a participant with the base's own type can say (UPDATE-007)."""
+def test_largest_float32_values_are_accepted() -> None:
+    """UPDATE-007."""
     largest = float(np.finfo("<f4").max)
     for update in ({"w": [largest, -largest]}, {"w": []}):
         assert parse_update(json.dumps(update_map(update=update)).encode()).num_samples == 10

@@ -26,8 +26,8 @@ SENDABLE = ["a", "a/b", "/", "$SYS/x", "ä/ö", "a b", "\U0001f426", "/" * (MAX_
 
 
 @pytest.mark.parametrize("topic", UNSENDABLE)
-def test_topics_that_cost_the_connection_are_refused(topic: str) -> None:
-    """As an input, an output, the topic of a launch (WIRE-062)."""
+def test_topics_that_cause_a_disconnect_are_rejected(topic: str) -> None:
+    """WIRE-062."""
     assert find_topic_error(topic) is not None
     for make in (
         lambda: TaskInput(name="in", topic=topic),
@@ -39,14 +39,14 @@ def test_topics_that_cost_the_connection_are_refused(topic: str) -> None:
 
 
 @pytest.mark.parametrize("topic", ["\ud800", "", "ä" * 2049])
-def test_what_is_no_text_or_too_long_is_no_topic(topic: str) -> None:
-    """Half a character cannot be sent, and brokers bound a topic's length (WIRE-062)."""
+def test_empty_overlong_or_non_utf8_topic_is_invalid(topic: str) -> None:
+    """WIRE-062."""
     assert find_topic_error(topic) is not None
 
 
 @pytest.mark.parametrize("topic", SENDABLE)
-def test_other_topics_are_taken(topic: str) -> None:
-    """Whatever MQTT allows (WIRE-062)."""
+def test_valid_mqtt_topics_are_accepted(topic: str) -> None:
+    """WIRE-062."""
     assert find_topic_error(topic) is None
     assert TaskInput(name="in", topic=topic).topic == topic
 
@@ -82,11 +82,8 @@ class Probe:
 
 
 @pytest.mark.system
-def test_the_broker_agrees(broker: Any) -> None:
-    """What this side lets through costs no connection at mosquitto, what it refuses does.
-
-    Without NUL, which paho refuses; and mosquitto's own limit is 200 levels. (WIRE-062)
-    """
+def test_topic_validation_matches_mosquitto(broker: Any) -> None:
+    """NUL is skipped because paho rejects it; mosquitto allows up to 200 levels (WIRE-062)."""
     for topic in SENDABLE:
         with Probe(broker.port) as probe:
             assert probe.survives(topic), repr(topic)
@@ -97,8 +94,8 @@ def test_the_broker_agrees(broker: Any) -> None:
 
 
 @pytest.mark.parametrize("length", [201, 1000, 60_000])
-def test_an_id_that_is_too_long_is_none(length: int) -> None:
-    """It became the name of a file, and a topic in turn (WIRE-063)."""
+def test_id_over_200_characters_is_rejected(length: int) -> None:
+    """IDs are used in file names and topics (WIRE-063)."""
     long = ":".join(["a" * 60] * (length // 61 + 1))[:length].rstrip(":")
     assert ROUND_UPDATE.match(f"fl/rounds/{long}/updates/p") is None or len(long) <= 200
     assert STATE.match(f"tasks/{long}/state") is None or len(long) <= 200
@@ -107,16 +104,16 @@ def test_an_id_that_is_too_long_is_none(length: int) -> None:
             STATE.format(task_id=long)
 
 
-def test_the_longest_id_is_one() -> None:
-    """At 200 characters (WIRE-063, WIRE-002)."""
+def test_id_of_200_characters_is_accepted() -> None:
+    """WIRE-063, WIRE-002."""
     longest = ":".join(["a" * 49] * 4) + "a"
     assert len(longest) == 200
     assert STATE.match(STATE.format(task_id=longest)) == {"task_id": longest}
 
 
 @pytest.mark.parametrize("number", [MAX_SAFE_INT + 1, 2**63, 2**64, 10**400])
-def test_numbers_that_not_every_reader_holds_are_refused(number: int) -> None:
-    """They would be other numbers elsewhere (WIRE-061)."""
+def test_integers_beyond_the_json_safe_range_are_rejected(number: int) -> None:
+    """WIRE-061."""
     for field in ("attempt", "exit_code"):
         numbers = {"attempt": 1, "exit_code": 1, field: number}
         text = ",".join(f'"{name}":{value}' for name, value in numbers.items())
