@@ -129,7 +129,7 @@ def test_the_wheel_has_all_built_files(wheel):
     assert {f"roost/{name}" for name in GENERATED} <= names
 
 
-def test_the_quick_start(demo):
+def test_quickstart_demo_reaches_its_target(demo):
     output, files = demo
     assert "the target was 95%: done" in output
     assert files == [".roost", "examples"]
@@ -147,7 +147,7 @@ def test_a_workload_is_added_while_roost_runs(site):
 
 
 def test_bindings_in_the_state_folder_are_still_read(site):
-    """Earlier releases had users add theirs there."""
+    """Earlier releases had users add their bindings there."""
     site.user.run("echo 'x = 1' > .roost/workloads/broken.toml")
     output = site.user.run("roost workload check", code=1)
     site.user.run("rm .roost/workloads/broken.toml")
@@ -167,12 +167,12 @@ def test_bindings_in_the_state_folder_are_still_read(site):
         ("sum", "sum of 3 devices"),
     ],
 )
-def test_a_block_of_the_manual(site, name, expected):
+def test_manual_block_prints_the_expected_output(site, name, expected):
     assert expected in site.block(name)
 
 
-def test_no_block_of_the_manual_needs_a_file_of_the_clone():
-    """Except for `examples/`, which `roost examples` provides."""
+def test_manual_blocks_do_not_depend_on_the_source_checkout():
+    """`examples/` is exempt, because `roost examples` provides it."""
     folders = [path.parent.name for path in ROOT.glob("*/pyproject.toml")] + [r"libs/[\w-]+"]
     of_clone = re.compile(rf"(?<![\w/.-])({'|'.join([*folders, 'tests'])})/(src|\w+\.py)")
     pages = [ROOT / "README.md", *ROOT.glob("specs/*.md"), *ROOT.glob("docs/**/*.md")]
@@ -180,7 +180,7 @@ def test_no_block_of_the_manual_needs_a_file_of_the_clone():
     assert [block["name"] for block in found if of_clone.search(block["code"])] == []
 
 
-def test_a_backup_names_the_bindings_that_it_lacks(site):
+def test_backup_warns_that_user_bindings_are_not_included(site):
     add_binding(site.user)
     assert f"save {site.user.home}/workloads separately" in site.user.run("roost backup b.tar.gz")
 
@@ -192,7 +192,7 @@ def test_an_image_is_compiled_when_it_is_pushed(site):
     assert "compiled on 3 of 3 proplets" in output
 
 
-def test_every_command_named_to_an_owner_starts_on_a_device(owner):
+def test_device_owner_commands_load_with_only_the_device_package(owner):
     named = set()
     for file in (file for pattern in FOR_OWNERS for file in ROOT.glob(pattern)):
         for first, second in re.findall(r"\broost ([a-z]+)(?: ([a-z-]+))?", file.read_text()):
@@ -206,7 +206,7 @@ def test_every_command_named_to_an_owner_starts_on_a_device(owner):
 
 
 def test_a_device_runs_guests_without_the_servers_packages(owner):
-    """A command that needs one of them names it."""
+    """A command that needs a server package names the missing package."""
     assert "numpy" not in owner.run("ls $(dirname $(which roost))/../lib/*/site-packages")
     shutil.copy(ROOT / "examples/word-count/word-count.wasm", owner.home)
     owner.run("echo to be or not to be > text")
@@ -254,8 +254,7 @@ def test_a_device_owner_follows_the_manual(site, owner):
     assert "attic has left" in owner.run("roost proplet leave --yes")
 
 
-def test_propellers_demo_beside_a_binding_of_the_user(server):
-    """A new Roost that starts with `./workloads` runs rounds, and logs JSON if asked to."""
+def test_propeller_demo_runs_with_a_user_binding_and_json_logs(server):
     if shutil.which("mosquitto_pub") is None:
         pytest.skip("SKIPPED LOUDLY: needs mosquitto-clients")
     server.run("mkdir second")

@@ -24,8 +24,7 @@ NEED_LINUX = (
 
 @pytest.mark.parametrize("system", SYSTEMS)
 @pytest.mark.parametrize("python", ["3.11", "3.14"])
-def test_all_that_roost_needs_has_wheels(system: str, python: str) -> None:
-    """With each extra: nobody there has to compile anything."""
+def test_all_dependencies_and_extras_have_wheels(system: str, python: str) -> None:
     ended = subprocess.run(
         [find_uv(), "pip", "compile", "--quiet", "--python-platform", SYSTEMS[system],
          "--python-version", python, "--only-binary", ":all:", "--all-extras", "pyproject.toml"],
@@ -61,8 +60,7 @@ def test_newest_allowed_releases_have_wheels(platform: str, python: str) -> None
     assert resolve("--only-binary", ":all:") == resolve()
 
 
-def test_tables_and_scripts_work_there(tmp_path: Path) -> None:
-    """Their own tests, where Roost's modules lack all that Windows lacks."""
+def test_table_and_script_tests_pass_on_emulated_windows(tmp_path: Path) -> None:
     files = ("tables/test_files.py", "tables/test_formats.py", "train/test_models.py",
              "train/test_missing_integration.py")  # fmt: skip
     ended = subprocess.run(
@@ -77,8 +75,7 @@ def test_tables_and_scripts_work_there(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("system", SYSTEMS)
-def test_an_owners_rules_hold_there(system: str, tmp_path: Path) -> None:
-    """The proplet's own tests of budgets, of what leaves inside sums alone, and of these sums."""
+def test_data_policy_tests_pass_on_emulated_platforms(system: str, tmp_path: Path) -> None:
     files = ("test_budgets.py", "test_sum_only_data.py", "test_secure_sums.py")
     ended = subprocess.run(
         [sys.executable, "-m", "tests.support.platform_emulation", system, "pytest",

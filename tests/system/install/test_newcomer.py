@@ -22,8 +22,7 @@ FIVE_MINUTES_S = 300
     find_spec("torch") is None,
     reason="SKIPPED LOUDLY: PyTorch is not installed here; `make torch` does it",
 )
-def test_two_lines_make_a_script_learn_on_several_devices(place: Path, wheel: Path) -> None:
-    """In an empty folder, with nothing of this clone but the script."""
+def test_script_with_two_added_lines_trains_on_a_fresh_install(place: Path, wheel: Path) -> None:
     environment, folder = place / "own", place / "work"
     uv(["venv", "--python", sys.executable, environment])
     uv(["pip", "install", "--python", environment / "bin/python", wheel])

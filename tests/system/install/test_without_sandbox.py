@@ -13,8 +13,8 @@ from tests.support.uv import ROOT
 pytestmark = [pytest.mark.thorough, pytest.mark.slow, pytest.mark.system]
 
 
-def test_the_quick_tests_of_programs_pass(tmp_path: Path) -> None:
-    """Regression: 74 of them were red where root had no sandbox."""
+def test_quick_proplet_tests_pass_without_bubblewrap(tmp_path: Path) -> None:
+    """Regression: 74 tests failed when run as root without a sandbox."""
     for folder in map(Path, os.environ["PATH"].split(os.pathsep)):
         for command in folder.glob("*"):
             with suppress(FileExistsError):
