@@ -71,10 +71,10 @@ def kept_for(seconds: int) -> Properties:
     return properties
 
 
-def test_device_publishes_nothing_but_its_own(
+def test_device_can_publish_only_to_its_own_topics(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """Orders, forwards, others' updates and presence: refused, in words by MQTT 5 (WIRE-081)."""
+    """WIRE-081."""
     device = connect(shared, "p1")
     assert {device.publish(topic) for topic in FORBIDDEN} == {NOT_AUTHORIZED}
     assert {device.publish(topic, retain=True) for topic in FORBIDDEN} == {NOT_AUTHORIZED}
@@ -82,10 +82,10 @@ def test_device_publishes_nothing_but_its_own(
     assert witness.until("proplets/p1/telemetry") == []
 
 
-def test_mqtt_3_is_told_of_a_success_that_is_none(
+def test_forbidden_mqtt_3_publish_is_acknowledged_but_dropped(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """The broker acknowledges to 3.1.1 what it throws away; nobody gets it (BROKER-006)."""
+    """BROKER-006."""
     device = connect(shared, "p1", version=paho.MQTTv311)
     assert {device.publish(topic) for topic in FORBIDDEN} == {0}
     assert device.publish("proplets/p1/telemetry") == 0
@@ -94,8 +94,10 @@ def test_mqtt_3_is_told_of_a_success_that_is_none(
 
 @pytest.mark.skipif(which("mosquitto_pub") is None, reason="mosquitto-clients is not installed")
 @pytest.mark.parametrize(("version", "said"), [("5", "Not authorized"), ("mqttv311", "")])
-def test_what_a_user_of_mosquitto_pub_sees(shared: SecuredBroker, version: str, said: str) -> None:
-    """With MQTT 5 the reason; with 3.1.1 nothing at all, so use -V 5 (BROKER-006)."""
+def test_mosquitto_pub_reports_denial_only_with_mqtt_5(
+    shared: SecuredBroker, version: str, said: str
+) -> None:
+    """BROKER-006."""
     argv = ["mosquitto_pub", "-V", version, "-h", "127.0.0.1", "-p", str(shared.site.port),
             "--cafile", shared.authority, "-u", "p1", "-P", shared.passwords["p1"], "-q", "1",
             "-t", "fl/rounds/start", "-m", "{}"]  # fmt: skip
@@ -105,10 +107,10 @@ def test_what_a_user_of_mosquitto_pub_sees(shared: SecuredBroker, version: str, 
     assert bool(told.stdout + told.stderr) is bool(said)
 
 
-def test_device_reads_nothing_of_others(
+def test_device_cannot_read_private_topics_of_other_clients(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """Whatever it subscribes to is granted, and brings only what it may read (WIRE-081)."""
+    """The broker grants every subscription and filters on delivery (WIRE-081)."""
     for retained in (True, False):
         device = connect(shared, "p1")
         if retained:
@@ -127,10 +129,10 @@ def test_device_reads_nothing_of_others(
 
 
 @pytest.mark.parametrize("victim", ["coordinator", "manager", "p2"])
-def test_client_id_is_the_user_name_whatever_a_device_says(
+def test_spoofed_client_id_does_not_take_over_a_session(
     shared: SecuredBroker, connect: Connect, witness: Client, victim: str
 ) -> None:
-    """A device that connects as somebody else's client id takes no session over (BROKER-002)."""
+    """The broker uses the user name as the client ID (BROKER-002)."""
     topic = {"coordinator": "fml/updates", "manager": "tasks/launch"}.get(
         victim, "proplets/p2/tasks/t1/start"
     )
@@ -146,10 +148,10 @@ def test_client_id_is_the_user_name_whatever_a_device_says(
 
 
 @KEEPS
-def test_absent_services_session_is_not_a_devices(
+def test_device_cannot_clear_the_session_of_an_offline_service(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """What waits for a service that is away stays there until it comes back itself (BROKER-002)."""
+    """BROKER-002."""
     service = connect(shared, "coordinator", properties=kept_for(60), clean=True)
     service.subscribe("fml/updates")
     service.close()
@@ -161,8 +163,10 @@ def test_absent_services_session_is_not_a_devices(
     assert (message.topic, message.payload) == ("fml/updates", b"precious")
 
 
-def test_device_is_not_let_in_where_operators_are(shared: SecuredBroker, connect: Connect) -> None:
-    """There client ids are free, so only operators' names are known (BROKER-003)."""
+def test_operator_port_and_device_port_reject_each_others_users(
+    shared: SecuredBroker, connect: Connect
+) -> None:
+    """The operator port allows arbitrary client IDs (BROKER-003)."""
     assert not connect(shared, "p1", port=shared.site.people_port).accepted
     assert not connect(shared, "coordinator", port=shared.site.people_port).accepted
     assert not connect(shared, "eye", port=shared.site.people_port).accepted
@@ -171,7 +175,7 @@ def test_device_is_not_let_in_where_operators_are(shared: SecuredBroker, connect
 
 
 def test_operator_may_have_several_connections(shared: SecuredBroker, connect: Connect) -> None:
-    """One terminal watches while another one gives orders (BROKER-003)."""
+    """BROKER-003."""
     first = connect(shared, "operator", client_id="one")
     second = connect(shared, "operator", client_id="two")
     assert second.publish("fl/rounds/start") < NOT_AUTHORIZED
@@ -179,10 +183,10 @@ def test_operator_may_have_several_connections(shared: SecuredBroker, connect: C
     assert first.ended.empty()
 
 
-def test_shared_subscription_takes_nothing_away(
+def test_shared_subscription_cannot_steal_messages(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """A device that joins groups gets nothing, and the manager misses nothing (BROKER-005)."""
+    """BROKER-005."""
     forwarder = connect(shared, "manager-fwd")
     forwarder.subscribe("fl/rounds/+/updates/+")
     thief = connect(shared, "p1")
@@ -199,11 +203,10 @@ def test_shared_subscription_takes_nothing_away(
     assert thief.until("proplets/p1/telemetry") == []
 
 
-def test_no_group_is_there_to_be_joined() -> None:
-    """Half of what a group of ours is sent would be a thief's, so none of our programs joins one.
+def test_only_kafka_copy_uses_shared_subscriptions() -> None:
+    """An attacker who joined a subscription group would receive half of its messages.
 
-    A person may name one for `roost kafka copy`, which two modules carry out. The embedded broker
-    implements groups for its clients, but joins none. (BROKER-005)
+    BROKER-005.
     """
     sources = [*ROOT.glob("*/src"), *ROOT.glob("libs/*/src"), *ROOT.glob("web/*/src")]
     files = [file for each in sources for end in ("*.py", "*.js") for file in each.rglob(end)]
@@ -214,10 +217,10 @@ def test_no_group_is_there_to_be_joined() -> None:
 
 
 @pytest.mark.parametrize("topic", ["proplets/p2/presence", "fl/rounds/start", "fml/updates"])
-def test_forged_will_is_never_sent(
+def test_last_will_on_a_forbidden_topic_is_dropped(
     shared: SecuredBroker, connect: Connect, witness: Client, topic: str
 ) -> None:
-    """A last will is the device's own publish: on others' topics it is thrown away (WIRE-081)."""
+    """WIRE-081."""
     assert witness.publish("proplets/p2/presence", b"online", retain=True) == 0
     witness.until("proplets/p2/presence")
     forger = connect(shared, "p1", will=topic)
@@ -234,10 +237,10 @@ def test_forged_will_is_never_sent(
         witness.publish(each, b"", retain=True)
 
 
-def test_too_large_a_packet_ends_its_sender_only(
+def test_oversized_packet_disconnects_only_its_sender(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """The limit is announced (WIRE-019); who ignores it is cut off (BROKER-008)."""
+    """WIRE-019, BROKER-008."""
     device = connect(shared, "p1")
     other = connect(shared, "p2")
     device.paho.publish("proplets/p1/telemetry", b"x" * MAX_PACKET, qos=1)
@@ -247,17 +250,17 @@ def test_too_large_a_packet_ends_its_sender_only(
     assert other.ended.empty()
 
 
-def test_limit_is_announced(shared: SecuredBroker, connect: Connect) -> None:
-    """MQTT 5 clients read it in the broker's answer, and can refuse before they send (WIRE-019)."""
+def test_broker_announces_the_maximum_packet_size(shared: SecuredBroker, connect: Connect) -> None:
+    """WIRE-019."""
     device = connect(shared, "p1")
     assert device.properties.MaximumPacketSize == MAX_PACKET
 
 
 @KEEPS
-def test_flood_pushes_nothing_out_of_a_queue(
+def test_flood_does_not_evict_queued_messages(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """Mosquitto's own limit of 1,000 would drop what it acknowledged (BROKER-008)."""
+    """Mosquitto's default limit of 1,000 would drop acknowledged messages (BROKER-008)."""
     flood = 3_000
     forwarder = connect(shared, "manager-fwd", properties=kept_for(60), clean=True)
     forwarder.subscribe("fl/rounds/+/updates/+")
@@ -276,13 +279,13 @@ def test_flood_pushes_nothing_out_of_a_queue(
     [([("a", "\ufeff")], (("a", "\ufeff"),)), ([("", "")] * 20_000, ())],
     ids=["a mark that paho refuses", "more than anybody needs"],
 )
-def test_properties_of_a_message_stop_no_service(
+def test_malicious_user_properties_do_not_disconnect_a_service(
     secured: SecuredBroker,
     connect: Connect,
     user: list[tuple[str, str]],
     read: tuple[tuple[str, str], ...],
 ) -> None:
-    """One retained message kept all services away from the broker, for ever (WIRE-050)."""
+    """Regression: one retained message permanently locked all services out (WIRE-050)."""
     secured.add("p1")
     device = connect(secured, "p1")
     attack = PackedProperties(pack_properties(user))
@@ -300,10 +303,10 @@ def test_properties_of_a_message_stop_no_service(
     assert (found.payload, found.properties) == (b"x", read)
 
 
-def test_second_connection_of_a_device_ends_its_own_first(
+def test_second_device_connection_replaces_only_its_first_connection(
     shared: SecuredBroker, connect: Connect
 ) -> None:
-    """And nobody else's: who has a device's password can only be that device (BROKER-002)."""
+    """BROKER-002."""
     others = [connect(shared, name) for name in ("p2", "coordinator", "manager", "eye")]
     first = connect(shared, "p1", client_id="one")
     second = connect(shared, "p1", client_id="two")
@@ -312,10 +315,10 @@ def test_second_connection_of_a_device_ends_its_own_first(
     assert all(other.ended.empty() for other in others)
 
 
-def test_strangers_leave_room_for_services(
+def test_idle_unauthenticated_connections_do_not_lock_out_services(
     tmp_path: Path, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Connections that say nothing took all the files that the broker may open (BROKER-015)."""
+    """Regression: idle connections exhausted the broker's file descriptors (BROKER-015)."""
     monkeypatch.setattr(mosquitto_secure_config, "MAX_CONNECTIONS", 20)
     with running(tmp_path, make_site(tmp_path)) as broker, ExitStack() as held:
         used = len([*Path(f"/proc/{broker.process.pid}/fd").iterdir()])

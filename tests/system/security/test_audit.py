@@ -46,7 +46,7 @@ ADMINISTRATION = ("proplets/p1/drain", "phones/invite", "services/manager/log-le
 SENDERS = ("analyst/ada", "administrator/ada", "administrator/cleo", "operator/operator")
 
 
-def test_the_acl_allows_requests_only_under_ones_own_name(
+def test_acl_allows_requests_only_under_the_senders_name(
     secured: SecuredBroker, connect: Connect
 ) -> None:
     """Revoking a user closes their open connection (AUDIT-003, AUDIT-010, AUDIT-014)."""
@@ -135,10 +135,10 @@ def api_as(broker: SecuredBroker, user: str, port: int) -> httpx.Client:
 
 
 @pytest.mark.slow
-def test_a_study_is_attributed_and_its_trail_survives(
+def test_audit_trail_attributes_requests_and_survives_a_restore(
     tmp_path: Path, secured: SecuredBroker, connect: Connect, roost: Roost
 ) -> None:
-    """From `roost user add` to a restored backup (AUDIT-001, AUDIT-005, AUDIT-020, AUDIT-022)."""
+    """AUDIT-001, AUDIT-005, AUDIT-020, AUDIT-022."""
     run, state, dashboard_port = partial(run_as, roost, secured), StateDir.at(tmp_path), free_port()
     (data := state.proplet("p1") / "data" / "train").mkdir(parents=True)
     np.save(data / "x.npy", np.array([[0.0, 1.0], [1.0, 0.0]], np.float32))
@@ -208,10 +208,10 @@ def test_a_study_is_attributed_and_its_trail_survives(
 
 
 @pytest.mark.slow
-def test_an_analysts_statistics_are_one_line_with_their_queries(
+def test_analysis_is_audited_as_one_entry_with_its_queries(
     tmp_path: Path, secured: SecuredBroker, roost: Roost
 ) -> None:
-    """The device's owner sees the name too (AUDIT-010, AUDIT-025)."""
+    """The device's egress log also names the analyst (AUDIT-010, AUDIT-025)."""
     run, state, proplets = partial(run_as, roost, secured), StateDir.at(tmp_path), ("a", "b", "c")
     (tmp_path / "t.csv").write_text("age\n" + "".join(f"{20 + n}\n" for n in range(30)))
     for name in proplets:

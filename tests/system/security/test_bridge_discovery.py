@@ -29,10 +29,10 @@ pytestmark = pytest.mark.system
 TOKEN = "T" * 22
 
 
-def test_its_phones_reach_the_broker_that_it_found(
+def test_phones_connect_through_a_broker_discovered_by_mdns(
     shared: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
-    """By real multicast: phones need no other settings than the bridge (PHONE-056)."""
+    """PHONE-056."""
     port, log = free_port(), tmp_path / "log"
     environment = {
         **os.environ, **shared.settings_of("services", "ios-bridge"),

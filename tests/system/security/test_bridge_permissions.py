@@ -50,17 +50,19 @@ def enter(broker: SecuredBroker, connect: Connect, user: str, **more: object) ->
     return connect(broker, user, port=broker.site.people_port, **more)
 
 
-def test_bridge_speaks_for_phones(shared: SecuredBroker, connect: Connect, witness: Client) -> None:
-    """As a proplet of any name that no device has (BROKER-012)."""
+def test_bridge_can_publish_on_behalf_of_phones(
+    shared: SecuredBroker, connect: Connect, witness: Client
+) -> None:
+    """The bridge may use any proplet name that no enrolled device has (BROKER-012)."""
     bridge = enter(shared, connect, BRIDGE)
     assert {bridge.publish(topic) for topic in FOR_A_PHONE} == {0}
     assert witness.until(FOR_A_PHONE[-1]) == FOR_A_PHONE[:-1]
 
 
-def test_bridge_speaks_for_no_device(
+def test_bridge_cannot_publish_as_a_device_or_send_requests(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """Nor gives orders, nor says what services and phones say (BROKER-012)."""
+    """BROKER-012."""
     bridge = enter(shared, connect, BRIDGE)
     forbidden = [*FOR_A_DEVICE, *ORDERS]
     assert {topic: bridge.publish(topic) for topic in forbidden} == dict.fromkeys(
@@ -70,10 +72,10 @@ def test_bridge_speaks_for_no_device(
     assert witness.until("phones/state") == []
 
 
-def test_bridge_reads_what_it_works_with(
+def test_bridge_reads_only_topics_needed_for_phones(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """Orders to phones and their news; nothing that is a device's (BROKER-012)."""
+    """BROKER-012."""
     bridge = enter(shared, connect, BRIDGE)
     bridge.subscribe("#")
     for topic in (
@@ -91,10 +93,10 @@ def test_bridge_reads_what_it_works_with(
     assert bridge.until(wanted[-1]) == wanted[:-1]
 
 
-def test_phones_say_news_and_read_orders(
+def test_phones_can_only_publish_events_and_read_requests(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """And nothing else, whatever a phone manages to send past the bridge (BROKER-013)."""
+    """BROKER-013."""
     phone = enter(shared, connect, PHONES, client_id="ios:phone-1")
     forbidden = [
         each for each in (*FOR_A_PHONE, *FOR_A_DEVICE, *ORDERS) if each not in NEWS
@@ -111,8 +113,8 @@ def test_phones_say_news_and_read_orders(
     assert phone.until("ios/phone-1/down/order") == []
 
 
-def test_several_phones_are_connected_at_once(shared: SecuredBroker, connect: Connect) -> None:
-    """By one user, each with a client id of its own (BROKER-003)."""
+def test_phones_connect_concurrently_with_one_user(shared: SecuredBroker, connect: Connect) -> None:
+    """BROKER-003."""
     first = enter(shared, connect, PHONES, client_id="ios:phone-1")
     second = enter(shared, connect, PHONES, client_id="ios:phone-2")
     assert {each.publish("ios/x/up/state") < NOT_AUTHORIZED for each in (first, second)} == {True}
@@ -120,10 +122,10 @@ def test_several_phones_are_connected_at_once(shared: SecuredBroker, connect: Co
 
 
 @pytest.mark.parametrize("user", ["p1", "eye", "coordinator", "manager", "manager-fwd"])
-def test_nobody_else_is_a_phone_or_its_bridge(
+def test_other_users_cannot_access_phone_or_bridge_topics(
     shared: SecuredBroker, connect: Connect, witness: Client, user: str
 ) -> None:
-    """Neither devices, viewers nor services, nor do they read what these say (BROKER-013)."""
+    """BROKER-013."""
     other = connect(shared, user)
     forbidden = [*PRIVATE, "phones/state", "phones/bridge", f"ios/{user}/up/state"]
     assert {other.publish(topic) for topic in forbidden} == {NOT_AUTHORIZED}
@@ -139,10 +141,10 @@ def test_nobody_else_is_a_phone_or_its_bridge(
     assert other.until(last) == []
 
 
-def test_operators_invite_and_revoke_phones(
+def test_operators_can_invite_and_revoke_but_not_impersonate_phones(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """But speak neither as a phone nor as the bridge (BROKER-004)."""
+    """BROKER-004."""
     operator = connect(shared, "operator")
     assert {operator.publish(topic) for topic in PRIVATE[-2:]} == {0}
     forbidden = [*PRIVATE[:-2], "phones/state", "phones/bridge"]
@@ -154,10 +156,10 @@ def test_operators_invite_and_revoke_phones(
         assert reader.until("phones/state") == []
 
 
-def test_owntracks_tells_the_bridge_and_nobody_else(
+def test_owntracks_user_can_only_publish_its_own_reports(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """Each user of the app of its own phones, and nothing besides (BROKER-017)."""
+    """BROKER-017."""
     secured.add("anna", Role.SENSOR)
     bridge, app = enter(secured, connect, BRIDGE), connect(secured, "anna")
     bridge.subscribe("#")
@@ -172,10 +174,10 @@ def test_owntracks_tells_the_bridge_and_nobody_else(
 
 
 @pytest.mark.parametrize("user", [BRIDGE, PHONES])
-def test_they_are_let_in_with_their_password_only(
+def test_bridge_and_phones_need_a_password_and_cannot_use_the_device_port(
     shared: SecuredBroker, connect: Connect, user: str
 ) -> None:
-    """Where operators are and on the loopback; not where devices are (BROKER-001, BROKER-003)."""
+    """BROKER-001, BROKER-003."""
     site = shared.site
     assert enter(shared, connect, user).accepted
     assert connect(shared, user, port=site.loopback_port).accepted
@@ -184,10 +186,10 @@ def test_they_are_let_in_with_their_password_only(
         assert not connect(shared, user, port=port, password="guess").accepted
 
 
-def test_a_device_that_joins_is_out_of_the_bridges_reach(
+def test_bridge_loses_access_to_a_name_when_a_device_enrolls(
     secured: SecuredBroker, connect: Connect
 ) -> None:
-    """From the moment that it may connect (BROKER-012)."""
+    """BROKER-012."""
     bridge = enter(secured, connect, BRIDGE)
     assert bridge.publish("proplets/late/presence") < NOT_AUTHORIZED
     secured.add("late")
@@ -197,12 +199,12 @@ def test_a_device_that_joins_is_out_of_the_bridges_reach(
 
 
 def test_topics_of_phones_are_control_topics() -> None:
-    """No task's output goes there, whoever launches it (TASK-004)."""
+    """Task outputs cannot be published to control topics (TASK-004)."""
     assert {topic.template.split("/")[0] for topic in PHONE_TOPICS} <= CONTROL_LEVELS
 
 
-def test_names_of_the_bridge_are_taken(folder: BrokerFolder) -> None:
-    """A device that has one already is not thrown out without a word (BROKER-012)."""
+def test_bridge_user_names_are_reserved(folder: BrokerFolder) -> None:
+    """Setup fails instead of silently removing a device that has a reserved name (BROKER-012)."""
     with pytest.raises(UsageError, match="already"):
         folder.add_user(PHONES, Role.DEVICE, "x")
     users = folder.users().without(PHONES)

@@ -70,8 +70,8 @@ def told(monkeypatch: pytest.MonkeyPatch) -> Callable[..., queue.SimpleQueue[str
     return tell
 
 
-def test_a_moved_broker_is_found_by_its_name(shared: SecuredBroker) -> None:
-    """By real multicast; its certificate is good for the name, not for the place (BROKER-032)."""
+def test_moved_broker_is_discovered_by_site_name(shared: SecuredBroker) -> None:
+    """Uses real multicast; the certificate is verified against the site name (BROKER-032)."""
     moved = settings(shared, DEAD, site=shared.site.name)
     advertiser = Advertiser(lambda: build_advertisement(shared.folder), "127.0.0.1")
     advertiser.start()
@@ -83,10 +83,10 @@ def test_a_moved_broker_is_found_by_its_name(shared: SecuredBroker) -> None:
         advertiser.stop()
 
 
-def test_auto_finds_it_and_verifies_the_address(
+def test_auto_discovers_the_broker_and_verifies_its_address(
     shared: SecuredBroker, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
-    """Without a site the certificate must be good for where it was found (BROKER-031)."""
+    """Without a site name, the certificate must match the discovered address (BROKER-031)."""
     said = told(build_advertisement(shared.folder))
     with connecting(settings(shared, "auto")) as session:
         assert session.wait_connected(DEADLINE_S)
@@ -94,10 +94,10 @@ def test_auto_finds_it_and_verifies_the_address(
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")  # paho's, of failed handshakes
-def test_a_stranger_with_the_same_name_gets_nothing(
+def test_broker_with_the_same_name_but_another_ca_is_distrusted(
     shared: SecuredBroker, tmp_path: Any, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
-    """Not even a password: its certificate is another authority's (BROKER-030)."""
+    """BROKER-030."""
     root = tmp_path / "stranger"
     root.mkdir()
     with running(root, make_site(root, name=shared.site.name)) as stranger:
@@ -109,10 +109,10 @@ def test_a_stranger_with_the_same_name_gets_nothing(
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
-def test_another_host_of_the_same_authority_is_not_the_site(
+def test_certificate_for_another_site_from_the_same_ca_is_distrusted(
     tmp_path: Any, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
-    """What it signed for somebody else does not do (BROKER-032)."""
+    """BROKER-032."""
     with running(tmp_path, make_site(tmp_path, name="hub")) as broker:
         broker.add("p1")
         said = told(build_advertisement(broker.folder))
@@ -125,10 +125,10 @@ def test_another_host_of_the_same_authority_is_not_the_site(
             assert not session.connected
 
 
-def test_commands_find_it_and_show_what_is_seen(
+def test_broker_show_and_doctor_list_discovered_brokers(
     shared: SecuredBroker, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """`roost broker show` and `roost doctor` list it (BROKER-033)."""
+    """BROKER-033."""
     advertiser = Advertiser(lambda: build_advertisement(shared.folder), "127.0.0.1")
     advertiser.start()
     try:
@@ -147,10 +147,10 @@ def test_commands_find_it_and_show_what_is_seen(
         advertiser.stop()
 
 
-def test_a_moved_broker_is_found_where_it_said(
+def test_moved_broker_is_reached_at_a_stored_address_without_mdns(
     shared: SecuredBroker, serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Without multicast, for the board heard of the other address before (BROKER-036)."""
+    """BROKER-036."""
     site = replace(shared.site, hosts=("127.0.0.1", "localhost"))
     shared.folder.paths.site.write_text(site.dump())
     serve(shared.folder)
@@ -169,8 +169,7 @@ def test_a_moved_broker_is_found_where_it_said(
 
 
 @pytest.mark.parametrize("text", ["{}", '["x"]', '[["", 1]]', '[["x", 0]]', "nonsense"])
-def test_addresses_that_make_no_sense_change_nothing(tmp_path: Path, text: str) -> None:
-    """What was told before stays."""
+def test_invalid_address_list_leaves_stored_addresses_unchanged(tmp_path: Path, text: str) -> None:
     board = BrokerSettings(ca_file=tmp_path / "ca.pem")
     assert store_addresses(board, '[["a", 1]]')
     with pytest.raises(ValueError, match=r"expected a list of hosts|Expecting"):

@@ -16,8 +16,8 @@ from tests.support.secured_broker import WORKLOADS
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
 @pytest.mark.system
 @pytest.mark.slow
-def test_a_device_nobody_vouches_for_is_refused_by_name(tmp_path: Path) -> None:
-    """By each device that has a card; before that the sum says that all have one (SUM-004)."""
+def test_device_with_uncertified_keys_is_named_and_rejected(tmp_path: Path) -> None:
+    """SUM-004."""
     at = ["--state", tmp_path / "state"]
     listen = ["--listen", f"0.0.0.0:{free_port(others=2)}", "--host", "127.0.0.1"]
     board = tmp_path / "attic"

@@ -68,8 +68,8 @@ def dots(text: str) -> list[bytes]:
     return [bytes(pair[half] for pair in row) for row in pairs for half in (0, 1)]
 
 
-def test_invite_prints_one_line_and_a_qr_code(folder: BrokerFolder, roost: Roost) -> None:
-    """For people both; as JSON the line alone (JOIN-001)."""
+def test_invite_prints_an_invitation_url_and_a_qr_code(folder: BrokerFolder, roost: Roost) -> None:
+    """JOIN-001."""
     code, out, err = roost("proplet", "invite", "--name", "attic", "--label", "room=attic")
     assert code == 0
     assert "No join server is running yet" in err
@@ -84,8 +84,7 @@ def test_invite_prints_one_line_and_a_qr_code(folder: BrokerFolder, roost: Roost
     assert told["minutes"] == 60
 
 
-def test_show_names_who_is_invited(folder: BrokerFolder, roost: Roost) -> None:
-    """Until they have joined, or their time is over."""
+def test_broker_show_lists_pending_invitations(folder: BrokerFolder, roost: Roost) -> None:
     roost("proplet", "invite", "--name", "attic", "--no-qr")
     assert json.loads(roost("broker", "show", "--json")[1])["invited"] == ["attic"]
     assert "invited: attic, until" in roost("broker", "show")[1]
@@ -98,8 +97,9 @@ def test_show_names_who_is_invited(folder: BrokerFolder, roost: Roost) -> None:
 
 
 @pytest.mark.system
-def test_joining_is_served_beside_a_broker_of_ones_own(folder: BrokerFolder, roost: Roost) -> None:
-    """By a command of its own, where `roost up` does not run it; it ends at a signal."""
+def test_standalone_join_server_serves_the_ca_certificate(
+    folder: BrokerFolder, roost: Roost
+) -> None:
     told = json.loads(roost("proplet", "invite", "--json")[1])
     with command("broker", "join-server", "--folder", folder.paths.root) as process:
         try:
@@ -110,32 +110,30 @@ def test_joining_is_served_beside_a_broker_of_ones_own(folder: BrokerFolder, roo
             process.communicate(timeout=DEADLINE_S)
 
 
-def test_invite_where_no_broker_was_set_up(roost: Roost) -> None:
-    """The message names the command that does it."""
+def test_invite_without_a_configured_broker_suggests_setup(roost: Roost) -> None:
     code, _, err = roost("proplet", "invite")
     assert (code, "roost broker setup" in err) == (2, True)
 
 
 @pytest.mark.parametrize("kernel", ["armv7l", "aarch64"])
-def test_boards_without_wasmtime_are_told_so(
+def test_join_rejects_32_bit_python(
     roost: Roost, monkeypatch: pytest.MonkeyPatch, kernel: str
 ) -> None:
-    """In a sentence, before anything is asked, whatever the kernel says of itself."""
+    """Wasmtime needs a 64-bit Python, regardless of the kernel's architecture."""
     monkeypatch.setattr("platform.machine", lambda: kernel)
     monkeypatch.setattr("sys.maxsize", 2**31 - 1)
     code, _, err = roost("proplet", "join", "roost-join://h:1/x")
     assert (code, "64-bit" in err) == (2, True)
 
 
-def test_line_may_come_from_standard_input(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where other users of the board cannot see it."""
+def test_invitation_can_be_read_from_stdin(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This hides the invitation from other users of the device."""
     monkeypatch.setattr("sys.stdin", io.StringIO("roost-join://h:1/short\n"))
     code, _, err = roost("proplet", "join", "-")
     assert (code, "invitation is incomplete" in err) == (2, True)
 
 
-def test_a_proplet_is_not_joined_over(roost: Roost, tmp_path: Path) -> None:
-    """Its credentials would be lost."""
+def test_join_does_not_overwrite_an_enrolled_proplet(roost: Roost, tmp_path: Path) -> None:
     (tmp_path / "board").mkdir()
     (tmp_path / "board" / "proplet.env").write_text("")
     line = f"roost-join://127.0.0.1:1/{'a' * 22}.{'A' * 43}"
@@ -143,10 +141,10 @@ def test_a_proplet_is_not_joined_over(roost: Roost, tmp_path: Path) -> None:
     assert (code, "already belongs to a proplet" in err) == (2, True)
 
 
-def test_a_board_goes_on_joining_when_its_broker_answers(
+def test_join_resumes_with_a_used_invitation_once_the_broker_is_reachable(
     folder: BrokerFolder, roost: Roost, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the same line, although it was used: a firewall may have let only that through."""
+    """A firewall may have allowed the enrollment port but not the broker port."""
     said = iter([NoBroker("the broker is away"), None])
 
     def log_in(_: object) -> None:
@@ -163,10 +161,9 @@ def test_a_board_goes_on_joining_when_its_broker_answers(
     assert roost(*join)[0] == 2
 
 
-def test_what_a_board_is_told_to_run_runs(
+def test_printed_run_command_works_with_spaces_in_the_path(
     folder: BrokerFolder, roost: Roost, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever its folder is called."""
     monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
     serve(folder)
     line = str(invited(folder, "attic"))
@@ -180,10 +177,9 @@ def test_what_a_board_is_told_to_run_runs(
     assert {"ROOST_DATA_DIR", "ROOST_CA_FILE"} <= set(ran.stdout.split())
 
 
-def test_a_whole_site_joins(
+def test_site_enrolls_upstream_with_only_the_site_program(
     folder: BrokerFolder, tmp_path: Path, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With an invitation as a board has it; to the other Roost it runs one program and no guest."""
     monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
     serve(folder)
     upstream = UpstreamLink(StateDir(tmp_path / "north"))
@@ -211,8 +207,8 @@ def test_listen_needs_mosquitto(roost: Roost, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
-def test_taken_port_is_named_before_anything_starts(roost: Roost) -> None:
-    """Devices, operators and joining need one each."""
+def test_busy_port_is_reported_before_startup(roost: Roost) -> None:
+    """Devices, operators and enrollment each need a port."""
     first = free_port(others=2)
     port = first + 2
     with socket.create_server(("127.0.0.1", port)):
@@ -224,8 +220,7 @@ def test_taken_port_is_named_before_anything_starts(roost: Roost) -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-def test_unit_is_one(tmp_path: Path) -> None:
-    """As systemd itself reads it, also where names of folders have blanks."""
+def test_systemd_unit_is_valid_with_spaces_in_paths(tmp_path: Path) -> None:
     board = DeviceFolder(tmp_path / "my board")
     board.root.mkdir()
     board.settings.write_text("")
@@ -242,8 +237,8 @@ def test_unit_is_one(tmp_path: Path) -> None:
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
 @pytest.mark.system
 @pytest.mark.slow
-def test_a_board_joins_learns_and_is_revoked(tmp_path: Path) -> None:
-    """From the invitation to a model that it helped to make, and out (JOIN-003, JOIN-006)."""
+def test_device_enrolls_trains_and_is_revoked(tmp_path: Path) -> None:
+    """JOIN-003, JOIN-006."""
     at = ["--state", tmp_path / "state"]
     port = free_port(others=2)
     for data in (tmp_path / "state/proplets/proplet-1/data/train", tmp_path / "board/data/train"):

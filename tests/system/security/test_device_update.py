@@ -29,8 +29,10 @@ def releases(*at: object) -> dict[str, str]:
     return {row[0]: row[-1] for row in rows}
 
 
-def test_a_board_gets_what_the_server_has(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Over the broker alone; what does not start there goes back with its reason (RELEASE-004)."""
+def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RELEASE-004."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setenv("PATH", f"{Path(find_uv()).parent}:{os.environ['PATH']}")
     at, port = ["--state", tmp_path / "state"], free_port(others=2)

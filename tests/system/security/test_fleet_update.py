@@ -42,8 +42,9 @@ def learn(folder: Path) -> None:
     )
 
 
-def test_a_fleet_of_ten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All have the new version at the end, the unplugged one as soon as it is back."""
+def test_rollout_updates_ten_devices_including_an_offline_device(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setenv("PATH", f"{Path(find_uv()).parent}:{os.environ['PATH']}")
     at, port = ["--state", tmp_path / "state"], free_port(others=2)

@@ -170,13 +170,10 @@ def join(host: Host, hub: Host, state: Path, folder: Path) -> dict[str, str]:
 
 @pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("mosquitto_sub") is None, reason="mosquitto-clients is missing")
-def test_a_round_outlives_a_pulled_cable_and_a_changed_address(
+def test_round_survives_a_link_outage_and_an_address_change(
     hosts: dict[str, Host], tmp_path: Path
 ) -> None:
-    """Joined by invitation over TLS, away in mid-round, back elsewhere: both updates count.
-
-    Then the broker's machine gets another address, and is found there (BROKER-032).
-    """
+    """Devices also rediscover the broker after its address changes (BROKER-032)."""
     hub, attic = hosts[HUB], hosts["attic"]
     at = ["--state", tmp_path / "state"]
     with ExitStack() as stack:

@@ -32,10 +32,10 @@ def phones_said(operator: Client, wanted: Callable[[Any], bool]) -> None:
             return
 
 
-def test_a_battery_is_heard_of(
+def test_owntracks_battery_report_reaches_the_bridge(
     secured: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
-    """With the user and the rights that `roost broker` makes (PHONE-026, BROKER-017)."""
+    """PHONE-026, BROKER-017."""
     port, log = free_port(), tmp_path / "log"
     environment = {
         **os.environ, **secured.settings_of("services", "ios-bridge"),

@@ -21,10 +21,10 @@ SHA = "a" * 64
 
 
 @pytest.mark.parametrize("user", ["eye", "p1"])
-def test_orders_are_operators_rights(
+def test_operators_can_send_requests_but_viewers_and_devices_cannot(
     shared: SecuredBroker, connect: Connect, witness: Client, user: str
 ) -> None:
-    """Neither a viewer nor a device starts rounds or tasks; an operator does (BROKER-004)."""
+    """BROKER-004."""
     orders = ["proplets/p2/drain", "fl/rounds/start", "tasks/launch", "words/count",
               "fl/models/publish"]  # fmt: skip
     stranger = connect(shared, user)
@@ -34,10 +34,10 @@ def test_orders_are_operators_rights(
     assert witness.until(orders[-1]) == orders[:-1]
 
 
-def test_operator_speaks_for_nobody_else(
+def test_operator_cannot_publish_as_a_service_or_device(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """It gives orders; what services and devices say, they say themselves (BROKER-004)."""
+    """BROKER-004."""
     operator = connect(shared, "operator")
     forbidden = [
         "proplets/p1/presence", "proplets/p1/tasks/t1/report", "proplets/p1/tasks/t1/start",
@@ -52,10 +52,10 @@ def test_operator_speaks_for_nobody_else(
     assert witness.until("tasks/launch") == []
 
 
-def test_viewer_reads_states_and_no_updates(
+def test_viewer_reads_states_but_not_updates(
     shared: SecuredBroker, connect: Connect, witness: Client
 ) -> None:
-    """What everyone may read, and neither orders nor devices' answers (BROKER-004)."""
+    """BROKER-004."""
     viewer = connect(shared, "eye")
     viewer.subscribe("#")
     for topic in PRIVATE:
@@ -71,29 +71,29 @@ def test_viewer_reads_states_and_no_updates(
     ("user", "password"),
     [("p1", "wrong"), ("coordinator", "p1's"), ("nobody", "x"), (None, None), ("operator", "x")],
 )
-def test_nobody_gets_in_without_the_right_password(
+def test_wrong_or_missing_credentials_are_rejected(
     shared: SecuredBroker, connect: Connect, user: str | None, password: str | None
 ) -> None:
-    """Neither without a name nor as somebody else, where devices reach it (BROKER-001)."""
+    """BROKER-001."""
     said = shared.passwords["p1"] if password == "p1's" else password
     for port in (shared.site.port, shared.site.people_port):
         assert not connect(shared, user, password=said, port=port).accepted
 
 
-def test_loopback_takes_a_name_only_with_its_password(
+def test_loopback_allows_anonymous_clients_but_rejects_a_wrong_password(
     shared: SecuredBroker, connect: Connect
 ) -> None:
-    """Without a name everything is allowed there; whoever gives one must be it (BROKER-001)."""
+    """BROKER-001."""
     port = shared.site.loopback_port
     assert connect(shared, None, port=port).accepted
     assert connect(shared, "coordinator", port=port).accepted
     assert not connect(shared, "coordinator", port=port, password="guess").accepted
 
 
-def test_operators_find_out_what_the_broker_does(
+def test_operator_can_probe_broker_features_and_viewer_gets_a_role_error(
     shared: SecuredBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Their rights suffice to use each feature once; a viewer is told so (BROKER-060)."""
+    """BROKER-060."""
     for name, value in shared.settings_of("people", "operator").items():
         monkeypatch.setenv(name, value)
     assert find_missing_features(broker_settings(), lists_many=True) == []

@@ -119,10 +119,10 @@ def roost(tmp_path: Path, broker: SecuredBroker) -> Callable[..., list[dict[str,
 
 
 @pytest.mark.usefixtures("phone")
-def test_a_round_runs_with_tls_passwords_and_rights(
+def test_round_completes_with_tls_passwords_and_acl(
     services: list[Path], roost: Callable[..., list[dict[str, Any]]]
 ) -> None:
-    """Nobody is refused what it needs, nor a phone behind its bridge (WIRE-080, BROKER-012)."""
+    """WIRE-080, BROKER-012."""
     roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--timeout", DEADLINE_S)
     names = ",".join((*PROPLETS, PHONE))
     # They are connected before they say so, and a round asks for none that was never seen.

@@ -51,10 +51,8 @@ class Log:
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")  # paho's, of failed handshakes
-def test_service_says_once_that_it_does_not_trust_the_broker(
-    shared: SecuredBroker, stranger: Path
-) -> None:
-    """Else it would look like a broker that is away, for ever (BROKER-001)."""
+def test_service_logs_an_untrusted_broker_once(shared: SecuredBroker, stranger: Path) -> None:
+    """Without the error, the broker would appear to be permanently offline (BROKER-001)."""
     settings = BrokerSettings(broker=shared.site.url, ca_file=stranger)
     session = Session(settings, "p1", rng=random.Random(1))
     session._client.reconnect_delay_set(0.01, 0.01)  # type: ignore[arg-type] # fractions work
@@ -74,8 +72,7 @@ def test_service_says_once_that_it_does_not_trust_the_broker(
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
-def test_a_service_trusts_what_its_file_says_now(shared: SecuredBroker, stranger: Path) -> None:
-    """Regression: who replaced the authority, as was said, waited for ever without a word."""
+def test_service_reloads_the_ca_file_on_reconnect(shared: SecuredBroker, stranger: Path) -> None:
     settings = BrokerSettings(broker=shared.site.url, ca_file=stranger)
     session = Session(settings, "p1", rng=random.Random(1))
     session._client.reconnect_delay_set(0.01, 0.01)  # type: ignore[arg-type] # fractions work
@@ -94,10 +91,10 @@ def test_a_service_trusts_what_its_file_says_now(shared: SecuredBroker, stranger
         gc.collect()
 
 
-def test_command_says_whom_it_does_not_trust(
+def test_command_reports_a_wrong_or_missing_ca_file(
     shared: SecuredBroker, stranger: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """At once, with the file and the name that do not fit (BROKER-001)."""
+    """BROKER-001."""
     monkeypatch.setenv("ROOST_CA_FILE", str(stranger))
     with (
         pytest.raises(NoBroker, match="signed by the CA"),
@@ -112,9 +109,9 @@ def test_command_says_whom_it_does_not_trust(
         pass
 
 
-def test_reasons_are_told_apart(shared: SecuredBroker, stranger: Path) -> None:
-    """Not trusted, no TLS there, no matter of trust."""
-
+def test_diagnosis_distinguishes_untrusted_ca_from_a_non_tls_port(
+    shared: SecuredBroker, stranger: Path
+) -> None:
     def why(url: str, ca_file: Path | None) -> str:
         return diagnose_tls_failure(BrokerSettings(broker=url, ca_file=ca_file)) or "nothing"
 
@@ -127,8 +124,7 @@ def test_reasons_are_told_apart(shared: SecuredBroker, stranger: Path) -> None:
     assert why("mqtt://127.0.0.1:1", None) == "nothing"
 
 
-def test_a_port_of_tls_is_named_so(shared: SecuredBroker) -> None:
-    """Regression: "an MQTT broker's port", where an `s` was missing in the URL."""
+def test_plain_url_to_a_tls_port_suggests_mqtts(shared: SecuredBroker) -> None:
     secured, plain = shared.site.url, f"mqtt://127.0.0.1:{shared.site.loopback_port}"
     forgotten = BrokerSettings(broker=secured.replace("mqtts://", "mqtt://"))
     assert f"use mqtts://{forgotten.host}:{forgotten.port}" in diagnose_no_response(forgotten)
@@ -137,10 +133,9 @@ def test_a_port_of_tls_is_named_so(shared: SecuredBroker) -> None:
 
 
 @pytest.mark.parametrize("damage", [Path.unlink, lambda file: file.write_text("no certificate")])
-def test_files_that_cannot_be_used_are_named(
+def test_unusable_tls_file_error_names_its_environment_variable(
     tmp_path: Path, damage: Callable[[Path], object]
 ) -> None:
-    """By the variable that names them."""
     authority = create_ca("here", NOW)
     certificate, key = issue_certificate(authority, ["p1"], NOW)
     files = {"ca_file": authority.certificate, "cert_file": certificate, "key_file": key}

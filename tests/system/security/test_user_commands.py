@@ -28,8 +28,8 @@ def settings(broker: SecuredBroker, user: str) -> BrokerSettings:
     )
 
 
-def test_viewer_looks_and_gives_no_orders(shared: SecuredBroker, connect: Connect) -> None:
-    """Lists work with a viewer's rights; an order says that it is refused (BROKER-004)."""
+def test_viewer_can_list_but_not_send_requests(shared: SecuredBroker, connect: Connect) -> None:
+    """BROKER-004."""
     device = connect(shared, "p1")
     device.publish("proplets/p1/presence", b"here", retain=True)
     with BrokerConnection.connect_as(settings(shared, "eye")) as wire:
@@ -40,8 +40,8 @@ def test_viewer_looks_and_gives_no_orders(shared: SecuredBroker, connect: Connec
     device.publish("proplets/p1/presence", b"", retain=True)
 
 
-def test_board_is_told_who_may_ask(shared: SecuredBroker) -> None:
-    """With a device's own settings no command works: the message says whose do (BROKER-004)."""
+def test_listing_with_device_credentials_names_the_required_roles(shared: SecuredBroker) -> None:
+    """BROKER-004."""
     with (
         BrokerConnection.connect_as(settings(shared, "p1")) as wire,
         pytest.raises(CliError, match="only operators and viewers can list"),
@@ -49,10 +49,10 @@ def test_board_is_told_who_may_ask(shared: SecuredBroker) -> None:
         wire.collect("proplets/+/presence")
 
 
-def test_commands_of_one_operator_at_once_do_not_mix(
+def test_concurrent_listings_by_the_same_operator_are_complete(
     shared: SecuredBroker, connect: Connect
 ) -> None:
-    """Each finds all, though each hears the others' messages to themselves (BROKER-003)."""
+    """BROKER-003."""
     manager = connect(shared, "manager")
     states = [f"tasks/t{number}/state" for number in range(50)]
     for topic in states:
