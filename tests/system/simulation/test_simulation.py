@@ -37,7 +37,7 @@ def simulate(*argv: str, hash_seed: str = "0") -> subprocess.CompletedProcess[st
 
 
 def test_an_undisturbed_run_completes_every_round() -> None:
-    """With all k updates, the mean of all, and nothing left over (ROUND-011, ROUND-020)."""
+    """ROUND-011, ROUND-020."""
     seed = next(seed for seed in range(200) if not World(seed).faults.kinds)
     world = World(seed)
     world.run()
@@ -48,15 +48,15 @@ def test_an_undisturbed_run_completes_every_round() -> None:
 
 
 @pytest.mark.parametrize("seed", QUICK)
-def test_every_invariant_holds(seed: int) -> None:
-    """A few seeds; others are slow (WIRE-016, TASK-036, ROUND-011, ROUND-014, MODEL-012)."""
+def test_invariants_hold_for_the_quick_seeds(seed: int) -> None:
+    """WIRE-016, TASK-036, ROUND-011, ROUND-014, MODEL-012."""
     found = run(seed)
     if found.problem is not None:
         pytest.fail(story_of(seed), pytrace=False)
 
 
-def test_a_reserve_is_called_by_the_clock_among_faults() -> None:
-    """Its updates are in the mean, like those of the others (RULE-007, RULE-011)."""
+def test_scheduled_experiment_uses_its_reserve_device_under_faults() -> None:
+    """RULE-007, RULE-011."""
 
     def fits(world: World) -> bool:
         wished = world.scenario
@@ -71,8 +71,7 @@ def test_a_reserve_is_called_by_the_clock_among_faults() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.slow
-def test_200_seeds_hold_and_each_fault_hits_a_fifth_of_them() -> None:
-    """What the whole simulation promises."""
+def test_200_seeds_pass_and_each_fault_occurs_in_a_fifth_of_runs() -> None:
     done = simulate("--seeds", str(SEEDS), "--jobs", "2")
     assert done.returncode == 0, done.stdout + done.stderr
     shares = {kind: float(share) for share, kind in re.findall(r"([\d.]+)%  (.+)", done.stdout)}
@@ -82,16 +81,15 @@ def test_200_seeds_hold_and_each_fault_hits_a_fifth_of_them() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BUGS)
-def test_a_planted_bug_is_found(name: str) -> None:
-    """Within 200 seeds; the first that is tried has found it before."""
+def test_planted_bug_is_detected_within_200_seeds(name: str) -> None:
+    """A seed that is known to detect the bug is tried first."""
     bug = BUGS[name]
     with planted(bug):
         found = next((seed for seed in (bug.first, *range(SEEDS)) if run(seed).problem), None)
     assert found is not None, f"nobody notices that {bug.about}"
 
 
-def test_a_failing_seed_tells_its_story_and_how_to_replay_it() -> None:
-    """Who was killed, what was committed and said, the broken invariant, one command."""
+def test_failing_seed_prints_its_trace_and_replay_command() -> None:
     bug = BUGS["complete"]
     with planted(bug):
         story = story_of(bug.first, last=800)
@@ -102,8 +100,7 @@ def test_a_failing_seed_tells_its_story_and_how_to_replay_it() -> None:
 
 
 @pytest.mark.slow
-def test_a_replay_is_the_same_in_every_process() -> None:
-    """Byte for byte, whatever order that process has for sets and texts."""
+def test_replay_is_identical_across_hash_seeds() -> None:
     first, second = (simulate("--seed", "8", hash_seed=each) for each in ("1", "2"))
     assert first.returncode == second.returncode == 0
     assert len(first.stdout.splitlines()) > 100
@@ -111,8 +108,7 @@ def test_a_replay_is_the_same_in_every_process() -> None:
 
 
 @pytest.mark.slow
-def test_the_command_replays_a_planted_failure() -> None:
-    """A seed that ends badly ends the command with 1 (the bug is planted by its name)."""
+def test_replay_of_a_planted_bug_exits_with_code_1() -> None:
     bug = BUGS["complete"]
     done = simulate("--seed", str(bug.first), "--plant", "complete")
     assert done.returncode == 1
