@@ -71,8 +71,8 @@ def test_each_import_has_a_new_snapshot_outside_table_json(tmp_path):
         (["1926-01-01 10:00:07", "1966-02-01 11:00:00", "2026-03-01 12:00:00"], True),
     ],
 )
-def test_a_precise_copy_exists_only_if_float32_matters(tmp_path, cells, has_copy):
-    """TABLE-006, TABLE-009: training keeps float32 either way."""
+def test_float64_copy_is_stored_only_if_float32_loses_precision(tmp_path, cells, has_copy):
+    """Training uses float32 in both cases (TABLE-006, TABLE-009)."""
     store(tmp_path, "a,k\n" + "".join(f"{cell},{n % 2}\n" for n, cell in enumerate(cells)), "k")
     data = tmp_path / "data"
     assert np.load(data / "x.npy").dtype == np.float32
@@ -81,7 +81,7 @@ def test_a_precise_copy_exists_only_if_float32_matters(tmp_path, cells, has_copy
         assert analysis_columns(data)["a"] == [float(cell) for cell in cells]
 
 
-def test_columns_that_only_analyses_get(tmp_path):
+def test_analysis_only_columns_are_excluded_from_training(tmp_path):
     """TABLE-003."""
     lines = (
         f"{n},{n % 7},{n * 3},{n % 5},p{n}@example.org,,{'' if n else 4},{n % 2 if n else ''}\n"
@@ -145,7 +145,7 @@ def test_an_interrupted_import_never_mixes_tables(tmp_path, monkeypatch):
     assert all("analysis_subjects.npy" in state for state in states if "analysis.json" in state)
 
 
-def test_partitions_share_out_the_rows_for_analysis(tmp_path):
+def test_partitioning_also_splits_the_analysis_rows(tmp_path):
     store(tmp_path, STUDY, "died")
     folders = [tmp_path / "p", tmp_path / "q"]
     assert partition_table(tmp_path / "data", folders) == [2, 2]
@@ -160,7 +160,10 @@ def test_partitions_share_out_the_rows_for_analysis(tmp_path):
 
 
 def test_an_import_deletes_the_files_of_a_killed_import(tmp_path):
-    """TABLE-010: they are a copy of private data. A running import's files stay."""
+    """The leftover files hold private data. Files of a running import are not deleted.
+
+    TABLE-010.
+    """
     for name in ("killed", "running"):
         (tmp_path / f".import-{name}").mkdir()
         (tmp_path / f".import-{name}/spool").write_bytes(b"rows")

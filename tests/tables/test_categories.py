@@ -40,8 +40,10 @@ def taken(folder: Path, cells: list[str], **said: Any) -> tuple[list[str], list[
         (["Yes", "y", "YES", "yes", "N", "No"], ["no", "yes"]),
     ],
 )
-def test_one_class_is_not_two(tmp_path: Path, cells: list[str], classes: list[str]) -> None:
-    """The commonest spelling names it, and a note tells it unless all is yes and no."""
+def test_spelling_variants_merge_into_one_class(
+    tmp_path: Path, cells: list[str], classes: list[str]
+) -> None:
+    """The most common spelling names the class."""
     found, places, notes = taken(tmp_path, cells)
     assert found == classes
     assert len({*places[:4]}) == 1
@@ -51,8 +53,7 @@ def test_one_class_is_not_two(tmp_path: Path, cells: list[str], classes: list[st
     )
 
 
-def test_words_that_differ_for_real_stay_two(tmp_path: Path) -> None:
-    """Where their owner says so, or where nothing else is there: the genes AA, Aa and aa."""
+def test_case_variants_stay_distinct_with_exact_words_or_no_other_class(tmp_path: Path) -> None:
     cells = ["M", "m", "F"] * 3
     found, places, [note] = taken(tmp_path, cells)
     assert (found, places[:3]) == (["F", "M"], [1, 1, 0])
@@ -70,8 +71,7 @@ def schema_of(folder: Path, text: str, **said: Any) -> Schema:
     return merge_schemas({"p": json.loads((folder / "data" / "table.json").read_text())})[0]
 
 
-def test_a_feature_has_one_input_for_a_word(tmp_path: Path) -> None:
-    """Also where rows are predicted, in spellings that came later."""
+def test_spelling_variants_share_one_input_at_prediction(tmp_path: Path) -> None:
     schema = schema_of(tmp_path, "c,k\nRed,0\nred,1\nred,0\nblue,1\n")
     assert schema.inputs[0].words == ("blue", "red")
     (tmp_path / "new.csv").write_text("c\nRED\n Blue\npink\n")
@@ -81,15 +81,14 @@ def test_a_feature_has_one_input_for_a_word(tmp_path: Path) -> None:
     assert encode_record({"c": "RED"}, schema) == [0, 1]
 
 
-def test_what_one_device_tells_apart_no_other_unites(tmp_path: Path) -> None:
-    """And a spelling that could be either is a new word."""
+def test_exact_words_survive_the_merge_and_ambiguous_spelling_is_unknown(tmp_path: Path) -> None:
     schema = schema_of(tmp_path, "c,k\nRed,0\nred,1\nblue,1\n", exact_words=True)
     assert schema.inputs[0].words == ("Red", "blue", "red")
     assert encode_record({"c": "RED"}, schema) == [0, 0, 0]
 
 
-def test_a_table_of_an_older_release_tells_nothing_apart() -> None:
-    """It lists what its file has; only one that says so keeps spellings apart, on a site, too."""
+def test_summary_without_the_exact_flag_has_its_spellings_merged() -> None:
+    """Older releases do not send the flag."""
 
     def told(classes: list[str], **more: bool) -> dict[str, Any]:
         inputs = [{"name": "a", "kind": "number", "sum": 1, "squares": 1, "count": 2}]

@@ -26,8 +26,7 @@ JANUARY_3 = float(dt.date(2026, 1, 3).toordinal() - dt.date(1970, 1, 1).toordina
         *("Saturday, January 3, 2026", "samedi 3 janvier 2026"),
     ],
 )
-def test_a_date_is_one_number_however_it_is_written(text: str) -> None:
-    """With a time of day in any form, too."""
+def test_all_date_formats_parse_to_the_same_epoch_day(text: str) -> None:
     assert parse_date_as_epoch_days(text, "day") == JANUARY_3
     clocks = {"T08:15:00": 8.25, " 08:15": 8.25, " 8:15:30 PM": 20.2583333, " 12:30 a.m.": 0.5}
     clocks[" 08:15:00.5+02:00"] = 8.25 + 0.5 / 3600
@@ -47,8 +46,7 @@ def test_a_date_is_one_number_however_it_is_written(text: str) -> None:
         ("0:00:36,5", 0.010139),
     ],
 )
-def test_a_time_alone_is_hours(text: str, hour: float) -> None:
-    """Or a duration, which may be longer than a day."""
+def test_time_or_duration_parses_to_hours(text: str, hour: float) -> None:
     assert parse_time_as_hours(text) == pytest.approx(hour, abs=1e-6)
     assert is_time(text)
     assert not is_date(text)
@@ -61,8 +59,7 @@ def test_a_time_alone_is_hours(text: str, hour: float) -> None:
         *("5 jui 2026", "3 pears 2026", "room 4 12", "May", "3 Jan", "1 2 2026", "8", "12,5"),
     ],
 )
-def test_what_is_no_date(text: str) -> None:
-    """Versions, addresses, days that no calendar has, words with numbers."""
+def test_date_lookalikes_are_not_dates_or_times(text: str) -> None:
     assert not is_date(text)
     assert not is_time(text)
 
@@ -82,13 +79,11 @@ def test_what_is_no_date(text: str) -> None:
         ("2026-01-03", "day"),
     ],
 )
-def test_what_comes_first(cells: str, orders: str) -> None:
-    """Only what the cells leave open is asked; a logger's 26-01-03 is not taken for a 26th."""
+def test_date_field_order_is_inferred_from_the_cells(cells: str, orders: str) -> None:
     assert " ".join(possible_date_field_orders(cells.split())) == orders
 
 
-def test_dates_that_differ_are_a_question(tmp_path: Path) -> None:
-    """Two columns of a file agree; a cell that does not is named."""
+def test_conflicting_date_field_orders_are_ambiguous(tmp_path: Path) -> None:
     file = tmp_path / "t.csv"
     dates = itertools.cycle(["03/04/2026", "25/04/2026"])
     rows = [f"{next(dates)},{n % 2}" for n in range(9)]

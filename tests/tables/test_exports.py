@@ -15,8 +15,7 @@ def taken(folder: Path, text: str, label: str, **said: object) -> ImportedTable:
     return import_table(folder / "t.csv", folder / "data", label, answers, predict="number")
 
 
-def test_lines_about_a_meter_are_no_data(tmp_path: Path) -> None:
-    """They have numbers, and more or fewer cells than the rows."""
+def test_meter_export_preamble_is_skipped(tmp_path: Path) -> None:
     usage = "".join(f"usage,2026-03-{n:02},{n}:00,{n / 8},$0.{n}\n" for n in range(10, 20))
     about = 'Name,Ann\nAddress,"1 Main St"\nAccount Number,123456\n\n'
     done = taken(tmp_path, f"{about}TYPE,DATE,START,KWH,COST\n{usage}", "KWH")
@@ -27,8 +26,7 @@ def test_lines_about_a_meter_are_no_data(tmp_path: Path) -> None:
     assert ([each.name for each in done.features], done.rows) == (["Time"], 12)
 
 
-def test_comments_do_not_name_the_columns(tmp_path: Path) -> None:
-    """Although they are fuller than the names, as InfluxDB writes them."""
+def test_influxdb_comment_lines_are_not_the_header(tmp_path: Path) -> None:
     about = "#group,false,false,true,false\n#datatype,string,long,time,double\n#default,a,,,\n"
     rows = "".join(f",,0,{hour}Z,{n / 7}\n" for n, hour in enumerate(HOURS))
     done = taken(tmp_path, f"{about},result,table,_time,_value\n{rows}", "_value")
@@ -54,17 +52,15 @@ def test_comments_do_not_name_the_columns(tmp_path: Path) -> None:
         (["12.50- EUR", "3.25 EUR"], "number", (-12.5, 3.25)),
     ],
 )
-def test_dates_lengths_and_prices(
+def test_exported_date_duration_and_price_formats_are_parsed(
     tmp_path: Path, cells: list[str], kind: str, ends: tuple[float, float]
 ) -> None:
-    """Of web servers, of Unix, of forms and shops in other countries."""
     rows = "".join(f"{cell};{n}\n" for n, cell in enumerate(cells))
     [column] = taken(tmp_path, f"a;k\n{rows}", "k").features
     assert (column.kind, column.minimum, column.maximum) == (kind, *ends)
 
 
-def test_a_mark_beside_a_number_is_asked_about(tmp_path: Path) -> None:
-    """What a laboratory marks as high or low is no missing value."""
+def test_lab_high_low_flags_suggest_drop_marks(tmp_path: Path) -> None:
     rows = [
         f"{n / 7:.1f}{' H' if n % 5 == 0 else ' L' if n % 9 == 0 else ''},{n}\n" for n in range(60)
     ]
@@ -82,15 +78,15 @@ def test_a_mark_beside_a_number_is_asked_about(tmp_path: Path) -> None:
     assert (column.kind, column.missing, column.maximum) == ("number", 1, 8.4)
 
 
-def test_days_without_signs_are_told(tmp_path: Path) -> None:
-    """From the last day of a month to the next one they are 70 apart."""
+def test_dates_without_separators_get_a_note(tmp_path: Path) -> None:
+    """Read as numbers, consecutive days differ by about 70 at the end of a month."""
     rows = "".join(f"202603{n:02},{n / 2}\n" for n in range(1, 30))
     [note] = taken(tmp_path, f"day,k\n{rows}", "k").notes
     assert note.text == "dates such as 20260301 in column 'day' are read as plain numbers"
 
 
-def test_a_cross_or_nothing(tmp_path: Path) -> None:
-    """Rows without a cross have no label, which leaves nothing to tell apart."""
+def test_label_of_only_x_or_blank_gets_a_note(tmp_path: Path) -> None:
+    """Blank cells count as unlabeled, which leaves only one class."""
     (tmp_path / "t.csv").write_text("a,k\n" + "1.5,x\n2.5,\n" * 9)
     notes = import_table(tmp_path / "t.csv", tmp_path / "data", "k").notes
     assert "if an empty cell means no, fill it in" in notes[-1].text

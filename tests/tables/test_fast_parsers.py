@@ -51,7 +51,7 @@ def tables(draw: st.DrawFn) -> str:
 @example('a,k\n1,2\n3,"4\n5"\n6,7\n')
 @example("a,k\n1,2\n\n3,4,,\n")
 @example('a;k\n"1,234";0\n0.0;1\n')
-def test_lines_are_cut_as_csv_cuts_them(text: str) -> None:
+def test_row_splitting_matches_the_csv_module(text: str) -> None:
     """Blank rows and empty cells beyond the last column are left out."""
     header = text.splitlines()[0]
     separator = next(sign for sign in ",;\t" if sign in header)
@@ -91,8 +91,7 @@ def outcome(text: str, folder: Path) -> object:
 @example("a;b;k\n1,5;2;0\n2,5;3;1\n1.234,5;4;0\n2,5;5;1\n")
 @example("a\tb\tk\n1\t2\t0\n2\t3\t1\n1,5\t4\t0\n2\t5\t1\n")
 @example("a,b,k\n1.5,2,0\nNA,3,1\n1e999,4,0\n-0,5,1\n")
-def test_pyarrow_changes_nothing(text: str) -> None:
-    """A table becomes the same bytes with it and without, or is refused in the same words."""
+def test_import_is_identical_with_and_without_pyarrow(text: str) -> None:
     pytest.importorskip("pyarrow", reason="SKIPPED LOUDLY: pyarrow is not installed")
     found = []
     for worth in (0, 1 << 60):
@@ -104,8 +103,7 @@ def test_pyarrow_changes_nothing(text: str) -> None:
 
 @given(tables())
 @example("a;b;k\n1,5;-0;0\n2,5;3;1\n1.234;4;0\n2,5;5;1\n")
-def test_numbers_read_at_once_change_nothing(text: str) -> None:
-    """By NumPy or as JSON: the same bytes or the same refusal as cell by cell."""
+def test_bulk_numeric_parsers_match_the_per_cell_parser(text: str) -> None:
     found = []
     for name, value in (
         ("MIN_LARGE_FILE_BYTES", 0),
@@ -124,10 +122,9 @@ def test_numbers_read_at_once_change_nothing(text: str) -> None:
     "true,1", "null,1", "[5],1", "{},1", "NaN,1", "1e999,1", "1,2,3\n4", "1", "1,2]", "1.2.3,1",
     ".-5,1", "5-,1", "-,1", ".,1", ",1", ".", "1,2,",
 ])  # fmt: skip
-def test_what_is_no_row_of_numbers_is_left_to_the_usual_way(
+def test_fast_parser_returns_none_for_a_malformed_row(
     read: fast_parsers._NumberParser, line: str
 ) -> None:
-    """It may stand far below the rows that told what the columns hold."""
     assert [list(column) for column in read("1.5,0\n-2,1", 2) or ()] == [[1.5, -2], [0, 1]]
     assert read(f"1.5,0\n{line}\n-2,1", 2) is None
     assert read("1.5,0\n-2,1", 3) is None
@@ -136,8 +133,7 @@ def test_what_is_no_row_of_numbers_is_left_to_the_usual_way(
 @given(st.lists(st.from_regex(r"-?([0-9]{1,9}\.?|\.[0-9])[0-9]{0,9}", fullmatch=True), min_size=1))
 @example(["-0", "-0.00", "0.1", "5.", "-.5", "007", "999999999999999", ".00000000000001"])
 @example(["9007199254740.993"])
-def test_decimals_are_those_of_float_to_the_last_bit(cells: list[str]) -> None:
-    """Longer ones are left to it."""
+def test_read_decimals_matches_float_exactly_up_to_15_characters(cells: list[str]) -> None:
     found = read_decimals("\n".join(cells), 1)
     if max(map(len, cells)) > 15:
         assert found is None

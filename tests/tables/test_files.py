@@ -79,8 +79,8 @@ def labels(folder: Path) -> list[Any]:
     ],
     ids=str,
 )
-def test_a_file_as_people_save_it_is_the_clean_table(tmp_path: Path, content: str | bytes) -> None:
-    """Encodings, line ends, separators, decimal commas, titles, sums, row numbers."""
+def test_common_csv_variants_import_as_the_same_table(tmp_path: Path, content: str | bytes) -> None:
+    """Covers encodings, line endings, delimiters, decimal commas, titles and totals."""
     done = taken(tmp_path, content)
     assert [column.name for column in done.features] == ["weight", "redness"]
     np.testing.assert_array_equal(features(tmp_path), X)
@@ -88,8 +88,7 @@ def test_a_file_as_people_save_it_is_the_clean_table(tmp_path: Path, content: st
     assert list(done.label.classes) == ["0", "1"]
 
 
-def test_what_stays_is_what_older_programs_read(tmp_path: Path) -> None:
-    """Plain numbers: x float32, y int64, as before tables had names."""
+def test_numeric_table_is_stored_in_the_legacy_format(tmp_path: Path) -> None:
     taken(tmp_path, FRUIT)
     names = {file.name for file in (tmp_path / "data").iterdir()}
     assert names == {"x.npy", "y.npy", "table.json", "analysis.json"}
@@ -106,10 +105,9 @@ def test_what_stays_is_what_older_programs_read(tmp_path: Path) -> None:
         ("a,k\n1,0.5\n2,1.5\n", {"x.npy", "label.npy", "table.json"}),
     ],
 )
-def test_older_programs_find_no_file_that_they_would_misread(
+def test_tables_that_older_programs_would_misread_use_new_file_names(
     tmp_path: Path, text: str, files: set[str]
 ) -> None:
-    """Numbers for words or missing values have names of their own; what was there before goes."""
     taken(tmp_path, FRUIT)
     taken(tmp_path, text, "k")
     assert {file.name for file in (tmp_path / "data").iterdir()} == {*files, "analysis.json"}
@@ -128,8 +126,9 @@ def test_older_programs_find_no_file_that_they_would_misread(
         ([*map(repr, np.random.default_rng(1).random(2000).tolist())], np.float32),
     ],
 )
-def test_different_values_stay_different(tmp_path: Path, cells: list[str], kind: type) -> None:
-    """In a feature and in a label, also where only late rows need it."""
+def test_float64_is_used_when_float32_would_merge_values(
+    tmp_path: Path, cells: list[str], kind: type
+) -> None:
     before = 10_001 if cells[0] == "184320000" else 1
     rows = "".join(f"{cells[0]},{n},{cells[0]}\n" for n in range(before))
     rows += "".join(f"{cell},{n},{cell}\n" for n, cell in enumerate(cells)) + f"{cells[0]},1,\n"
@@ -140,8 +139,7 @@ def test_different_values_stay_different(tmp_path: Path, cells: list[str], kind:
         assert len({*found[:, 0].tolist()}) == len({*label.tolist()}) == len(cells)
 
 
-def test_an_own_file_beside_the_table_stays(tmp_path: Path) -> None:
-    """An import replaces only what an import wrote."""
+def test_reimport_preserves_unrelated_files(tmp_path: Path) -> None:
     taken(tmp_path, FRUIT)
     (tmp_path / "data" / "notes.txt").write_text("mine")
     taken(tmp_path, FRUIT)
@@ -155,10 +153,10 @@ def test_an_own_file_beside_the_table_stays(tmp_path: Path) -> None:
         ("2019,2020,k\n5,6,0\n7,8,1\n", "k", [[5, 6], [7, 8]]),
     ],
 )
-def test_a_line_of_numbers_that_names_the_label_is_no_data(
+def test_numeric_first_line_that_names_the_label_is_the_header(
     tmp_path: Path, text: str, label: str, x: list[list[float]]
 ) -> None:
-    """The first release took each first line for names, so scripts never say --header."""
+    """The first release always read a header, so existing scripts omit --header."""
     taken(tmp_path, text, label)
     assert features(tmp_path).tolist() == x
 
@@ -181,10 +179,9 @@ def test_a_line_of_numbers_that_names_the_label_is_no_data(
         ("rooms,price\n2,189\n3,240\n4,315\n", "price", "a regression target", "--predict number"),
     ],
 )
-def test_a_doubt_is_a_question_with_its_answers(
+def test_ambiguous_table_suggests_options_and_writes_nothing(
     tmp_path: Path, text: str, label: str, said: str, cure: str
 ) -> None:
-    """Nothing is taken before its owner said what is meant."""
     with pytest.raises(AmbiguousTableError) as caught:
         taken(tmp_path, text, label)
     assert said in str(caught.value)
@@ -208,10 +205,9 @@ def test_a_doubt_is_a_question_with_its_answers(
         ("a,k\n1,0\n2,1\n3,0\n6,1\n", "k", {"keep_totals": True}, [[1], [2], [3], [6]]),
     ],
 )  # fmt: skip
-def test_an_answer_settles_it(
+def test_suggested_option_resolves_the_ambiguity(
     tmp_path: Path, text: str, label: str, said: dict[str, Any], x: list[list[float]]
 ) -> None:
-    """Each option that a question or a note names does what it says."""
     taken(tmp_path, text, label, **said)
     np.testing.assert_allclose(features(tmp_path), x, rtol=1e-6)
 
@@ -238,8 +234,9 @@ def test_an_answer_settles_it(
         ("a,k\n4°C,0\n5°C,1\n", [[4], [5]]),
     ],
 )
-def test_values_are_what_people_mean(tmp_path: Path, text: str, x: list[list[float]]) -> None:
-    """Thousands, yes and no, dates as days since 1970, ways to say that nothing is there."""
+def test_formatted_numbers_booleans_dates_and_missing_values_are_parsed(
+    tmp_path: Path, text: str, x: list[list[float]]
+) -> None:
     taken(tmp_path, text, "k")
     np.testing.assert_allclose(features(tmp_path), x, rtol=1e-6)
 
@@ -257,15 +254,15 @@ def test_values_are_what_people_mean(tmp_path: Path, text: str, x: list[list[flo
         ("192.168.101.120,192.168.101.121", None),
     ],
 )
-def test_a_unit_is_one_that_all_numbers_have(tmp_path: Path, cells: str, unit: str | None) -> None:
-    """Others are words, and told to be."""
+def test_unit_is_recognized_only_if_all_cells_share_it(
+    tmp_path: Path, cells: str, unit: str | None
+) -> None:
     rows = "".join(f"{cell},{n}\n" for n, cell in enumerate(cells.split(",")))
     [column] = taken(tmp_path, "a,k\n" + rows, "k").features
     assert (column.kind, column.unit) == (("number", unit) if unit else ("words", ""))
 
 
-def test_a_letter_is_one_however_it_is_composed(tmp_path: Path) -> None:
-    """Systems write é as one sign or as two; and OK is not ok, which is told."""
+def test_unicode_is_normalized_and_case_only_classes_get_a_note(tmp_path: Path) -> None:
     text = "größe,a,k\n1,caf\u00e9,OK\n2,cafe\u0301,ok\n"
     done = taken(tmp_path, text.replace("ö", "o\u0308"), "k")
     assert done.features[0].name == "größe"
@@ -273,15 +270,13 @@ def test_a_letter_is_one_however_it_is_composed(tmp_path: Path) -> None:
     assert "'OK' and 'ok' are separate categories in column 'k'" in map(str, done.notes)
 
 
-def test_a_word_among_dates_is_a_question(tmp_path: Path) -> None:
-    """Such as that of a sum below them."""
+def test_text_in_a_date_column_is_ambiguous(tmp_path: Path) -> None:
     rows = "".join(f"2024-01-{n},{n},{n % 2}\n" for n in range(10, 20))
     with pytest.raises(AmbiguousTableError, match="dates, but also 'Total'; answer with --missing"):
         taken(tmp_path, f"d,a,k\n{rows}Total,7,\n", "k")
 
 
-def test_one_cell_of_another_unit_is_a_question(tmp_path: Path) -> None:
-    """Also where the others have none."""
+def test_single_cell_with_a_different_unit_is_ambiguous(tmp_path: Path) -> None:
     for many, one in (("3 kg", "3000 g"), ("3", "3 kg"), ("3 kg", "ERR"), ("3 kg", "3")):
         with pytest.raises(AmbiguousTableError, match=f"but also '{one}'"):
             taken(tmp_path, "a,k\n" + f"{many},0\n{many},1\n" * 5 + f"{one},1\n", "k")
@@ -298,14 +293,14 @@ def test_one_cell_of_another_unit_is_a_question(tmp_path: Path) -> None:
         ("1,2,-9999.0,3", "may mark a missing value (override with --missing -9999"),
     ],
 )
-def test_what_may_be_misread_is_told(tmp_path: Path, cells: str, told: str) -> None:
-    """Numbers in a form that is not recognised, and those that loggers write for none."""
+def test_unrecognized_numbers_and_possible_sentinels_get_a_note(
+    tmp_path: Path, cells: str, told: str
+) -> None:
     rows = "".join(f"{cell},{n % 2}\n" for n, cell in enumerate(cells.split(",")))
     assert told in "\n".join(map(str, taken(tmp_path, "a,k\n" + rows, "k").notes))
 
 
-def test_a_number_for_missing_values_counts_in_any_spelling(tmp_path: Path) -> None:
-    """As the note names it."""
+def test_numeric_missing_marker_matches_any_spelling(tmp_path: Path) -> None:
     text = 'a,k\n10,x\n-9999.0,y\n-9999,y\n"1,000",x\n'
     taken(tmp_path, text, "k", missing=frozenset(["-9999", "1"]))
     np.testing.assert_array_equal(features(tmp_path), [[10], [np.nan], [np.nan], [1000]])
@@ -335,7 +330,7 @@ def test_a_number_for_missing_values_counts_in_any_spelling(tmp_path: Path) -> N
     ],
 )
 def test_classes_are_the_same_in_each_code_page(tmp_path: Path, page: str, words: str) -> None:
-    """Excel writes the page of its system; the next device may have UTF-8."""
+    """Excel uses the system code page, while another device may use UTF-8."""
     size, kind, *fruit = words.split()
     text = f"{size},{kind}\n" + "".join(f"{n},{each}\n" for n, each in enumerate(fruit * 2))
     done = taken(tmp_path, text.encode(page), kind)
@@ -347,16 +342,15 @@ def test_classes_are_the_same_in_each_code_page(tmp_path: Path, page: str, words
     assert not any("encoding was guessed" in str(note) for note in told)
 
 
-def test_the_name_of_the_label_tells_the_code_page(tmp_path: Path) -> None:
-    """One letter alone is French as well as Polish."""
+def test_label_name_disambiguates_the_code_page(tmp_path: Path) -> None:
+    """The same byte is a French letter in cp1252 and a Polish letter in cp1250."""
     text = "a,ręka\n1,x\n2,y\n".encode("cp1250")
     assert taken(tmp_path, text, "ręka").label.column.name == "ręka"
     done = taken(tmp_path, "a,k\n1,ręka\n2,noga\n".encode("cp1250"), "k")
     assert "guessed as Windows-1252: 'rêka' (override with --encoding NAME" in str(done.notes[0])
 
 
-def test_an_encoding_that_cannot_be_right_is_refused(tmp_path: Path) -> None:
-    """By its name, or because some bytes mean nothing in it."""
+def test_wrong_or_unknown_encoding_is_rejected(tmp_path: Path) -> None:
     polish = "Długość;k\n1;0\n2;1\n".encode("cp1250")
     with pytest.raises(TableError, match="--encoding"):
         taken(tmp_path, polish, "k", encoding="utf-8")
@@ -375,10 +369,9 @@ def test_an_encoding_that_cannot_be_right_is_refused(tmp_path: Path) -> None:
         ("a,k\n1,x\n2,x\n", "k", ["x"], [0, 0]),
     ],
 )
-def test_classes_have_names(
+def test_class_names_are_sorted_deterministically(
     tmp_path: Path, text: str, label: str, classes: list[str], numbers: list[int]
 ) -> None:
-    """Words, numbers from one, numbers below zero: in an order that any device would find."""
     done = taken(tmp_path, text, label)
     assert list(done.label.classes) == classes
     if classes != ["no", "yes"]:
@@ -395,13 +388,13 @@ def test_classes_have_names(
         (",temp,temp,k\n,min,max,\nsite,,,\n7,1,2,0\n9,3,4,1\n", ["site", "temp min", "temp max"]),
     ],
 )
-def test_names_are_found_whatever_they_are(tmp_path: Path, text: str, names: list[str]) -> None:
-    """One letter that may also mean yes or no; pandas' names of two levels."""
+def test_boolean_like_and_two_level_headers_are_detected(
+    tmp_path: Path, text: str, names: list[str]
+) -> None:
     assert [column.name for column in taken(tmp_path, text, "k").features] == names
 
 
-def test_a_sum_below_leaves_words_in_their_places(tmp_path: Path) -> None:
-    """Also behind a word that only a row without a label has."""
+def test_dropping_a_totals_row_preserves_category_indices(tmp_path: Path) -> None:
     rows = "red,1,2,0\nodd,3,4,\nblue,5,6,1\npink,7,8,1\n"
     done = taken(tmp_path, f"c,a,b,k\n{rows}red,1,1,0\nTotal,14,17,2\n", "k")
     [colour, *_] = done.features
@@ -411,8 +404,7 @@ def test_a_sum_below_leaves_words_in_their_places(tmp_path: Path) -> None:
     assert "Total" not in colour.words
 
 
-def test_notes_name_the_column_and_what_changes_it(tmp_path: Path) -> None:
-    """An identifier, a missing value, rows that have no label."""
+def test_notes_name_the_column_and_the_override_option(tmp_path: Path) -> None:
     done = taken(tmp_path, "patient_id,age,ill\n100482,61,1\n100513,,0\n100777,58,1\n5,5,\n", "ill")
     told = "\n".join(map(str, done.notes))
     assert "'patient_id' looks like an identifier" in told
@@ -421,8 +413,7 @@ def test_notes_name_the_column_and_what_changes_it(tmp_path: Path) -> None:
     assert "left out: 1 row without a 'ill'" in told
 
 
-def test_what_shows_late_is_found(tmp_path: Path) -> None:
-    """Only the last of many rows tells that a column holds words, or commas before fractions."""
+def test_decimal_comma_or_text_in_the_last_row_is_detected(tmp_path: Path) -> None:
     rows = "".join(f"{n};{n};{n % 2}\n" for n in range(12_000))
     taken(tmp_path, "a;b;k\n" + rows + "1,5;7;0\n", "k")
     assert features(tmp_path)[-1].tolist() == [1.5, 7]
@@ -465,18 +456,16 @@ def _zipped(*names: str) -> bytes:
         (b"a,k\n\0\0\1,0\n", "NUL bytes"),
     ],
 )
-def test_what_is_no_table_is_refused_by_place(
+def test_invalid_table_error_names_the_file_and_location(
     tmp_path: Path, content: str | bytes, said: str
 ) -> None:
-    """A message names the file, and the line as an editor counts it or the column."""
     with pytest.raises(TableError) as caught:
         taken(tmp_path, content, "k")
     assert said in str(caught.value)
     assert "t.csv" in str(caught.value)
 
 
-def test_a_column_without_a_name_gets_one_of_its_own(tmp_path: Path) -> None:
-    """Also where another one is called so; a file to predict finds both."""
+def test_unnamed_column_gets_a_unique_name(tmp_path: Path) -> None:
     text = "a,,column 2,k\n1,5,7,0\n2,8,9,1\n"
     done = taken(tmp_path, text, "k")
     assert [each.name for each in done.features] == ["a", "column 2 without a name", "column 2"]
@@ -485,10 +474,9 @@ def test_a_column_without_a_name_gets_one_of_its_own(tmp_path: Path) -> None:
     assert [sorted(each) for each in inputs] == [[-1, 1]] * 3
 
 
-def test_what_was_imported_survives_the_loss_of_power(
+def test_import_is_fsynced_so_data_survives_the_loss_of_power(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each file, and the folder that lists them, is on the disk when the import is done."""
     kept: set[int] = set()
     monkeypatch.setattr("os.fsync", lambda handle: kept.add(os.fstat(handle).st_ino))
     taken(tmp_path, "a,k\n1,0\n2,1\n", "k")
@@ -497,8 +485,7 @@ def test_what_was_imported_survives_the_loss_of_power(
 
 
 @pytest.mark.parametrize("odd", ["about 61.5", "?", "(61)"])
-def test_the_first_row_is_data_although_a_cell_of_it_is_odd(tmp_path: Path, odd: str) -> None:
-    """It is no line of units; the cell is asked about, or is a word."""
+def test_first_row_with_an_odd_cell_is_not_read_as_units(tmp_path: Path, odd: str) -> None:
     rows = "".join(f"{n},{20 + n},{'xy'[n % 2]}\n" for n in range(8))
     text = f"age,weight,ill\n34,{odd},x\n{rows}"
     done = taken(tmp_path, text, "ill", missing=frozenset(["about 61.5", "(61)"]))
@@ -506,8 +493,7 @@ def test_the_first_row_is_data_although_a_cell_of_it_is_odd(tmp_path: Path, odd:
     assert [each.unit for each in done.features] == ["", ""]
 
 
-def test_a_damaged_letter_leaves_the_others_whole(tmp_path: Path) -> None:
-    """One stray byte does not make a text of UTF-8 one of Windows."""
+def test_stray_byte_does_not_change_the_utf8_encoding(tmp_path: Path) -> None:
     text = "stadt,größe,k\nKöln,1,0\nZürich,2,1\nMälmö,3,1\n".encode().replace(
         "Kö".encode(), b"K\xf6"
     )
@@ -516,8 +502,7 @@ def test_a_damaged_letter_leaves_the_others_whole(tmp_path: Path) -> None:
     assert "'K\ufffdln' contains a corrupt character" in "\n".join(map(str, done.notes))
 
 
-def test_names_and_numbers_of_rows(tmp_path: Path) -> None:
-    """R writes the names of rows without a title; a logger's counter has one, and is noted."""
+def test_row_names_are_dropped_and_a_named_counter_gets_a_note(tmp_path: Path) -> None:
     rows = "".join(f'"Car {n}",{n},{n * 7 % 5},{n % 2}\n' for n in range(30))
     done = taken(tmp_path, f'"","RECORD","x","k"\n{rows}', "k")
     assert [each.name for each in done.features] == ["RECORD", "x"]
@@ -528,7 +513,8 @@ def test_names_and_numbers_of_rows(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cell", ["#WERT!", "#NV", "#NAME?", "#¡VALOR!", "k.A.", "#DIV/0!"])
-def test_a_missing_value_in_other_languages(tmp_path: Path, cell: str) -> None:
-    """A spreadsheet's faults, and how people write that nothing was said."""
+def test_localized_spreadsheet_errors_and_markers_are_missing_values(
+    tmp_path: Path, cell: str
+) -> None:
     taken(tmp_path, f"a;k\n1;x\n{cell};y\n3;x\n", "k")
     np.testing.assert_array_equal(features(tmp_path), [[1], [np.nan], [3]])

@@ -43,8 +43,8 @@ def taken(folder: Path, content: str | bytes) -> ImportedTable:
         "R with names",
     ],
 )
-def test_a_table_of_another_program_is_the_clean_one(tmp_path: Path, content: str) -> None:
-    """R names one column less than there are, since names of rows have none."""
+def test_other_text_formats_import_as_the_same_table(tmp_path: Path, content: str) -> None:
+    """R omits the header of the row-name column."""
     done = taken(tmp_path, content)
     assert [each.name for each in done.features] == ["a", "w"]
     assert {name: count for name, (_, count) in done.label.classes.items()} == {"x": 3, "y": 3}
@@ -52,8 +52,7 @@ def test_a_table_of_another_program_is_the_clean_one(tmp_path: Path, content: st
     assert found.tolist() == [[n / 2, n % 3] for n in range(6)]
 
 
-def test_an_object_in_an_object_has_columns_of_its_own(tmp_path: Path) -> None:
-    """And what a line lacks is a missing value."""
+def test_nested_json_objects_are_flattened_into_columns(tmp_path: Path) -> None:
     rows = [{"on": {"t": n, "h": 5 - n}, "k": "xy"[n % 2]} for n in range(5)]
     content = "".join(json.dumps(row) + "\n" for row in rows) + '{"on": {"t": null}, "k": "y"}'
     done = taken(tmp_path, content)
@@ -91,24 +90,23 @@ def test_an_object_in_an_object_has_columns_of_its_own(tmp_path: Path) -> None:
         (b"a,k\n1,x\n" + bytes(99), "NUL bytes. Save its table as CSV, or copy it again"),
     ],
 )
-def test_what_cannot_be_read_is_told_with_a_cure(
+def test_unreadable_file_error_suggests_a_fix(
     tmp_path: Path, content: str | bytes, said: str
 ) -> None:
-    """Never as a column that is not there."""
     with pytest.raises(TableError) as caught:
         taken(tmp_path, content)
     assert said in str(caught.value)
 
 
 def test_a_long_cell_is_read(tmp_path: Path) -> None:
-    """Up to a mebibyte."""
+    """The limit is 1 MiB."""
     rows = "".join(f"{n},{'p' * 200_000},{'xy'[n % 2]}\n" for n in range(4))
     assert taken(tmp_path, f"a,w,k\n{rows}").rows == 4
 
 
 @pytest.mark.extra
-def test_feather_and_orc_are_read_as_parquet_is(tmp_path: Path) -> None:
-    """With times to the nanosecond, and with text that its program calls bytes."""
+def test_parquet_feather_and_orc_are_imported(tmp_path: Path) -> None:
+    """Covers nanosecond timestamps and text stored as binary."""
     pa = pytest.importorskip("pyarrow", reason="SKIPPED LOUDLY: pyarrow is not installed")
     from pyarrow import feather, orc, parquet  # noqa: PLC0415 - an extra
 

@@ -34,10 +34,9 @@ def table(name: str, values: Sequence[object], visits: int = 1) -> str:
         ("reach", [f"+1 (555) 010-00{n}" for n in range(10, 16)], 9),
     ],
 )
-def test_personal_identifiers_stay_on_the_device(
+def test_personal_identifiers_are_dropped_unless_listed_in_words(
     tmp_path: Path, name: str, values: list[str], visits: int
 ) -> None:
-    """In small tables and with several rows per person, unless --words keeps the column."""
     done = taken(tmp_path, table(name, values, visits), "k")
     assert f"--words {name!r}" in done.left_out[name]
     assert values[0] not in (tmp_path / "data" / "table.json").read_text()
@@ -83,8 +82,7 @@ def test_ordinary_categories_are_kept_without_a_warning(tmp_path: Path, name: st
 
 
 @pytest.mark.parametrize("name", ["email", "phone", "address"])
-def test_answers_under_a_personal_header_are_kept(tmp_path: Path, name: str) -> None:
-    """The column records whether a person has one, not which."""
+def test_yes_no_column_with_a_personal_header_is_kept(tmp_path: Path, name: str) -> None:
     assert not taken(tmp_path, table(name, ["Yes", "No", "Unknown"], 10), "k").left_out
 
 
@@ -101,7 +99,6 @@ def test_answers_under_a_personal_header_are_kept(tmp_path: Path, name: str) -> 
 def test_repeated_identifiers_get_a_note_about_validation(
     tmp_path: Path, name: str, values: Sequence[object], leave_out: tuple[str, ...]
 ) -> None:
-    """Only if some identifier has several rows."""
     for repeated in (0, 2):
         text = table(name, [*values, *values[-2:][:repeated]])
         done = taken(tmp_path, text, "k", leave_out=frozenset(leave_out))
@@ -110,6 +107,5 @@ def test_repeated_identifiers_get_a_note_about_validation(
 
 
 def test_unlabeled_rows_do_not_count_as_repeats(tmp_path: Path) -> None:
-    """They are not imported."""
     rows = "".join(f"{n}7,1.5,\n{n}7,2.5,{n % 2}\n" for n in range(9))
     assert "optimistic" not in str(taken(tmp_path, "record_id,dose,k\n" + rows, "k").notes)

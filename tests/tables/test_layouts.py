@@ -94,7 +94,6 @@ def test_a_fixed_width_table_is_read_by_position(tmp_path: Path, text: str) -> N
 def test_space_separated_cells_stay_in_their_columns(
     tmp_path: Path, text: str, expected: dict[str, list[object]]
 ) -> None:
-    """Whether or not the columns are aligned."""
     assert cells(tmp_path, taken(tmp_path, text, "k")) == expected
 
 
@@ -109,7 +108,6 @@ def test_column_positions_come_from_all_lines(tmp_path: Path) -> None:
     "text", ["n town k \n1 Palm Bay x \n2 Reno y \n3 Santa Rosa x \n", "heart rate k\n61 x\n7 y\n"]
 )
 def test_unaligned_values_with_spaces_are_rejected(tmp_path: Path, text: str) -> None:
-    """The error names the line and the fix."""
     with pytest.raises(TableError, match=r"line 2: .*double quotes"):
         taken(tmp_path, text, "k")
 
@@ -129,26 +127,25 @@ def test_unaligned_values_with_spaces_are_rejected(tmp_path: Path, text: str) ->
 def test_stray_quotes_are_part_of_their_cells(
     tmp_path: Path, separator: str, remarks: list[str]
 ) -> None:
-    """They neither stop the import nor join rows."""
+    """Stray quotes neither stop the import nor join rows."""
     rows = [("n", "remark", "k"), *((str(n), text, "xy"[n % 2]) for n, text in enumerate(remarks))]
     done = taken(tmp_path, "".join(separator.join(row) + "\n" for row in rows), "k")
     assert cells(tmp_path, done)["remark"] == remarks
 
 
-def test_a_line_that_overflows_its_column_drops_no_rows(tmp_path: Path) -> None:
-    """It is not taken for the end of the header."""
+def test_line_that_overflows_its_column_is_rejected(tmp_path: Path) -> None:
+    """The line must not be mistaken for the end of the header."""
     text = "town    n  k\nReno    1  a\nSanta Rosa Beach  2  b\nTulsa   3  b\n"
     with pytest.raises(TableError, match="line 3"):
         taken(tmp_path, text, "k")
 
 
 def test_a_header_above_row_names_is_found_without_numbers(tmp_path: Path) -> None:
-    """Every row of data is fuller than the header."""
+    """Every data row has more non-empty cells than the header."""
     assert taken(tmp_path, ",c,k\nr1,red,u\nr2,blue,v\n", "k").rows == 2
 
 
 def test_a_quoted_cell_may_still_span_lines(tmp_path: Path) -> None:
-    """Its lines are not complete rows."""
     done = taken(tmp_path, 'k\tn\tremark\nx\t1\t"two\nlines"\ny\t2\tfine\n', "k")
     assert cells(tmp_path, done)["remark"] == ["two\nlines", "fine"]
 
@@ -166,7 +163,7 @@ def test_a_quoted_cell_may_still_span_lines(tmp_path: Path) -> None:
         (b"Obj\x01\x04\x14avro.codec\0", "Avro"),
     ],
 )
-def test_other_formats_are_named(tmp_path: Path, start: bytes, name: str) -> None:
+def test_unsupported_format_is_named_in_the_error(tmp_path: Path, start: bytes, name: str) -> None:
     """The error suggests exporting the table as CSV."""
     with pytest.raises(TableError, match=f"is an? {name} .*CSV"):
         taken(tmp_path, start, "k")

@@ -20,7 +20,7 @@ def marker_notes(table):
 
 @pytest.mark.parametrize("label", ["k", "therapy", None])
 @pytest.mark.parametrize("marker", ["None", "NA", "nil", "n/a", "-"])
-def test_a_marker_among_categories_is_named(tmp_path, marker, label):
+def test_marker_in_a_categorical_column_gets_a_note(tmp_path, marker, label):
     """TABLE-018. The NA among the numbers needs no note."""
     [note] = marker_notes(store(tmp_path, ["Chemo", "Radio", marker, ""] * 3, label))
     assert note.text == f"{marker!r} in column 'therapy' is read as a missing value"
@@ -29,7 +29,7 @@ def test_a_marker_among_categories_is_named(tmp_path, marker, label):
 
 @pytest.mark.parametrize("others", [["Chemo", "Radio"], ["yes", "no"], []])
 @pytest.mark.parametrize("repeats", [3, 1100])
-def test_a_marker_can_be_kept(tmp_path, others, repeats):
+def test_not_missing_option_keeps_a_marker_as_a_category(tmp_path, others, repeats):
     """TABLE-018. Without the option, the last two columns are boolean and empty."""
     cells = [*others, "None", ""] * repeats
     assert marker_notes(store(tmp_path, cells))
@@ -46,12 +46,12 @@ def test_a_kept_marker_after_the_first_rows_changes_the_type(tmp_path):
         assert table.features[0].words["None"] == 1
 
 
-def test_a_kept_marker_among_numbers_is_a_question(tmp_path):
+def test_kept_marker_in_a_numeric_column_is_ambiguous(tmp_path):
     with pytest.raises(AmbiguousTableError, match="'crp' holds numbers, but also 'NA'"):
         store(tmp_path, ["DE", "NA"] * 10, not_missing=["NA"])
 
 
-def test_words_alone_keeps_no_marker(tmp_path):
+def test_words_option_still_treats_markers_as_missing(tmp_path):
     """Released commands use --words for numeric codes, among which NA is missing."""
     assert store(tmp_path, ["1", "2", "NA"] * 3, words=["therapy"]).features[0].missing == 3
 

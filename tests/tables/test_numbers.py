@@ -36,8 +36,9 @@ def taken(folder: Path, cells: list[str], label: str = "a", **said: Any) -> list
         (["12,5 \u20bd", "500 \u20bd"], [12.5, 500]),
     ],
 )
-def test_numbers_of_accounts(tmp_path: Path, cells: list[str], values: list[float]) -> None:
-    """Lakhs, a minus behind the number or brackets around it, no cents, other currencies."""
+def test_accounting_number_formats_are_parsed(
+    tmp_path: Path, cells: list[str], values: list[float]
+) -> None:
     assert taken(tmp_path, cells, "b") == values
     assert taken(tmp_path, cells, predict="number") == values
 
@@ -55,25 +56,22 @@ HEIGHTS = [f"{n // 12}'{n % 12}\"" for n in range(50, 90)]
     ],
     ids=["units", "lengths", "more than a thousand"],
 )
-def test_a_label_that_is_not_read_as_a_number_is_no_hundred_classes(
+def test_unparsable_numeric_label_is_rejected_instead_of_read_as_classes(
     tmp_path: Path, cells: list[str], why: str
 ) -> None:
-    """The message names a cell and the cause, also where a number was asked for."""
     for predict in (None, "number"):
         with pytest.raises(TableError) as caught:
             taken(tmp_path, cells, predict=predict)
         assert why in str(caught.value)
 
 
-def test_classes_that_begin_with_a_digit_are_classes(tmp_path: Path) -> None:
-    """Few of them, or where its owner says so."""
+def test_number_like_labels_are_classes_if_few_or_requested(tmp_path: Path) -> None:
     assert sorted({*taken(tmp_path, ["<=50K", ">50K", "<=50K", "<=50K"] * 5)}) == [0, 1]
     assert sorted({*taken(tmp_path, ["0-10 years", "11-20 years", "21 years up"] * 9)}) == [0, 1, 2]
     assert len({*taken(tmp_path, POWERS, predict="classes")}) == len(POWERS)
 
 
-def test_sizes_that_are_classes_are_told(tmp_path: Path) -> None:
-    """As few as they are."""
+def test_fraction_labels_read_as_classes_get_a_note(tmp_path: Path) -> None:
     cells = [f"{n} {part}/4" for n in range(1, 6) for part in (1, 3, 5)] * 8
     rows = "".join(f"{cell};{n}.5\n" for n, cell in enumerate(cells))
     (tmp_path / "t.csv").write_text(f"a;b\n{rows}")
@@ -81,8 +79,7 @@ def test_sizes_that_are_classes_are_told(tmp_path: Path) -> None:
     assert note.text == "the label 'a' is treated as classes: '1 1/4' is in an unrecognized format"
 
 
-def test_a_limit_is_asked_about_once(tmp_path: Path) -> None:
-    """Whatever the limits of a column are, and however many."""
+def test_detection_limits_raise_a_single_question(tmp_path: Path) -> None:
     cells = [f"<0.0{n % 8 + 1}" if n % 3 else f"{n / 10}" for n in range(40)]
     for label in "ab":
         with pytest.raises(AmbiguousTableError, match=r"'<0\.02' among numbers") as caught:
@@ -102,8 +99,7 @@ def asked(folder: Path, text: str, **said: Any) -> list[Any]:
     return list(caught.value.questions)
 
 
-def test_cells_of_one_kind_are_asked_about_together(tmp_path: Path) -> None:
-    """All columns, and all such cells, also those that come late: the answer settles the table."""
+def test_text_in_several_numeric_columns_raises_a_single_question(tmp_path: Path) -> None:
     rows = [f"{n},{n / 7:.2f},{n % 2}\n" for n in range(1500)]
     rows[3], rows[8], rows[1400] = "ERR,1.5,0\n", "7,offline,1\n", "late,1.5,1\n"
     text = "a,b,k\n" + "".join(rows)
@@ -118,16 +114,14 @@ def test_cells_of_one_kind_are_asked_about_together(tmp_path: Path) -> None:
     assert import_table(tmp_path / "t.csv", tmp_path / "d", "k", ReadOptions(missing=missing)).rows
 
 
-def test_a_sensor_that_is_often_off_has_no_words(tmp_path: Path) -> None:
-    """Where many different numbers stand beside one or two words, however often these come."""
+def test_frequent_status_words_among_numbers_suggest_the_missing_option(tmp_path: Path) -> None:
     rows = [f"{['off', 'unknown', n / 7][n % 3]},{n % 2}\n" for n in range(300)]
     for text in ("a,k\n" + "".join(rows), "k,a\n" + "".join(rows)):
         [question] = asked(tmp_path, text)
         assert question.options[0] == "--missing 'off' --missing 'unknown'"
 
 
-def test_numbers_may_be_words(tmp_path: Path) -> None:
-    """Codes, such as those of regions, and numbers that are too long to be told apart."""
+def test_words_option_reads_numeric_codes_as_categories(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text("a,k\n" + "01,12345678901234561\n10,12345678901234562\n" * 3)
     with pytest.raises(AmbiguousTableError, match="more than 15 digits; answer with --words 'k'"):
         import_table(tmp_path / "t.csv", tmp_path / "d", "k")
@@ -137,8 +131,7 @@ def test_numbers_may_be_words(tmp_path: Path) -> None:
     assert [*done.label.classes] == ["12345678901234561", "12345678901234562"]
 
 
-def test_many_odd_cells_have_one_answer(tmp_path: Path) -> None:
-    """Each with a text of its own, beside numbers, numbers with a unit, and dates."""
+def test_many_distinct_invalid_cells_suggest_others_missing(tmp_path: Path) -> None:
     rows = [f"{n},{n} kg,2026-01-{n % 28 + 1:02},{n % 2}\n" for n in range(100)]
     rows[10:20] = [f"error {n},see {n},day {n},{n % 2}\n" for n in range(10)]
     questions = asked(tmp_path, "a,b,d,k\n" + "".join(rows))

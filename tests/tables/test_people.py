@@ -66,7 +66,7 @@ def test_a_large_unsorted_table_is_grouped_and_stores_no_id(tmp_path):
     assert not (data / "x.npy").exists()
 
 
-def test_missing_ids_are_a_question(tmp_path):
+def test_rows_without_an_id_require_the_missing_ids_option(tmp_path):
     """TABLE-004."""
     text = visits(["a", "", "a", "NA", "b", ""])
     with pytest.raises(AmbiguousTableError, match="3 rows have no id in column 'patient'") as error:
@@ -88,7 +88,7 @@ def test_the_rows_for_analysis_are_grouped_too(tmp_path, label):
     assert table.people == 3
 
 
-def test_repeated_ids_suggest_the_option(tmp_path):
+def test_repeated_ids_suggest_the_id_option(tmp_path):
     text = visits([1, 2, 3, 1])
     assert any("--id 'patient'" in note.text for note in store(tmp_path, text, "k").notes)
     assert store(tmp_path, text, "k", id="patient").notes == ()

@@ -35,8 +35,8 @@ def csv(folder: Path, table: pd.DataFrame) -> Path:
     [LEFT, [0, 1, 2, 0, 1, 2], [4, 6, 9, 2, 3, 8], [7, 7, 3, 12, 5, 7], [1, 2, 0, 2, 1, 0]],
     ids=["split", "concatenated", "filtered and concatenated", "drawn twice", "mixed"],
 )
-def test_the_index_of_a_csv_is_left_out(tmp_path: Path, index: list[int]) -> None:
-    """Also after pandas read the file again, which gives it a name."""
+def test_csv_index_column_is_dropped(tmp_path: Path, index: list[int]) -> None:
+    """Includes the `Unnamed: 0` column left by a pandas round trip."""
     first = csv(tmp_path, frame(index))
     assert [each.name for each in taken(first).features] == ["a"]
     again = taken(csv(tmp_path, pd.read_csv(first)))
@@ -47,8 +47,7 @@ def test_the_index_of_a_csv_is_left_out(tmp_path: Path, index: list[int]) -> Non
     }
 
 
-def test_the_index_of_a_parquet_file_is_left_out(tmp_path: Path) -> None:
-    """Also one whose numbers are there several times, and of several levels."""
+def test_parquet_index_is_dropped(tmp_path: Path) -> None:
     pytest.importorskip("pyarrow", reason="SKIPPED LOUDLY: pyarrow is not installed")
     levels = pd.MultiIndex.from_arrays([[1, 1, 1, 2, 2, 2], LEFT])
     for index in (LEFT, [1, 1, 2, 2, 1, 1], levels):
@@ -58,8 +57,7 @@ def test_the_index_of_a_parquet_file_is_left_out(tmp_path: Path) -> None:
         assert "it only numbers the rows" in done.left_out["__index_level_0__"]
 
 
-def test_an_index_of_parquet_stays_known_in_another_file(tmp_path: Path) -> None:
-    """Whatever wrote the table anew, the name says what it is."""
+def test_parquet_index_exported_to_csv_is_dropped(tmp_path: Path) -> None:
     table = frame(pd.Index([1, 1, 2, 2, 1, 1], name="__index_level_0__")).reset_index()
     table.to_csv(tmp_path / "t.csv", index=False)
     assert [each.name for each in taken(tmp_path / "t.csv").features] == ["a"]
@@ -75,29 +73,26 @@ def test_an_index_of_parquet_stays_known_in_another_file(tmp_path: Path) -> None
     ],
     ids=["dates", "few numbers", "fractions", "places"],
 )
-def test_an_index_that_is_data_stays(tmp_path: Path, index: Any, kind: str) -> None:
-    """With a name or without."""
+def test_index_that_holds_data_is_kept(tmp_path: Path, index: Any, kind: str) -> None:
     assert [each.kind for each in taken(csv(tmp_path, frame(index))).features] == [kind, "number"]
     named = taken(csv(tmp_path, frame(index.rename("at"))))
     assert [each.name for each in named.features] == ["at", "a"]
 
 
-def test_an_index_of_several_levels(tmp_path: Path) -> None:
-    """Each level without a name is looked at; one that may be data is told."""
+def test_multiindex_levels_are_classified_separately(tmp_path: Path) -> None:
     done = taken(csv(tmp_path, frame(pd.MultiIndex.from_arrays([[1, 1, 1, 2, 2, 2], LEFT]))))
     assert [each.name for each in done.features] == ["column 1", "a"]
     assert "'column 1' has no name in the file, and may be a row index" in str(done.notes[0])
 
 
-def test_an_index_that_became_a_column_is_told(tmp_path: Path) -> None:
-    """Whoever reset it gave it a name, so it may be data."""
+def test_reset_index_column_gets_an_identifier_note(tmp_path: Path) -> None:
+    """A named column may hold data, so it is not dropped."""
     for name in ("index", "level_0", "row_nr"):
         told = taken(csv(tmp_path, frame(pd.Index(LEFT, name=name)))).notes
         assert f"column '{name}' looks like an identifier" in "\n".join(map(str, told))
 
 
-def test_a_column_without_a_name_can_be_left_out(tmp_path: Path) -> None:
-    """By the name that it gets."""
+def test_unnamed_column_can_be_excluded_by_its_generated_name(tmp_path: Path) -> None:
     file = csv(tmp_path, frame(pd.Index([20, 30, 20, 20, 30, 20])))
     answers = ReadOptions(leave_out=frozenset(["column 1"]))
     done = import_table(file, tmp_path / "data", "k", answers)

@@ -62,14 +62,13 @@ def inputs(file: Path, schema: Schema) -> list[tuple[float, ...]]:
     forms=st.tuples(*[st.sampled_from(FORMS)] * 2),
     order=st.permutations(ROWS),
 )
-def test_any_form_order_and_split_teach_the_same(
+def test_merged_schema_is_independent_of_format_order_and_partitioning(
     tmp_path_factory: pytest.TempPathFactory,
     cut: int,
     orders: tuple[list[str], list[str]],
     forms: tuple[tuple[str, str, str], tuple[str, str, str]],
     order: list[dict[str, str]],
 ) -> None:
-    """Devices agree as if one had the whole table, and a model gets the same of each row."""
     folder = tmp_path_factory.mktemp("t")
     whole, _ = merge_schemas({"all": table(folder / "all", order, NAMES, FORMS[0])})
     parts = {
@@ -135,16 +134,16 @@ def plain(names: str, **more: Any) -> dict[str, Any]:
         ),
     ],
 )
-def test_a_table_that_differs_is_left_out_in_words(other: dict[str, Any], why: str) -> None:
-    """What most devices have counts; the difference names the column."""
+def test_table_that_differs_from_the_majority_is_excluded_with_a_reason(
+    other: dict[str, Any], why: str
+) -> None:
     mine = plain("weight redness")
     _, left_out = merge_schemas({"a": mine, "b": other, "c": mine})
     assert list(left_out) == ["b"]
     assert why in left_out["b"]
 
 
-def test_a_site_describes_its_tables_as_one() -> None:
-    """What is empty everywhere stays so, a unit stays, and who does not fit is left out."""
+def test_site_combines_its_table_summaries() -> None:
     numbers = {"kind": "number", "sum": 3.0, "squares": 5.0, "count": 2}
     wide = plain("x y", x={"unit": "kg"}, k=numbers)
     yes = plain("x y", x={"unit": "kg"}, y={"kind": "yes/no"}, k=numbers)
@@ -175,15 +174,13 @@ def test_a_site_describes_its_tables_as_one() -> None:
         ({"v": 1}, "in an unknown format"),
     ],
 )
-def test_a_later_table_fits_a_model_or_not(other: dict[str, Any], why: str) -> None:
-    """By the schema that the model carries; a class that lacks does no harm."""
+def test_new_table_is_checked_against_the_model_schema(other: dict[str, Any], why: str) -> None:
     schema = schema_from_json(merge_schemas({"a": plain("x y", x={"unit": "kg"})})[0].to_json())
     assert why in describe_schema_mismatch(schema, other)
     assert bool(why) == bool(describe_schema_mismatch(schema, other))
 
 
-def test_nobody_is_outvoted_by_what_is_no_table() -> None:
-    """Whatever most devices answer; and where all do, the message has a reason."""
+def test_invalid_summaries_do_not_count_toward_the_majority() -> None:
     schema, left_out = merge_schemas({"a": {"v": 1}, "b": {"v": 1}, "c": plain("x")})
     assert [each.name for each in schema.inputs] == ["x"]
     assert left_out.keys() == {"a", "b"}
@@ -191,21 +188,18 @@ def test_nobody_is_outvoted_by_what_is_no_table() -> None:
         merge_schemas({"a": {"v": 1}})
 
 
-def test_a_column_more_does_no_harm() -> None:
-    """It is not learned from."""
+def test_extra_column_on_one_device_is_ignored() -> None:
     schema, left_out = merge_schemas({"a": plain("x y"), "b": plain("x y z"), "c": plain("y x")})
     assert left_out == {}
     assert [each.name for each in schema.inputs] == ["x", "y"]
 
 
-def test_a_class_that_one_device_has_is_a_class() -> None:
-    """Numbers are sorted by size, words by letter."""
+def test_classes_are_the_sorted_union_over_devices() -> None:
     one, two = plain("x", k={"classes": ["2", "10"]}), plain("x", k={"classes": ["9", "2"]})
     assert merge_schemas({"a": one, "b": two})[0].output.classes == ("2", "9", "10")
 
 
-def test_numbers_for_the_classes_of_others_are_told() -> None:
-    """Three kinds of iris are not six; but a device may well know other words than all others."""
+def test_device_with_numeric_codes_for_named_classes_is_excluded() -> None:
     words = plain("x", k={"classes": ["setosa", "virginica"]})
     coded = plain("x", k={"classes": ["1", "2"]})
     schema, left_out = merge_schemas({"a": words, "b": words, "c": coded})
@@ -218,16 +212,16 @@ def test_numbers_for_the_classes_of_others_are_told() -> None:
     assert merge_schemas({"a": yes, "b": plain("x")})[1] == {}
 
 
-def test_times_close_to_each_other_stay_small(tmp_path: Path) -> None:
-    """Seconds since 1970 differ too little for sums of squares to tell how much."""
+def test_close_timestamps_are_standardized_accurately(tmp_path: Path) -> None:
+    """Sums of squares of epoch seconds are too imprecise to give the variance."""
     rows = [{"t": str(1_765_984_000 + 10 * n), "kind": "ab"[n % 2]} for n in range(60)]
     schema, _ = merge_schemas({"a": table(tmp_path, rows, ["t", "kind"], FORMS[0])})
     [time] = schema.inputs
     assert all(abs(float(row["t"]) - time.mean) / time.scale < 5 for row in rows)
 
 
-def test_a_device_of_an_older_release_tells_only_sums() -> None:
-    """Then the others tell how close times are; a bad spread is refused."""
+def test_summary_without_spread_is_merged_and_invalid_spread_is_excluded() -> None:
+    """Older releases report only sums."""
     new = {"sum": 3e9, "squares": 3e18, "count": 3, "spread": 2.0}
     old = {"sum": 3e9, "squares": 3e18, "count": 3}
     [alone] = merge_schemas({"a": plain("x", x=new)})[0].inputs
@@ -239,21 +233,18 @@ def test_a_device_of_an_older_release_tells_only_sums() -> None:
         assert "b" in merge_schemas({"a": plain("x"), "b": plain("x", x={"spread": bad})})[1]
 
 
-def test_a_column_that_never_changes_is_not_divided_by_zero() -> None:
-    """Its scale is one."""
+def test_constant_column_gets_a_scale_of_1() -> None:
     same = {"sum": 0.3, "squares": 0.03, "count": 3}
     assert merge_schemas({"a": plain("x", x=same)})[0].inputs[0].scale == 1
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"v":2}', '{"v":1,"inputs":[{"a":1}]}'])
-def test_what_is_no_schema_is_refused(text: str) -> None:
-    """Also one of a newer Roost."""
+def test_invalid_or_newer_schema_is_rejected(text: str) -> None:
     with pytest.raises(TableError, match="schema"):
         schema_from_json(text)
 
 
-def test_without_a_table_there_is_nothing_to_learn() -> None:
-    """Said in words."""
+def test_merging_no_tables_is_an_error() -> None:
     with pytest.raises(TableError, match="no table"):
         merge_schemas({})
 
@@ -271,8 +262,7 @@ def inputs_of(folder: Path, text: str) -> list[list[float]]:
     return [inputs for _, part in blocks for inputs in part]
 
 
-def test_a_table_to_predict_is_asked_for_what_the_model_takes(tmp_path: Path) -> None:
-    """Words among numbers matter only where the model takes a number."""
+def test_prediction_validates_only_the_model_input_columns(tmp_path: Path) -> None:
     rows = "".join(f"{n} kg,38,{n}\n" for n in range(9))
     [weight, small, large] = inputs_of(tmp_path, f"weight,size,more\n{rows}9 kg,XL,ERR\n")
     assert weight == list(range(10))
@@ -283,8 +273,7 @@ def test_a_table_to_predict_is_asked_for_what_the_model_takes(tmp_path: Path) ->
         inputs_of(tmp_path, "weight,size\n9 g,XL\n8 g,38\n")
 
 
-def test_what_few_tables_have_is_not_learned_from() -> None:
-    """Three devices with a column of its own each do not exclude each other."""
+def test_minority_columns_are_ignored_without_excluding_devices() -> None:
     tables = {"a": plain("x y own"), "b": plain("x y other"), "c": plain("x y third")}
     schema, left_out = merge_schemas(tables)
     assert left_out == {}
@@ -292,8 +281,7 @@ def test_what_few_tables_have_is_not_learned_from() -> None:
 
 
 @pytest.mark.parametrize("names", ["ab", "ba"])
-def test_a_column_that_is_empty_on_one_device_lacks_there(names: str) -> None:
-    """Whoever is asked first; for words as for numbers."""
+def test_empty_column_does_not_exclude_a_device(names: str) -> None:
     words = {"humid": {"kind": "words", "words": ["no"]}}
     for more in ({}, words):
         tables = [plain("x humid", **more), {**plain("x"), "empty": ["humid"]}]
@@ -304,8 +292,8 @@ def test_a_column_that_is_empty_on_one_device_lacks_there(names: str) -> None:
     assert "has no column humid" in describe_schema_mismatch(schema, plain("x"))
 
 
-def test_a_date_is_no_number_of_another_device(tmp_path: Path) -> None:
-    """A spreadsheet's own number of a day counts from 1900."""
+def test_date_and_number_columns_are_incompatible(tmp_path: Path) -> None:
+    """Spreadsheet serial dates count from 1900, not 1970."""
     dates, serials = ({"d": {"kind": kind}} for kind in ("date", "number"))
     schema, left_out = merge_schemas({"a": plain("d", **dates), "b": plain("d", **serials)})
     assert left_out == {"b": "has numbers in column d, others have dates"}

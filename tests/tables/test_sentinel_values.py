@@ -48,10 +48,9 @@ def noted(folder: Path, cells: list[str], label: str = "k", **said: object) -> I
     ],
 )
 @pytest.mark.parametrize("label", ["k", "a"])
-def test_a_number_that_is_no_measurement_is_told(
+def test_repeated_outlier_is_reported_as_a_possible_sentinel(
     tmp_path: Path, measured: list[float], none: list[str], times: int, label: str
 ) -> None:
-    """Far from all others and again and again, of sensors, pressures and surveys."""
     cells = [*map(str, measured), *none * times]
     RANDOM.shuffle(cells)
     told = [str(note) for note in noted(tmp_path, cells, label).notes]
@@ -78,30 +77,27 @@ def test_a_number_that_is_no_measurement_is_told(
     ],
     ids=str,
 )
-def test_a_number_that_is_one_is_not(tmp_path: Path, cells: list[float]) -> None:
-    """Real tables have many of the same at zero, at the end of a scale, and in steps."""
+def test_legitimate_repeated_values_are_not_reported(tmp_path: Path, cells: list[float]) -> None:
+    """Real data repeats at zero, at the ends of a scale and in discrete steps."""
     told = [str(note) for note in noted(tmp_path, [*map(str, cells)]).notes]
     assert [note for note in told if "may mark a missing value" in note] == []
 
 
-def test_all_rows_of_a_large_table_count(tmp_path: Path) -> None:
-    """A sensor that failed twice, late, is told as one that failed at once."""
+def test_sentinel_near_the_end_of_a_large_table_is_reported(tmp_path: Path) -> None:
     cells = [*map(str, between(0, 9) * 40)]
     cells[-300] = cells[-100] = "65535"
     [note] = noted(tmp_path, cells).notes
     assert note.text == "65535 in column 'a' is read as data, but may mark a missing value"
 
 
-def test_what_the_note_names_is_taken_out(tmp_path: Path) -> None:
-    """However the number is written, and in its own column alone where others have it, too."""
+def test_column_scoped_missing_option_matches_any_spelling(tmp_path: Path) -> None:
     cells = [*map(str, between(980, 1040)), *["0", "0.000", "0.0"] * 3]
     done = noted(tmp_path, cells, missing=frozenset(["a=0"]))
     assert [each.missing for each in done.features] == [9, 0]
     assert done.rows == len(cells)
 
 
-def test_a_date_for_none_is_told_and_taken_out(tmp_path: Path) -> None:
-    """A database writes its first day, or the last one."""
+def test_sentinel_date_is_reported_and_can_be_marked_missing(tmp_path: Path) -> None:
     cells = [f"{n % 28 + 1:02}.03.2026" for n in range(300)] + ["01.01.1900"] * 4
     [note] = [str(each) for each in noted(tmp_path, cells).notes if "1900" in str(each)]
     assert "1900-01-01 in column 'a' is read as data, but may mark a missing value" in note
@@ -109,8 +105,7 @@ def test_a_date_for_none_is_told_and_taken_out(tmp_path: Path) -> None:
     assert done.features[0].missing == 4
 
 
-def test_one_note_for_all_columns(tmp_path: Path) -> None:
-    """As a station writes it where any of its sensors is off."""
+def test_sentinel_in_several_columns_gets_a_single_note(tmp_path: Path) -> None:
     rows = [
         f"{a},{b},{n % 2}\n"
         for n, (a, b) in enumerate(zip(between(1, 9), between(20, 40), strict=True))

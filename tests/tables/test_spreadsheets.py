@@ -33,16 +33,14 @@ def book(folder: Path, *names: str) -> Path:
     return folder / "t.xlsx"
 
 
-def test_a_sheet_is_read(tmp_path: Path) -> None:
-    """Numbers, yes and no, dates; an empty sheet does not count."""
+def test_sheet_with_numbers_booleans_and_dates_is_imported(tmp_path: Path) -> None:
     done = import_table(book(tmp_path, "March"), tmp_path / "data", "kind")
     assert list(done.label.classes) == ["apple", "pear"]
     found = np.load(tmp_path / "data" / "features.npy")
     np.testing.assert_allclose(found, [[0.9, 1, 1], [np.nan, 0, 2.5]], rtol=1e-6)
 
 
-def test_one_of_several_sheets_is_asked_for(tmp_path: Path) -> None:
-    """And taken by its name."""
+def test_multiple_sheets_require_the_sheet_option(tmp_path: Path) -> None:
     file = book(tmp_path, "March", "April")
     with pytest.raises(
         AmbiguousTableError, match="2 sheets: March, April; answer with --sheet 'March'"
@@ -53,8 +51,9 @@ def test_one_of_several_sheets_is_asked_for(tmp_path: Path) -> None:
         import_table(file, tmp_path / "data", "kind", ReadOptions(sheet="May"))
 
 
-def test_what_reads_it_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where it is not installed, as beside a Roost that read workbooks with another library."""
+def test_missing_reader_library_error_has_the_pip_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setitem(sys.modules, "python_calamine", None)
     with pytest.raises(TableError, match="pip install -U python-calamine"):
         import_table(book(tmp_path, "March"), tmp_path / "data", "kind")
@@ -85,8 +84,9 @@ def sheet_of(folder: Path, rows: list[list[Any]], *merged: str) -> Path:
 
 
 @pytest.mark.parametrize("size", [b'<dimension ref="A1:B101"/>', b'<dimension ref="A1"/>', b""])
-def test_all_rows_are_read_whatever_the_file_says_of_its_size(tmp_path: Path, size: bytes) -> None:
-    """Some programs write a wrong one, or none."""
+def test_all_rows_are_read_despite_a_wrong_or_missing_dimension(
+    tmp_path: Path, size: bytes
+) -> None:
     file = sheet_of(tmp_path, [["a", "k"], *([n, "xyz"[n // 100]] for n in range(300))])
     done = import_table(rewritten(file, rb"<dimension [^>]*>", size), tmp_path / "data", "k")
     assert {name: count for name, (_, count) in done.label.classes.items()} == {
@@ -95,16 +95,15 @@ def test_all_rows_are_read_whatever_the_file_says_of_its_size(tmp_path: Path, si
 
 
 @pytest.mark.parametrize("value", [rb"\1<v></v>", rb"\1<v>0</v>", rb"\1"])
-def test_formulas_without_values_are_told(tmp_path: Path, value: bytes) -> None:
-    """Libraries that write them work none out; one writes zeros in their place."""
+def test_formulas_without_cached_values_are_rejected(tmp_path: Path, value: bytes) -> None:
+    """Writer libraries do not evaluate formulas, and one stores zeros instead."""
     file = sheet_of(tmp_path, [["a", "f", "k"], [1, "=A2*2", "x"], [2, "=A3*2", "y"]])
     file = rewritten(file, rb"(<f>[^<]*</f>)<v ?/>", value)
     with pytest.raises(TableError, match=r"cell B2 .* open it in Excel or Libre"):
         import_table(file, tmp_path / "data", "k")
 
 
-def test_formulas_with_values_are_numbers(tmp_path: Path) -> None:
-    """As a spreadsheet program saves them; an empty text is one of them."""
+def test_formulas_are_read_from_their_cached_values(tmp_path: Path) -> None:
     file = sheet_of(tmp_path, [["a", "f", "k"], [1, "=A2*2", "x"], [2, "=A3*2", "y"]])
     file = rewritten(file, rb'(r="B2">)(<f>[^<]*</f>)<v ?/>', rb"\1\2<v>7</v>")
     file = rewritten(file, rb'(r="B3")>(<f>[^<]*</f>)<v ?/>', rb'\1 t="str">\2<v></v>')
@@ -113,8 +112,7 @@ def test_formulas_with_values_are_numbers(tmp_path: Path) -> None:
     np.testing.assert_array_equal(found, [[1, 7], [2, np.nan]])
 
 
-def test_merged_cells_hold_for_all_that_they_cover(tmp_path: Path) -> None:
-    """A title stays one, a name above two columns is both's, a place is that of all its rows."""
+def test_merged_cell_value_fills_its_whole_range(tmp_path: Path) -> None:
     rows = [
         ["Fruit of March"],
         ["place", "size", None, "kind"],
@@ -129,8 +127,7 @@ def test_merged_cells_hold_for_all_that_they_cover(tmp_path: Path) -> None:
     assert done.features[0].words == {"north": 2, "south": 1}
 
 
-def test_names_below_names_of_groups(tmp_path: Path) -> None:
-    """Those that name each column need no group."""
+def test_group_headers_are_ignored_when_column_names_are_unique(tmp_path: Path) -> None:
     rows = [
         ["where", None, "how", None],
         ["site", "row", "size", "k"],
@@ -141,16 +138,14 @@ def test_names_below_names_of_groups(tmp_path: Path) -> None:
     assert [each.name for each in done.features] == ["site", "row", "size"]
 
 
-def test_a_sheet_with_a_note_is_no_question(tmp_path: Path) -> None:
-    """Since nothing can be learned from one column."""
+def test_single_column_sheet_is_ignored(tmp_path: Path) -> None:
     made = openpyxl.load_workbook(book(tmp_path, "March"))
     made.create_sheet("Read me", 0).append(["Weighed by Ann."])
     made.save(tmp_path / "t.xlsx")
     assert import_table(tmp_path / "t.xlsx", tmp_path / "data", "kind").rows == 2
 
 
-def test_times_errors_and_hidden_rows(tmp_path: Path) -> None:
-    """More than a day is hours, an error is a missing value, and what a filter hides is told."""
+def test_durations_error_cells_and_hidden_rows_are_imported(tmp_path: Path) -> None:
     rows = [
         ["lasted", "began", "n", "k"],
         [dt.timedelta(hours=25, minutes=30), dt.time(8, 15), 3, "x"],
@@ -164,8 +159,7 @@ def test_times_errors_and_hidden_rows(tmp_path: Path) -> None:
     assert "1 hidden row is also read" in str(done.notes[0])
 
 
-def test_a_sheet_that_nobody_sees_is_no_question(tmp_path: Path) -> None:
-    """Such as lists of what may be chosen; its name still brings it."""
+def test_hidden_sheet_is_ignored_unless_requested(tmp_path: Path) -> None:
     file = rewritten(
         book(tmp_path, "March", "Lists"), b'(name="Lists"[^>]*)"visible"', rb'\1"hidden"'
     )
@@ -173,8 +167,8 @@ def test_a_sheet_that_nobody_sees_is_no_question(tmp_path: Path) -> None:
     assert import_table(file, tmp_path / "data", "kind", ReadOptions(sheet="Lists")).rows == 2
 
 
-def test_a_stray_cell_far_away_is_told(tmp_path: Path) -> None:
-    """It would make billions of cells."""
+def test_distant_stray_cell_is_rejected(tmp_path: Path) -> None:
+    """The sheet would expand to billions of cells."""
     made = openpyxl.load_workbook(sheet_of(tmp_path, [["a", "k"], [1, "x"], [2, "y"]]))
     made.worksheets[0]["XFD1048576"] = " "
     made.save(tmp_path / "t.xlsx")
@@ -182,16 +176,15 @@ def test_a_stray_cell_far_away_is_told(tmp_path: Path) -> None:
         import_table(tmp_path / "t.xlsx", tmp_path / "data", "k")
 
 
-def test_an_old_workbook_with_a_password_is_told(tmp_path: Path) -> None:
-    """What Excel shuts is an old container, whatever is in it."""
+def test_password_protected_workbook_is_rejected(tmp_path: Path) -> None:
+    """Excel stores every encrypted workbook in the legacy container format."""
     shut = b"\xd0\xcf\x11\xe0" + bytes(600) + "EncryptedPackage".encode("utf-16-le") + bytes(600)
     (tmp_path / "t.xlsx").write_bytes(shut)
     with pytest.raises(TableError, match="is password-protected"):
         import_table(tmp_path / "t.xlsx", tmp_path / "data", "k")
 
 
-def test_a_sheet_of_libreoffice_is_read(tmp_path: Path) -> None:
-    """Its own format, with a merged cell and a length of time as it writes them."""
+def test_libreoffice_ods_sheet_is_imported(tmp_path: Path) -> None:
     names = ("office", "table", "text")
     spaces = "".join(
         f' xmlns:{name}="urn:oasis:names:tc:opendocument:xmlns:{name}:1.0"' for name in names
@@ -226,7 +219,6 @@ def test_a_sheet_of_libreoffice_is_read(tmp_path: Path) -> None:
 
 
 def test_a_parquet_file_is_read(tmp_path: Path) -> None:
-    """In pieces, as it was written."""
     pyarrow = pytest.importorskip("pyarrow", reason="SKIPPED LOUDLY: pyarrow is not installed")
     parquet = pytest.importorskip("pyarrow.parquet")
     table = pyarrow.table({"a": [1.5, None], "k": ["x", "y"]})

@@ -13,8 +13,7 @@ CASES = json.loads(VECTORS.read_text(encoding="utf-8"))["cases"]
 
 
 @pytest.mark.parametrize("case", [pytest.param(each, id=each["name"]) for each in CASES])
-def test_a_table_becomes_what_the_vectors_say(tmp_path: Path, case: dict[str, Any]) -> None:
-    """Columns with their kinds, all numbers, and which tables are asked about or refused."""
+def test_import_matches_the_shared_test_vectors(tmp_path: Path, case: dict[str, Any]) -> None:
     file, said = tmp_path / "t.csv", case.get("said", {})
     file.write_bytes(case["text"].encode())
     lists = {name: frozenset(said.get(name, ())) for name in ("missing", "leave_out")}

@@ -42,30 +42,27 @@ def _every_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
     ("early", "late", "kind"),
     [("", "40.5", "number"), ("NA", "red", "words"), ("", "2026-03-01", "date")],
 )
-def test_a_column_that_starts_late_is_imported(
+def test_column_with_many_leading_missing_values_is_imported(
     tmp_path: Path, early: str, late: str, kind: str
 ) -> None:
-    """Its first rows are missing values."""
     column = taken(tmp_path, table([early] * LATE + [late] * 3), "k").features[0]
     assert (column.name, column.kind, column.count, column.missing) == ("a", kind, 3, LATE)
 
 
 @pytest.mark.parametrize("blank", [1, 5, LATE])
 def test_rows_before_the_first_number_are_data(tmp_path: Path, blank: int) -> None:
-    """They are not lines of units, and the only feature is not empty."""
+    """The rows must not be mistaken for unit rows."""
     text = "a,k\n" + ",off\n" * blank + "1.5,on\n2.5,off\n" * 10
     done = taken(tmp_path, text, "k")
     assert (done.rows, done.features[0].missing) == (blank + 20, blank)
 
 
 def test_a_first_row_of_categories_alone_is_data(tmp_path: Path) -> None:
-    """Even if its categories occur nowhere else."""
     done = taken(tmp_path, "age,finding,k\n,asthma,relapsed\n61,gout,well\n58,gout,well\n", "k")
     assert (done.rows, done.features[1].unit) == (3, "")
 
 
 def test_no_header_keeps_the_first_row_of_a_table_without_numbers(tmp_path: Path) -> None:
-    """Also when the first number comes later."""
     assert taken(tmp_path, "red,a\nblue,b\nred,b\n", "2", header=False).rows == 3
     assert taken(tmp_path, "red,,a\nblue,1,b\nred,2,a\n", "3", header=False).rows == 3
 
@@ -90,8 +87,9 @@ def test_the_preview_offers_a_late_column_as_the_label(tmp_path: Path) -> None:
     ],
     ids=["day", "month", "timestamps"],
 )
-def test_a_late_date_settles_the_order(tmp_path: Path, cells: list[str], first: int) -> None:
-    """No question is asked."""
+def test_late_date_disambiguates_day_and_month(
+    tmp_path: Path, cells: list[str], first: int
+) -> None:
     taken(tmp_path, table(cells), "k")
     assert features(tmp_path)[0, 0] == first
 
@@ -108,8 +106,9 @@ def test_a_late_date_settles_the_order(tmp_path: Path, cells: list[str], first: 
     ],
     ids=["date order", "numbers"],
 )
-def test_late_rows_raise_a_question(tmp_path: Path, cells: list[object], question: str) -> None:
-    """The same one as if they came first."""
+def test_ambiguity_is_detected_in_early_and_late_rows(
+    tmp_path: Path, cells: list[object], question: str
+) -> None:
     for ordered in (cells, cells[::-1]):
         with pytest.raises(AmbiguousTableError, match=question):
             taken(tmp_path, table(ordered), "k")
@@ -134,10 +133,10 @@ def test_late_large_integers_stay_distinct(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("early", [range(10_100), [""] * 10_100], ids=["counting", "empty"])
-def test_an_unnamed_column_with_late_data_is_no_index(
+def test_unnamed_column_with_late_data_is_not_an_index(
     tmp_path: Path, early: Iterable[object]
 ) -> None:
-    """Its first 10,000 rows look like one."""
+    """The first 10,000 rows look like an index."""
     done = taken(tmp_path, table([*early, 0.25, 7.5]).removeprefix("a"), "k")
     assert [column.name for column in done.features] == ["column 1", "b"]
 
@@ -167,14 +166,12 @@ def test_a_column_of_sentinel_values_is_empty(tmp_path: Path) -> None:
 def test_free_text_is_named_as_the_reason_for_having_no_features(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
-    """The table does have another column."""
     text = "k,text\n" + "".join(f"{n % 2},message {n} about lunch\n" for n in range(1100))
     with pytest.raises(TableError, match=r"text.*free text is not supported as a feature"):
         taken(tmp_path, text, "k", words=frozenset(words))
 
 
 def test_every_dropped_column_is_named_when_no_feature_is_left(tmp_path: Path) -> None:
-    """Each with its reason."""
     with pytest.raises(TableError, match=r"a is left out: it is empty.*b is left out: as"):
         taken(tmp_path, table([""] * 4), "k", leave_out=frozenset("b"))
 
@@ -193,7 +190,7 @@ def test_a_possible_misreading_gets_a_note(tmp_path: Path, text: str, note: str)
     assert any(note in each.text for each in taken(tmp_path, text, "k").notes)
 
 
-def test_dates_that_contradict_the_usual_order_offer_the_other(tmp_path: Path) -> None:
+def test_dates_that_contradict_day_first_suggest_month_first(tmp_path: Path) -> None:
     text = table(["03.04.2026"] * LATE + ["03.14.2026"])
     with pytest.raises(AmbiguousTableError, match="--dates month"):
         taken(tmp_path, text, "k")

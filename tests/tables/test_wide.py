@@ -7,8 +7,7 @@ from roost.tables import ReadOptions, import_table
 from roost.tables.inference.reader import detect_format
 
 
-def test_a_wide_table_is_read_in_small_pieces(tmp_path: Path) -> None:
-    """However many columns there are, some hundred thousand cells are held as text."""
+def test_wide_table_is_read_in_bounded_blocks(tmp_path: Path) -> None:
     rows, width = 250, 1_000
     names = ",".join(f"c{n}" for n in range(width))
     with (tmp_path / "t.csv").open("w") as file:
