@@ -36,7 +36,7 @@ def test_only_an_update_from_the_rounds_model_counts(
     assert [world.outcome().verdicts[name] for name in "ab"] == [verdict, "accepted"]
 
 
-def test_the_digest_equals_the_protocols_for_all_types_and_shapes(tmp_path: Path) -> None:
+def test_digest_matches_the_protocol_digest_for_all_dtypes_and_shapes(tmp_path: Path) -> None:
     """MODEL-003."""
     base = {
         "é": np.ones((), "f8"),
@@ -51,8 +51,8 @@ def test_the_digest_equals_the_protocols_for_all_types_and_shapes(tmp_path: Path
 
 
 @pytest.mark.parametrize("label", [{}, {"digest": digest(BASE)}])
-def test_a_quantized_copy_reports_the_digest_in_its_label(tmp_path: Path, label: Any) -> None:
-    """Its own values would never match."""
+def test_quantized_model_reports_the_digest_from_its_metadata(tmp_path: Path, label: Any) -> None:
+    """A digest of the quantized values would never match."""
     task, file = ScriptTask(tmp_path / "t", BASE, metadata=label), tmp_path / "t/in/model"
     file.write_bytes(b"".join(iter_quantized(file.read_bytes())))
     assert run_round(task, {"w": np.ones(2)}, id).update().base_digest == label.get("digest")
@@ -67,7 +67,7 @@ def test_a_quantized_copy_reports_the_digest_in_its_label(tmp_path: Path, label:
         ({"version": 2, "digest": digest(BASE)}, "is damaged"),
     ],
 )
-def test_a_wrong_file_contributes_nothing_to_a_secure_sum(
+def test_wrong_base_model_contributes_nothing_to_a_secure_sum(
     tmp_path: Path, label: Any, message: str, args: tuple[str, ...]
 ) -> None:
     """The coordinator cannot check masked inputs."""

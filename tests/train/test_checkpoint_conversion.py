@@ -83,7 +83,7 @@ def test_a_conversion_beyond_renaming_names_the_workaround() -> None:
         match_checkpoint_names(MODULE, ["vit.gate", "vit.up"], ["fused"])
 
 
-def test_two_tensors_never_load_into_one() -> None:
+def test_two_checkpoint_tensors_with_the_same_target_are_rejected() -> None:
     with pytest.raises(ModelMismatchError, match=r"'norm1' .* 'norm2'"):
         match_checkpoint_names(MODULE, ["norm1", "norm2"], ["norm0", "norm1", "norm2"])
 

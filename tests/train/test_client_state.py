@@ -49,7 +49,7 @@ class Site:
 def test_a_fresh_run_repeats_round_numbers_and_random_numbers(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Its versions have other numbers."""
+    """The second run has different version numbers."""
     site = Site(tmp_path)
     for name, bases in {"a": (0, 1, 2), "b": (0, 4, 5)}.items():
         assert [site.round(f"{name}:000{n}", base) for n, base in enumerate(bases, 1)] == [1, 2, 3]

@@ -60,7 +60,7 @@ def test_a_residual_survives_a_failed_experiment(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_replaced", [False, True])
-def test_a_released_residual_is_used_until_the_model_restarts(
+def test_previous_release_residual_is_used_until_the_model_restarts(
     tmp_path: Path, is_replaced: bool
 ) -> None:
     """A round of any update type deletes an outdated residual (PROG-065)."""

@@ -27,7 +27,7 @@ def test_a_constant_seed_in_the_block_is_reported(
     rounds: tuple[int, int],
     warns: bool,
 ) -> None:
-    """A repeated round and `fl.seed()` are not."""
+    """A repeated round and `fl.seed()` cause no warning."""
     for number in rounds:
         run_round(
             ScriptTask(tmp_path / "t", BASE, number),
@@ -51,10 +51,10 @@ def test_a_constant_seed_in_the_block_is_reported(
         ({"0.w": 5, "0.b": 1, "1.w": 5, "1.b": 1}, ["0.b", "1.w", "1.b"], True),
     ],
 )
-def test_training_one_of_several_equal_models_is_no_mistake(
+def test_training_one_of_several_equal_models_does_not_warn(
     sizes: dict[str, int], idle: list[str], warns: bool
 ) -> None:
-    """Clustered algorithms such as IFCA do that."""
+    """Clustered algorithms such as IFCA train one of several models per round."""
     model = as_model({name: np.zeros(size) for name, size in sizes.items()})
     assert model.diagnose_unchanged(idle, is_whole=False)[0] == idle * warns
 
@@ -67,8 +67,8 @@ def test_training_one_of_several_equal_models_is_no_mistake(
         "p = context.Pool(1); p.apply(int); p.close(); p.join()",
     ],
 )
-def test_a_spawned_worker_does_not_ask_for_an_update(tmp_path: Path, work: str) -> None:
-    """Its advice would hide the reason for a later failure."""
+def test_spawned_worker_does_not_warn_about_a_missing_update(tmp_path: Path, work: str) -> None:
+    """The warning would hide the reason for a later failure."""
     (tmp_path / "train.py").write_text(f"""
 import multiprocessing, numpy as np, roost.train as fl
 if __name__ == "__main__":
@@ -94,8 +94,8 @@ def test_compiled_and_parallel_wrappers_add_no_prefix_in_either_order(torch: Any
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
-def test_a_sharded_tensor_is_refused_by_name(torch: Any) -> None:
-    """Each process holds only a part of it."""
+def test_sharded_tensor_is_rejected(torch: Any) -> None:
+    """Each process holds only one shard."""
     fsdp = pytest.importorskip("torch.distributed.fsdp")
     fake = pytest.importorskip("torch.testing._internal.distributed.fake_pg")
     torch.distributed.init_process_group("fake", store=fake.FakeStore(), rank=0, world_size=2)

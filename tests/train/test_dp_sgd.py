@@ -69,8 +69,7 @@ def outputs(given: ScriptTask) -> set[str]:
     return {each.name for each in (given.folder / "out").iterdir()}
 
 
-def test_noise_is_normal_and_never_the_same() -> None:
-    """Its strength, its tails, and no tie to any seed."""
+def test_secure_noise_is_standard_normal_and_not_repeatable() -> None:
     found = secure_normal(200_001)
     assert len(found) == 200_001
     assert found.std() == pytest.approx(1, rel=0.02)
@@ -79,8 +78,7 @@ def test_noise_is_normal_and_never_the_same() -> None:
     assert not np.array_equal(secure_normal(4), secure_normal(4))
 
 
-def test_rows_are_drawn_and_counted_by_chance() -> None:
-    """Batches vary as the binomial distribution has it, and so does the count by its noise."""
+def test_batch_sizes_are_binomial_and_the_row_count_is_noisy() -> None:
     privacy = DpSgdSettings.of(DP)
     sizes = [len(privacy.sample_rows(1000)) for _ in range(3000)]
     assert np.mean(sizes) == pytest.approx(100, rel=0.02)
@@ -93,15 +91,17 @@ def test_rows_are_drawn_and_counted_by_chance() -> None:
     [None, {}, {**DP, "noise": 0}, {**DP, "rate": 0}, {**DP, "steps": 1.5}, {**DP, "clip": "1"},
      {**DP, "noise": math.nan}, {**DP, "groups": 2}],
 )  # fmt: skip
-def test_an_order_that_is_not_understood_is_refused(told: Any) -> None:
-    """It would be followed in part, and counted whole."""
+def test_invalid_dp_sgd_settings_are_rejected(told: Any) -> None:
+    """Partly applied settings would not match the privacy accounting."""
     with pytest.raises(UsageError, match="dp_sgd"):
         DpSgdSettings.of(told)
 
 
 @pytest.mark.parametrize("words", [(), ("-m", "roost.train")])
-def test_a_script_says_its_cost_before_it_reads(tmp_path: Path, words: tuple[str, ...]) -> None:
-    """Nothing after the import runs; what has no bound is refused with the cure (BUDGET-010)."""
+def test_script_declares_its_privacy_cost_before_reading_data(
+    tmp_path: Path, words: tuple[str, ...]
+) -> None:
+    """Nothing after the import runs, and tasks with an unbounded cost are rejected (BUDGET-010)."""
     script = written(tmp_path, "import roost.train as fl\n1 / 0\nfl.round, fl.private\n")
 
     def ask(given: ScriptTask) -> subprocess.CompletedProcess[str]:
@@ -132,8 +132,9 @@ def test_a_script_says_its_cost_before_it_reads(tmp_path: Path, words: tuple[str
      pytest.param(SCIKIT, (), marks=[pytest.mark.extra, slow])],
     ids=["by its text", "numpy", "measuring", "scikit-learn"],
 )  # fmt: skip
-def test_other_libraries_cannot(tmp_path: Path, text: str, args: tuple[str, ...]) -> None:
-    """They hand in nothing, print nothing, and cost nothing."""
+def test_non_pytorch_scripts_are_rejected_without_output_or_cost(
+    tmp_path: Path, text: str, args: tuple[str, ...]
+) -> None:
     given = private(tmp_path, args=args)
     ended = run(written(tmp_path, text), given)
     assert ended.returncode == 1
@@ -201,8 +202,8 @@ def script(torch: Any, tmp_path: Path) -> Script:
 
 
 @slow
-def test_the_update_has_the_plain_names_the_mark_and_no_metrics(script: Script) -> None:
-    """And the model and the optimizer are plain ones afterwards."""
+def test_update_has_original_names_the_dp_flag_and_no_metrics(script: Script) -> None:
+    """The model and the optimizer are unwrapped after the round."""
     given = script.round()
     said = msgpack.unpackb((given.folder / "out/update").read_bytes())
     assert set(given.new()) == {"0.weight", "0.bias"}
@@ -214,8 +215,7 @@ def test_the_update_has_the_plain_names_the_mark_and_no_metrics(script: Script) 
 
 @slow
 @pytest.mark.parametrize("rate", [0.1, 1e-9], ids=["batches", "empty batches"])
-def test_the_noise_is_as_strong_as_ordered(script: Script, rate: float) -> None:
-    """Within 3 %, in as many steps as ordered whatever the epochs, and other noise each time."""
+def test_noise_scale_and_step_count_match_the_request(script: Script, rate: float) -> None:
     wide = Script(script.torch, script.folder, 20_000)
     order = {"dp": {"rate": rate, "steps": 4}, "env": {"ROUND_ID": "same"}}
 
@@ -232,8 +232,7 @@ def test_the_noise_is_as_strong_as_ordered(script: Script, rate: float) -> None:
 
 @slow
 @pytest.mark.parametrize("value", [1e6, 1e30, math.nan])
-def test_one_row_changes_a_step_by_the_clip_at_most(script: Script, value: float) -> None:
-    """However odd it is; the sum is that of the clipped gradients."""
+def test_single_row_changes_a_step_by_at_most_the_clip_norm(script: Script, value: float) -> None:
     order = {"dp": {"rate": 1, "steps": 1, "noise": 0.01}}
     without = change(script.round(**order))
     x, error = script.x.numpy(), 0.5 - np.eye(2)[script.y.numpy()]
@@ -246,8 +245,7 @@ def test_one_row_changes_a_step_by_the_clip_at_most(script: Script, value: float
 
 
 @slow
-def test_an_empty_batch_adds_no_row_and_no_momentum_of_earlier(script: Script) -> None:
-    """The row that stands in for none counts nothing, nor does what a plain round left."""
+def test_empty_batch_leaks_neither_its_placeholder_row_nor_earlier_momentum(script: Script) -> None:
     script.optimizer = script.torch.optim.SGD(script.model.parameters(), lr=1e-9, momentum=0.9)
     script.step(script.x * 1e12, script.y)
     given = script.round(dp={"rate": 1e-9, "steps": 1, "noise": 0.01})
@@ -282,8 +280,7 @@ WAYS: dict[str, tuple[Callable[[Script, Any], object], str]] = {
 
 @slow
 @pytest.mark.parametrize("way", WAYS)
-def test_nothing_plain_is_handed_in(script: Script, way: str) -> None:
-    """Whatever else the script does to its model, with the line or without."""
+def test_non_private_model_changes_are_never_submitted(script: Script, way: str) -> None:
     train, why = WAYS[way]
     with pytest.raises(UsageError, match=why):
         script.round(lambda line: train(script, line))
@@ -299,10 +296,9 @@ def test_nothing_plain_is_handed_in(script: Script, way: str) -> None:
         (lambda nn: nn.LSTM(2, 2), "opacus.layers.DPLSTM"),
     ],
 )
-def test_a_layer_that_cannot_names_its_replacement(
+def test_unsupported_layer_error_suggests_a_replacement(
     script: Script, layer: Any, instead: str
 ) -> None:
-    """Before any training."""
     script.model.append(layer(script.torch.nn))
     with pytest.raises(
         UsageError, match=f"layer '1' is a .*replace it with `{re.escape(instead)}`"
@@ -312,8 +308,7 @@ def test_a_layer_that_cannot_names_its_replacement(
 
 @slow
 @pytest.mark.parametrize("steps", [0, 5])
-def test_measuring_tells_the_number_of_rows_at_most(script: Script, steps: int) -> None:
-    """With noise, and only for the order that asks for nothing else."""
+def test_evaluation_reveals_at_most_a_noisy_row_count(script: Script, steps: int) -> None:
     with pytest.raises(SystemExit):
         script.round(dp={"steps": steps}, args=("evaluate", "all"))
     told = json.loads((script.given.folder / "out/metrics.json").read_text())
@@ -322,8 +317,8 @@ def test_measuring_tells_the_number_of_rows_at_most(script: Script, steps: int) 
 
 
 @slow
-def test_a_total_has_the_mark_and_no_metrics(script: Script) -> None:
-    """One more zero at its end."""
+def test_secure_sum_input_has_the_dp_marker_and_no_metrics(script: Script) -> None:
+    """The marker is an extra trailing zero."""
     given = script.round(env={"UPDATE_TYPE": "sum"})
     total = np.fromfile(given.folder / "out/total", "<f4")
     assert len(total) == 10 + 10 + 1
@@ -332,8 +327,8 @@ def test_a_total_has_the_mark_and_no_metrics(script: Script) -> None:
 
 
 @slow
-def test_a_binding_of_an_earlier_release_is_named(script: Script) -> None:
-    """It brings the model under the name that plain programs would train."""
+def test_outdated_binding_is_rejected_with_a_reload_hint(script: Script) -> None:
+    """The old binding uses the input name that non-private programs train on."""
     with pytest.raises(UsageError, match="roost workload reload"):
         script.round(dp={"input": "model"})
 
@@ -347,8 +342,10 @@ def printed_script() -> str:
 
 @slow
 @pytest.mark.usefixtures("script")
-def test_the_readme_learns_in_private_and_plain_rounds_of_one_process(tmp_path: Path) -> None:
-    """What it prints is heard in the plain ones alone."""
+def test_documented_script_alternates_private_and_plain_rounds_in_one_process(
+    tmp_path: Path,
+) -> None:
+    """Printed output is visible only in non-private rounds."""
     loud = f"\n    import os; print({SECRET}); os.write(2, b'{SECRET}')\n"
     file = written(tmp_path, printed_script().rstrip() + loud)
     base = {"0.weight": np.zeros((2, 20), np.float32), "0.bias": np.zeros(2, np.float32)}

@@ -252,8 +252,8 @@ def test_a_penalty_that_starts_later_fails_even_if_the_error_is_caught(tmp_path:
 
 
 @pytest.mark.parametrize("edit", [lambda p: p.grad.add_(1), lambda p: p.grad[0].zero_()])
-def test_an_edited_gradient_is_not_silently_discarded(tmp_path: Path, edit: Any) -> None:
-    """Adding to it or masking it would have no effect."""
+def test_manual_gradient_edit_is_rejected(tmp_path: Path, edit: Any) -> None:
+    """The edit would otherwise be silently discarded."""
     with pytest.raises(UsageError, match=r"edits the gradient of 'head\.weight'"):
         Run(tmp_path).train(plain, lambda model: edit(model.head.weight))
 
@@ -268,9 +268,7 @@ def test_a_layer_with_a_parameter_and_a_buffer_is_named_before_any_charge(tmp_pa
 
 
 @pytest.mark.parametrize("style", ["peeks", "one iterator per step", "skips small batches"])
-def test_other_loops_are_checked_too(tmp_path: Path, style: str) -> None:
-    """They pass with a correct loss, and fail with a wrong one."""
-
+def test_unusual_training_loops_are_checked(tmp_path: Path, style: str) -> None:
     def train(run: Run, loss: Loss) -> None:
         def body(loader: Any) -> None:
             if style == "peeks":

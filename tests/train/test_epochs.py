@@ -107,10 +107,10 @@ class Device:
         ),
     ],
 )  # fmt: skip
-def test_it_goes_on_and_hands_in_the_same_bytes(
+def test_resumed_training_submits_an_identical_update(
     tmp_path: Path, request: pytest.FixtureRequest, text: str, base: Any, again: list[int]
 ) -> None:
-    """A fresh estimator joins its round in the first epoch, and so repeats that one."""
+    """An unfitted estimator joins the round in epoch 0, so it repeats that epoch."""
     pytest.importorskip(request.node.callspec.id)
     device = Device(tmp_path, text, base, checkpoint_s=0)
     assert device.run() == [0, 1, 2, 3, 4]
@@ -122,15 +122,14 @@ def test_it_goes_on_and_hands_in_the_same_bytes(
     assert {"epoch": 4, "epochs": 5, "printed": "trained 4"} in device.told
 
 
-def test_a_short_training_writes_nothing(tmp_path: Path) -> None:
-    """Cards wear out."""
+def test_short_training_writes_no_checkpoint(tmp_path: Path) -> None:
+    """Frequent writes wear out SD cards."""
     device = Device(tmp_path, NUMPY, ones(_0=(2, 3)))
     assert device.run() == [0, 1, 2, 3, 4]
     assert not list(device.checkpoint.iterdir())
 
 
-def test_what_cannot_be_saved_costs_only_the_checkpoint(tmp_path: Path) -> None:
-    """And people hear of it."""
+def test_unpicklable_state_warns_and_skips_the_checkpoint(tmp_path: Path) -> None:
     text = NUMPY.replace('{"sum": 0}', '{"sum": 0, "f": lambda: 0}')
     device = Device(tmp_path, text, ones(_0=(2, 3)), checkpoint_s=0)
     assert device.run() == [0, 1, 2, 3, 4]
@@ -138,8 +137,10 @@ def test_what_cannot_be_saved_costs_only_the_checkpoint(tmp_path: Path) -> None:
     assert not list(device.checkpoint.iterdir())
 
 
-def test_each_training_has_its_own_digest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of round, settings, model and data; none if the data changed while the script ran."""
+def test_run_digest_depends_on_round_settings_model_and_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """There is no digest if the data changed while the script ran."""
     given = ScriptTask(tmp_path, ones(w=(1,)))
     task = Task.read(*given.paths.values())
     (tmp_path / "data/train").mkdir()
@@ -160,8 +161,7 @@ def test_each_training_has_its_own_digest(tmp_path: Path, monkeypatch: pytest.Mo
     assert len(set(found)) == len(found)
 
 
-def test_a_torn_checkpoint_or_another_ones_is_not_taken(tmp_path: Path) -> None:
-    """Nothing of it is unpickled."""
+def test_corrupt_or_foreign_checkpoint_is_ignored(tmp_path: Path) -> None:
     file = tmp_path / "loop-1"
     checkpoint_file.write(file, b"this", [1, 2])
     saved = file.read_bytes()
@@ -173,8 +173,7 @@ def test_a_torn_checkpoint_or_another_ones_is_not_taken(tmp_path: Path) -> None:
             assert checkpoint_file.read(file, b"this") is None
 
 
-def test_alone_it_counts_and_names_what_it_could_not_put_back() -> None:
-    """So that one hears of it before a device is killed."""
+def test_standalone_epochs_iterates_and_rejects_unrestorable_state() -> None:
     alone = Trainer({})
     assert [*alone.epochs(2), *alone.epochs(range(1, 3), {})] == [0, 1, 1, 2]
     with pytest.raises(UsageError, match="cannot checkpoint a float"):

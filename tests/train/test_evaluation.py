@@ -38,8 +38,7 @@ def write(folder: Path, text: str = SCRIPT) -> Path:
     return folder / "train.py"
 
 
-def test_one_device_measures_on_all_its_data_where_that_is_a_test_set(tmp_path: Path) -> None:
-    """The function learns of each task what it is, also in a script that stays loaded."""
+def test_evaluation_uses_all_data_only_for_a_test_set_task(tmp_path: Path) -> None:
     one = ScriptTask(tmp_path / "t1", BASE, 1, args=ALL)
     two, three = (
         ScriptTask(tmp_path / f"t{n}", BASE, n, args=a) for n, a in ((2, HELD_OUT), (3, ()))
@@ -54,8 +53,7 @@ def test_one_device_measures_on_all_its_data_where_that_is_a_test_set(tmp_path: 
     assert three.new()["w"].tolist() == [3, 4], "it begins with version 2"
 
 
-def test_a_device_that_only_has_a_test_set_needs_nothing_to_train_on(tmp_path: Path) -> None:
-    """While one that is to train says that it has nothing."""
+def test_evaluation_only_device_needs_no_training_data(tmp_path: Path) -> None:
     script, none = write(tmp_path), {"samples": 0}
     tests = ScriptTask(tmp_path / "t1", BASE, settings=none, args=ALL)
     assert run(script, tests).returncode == 0
@@ -74,8 +72,10 @@ def test_a_device_that_only_has_a_test_set_needs_nothing_to_train_on(tmp_path: P
     ],
     ids=["no function", "no samples", "the function finds none"],
 )
-def test_who_has_nothing_to_measure_says_so_and_trains(tmp_path: Path, script: str) -> None:
-    """Then an experiment asks nobody again if it is so for all (ROUND-066)."""
+def test_script_without_evaluation_data_reports_zero_samples_and_trains(
+    tmp_path: Path, script: str
+) -> None:
+    """An experiment stops requesting evaluations if all devices report zero samples (ROUND-066)."""
     asked, trains = (
         ScriptTask(tmp_path / "t1", BASE, args=HELD_OUT),
         ScriptTask(tmp_path / "t2", BASE, 2),
@@ -87,8 +87,7 @@ def test_who_has_nothing_to_measure_says_so_and_trains(tmp_path: Path, script: s
     assert trains.update().base == {}
 
 
-def test_a_test_set_that_the_script_does_not_measure_on_is_an_error(tmp_path: Path) -> None:
-    """Somebody named the device for that alone."""
+def test_evaluating_a_test_set_without_an_evaluate_call_fails(tmp_path: Path) -> None:
     script = write(tmp_path, SCRIPT.replace("fl.evaluate(measure)", ""))
     done = run(script, ScriptTask(tmp_path / "t", BASE, args=ALL))
     assert "does not evaluate the test set; call `roost.train.evaluate" in done.stderr

@@ -13,8 +13,7 @@ EXAMPLES = Path(__file__).parents[2] / "examples/pytorch"
 
 
 @pytest.mark.parametrize("name", ["digits", "characters"])
-def test_a_script_in_rounds_is_the_plain_one_with_a_few_lines_more(name: str) -> None:
-    """Nothing else differs, or a reader would look for the reason."""
+def test_federated_example_adds_at_most_six_lines(name: str) -> None:
     plain, federated = (
         (EXAMPLES / f"{name}{end}.py").read_text().partition('"""\n\n')[2].splitlines()
         for end in ("", "_federated")
@@ -27,8 +26,7 @@ def test_a_script_in_rounds_is_the_plain_one_with_a_few_lines_more(name: str) ->
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("torch")
-def test_the_digits_are_learnt_by_two_devices(tmp_path: Path) -> None:
-    """Each with half of them, normalised by running means that are averaged, too."""
+def test_digits_example_trains_on_two_devices(tmp_path: Path) -> None:
     measured = learn(EXAMPLES / "digits_federated.py", tmp_path, devices=2, rounds=3)
     assert measured == sorted(measured)
     assert measured[-1] > 0.7

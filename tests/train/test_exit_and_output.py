@@ -102,12 +102,12 @@ def test_progress_bars_do_not_replace_the_last_printed_line(bar: str) -> None:
     ],
 )
 def test_text_beside_a_progress_bar_is_kept(line: str, kept: str) -> None:
-    """So is text that only resembles one."""
+    """Text that only resembles a progress bar is kept too."""
     assert printed(f"{line}\n") == [kept]
 
 
 @pytest.mark.parametrize("library", ["numpy", pytest.param("torch", marks=pytest.mark.slow)])
-def test_an_unchanged_model_may_have_resumed_from_a_checkpoint(
+def test_unchanged_model_warning_mentions_checkpoint_resumption(
     library: str, tmp_path: Path, request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The device's warning names the same causes as the round's message."""

@@ -79,25 +79,24 @@ def base(torch: Any, tmp_path: Path) -> bytes:
     return (device.folder / "model").read_bytes()
 
 
-def test_what_is_frozen_stays_and_running_means_travel(
+def test_frozen_parameters_stay_local_and_running_statistics_are_sent(
     torch: Any, tmp_path: Path, base: bytes
 ) -> None:
-    """Batch normalisation changes its means also where its parameters are frozen."""
+    """Batch normalization updates its statistics even if its parameters are frozen."""
     assert set(parse_model(base).tensors) == TRAVEL
     update = Device(tmp_path / "a", net(torch)).train(base)
     assert {name for name, _ in update.shapes} == TRAVEL
 
 
-def test_without_the_option_everything_travels(torch: Any) -> None:
-    """As before: frozen parameters that were drawn at random differ between devices."""
+def test_frozen_parameters_are_sent_without_keep_frozen(torch: Any) -> None:
+    """Randomly initialized frozen parameters differ between devices."""
     assert {"0.weight", "0.bias", "1.weight", *TRAVEL} < set(as_model(net(torch)).tensors())
 
 
 @pytest.mark.parametrize("keep_frozen", [False, True])
-def test_who_sends_many_frozen_parameters_is_told_the_option(
+def test_sending_many_frozen_parameters_suggests_keep_frozen(
     torch: Any, tmp_path: Path, capfd: pytest.CaptureFixture[str], keep_frozen: bool
 ) -> None:
-    """A language model would not even fit into the folder for outputs."""
     module = torch.nn.Sequential(torch.nn.Linear(1000, 500), torch.nn.Linear(500, 2))
     module[0].requires_grad_(requires_grad=False)
     device = Device(tmp_path, module)
@@ -109,8 +108,8 @@ def test_who_sends_many_frozen_parameters_is_told_the_option(
     assert (told in capfd.readouterr().err) is not keep_frozen
 
 
-def test_tied_parameters_that_are_frozen_stay_under_both_names(torch: Any) -> None:
-    """Language models read and write words with one table."""
+def test_tied_frozen_parameters_stay_local_under_both_names(torch: Any) -> None:
+    """Language models tie their input and output embeddings."""
     module = torch.nn.Sequential(torch.nn.Linear(3, 3), torch.nn.Linear(3, 3))
     module[1].weight = module[0].weight
     module[0].weight.requires_grad_(requires_grad=False)
@@ -122,8 +121,8 @@ def test_tied_parameters_that_are_frozen_stay_under_both_names(torch: Any) -> No
     importlib.util.find_spec("peft") is None or importlib.util.find_spec("transformers") is None,
     reason="SKIPPED LOUDLY: `peft` or `transformers` is not installed here; no lock file has them",
 )
-def test_of_a_language_model_with_lora_only_the_adapters_travel(torch: Any, tmp_path: Path) -> None:
-    """They differ between devices at first; what must be equal is the checkpoint below them."""
+def test_lora_model_sends_only_its_adapters(torch: Any, tmp_path: Path) -> None:
+    """Initial adapters may differ between devices, but the base checkpoint must match."""
     from peft import LoraConfig, get_peft_model  # noqa: PLC0415 - it may be absent
     from transformers import GPT2Config, GPT2LMHeadModel  # noqa: PLC0415 - as above
 
@@ -143,8 +142,7 @@ def test_of_a_language_model_with_lora_only_the_adapters_travel(torch: Any, tmp_
     assert all(np.array_equal(loaded[name], array) for name, array in base.tensors.items())
 
 
-def test_another_frozen_part_is_refused(torch: Any, tmp_path: Path, base: bytes) -> None:
-    """The error names device, model, and what to do."""
+def test_mismatched_frozen_parameters_are_rejected(torch: Any, tmp_path: Path, base: bytes) -> None:
     other = net(torch)
     other[0].weight.data[3, 4] *= 1.01
     with pytest.raises(
@@ -155,10 +153,9 @@ def test_another_frozen_part_is_refused(torch: Any, tmp_path: Path, base: bytes)
         Device(tmp_path / "a", net(torch)).train(without_metadata(base))
 
 
-def test_a_device_that_forgets_the_option_is_told_its_name(
+def test_inconsistent_keep_frozen_error_names_the_option(
     torch: Any, tmp_path: Path, base: bytes
 ) -> None:
-    """Also if it was the first one, which made the model."""
     forgetful = Device(tmp_path / "a", net(torch))
     forgetful.keep_frozen = False
     with pytest.raises(
@@ -180,8 +177,8 @@ def without_metadata(base: bytes) -> bytes:
     return save(load(base))
 
 
-def test_names_in_keep_are_not_compared(torch: Any, tmp_path: Path) -> None:
-    """For devices whose frozen parts differ on purpose; they are not saved either."""
+def test_keep_patterns_are_excluded_from_the_fingerprint(torch: Any, tmp_path: Path) -> None:
+    """This allows frozen parameters that differ on purpose; they are not saved either."""
     Device(tmp_path / "a", net(torch), ("0.*",)).first()
     base = (tmp_path / "a/model").read_bytes()
     other = net(torch)
@@ -190,18 +187,17 @@ def test_names_in_keep_are_not_compared(torch: Any, tmp_path: Path) -> None:
     assert not list(tmp_path.glob("b/kept/**/*.safetensors"))
 
 
-def test_a_workstation_may_compute_in_bf16_or_compile(
+def test_bf16_and_compiled_modules_have_the_same_fingerprint(
     torch: Any, tmp_path: Path, base: bytes
 ) -> None:
-    """It has the same checkpoint."""
     Device(tmp_path / "a", net(torch).bfloat16()).train(base)
     assert as_model(torch.compile(net(torch), backend="eager"), keep_frozen=True).fingerprint(
         lambda _: False
     ) == as_model(net(torch), keep_frozen=True).fingerprint(lambda _: False)
 
 
-def test_models_that_are_stored_can_be_compared_later(torch: Any) -> None:
-    """Their metadata has this fingerprint: another way to compute it would refuse them all."""
+def test_fingerprint_algorithm_is_stable(torch: Any) -> None:
+    """Stored models carry the fingerprint, so a change would reject them all."""
     module = torch.nn.Linear(2, 2)
     module.weight.data = torch.tensor([[1.0, -2.0], [0.5, 3.0]])
     module.weight.requires_grad_(requires_grad=False)
@@ -210,8 +206,10 @@ def test_models_that_are_stored_can_be_compared_later(torch: Any) -> None:
     assert found == hashlib.sha256(b"weight (2, 2)\n" + in_bf16).hexdigest()
 
 
-def test_what_was_thawed_in_a_round_is_not_lost(torch: Any, tmp_path: Path, base: bytes) -> None:
-    """It could not be handed in, and the next round would begin without it."""
+def test_unfreezing_a_parameter_mid_round_is_an_error(
+    torch: Any, tmp_path: Path, base: bytes
+) -> None:
+    """The parameter could not be submitted, so its training would be lost."""
     device = Device(tmp_path / "a", net(torch))
     (device.folder / "model").write_bytes(base)
     part = device.join()
@@ -222,18 +220,15 @@ def test_what_was_thawed_in_a_round_is_not_lost(torch: Any, tmp_path: Path, base
 
 
 @pytest.mark.parametrize("kind", ["F16", "I8", "topk:0.5"])
-def test_short_updates_and_short_models_go_on_working(
+def test_keep_frozen_works_with_compressed_updates_and_quantized_models(
     torch: Any, tmp_path: Path, base: bytes, kind: str
 ) -> None:
-    """The short copy of a model says the same of its frozen part (MODEL-005)."""
+    """MODEL-005."""
     device = Device(tmp_path / "a", net(torch), UPDATE_TYPE=kind)
     assert {name for name, _ in device.train(bytes(quantize_model(base))).shapes} == TRAVEL
 
 
-def test_a_published_model_is_loaded_beside_the_frozen_part(
-    torch: Any, tmp_path: Path, base: bytes
-) -> None:
-    """`fl.load` leaves alone what the file lacks."""
+def test_load_leaves_frozen_parameters_unchanged(torch: Any, tmp_path: Path, base: bytes) -> None:
     (tmp_path / "m.safetensors").write_bytes(base)
     module = net(torch, seed=1)
     body = module[0].weight.clone()
@@ -242,8 +237,9 @@ def test_a_published_model_is_loaded_beside_the_frozen_part(
     assert np.array_equal(module[2].bias.detach(), parse_model(base).tensors["2.bias"])
 
 
-def test_a_model_of_another_kind_or_all_frozen_is_refused(torch: Any, tmp_path: Path) -> None:
-    """Only PyTorch knows frozen parameters; `keep` names arrays."""
+def test_keep_frozen_rejects_non_pytorch_and_fully_frozen_models(
+    torch: Any, tmp_path: Path
+) -> None:
     with pytest.raises(UsageError, match=r"keep_frozen.*dict.*keep="):
         as_model({"w": np.zeros(2)}, keep_frozen=True)
     frozen = torch.nn.Linear(2, 2).requires_grad_(requires_grad=False)
@@ -264,8 +260,7 @@ for _ in fl.rounds(model, samples=3, keep_frozen=True):
 
 
 @pytest.mark.usefixtures("torch")
-def test_a_script_goes_from_a_first_version_through_rounds(tmp_path: Path) -> None:
-    """In one process, with a hundredth of the bytes."""
+def test_loaded_script_creates_version_0_and_sends_only_trainable_tensors(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     script.write_text(SCRIPT)
     first = ScriptTask(tmp_path / "t0")
@@ -282,8 +277,8 @@ def test_a_script_goes_from_a_first_version_through_rounds(tmp_path: Path) -> No
         process.end()
 
 
-def test_an_unused_copy_of_a_new_head_may_differ(torch: Any) -> None:
-    """Regression: peft keeps one, frozen, and each device draws its own head at random."""
+def test_fingerprint_ignores_the_unused_peft_copy_of_a_head(torch: Any) -> None:
+    """Regression: PEFT retains a frozen copy, which each device initializes randomly."""
 
     class Saved(torch.nn.Module):  # type: ignore[misc]
         def __init__(self, number: float) -> None:

@@ -147,8 +147,8 @@ def test_a_strided_tensor_is_loaded_in_place(
         np.testing.assert_array_equal(TorchTensor(value).to_array(), widen(source))
 
 
-def test_a_module_loads_entries_that_it_computes(torch: Any) -> None:
-    """Writing into `state_dict()` alone would not reach them."""
+def test_load_applies_state_dict_hooks(torch: Any) -> None:
+    """Writing into `state_dict()` alone would not reach computed entries."""
     module = torch.nn.Linear(1, 1)
     module.register_state_dict_post_hook(lambda m, state, *_: state.update(bias=m.bias.data * 2))
     module.register_load_state_dict_pre_hook(
@@ -217,7 +217,9 @@ def test_an_update_uses_the_names_of_a_pushed_checkpoint(
 @pytest.mark.parametrize(
     "extra", ["wte.weight", "h.0.attn.c_attn.bias"], ids=["ambiguous", "unknown"]
 )
-def test_other_tensors_of_a_checkpoint_are_an_error(torch: Any, tmp_path: Path, extra: str) -> None:
+def test_unknown_or_ambiguous_checkpoint_tensors_are_rejected(
+    torch: Any, tmp_path: Path, extra: str
+) -> None:
     """PROG-063."""
     task = ScriptTask(tmp_path / "t", {"transformer.wte.weight": VALUES, extra: VALUES})
     with pytest.raises(ModelMismatchError, match=f"'{extra}' is missing from the script"):

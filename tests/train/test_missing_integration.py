@@ -36,8 +36,9 @@ def run(folder: Path, text: str, **files: str) -> subprocess.CompletedProcess[st
         (f"import numpy, other\n{TRAINS}", {"other": "x = 1", "unused": JOINS}),
     ],
 )
-def test_it_is_told_before_it_trains(tmp_path: Path, text: str, files: dict[str, str]) -> None:
-    """With the lines, and nothing before or after them."""
+def test_script_that_never_joins_a_round_fails_before_training(
+    tmp_path: Path, text: str, files: dict[str, str]
+) -> None:
     done = run(tmp_path, text, **files)
     assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr.startswith("train.py never joins the round")
@@ -53,8 +54,9 @@ def test_it_is_told_before_it_trains(tmp_path: Path, text: str, files: dict[str,
         ("import os\nos.environ.get('ROOST_OUT')\n", {}),
     ],
 )
-def test_a_script_that_may_join_is_run(tmp_path: Path, text: str, files: dict[str, str]) -> None:
-    """Also by lines in what it imports, or by some that its text does not show."""
+def test_script_that_may_join_indirectly_is_run(
+    tmp_path: Path, text: str, files: dict[str, str]
+) -> None:
     done = run(tmp_path, text + TRAINS, **files)
     assert done.returncode == 0, done.stderr
     assert "trained" in done.stdout

@@ -40,8 +40,9 @@ with fl.round(model, samples=40):
         ("LogisticRegression(solver='liblinear')", "use solver='lbfgs'"),
     ],
 )
-def test_a_refusal_is_one_line_below_the_scripts_own(tmp_path: Path, model: str, way: str) -> None:
-    """Regression: fifteen lines through Roost's files stood between them."""
+def test_unsupported_estimator_traceback_omits_roost_frames(
+    tmp_path: Path, model: str, way: str
+) -> None:
     script = tmp_path / "train.py"
     script.write_text(FIT.format(model))
     lines = run(script, ScriptTask(tmp_path / "t")).stderr.splitlines()
@@ -51,8 +52,9 @@ def test_a_refusal_is_one_line_below_the_scripts_own(tmp_path: Path, model: str,
 
 
 @pytest.mark.parametrize(("model", "is_told"), [("Ridge()", True), ("LogisticRegression()", False)])
-def test_a_fit_that_begins_anew_is_told(tmp_path: Path, model: str, is_told: bool) -> None:
-    """By what the library says of itself: no `warm_start`."""
+def test_estimator_without_warm_start_gets_a_warning(
+    tmp_path: Path, model: str, is_told: bool
+) -> None:
     script = tmp_path / "train.py"
     script.write_text(FIT.format(model))
     base = {"layers.0.weight": np.ones((1, 3), np.float32), "layers.0.bias": np.ones(1, np.float32)}
@@ -61,8 +63,7 @@ def test_a_fit_that_begins_anew_is_told(tmp_path: Path, model: str, is_told: boo
     assert ("restarts at each fit" in done.stdout) == is_told
 
 
-def test_the_same_result_from_another_model_is_told(tmp_path: Path) -> None:
-    """Whatever the cause: here the script loads what it saved long ago."""
+def test_identical_result_from_a_different_base_model_gets_a_warning(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     text = "import numpy as np\nimport roost.train as fl\nmodel = {'w': np.zeros(2)}\n"
     script.write_text(f"{text}with fl.round(model, samples=1):\n    model['w'][:] = 7\n")
@@ -73,8 +74,8 @@ def test_the_same_result_from_another_model_is_told(tmp_path: Path) -> None:
     assert said == [False, False, True]
 
 
-def test_the_same_model_trained_again_gives_the_same(tmp_path: Path) -> None:
-    """Such as after a round that failed: its version is the newest still."""
+def test_identical_result_from_the_same_base_model_is_not_flagged(tmp_path: Path) -> None:
+    """The same version is trained again after a failed round."""
     repeats = RepeatDetector(tmp_path / "last", "fl/models/m_v1")
     assert not repeats.record_and_compare({"w": np.ones(3)})
     assert not repeats.record_and_compare({"w": np.ones(3)})

@@ -33,8 +33,7 @@ X = RNG.normal(size=(60, 4))
 Y = X.argmax(axis=1)
 
 
-def test_arrays_are_written_in_place() -> None:
-    """Other references of the script see the round's numbers; integers do not travel."""
+def test_arrays_are_loaded_in_place_and_integers_are_not_shared() -> None:
     weight = np.zeros((2, 3), np.float16)
     model = {"weight": weight, "bias": 0.5, "count": np.array(3)}
     found = as_model(model)
@@ -45,8 +44,7 @@ def test_arrays_are_written_in_place() -> None:
     assert model["bias"] == 2
 
 
-def test_names_say_which_arrays_are_measured() -> None:
-    """Arrays have nothing else, be they of PyTorch, Keras or Flax."""
+def test_running_statistics_are_recognized_by_name() -> None:
     measured = {"bn.running_var", "bn/moving_mean:0", "batch_stats.norm.var"}
     model = dict.fromkeys([*measured, "w", "variance", "running"], np.zeros(2))
     assert as_model(model).non_trainable() == measured
@@ -63,13 +61,12 @@ def test_names_say_which_arrays_are_measured() -> None:
         (SGDClassifier(average=True).fit(X, Y), "average=False"),
     ],
 )
-def test_what_is_no_model_is_refused(model: object, says: str) -> None:
-    """The message says what to pass in its place."""
+def test_unsupported_model_object_is_rejected(model: object, says: str) -> None:
     with pytest.raises(InvalidModelError, match=says):
         as_model(model).tensors()
 
 
-def test_a_model_of_counters_alone_is_refused() -> None:
+def test_model_with_only_integer_tensors_is_rejected() -> None:
     """There is nothing to average."""
     with pytest.raises(InvalidModelError, match="none of the model's 1 tensors"):
         shared_tensors({"n": np.array(3)}, NOTHING_KEPT)
@@ -86,8 +83,7 @@ def test_a_model_of_counters_alone_is_refused() -> None:
     ],
     ids=lambda estimator: type(estimator).__name__,
 )
-def test_estimators_give_back_what_they_got(estimator: Any) -> None:
-    """A trained model's numbers make another one predict the same."""
+def test_estimator_parameters_round_trip(estimator: Any) -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # it does not converge in so few steps
         trained = as_model(estimator.fit(X, Y)).tensors()
@@ -99,8 +95,7 @@ def test_estimators_give_back_what_they_got(estimator: Any) -> None:
     assert {array.dtype for array in trained.values()} == {np.dtype(np.float32)}
 
 
-def test_an_estimators_network_is_that_of_the_training_guest() -> None:
-    """Names, shapes and meaning: they can learn one model together."""
+def test_sklearn_mlp_layout_matches_the_training_guest() -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         estimator = MLPClassifier((5,), max_iter=20, random_state=0).fit(X, Y)
@@ -112,8 +107,7 @@ def test_an_estimators_network_is_that_of_the_training_guest() -> None:
     assert (found == estimator.predict(X)).all()
 
 
-def test_an_estimator_goes_on_from_the_round() -> None:
-    """`fit` begins with the round's parameters, not anew."""
+def test_estimator_fit_continues_from_the_loaded_parameters() -> None:
     slow = {"eta0": 1e-9, "learning_rate": "constant", "max_iter": 1, "tol": None}
     estimator = SGDClassifier(random_state=0, **slow)
     estimator.fit(X, Y)
@@ -130,10 +124,9 @@ def test_an_estimator_goes_on_from_the_round() -> None:
     ],
 )
 @pytest.mark.filterwarnings("ignore::sklearn.exceptions.ConvergenceWarning")
-def test_an_estimator_without_parameters_joins_when_the_script_fits_it(
+def test_unfitted_estimator_joins_the_round_on_first_fit(
     tmp_path: Path, make: Callable[[], Any]
 ) -> None:
-    """So two lines are enough; its shapes, and version 0, come from the data."""
     first = ScriptTask(tmp_path / "t0")
     model = make()
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model, samples=len(X)):
@@ -150,8 +143,8 @@ def test_an_estimator_without_parameters_joins_when_the_script_fits_it(
 
 
 @pytest.mark.parametrize("known", [[3, 4, 5], [0, 1]], ids=["as many", "fewer"])
-def test_a_classifier_of_other_classes_is_refused(tmp_path: Path, known: list[int]) -> None:
-    """Of equal shapes the mean would be one of pears and apples, and nobody would be told."""
+def test_classifier_with_different_classes_is_rejected(tmp_path: Path, known: list[int]) -> None:
+    """With equal shapes, unrelated classes would be averaged silently."""
     first = ScriptTask(tmp_path / "t0")
     model = SGDClassifier().fit(X, Y % 3)
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model, samples=9):
@@ -173,24 +166,21 @@ def test_a_classifier_of_other_classes_is_refused(tmp_path: Path, known: list[in
         same.partial_fit(X, Y % 3)
 
 
-def test_the_last_step_of_a_pipeline_takes_part(tmp_path: Path) -> None:
-    """As the error says that names it."""
+def test_last_pipeline_step_can_join_a_round(tmp_path: Path) -> None:
     first, model = ScriptTask(tmp_path / "t0"), make_pipeline(StandardScaler(), SGDClassifier())
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model[-1], samples=len(X)):
         model.fit(X, Y)
     assert set(first.first().tensors) == {"layers.0.weight", "layers.0.bias"}
 
 
-def test_an_estimator_that_is_never_fitted_is_named(tmp_path: Path) -> None:
-    """Else the round would wait for it."""
+def test_estimator_that_is_never_fitted_raises_an_error(tmp_path: Path) -> None:
     trainer = Trainer(environment(ScriptTask(tmp_path / "t")))
     with pytest.raises(UsageError, match="did not fit this LogisticRegression"):
         for _ in trainer.rounds(LogisticRegression(), samples=1):
             pass
 
 
-def test_the_difference_between_two_models_is_named() -> None:
-    """Shapes first, then names, and not all of a hundred."""
+def test_mismatch_error_lists_shapes_then_names_and_is_truncated() -> None:
     own = {"a": np.zeros(2), "b": np.zeros(1), **{f"x{n}": np.zeros(1) for n in range(5)}}
     with pytest.raises(
         ModelMismatchError,
@@ -201,14 +191,13 @@ def test_the_difference_between_two_models_is_named() -> None:
     assert "and 5 more" in str(e.value)
 
 
-def test_answers_have_the_types_of_the_base() -> None:
+def test_update_is_cast_to_the_base_dtypes() -> None:
     """A float64 script may train a float16 model."""
     found = cast_to_base_dtypes({"a": np.zeros(1, np.float16)}, {"a": np.ones(1)})
     assert found["a"].dtype == np.float16
 
 
-def test_kept_tensors_are_there_in_the_next_round(tmp_path: Path) -> None:
-    """Unless the script's model has another shape by now."""
+def test_local_tensors_persist_unless_their_shape_changes(tmp_path: Path) -> None:
     kept = LocalTensors(("*.running_*",), tmp_path / "deep/m.safetensors")
     own = {"a.running_mean": np.ones(2, np.float32), "a.weight": np.ones(2, np.float32)}
     assert set(shared_tensors(own, kept)) == {"a.weight"}
@@ -218,8 +207,7 @@ def test_kept_tensors_are_there_in_the_next_round(tmp_path: Path) -> None:
     assert kept.read({"a.running_mean": np.ones(3)}) == {}
 
 
-def test_a_published_model_can_be_used(tmp_path: Path) -> None:
-    """What the file lacks, such as counters, stays; what the script lacks is named."""
+def test_load_allows_extra_script_tensors_but_rejects_missing_tensors(tmp_path: Path) -> None:
     write_model(tmp_path / "m", {"w": np.ones(2, np.float32)})
     model = {"w": np.zeros(2), "count": np.array(4)}
     load(model, tmp_path / "m")
@@ -229,14 +217,13 @@ def test_a_published_model_can_be_used(tmp_path: Path) -> None:
 
 
 def test_json_models_can_be_read(tmp_path: Path) -> None:
-    """As published by hand."""
     (tmp_path / "m").write_text('{"w": [1, 2], "b": 0.5, "version": 3}')
     found = read_model(tmp_path / "m")
     assert {name: array.tolist() for name, array in found.items()} == {"w": [1, 2], "b": 0.5}
 
 
-def test_nan_is_never_kept(tmp_path: Path) -> None:
-    """The device would have it in all later rounds; infinity may be meant, as in a mask."""
+def test_local_tensors_reject_nan_but_allow_infinity(tmp_path: Path) -> None:
+    """NaN would persist in all later rounds; infinity can be intended, as in a mask."""
     model = {"w": np.zeros(2), "own": np.array([0, -np.inf])}
     given = ScriptTask(tmp_path, {"w": np.zeros(2)})
     environ = environment(given, ROOST_KEPT=str(tmp_path / "kept"))
@@ -248,15 +235,14 @@ def test_nan_is_never_kept(tmp_path: Path) -> None:
         model["own"][0] = np.nan
 
 
-def test_a_new_model_has_numbers(tmp_path: Path) -> None:
-    """The script is told in which tensor it has none."""
+def test_non_finite_initial_model_is_rejected(tmp_path: Path) -> None:
     begin = Trainer(environment(ScriptTask(tmp_path))).round({"w": np.array([np.nan])}, samples=3)
     with pytest.raises(NonFiniteError, match="'w' holds NaN or infinity before training"):
         begin.__enter__()
 
 
-def test_a_loss_that_is_no_number_is_said(tmp_path: Path, capsys: Any) -> None:
-    """The coordinator names it; progress is JSON, which knows no NaN."""
+def test_non_finite_metrics_are_omitted_and_reported_by_name(tmp_path: Path, capsys: Any) -> None:
+    """Progress is JSON, which cannot represent NaN."""
     given, model = ScriptTask(tmp_path, {"w": np.zeros(2)}), {"w": np.zeros(2)}
     trainer = Trainer(environment(given))
     trainer.evaluate(lambda: {"loss": math.nan, "accuracy": 0.5}, samples=3)
@@ -278,8 +264,7 @@ def trained(folder: Path, model: Any, change: Callable[[], object]) -> str:
     return said.getvalue()
 
 
-def test_an_estimator_that_was_not_trained_is_told(tmp_path: Path) -> None:
-    """The script fitted another one."""
+def test_unchanged_estimator_gets_a_warning(tmp_path: Path) -> None:
     mine, other = (SGDClassifier(loss="log_loss").fit(X, Y) for _ in range(2))
     said = trained(tmp_path, mine, lambda: other.partial_fit(X, Y))
     assert said.startswith(
@@ -288,8 +273,7 @@ def test_an_estimator_that_was_not_trained_is_told(tmp_path: Path) -> None:
     assert trained(tmp_path / "b", mine, lambda: mine.partial_fit(X[::2], Y[::2])) == ""
 
 
-def test_arrays_that_did_not_change_are_told(tmp_path: Path) -> None:
-    """But not those that training measures, such as a variance that was right already."""
+def test_unchanged_arrays_get_a_warning_except_running_statistics(tmp_path: Path) -> None:
     model = {"w": np.zeros(2), "b": np.zeros(1), "bn.running_var": np.ones(2)}
     said = trained(tmp_path, model, lambda: model["w"].__iadd__(1))
     assert said.startswith("this round changed nothing in 'b': `w -= step`")

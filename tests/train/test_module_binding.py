@@ -23,8 +23,7 @@ TRAIN = "    torch.optim.SGD(Net().parameters(), 0.1)\n"
 
 
 @pytest.mark.usefixtures("torch")
-def test_a_module_made_in_the_call_is_refused(tmp_path: Path) -> None:
-    """As in `trainer.fit(Net(), …)`, with the way to give it a name."""
+def test_module_created_inline_in_the_round_call_is_rejected(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     lines = ("with fl.round(Net(), samples=1):\n", "for _ in fl.rounds(Net(), samples=1):\n")
     for n, line in enumerate(lines):
@@ -35,8 +34,7 @@ def test_a_module_made_in_the_call_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("torch")
-def test_a_module_that_anything_leads_to_is_not(tmp_path: Path) -> None:
-    """Whatever the call names, or wraps."""
+def test_module_referenced_by_the_script_is_accepted(tmp_path: Path) -> None:
     ways = ("model := Net()", "trainer.net", "nets['a']", "nn.ModuleList([net, trainer.net])")
     text = HEAD + "def make():\n    made = Net()\n    global opt\n"
     text += "    opt = torch.optim.SGD(made.parameters(), 0.1)\n    return made\n"

@@ -15,8 +15,7 @@ from .device import ScriptTask
 
 
 @given(st.integers(1, 50), st.integers(0, 200))
-def test_each_sample_goes_to_one_device(total: int, more: int) -> None:
-    """All of them, and no device gets two more than another."""
+def test_iid_partitions_are_disjoint_complete_and_balanced(total: int, more: int) -> None:
     data = np.arange(total + more)
     parts = [iid_partition(data, number, total) for number in range(1, total + 1)]
     assert sorted(np.concatenate(parts).tolist()) == data.tolist()
@@ -54,8 +53,7 @@ class Both(NamedTuple):
     ],
     ids=lambda data: type(data).__name__,
 )
-def test_images_and_labels_stay_together(data: Any) -> None:
-    """Whatever holds them, the same samples are picked, and the kind stays."""
+def test_partition_selects_the_same_samples_for_every_container_type(data: Any) -> None:
     part = iid_partition(data, 2, 3)
     columns = (
         part.values() if isinstance(part, dict) else part if isinstance(part, tuple) else [part]
@@ -65,19 +63,16 @@ def test_images_and_labels_stay_together(data: Any) -> None:
     assert isinstance(part, type(data)) or isinstance(data, Images)
 
 
-def test_a_text_is_cut_into_pieces() -> None:
-    """Letters in another order would be no text."""
+def test_text_is_partitioned_into_contiguous_pieces() -> None:
     assert "".join(iid_partition("to be or not", n, 5) for n in range(1, 6)) == "to be or not"
 
 
-def test_alone_and_on_a_machine_of_its_own_a_device_has_all() -> None:
-    """Only who plays several devices says so."""
+def test_shard_returns_all_data_outside_a_simulation() -> None:
     assert Trainer({}).shard([1, 2, 3]) == [1, 2, 3]
     assert len(Trainer({"ROOST_SHARD": "1/3"}).shard([1, 2, 3])) == 1
 
 
-def test_data_of_its_own_is_not_dealt(tmp_path: Path) -> None:
-    """A mount has what this device alone has, also where one machine plays several."""
+def test_mounted_device_data_is_not_partitioned(tmp_path: Path) -> None:
     given = ScriptTask(tmp_path, settings={"dataset": "heart"})
     (tmp_path / "data/heart").mkdir()
     trainer = Trainer({**given.environ, "ROOST_SHARD": "1/3"})
@@ -86,28 +81,27 @@ def test_data_of_its_own_is_not_dealt(tmp_path: Path) -> None:
     assert trainer.shard([1, 2, 3]) == [1, 2, 3]
 
 
-def test_a_device_finds_its_part_in_a_list() -> None:
-    """As the devices that one machine plays are all told the same."""
+def test_shard_index_is_the_position_in_the_device_list() -> None:
+    """All simulated devices receive the same setting."""
     assert parse_shard("a,b,c", "b") == (2, 3)
 
 
 @pytest.mark.parametrize("text", ["a,b", "0/3", "4/3", "3", "a/b", ""])
-def test_a_part_that_cannot_be(text: str) -> None:
-    """It is named."""
+def test_invalid_shard_setting_is_rejected(text: str) -> None:
     with pytest.raises(UsageError, match="ROOST_SHARD"):
         parse_shard(text)
 
 
 @pytest.mark.parametrize(("data", "says"), [(iter([1]), "pass the dataset"), ([], "0 samples")])
-def test_what_cannot_be_dealt(data: object, says: str) -> None:
-    """A loader or an iterator has no samples to choose from."""
+def test_iterator_or_empty_data_cannot_be_partitioned(data: object, says: str) -> None:
     with pytest.raises(UsageError, match=says):
         iid_partition(data, 1, 2)
 
 
 @given(st.integers(1, 30), st.integers(0, 400), st.sampled_from([0.01, 0.5, 100.0]))
-def test_unlike_parts_have_each_sample_once(total: int, more: int, alpha: float) -> None:
-    """And no device gets nothing, however much the parts differ."""
+def test_dirichlet_partitions_are_disjoint_complete_and_non_empty(
+    total: int, more: int, alpha: float
+) -> None:
     data = np.arange(total + more)
     parts = [dirichlet_partition(data, data % 7, alpha, n, total) for n in range(1, total + 1)]
     assert sorted(np.concatenate(parts).tolist()) == data.tolist()
@@ -121,8 +115,7 @@ def mix(alpha: float, number: int, *, repeat: int = 100) -> Any:
     return np.bincount(part, minlength=10) / repeat
 
 
-def test_a_small_alpha_makes_devices_differ() -> None:
-    """As in the experiments that compare strategies."""
+def test_small_alpha_gives_non_iid_partitions() -> None:
     unlike, alike = (
         np.array([mix(alpha, number) for number in range(1, 6)]) for alpha in (0.1, 1000.0)
     )
@@ -130,13 +123,11 @@ def test_a_small_alpha_makes_devices_differ() -> None:
     assert abs(alike - 0.2).max() < 0.05
 
 
-def test_a_devices_test_data_is_like_its_training_data() -> None:
-    """Both are dealt by the same shares."""
+def test_train_and_test_partitions_have_the_same_label_distribution() -> None:
     assert abs(mix(0.3, 2) - mix(0.3, 2, repeat=30)).max() < 0.05
 
 
-def test_labels_deal_only_where_one_machine_plays_several_devices() -> None:
-    """On a machine of its own a device has all its data."""
+def test_shard_partitions_by_label_only_in_a_simulation() -> None:
     data = list(range(100))
     assert Trainer({}).shard(data, labels=data) == data
     parts = [Trainer({"ROOST_SHARD": f"{n}/2"}).shard(data, labels=[0] * 100) for n in (1, 2)]
@@ -152,8 +143,7 @@ def test_labels_deal_only_where_one_machine_plays_several_devices() -> None:
         ([], 0.5, "cannot partition 0 samples"),
     ],
 )
-def test_labels_that_cannot_deal(labels: Any, alpha: float, says: str) -> None:
-    """The error says why."""
+def test_invalid_labels_or_alpha_are_rejected(labels: Any, alpha: float, says: str) -> None:
     with pytest.raises(UsageError, match=says):
         dirichlet_partition([1, 2, 3], labels, alpha, 1, 2)
 
@@ -178,7 +168,9 @@ def reference_owners(classes: Any, alpha: float, total: int) -> Any:
 
 @pytest.mark.parametrize("alpha", [0.001, 0.1, 5.0])
 @pytest.mark.parametrize(("samples", "total"), [(40, 4), (21, 20), (600, 50), (3000, 1000)])
-def test_dirichlet_partitions_match_released_ones(samples: int, total: int, alpha: float) -> None:
+def test_dirichlet_partitions_match_the_released_algorithm(
+    samples: int, total: int, alpha: float
+) -> None:
     """PROG-073: no device is left empty, however skewed the shares are."""
     labels = np.arange(samples) % 7
     owners = reference_owners(labels, alpha, total)

@@ -120,7 +120,9 @@ def bench(tmp_path: Path, torch: Any) -> Workbench:
 
 
 @pytest.mark.parametrize("kind", ADAPTERS)
-def test_an_adapter_from_a_script_loads_trained(bench: Workbench, kind: str) -> None:
+def test_adapter_created_by_a_script_loads_in_peft_after_training(
+    bench: Workbench, kind: str
+) -> None:
     """The script creates version 0."""
     module = bench.adapted(kind, ADAPTERS[kind])
     bench.train_and_pull(module)
@@ -139,10 +141,10 @@ def test_a_pushed_adapter_is_trained_further(bench: Workbench, kind: str) -> Non
 
 @pytest.mark.parametrize("name", ["default", "medical"])
 @pytest.mark.parametrize("is_pushed", [False, True])
-def test_an_adapter_added_by_transformers_loads_trained(
+def test_adapter_added_by_transformers_loads_in_peft_after_training(
     bench: Workbench, name: str, is_pushed: bool
 ) -> None:
-    """Its module lacks the prefix of the file's names."""
+    """The module's tensor names lack the prefix used in the file."""
     module = bench.base()
     module.add_adapter(bench.peft.LoraConfig(**QUERY), name)
     bench.train_and_pull(module, bench.push(module) if is_pushed else None)

@@ -83,10 +83,10 @@ def rounds(
         ("from project.deep import library", ""),
     ],
 )
-def test_what_the_first_lines_name_is_loaded_before_the_first_task(
+def test_leading_imports_are_preloaded_before_the_first_task(
     tmp_path: Path, libraries: Path, first: str, within: str
 ) -> None:
-    """Also names that a package loads late, and what the project's own modules import."""
+    """Includes lazily loaded names and the imports of the project's modules."""
     project = tmp_path / "work/project"
     project.mkdir(parents=True)
     (tmp_path / "work/helper.py").write_text("import library\nLIMIT = max(1, 2)\n")
@@ -105,10 +105,9 @@ def test_what_the_first_lines_name_is_loaded_before_the_first_task(
         ("for each in ('a', 'b'):\n    print(each)\nimport library", "pass"),
     ],
 )
-def test_what_a_task_imports_is_there_for_the_next(
+def test_imports_of_a_task_are_preloaded_for_the_next_task(
     tmp_path: Path, libraries: Path, first: str, within: str
 ) -> None:
-    """Wherever in the script that is."""
     found = rounds(tmp_path, libraries, SCRIPT.format(first, within))
     assert found == [(False, 0), (True, 0), (True, 0)]
 
@@ -124,10 +123,10 @@ def test_what_a_task_imports_is_there_for_the_next(
         ("if 'TOLD' not in os.environ:\n    os.environ['TOLD'] = '7'", False),
     ],
 )
-def test_a_library_sees_the_variables_that_the_script_set_before_it(
+def test_preloaded_library_sees_environment_variables_set_by_the_script(
     tmp_path: Path, libraries: Path, line: str, at_once: bool
 ) -> None:
-    """Libraries read theirs once, such as HF_HUB_OFFLINE, and the script begins without them."""
+    """Libraries read variables such as HF_HUB_OFFLINE only once, at import."""
     (tmp_path / "work").mkdir()
     (tmp_path / "work/settings.py").write_text("import os\nos.environ['TOLD'] = '7'\n")
     found = rounds(tmp_path, libraries, SCRIPT.format(f"{line}\nimport library", "pass"), number=2)
@@ -135,13 +134,10 @@ def test_a_library_sees_the_variables_that_the_script_set_before_it(
 
 
 @pytest.mark.parametrize(("first", "within"), [("import library", "pass"), ("", "import library")])
-def test_no_copy_is_made_of_a_process_that_holds_a_gpu(
+def test_process_that_holds_a_gpu_is_not_forked(
     tmp_path: Path, libraries: Path, first: str, within: str
 ) -> None:
-    """Regression: copies cannot use it ("CUDA error: initialization error"), new processes can.
-
-    The GPU is a file here, which a library keeps open, as CUDA does once somebody asks for it.
-    """
+    """CUDA fails in forked processes. An open file stands in for the GPU."""
     gpu = tmp_path / "gpu"
     gpu.write_text("")
     (libraries / "library.py").write_text(f"{LIBRARY}held = open({str(gpu)!r})\n")
@@ -153,15 +149,15 @@ def test_no_copy_is_made_of_a_process_that_holds_a_gpu(
     assert found == [(False, 0)] * 3
 
 
-def test_a_library_that_is_being_written_is_read_again(tmp_path: Path, libraries: Path) -> None:
-    """Such as the project's own package, installed with `pip install --editable`."""
+def test_edited_library_is_reloaded(tmp_path: Path, libraries: Path) -> None:
+    """This matters for packages installed with `pip install --editable`."""
     edit = "import pathlib; pathlib.Path(library.__file__).write_text('pid = 0; told = 5')"
     found = rounds(tmp_path, libraries, SCRIPT.format("import library", edit), number=2)
     assert found == [(True, 0), (False, 5)]
 
 
-def test_a_task_shares_the_memory_of_what_was_loaded(tmp_path: Path) -> None:
-    """Regression: its first garbage collection wrote to all of it, 90 MB more with PyTorch."""
+def test_preloaded_objects_are_frozen_so_tasks_share_their_memory(tmp_path: Path) -> None:
+    """Regression: the first garbage collection copied 90 MB of pages with PyTorch."""
     file = tmp_path / "train.py"
     file.write_text(FROZEN)
     task = ScriptTask(tmp_path / "t1", {"frozen": np.zeros(1)})

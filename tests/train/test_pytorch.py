@@ -50,17 +50,14 @@ def net(torch: Any) -> Any:
     return torch.nn.Sequential(torch.nn.Conv2d(1, 2, 3), torch.nn.BatchNorm2d(2))
 
 
-def test_parameters_and_running_means_travel_counters_do_not(torch: Any) -> None:
-    """A mean of counters says nothing."""
+def test_parameters_and_running_statistics_are_shared_but_counters_are_not(torch: Any) -> None:
     found = shared_tensors(as_model(net(torch)).tensors(), NOTHING_KEPT)
     assert set(found) == {
         "0.weight", "0.bias", "1.weight", "1.bias", "1.running_mean", "1.running_var",
     }  # fmt: skip
 
 
-def test_pytorch_says_what_training_does_not_learn(torch: Any) -> None:
-    """Buffers, whatever their names, and what is frozen; wrapped and compiled as well."""
-
+def test_buffers_and_frozen_parameters_are_non_trainable(torch: Any) -> None:
     class Scaled(torch.nn.Module):  # type: ignore[misc]
         """A part that measures by itself."""
 
@@ -85,10 +82,10 @@ def test_pytorch_says_what_training_does_not_learn(torch: Any) -> None:
 
 
 @pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
-def test_a_module_that_was_not_trained_is_told(
+def test_unchanged_module_gets_a_warning(
     torch: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str], dtype: str
 ) -> None:
-    """The update has the very numbers of its base, also if the module holds fewer digits."""
+    """The update equals the base exactly, even if the module has lower precision."""
 
     def take_part(change: Any) -> str:
         module = net(torch)
@@ -120,7 +117,7 @@ def test_a_module_that_was_not_trained_is_told(
 
 
 @pytest.mark.parametrize("name", ["bfloat16", "float16", "float32", "float64"])
-def test_each_type_comes_back(torch: Any, name: str) -> None:
+def test_every_float_dtype_round_trips(torch: Any, name: str) -> None:
     """As a NumPy array, BF16 is float32, which holds all its values."""
     module = net(torch).to(getattr(torch, name))
     before = {key: value.clone() for key, value in module.state_dict().items()}
@@ -136,8 +133,8 @@ def test_each_type_comes_back(torch: Any, name: str) -> None:
     assert after["0.weight"].dtype == getattr(torch, name)
 
 
-def test_layouts_and_read_only_arrays_are_no_matter(torch: Any) -> None:
-    """Channels last is another order in memory, not in the file; mapped files are read-only."""
+def test_load_handles_channels_last_and_read_only_arrays(torch: Any) -> None:
+    """Memory-mapped files are read-only."""
     module = net(torch).to(memory_format=torch.channels_last)
     array = as_model(module).tensors()["0.weight"] + 1
     array.flags.writeable = False
@@ -145,8 +142,7 @@ def test_layouts_and_read_only_arrays_are_no_matter(torch: Any) -> None:
     assert np.array_equal(module[0].weight.detach().numpy(), array)
 
 
-def test_wrapped_modules_have_the_names_of_others(torch: Any) -> None:
-    """A workstation may compile its model or spread it over its processors."""
+def test_compiled_and_parallel_modules_keep_their_tensor_names(torch: Any) -> None:
     plain = set(as_model(net(torch)).tensors())
     compiled, parallel = (
         torch.compile(net(torch), backend="eager"),
@@ -160,8 +156,9 @@ def test_wrapped_modules_have_the_names_of_others(torch: Any) -> None:
 
 
 @pytest.mark.parametrize("together", [lambda g, d: {"g": g, "d": d}, lambda g, d: (g, d)])
-def test_several_modules_are_one_model(torch: Any, together: Callable[[Any, Any], Any]) -> None:
-    """Such as the two of a GAN, or an encoder and its head."""
+def test_dict_or_tuple_of_modules_forms_one_model(
+    torch: Any, together: Callable[[Any, Any], Any]
+) -> None:
     first, second = net(torch), torch.nn.Linear(2, 1)
     found = as_model(together(first, second))
     names = list(found.tensors())
@@ -172,8 +169,8 @@ def test_several_modules_are_one_model(torch: Any, together: Callable[[Any, Any]
 
 
 @pytest.mark.usefixtures("torch")
-def test_modules_in_another_dictionary_are_handed_in(tmp_path: Path) -> None:
-    """Functions that train may return copies."""
+def test_rebound_module_dictionary_is_submitted(tmp_path: Path) -> None:
+    """Training functions may return copies."""
     script = tmp_path / "train.py"
     script.write_text(
         "import copy\nimport torch\nimport roost.train as fl\n"
@@ -192,8 +189,7 @@ def test_modules_in_another_dictionary_are_handed_in(tmp_path: Path) -> None:
     }
 
 
-def test_a_module_without_shapes_is_refused(torch: Any) -> None:
-    """A lazy layer has them once it saw a batch."""
+def test_uninitialized_lazy_module_is_rejected(torch: Any) -> None:
     module = torch.nn.Sequential(torch.nn.LazyLinear(2))
     with pytest.raises(
         InvalidModelError,
@@ -204,8 +200,7 @@ def test_a_module_without_shapes_is_refused(torch: Any) -> None:
     assert as_model(module).tensors()["0.weight"].shape == (2, 3)
 
 
-def test_complex_numbers_are_refused(torch: Any) -> None:
-    """By name."""
+def test_complex_tensor_is_rejected(torch: Any) -> None:
     module = torch.nn.Module()
     module.register_buffer("phase", torch.zeros(2, dtype=torch.complex64))
     with pytest.raises(InvalidModelError, match="complex tensor 'phase'"):
@@ -213,7 +208,6 @@ def test_complex_numbers_are_refused(torch: Any) -> None:
 
 
 def test_a_loss_with_a_gradient_is_logged_without_a_warning(torch: Any, tmp_path: Path) -> None:
-    """`fl.log(loss=loss)` is the usual way, and who reads a script's errors looks for its fault."""
     given, model = ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)}), {"w": np.zeros(2)}
     trainer = Trainer(environment(given))
     loss = torch.ones(1, requires_grad=True).sum()
@@ -227,8 +221,7 @@ def test_a_loss_with_a_gradient_is_logged_without_a_warning(torch: Any, tmp_path
 
 
 @pytest.mark.usefixtures("torch")
-def test_a_script_stays_loaded_and_keeps_its_running_means(tmp_path: Path) -> None:
-    """Through a first version and two rounds in one process, and on in another process."""
+def test_local_running_statistics_persist_across_rounds_and_processes(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     script.write_text(SCRIPT)
     first = ScriptTask(tmp_path / "t0")

@@ -67,8 +67,9 @@ Trainer().fit()
 
 @pytest.mark.parametrize("place", [PLAIN, LOOP, FUNCTION, OBJECT])
 @pytest.mark.parametrize("kind", ["lists", "tuple", "names", "state"])
-def test_two_lines_are_enough(tmp_path: Path, place: str, kind: str) -> None:
-    """The script goes on from the round's parameters, and what it binds anew is handed in."""
+def test_pytree_is_loaded_and_its_rebound_value_is_submitted(
+    tmp_path: Path, place: str, kind: str
+) -> None:
     model, name, step = MODELS[kind]
     script = tmp_path / "train.py"
     script.write_text(HEAD.replace("{step}", step) + place.format(model=model))
@@ -86,8 +87,7 @@ def test_two_lines_are_enough(tmp_path: Path, place: str, kind: str) -> None:
         assert task.new().keys() == base.keys()
 
 
-def test_what_is_no_array_is_named(tmp_path: Path) -> None:
-    """A model with a text in it is a mistake."""
+def test_non_array_leaf_is_named_in_the_error(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     model, _, step = MODELS["fields"]
     script.write_text(HEAD.replace("{step}", step) + PLAIN.format(model=model))
@@ -95,8 +95,8 @@ def test_what_is_no_array_is_named(tmp_path: Path) -> None:
     assert "'name' is a str" in done.stderr.splitlines()[-1]
 
 
-def test_what_cannot_be_changed_needs_a_variable(tmp_path: Path) -> None:
-    """Else the script would train from its own parameters in each round."""
+def test_immutable_pytree_must_be_bound_to_a_variable(tmp_path: Path) -> None:
+    """Otherwise the script would start each round from its own parameters."""
     script = tmp_path / "train.py"
     text = "import numpy as np\nimport roost.train as fl\nmodels = [(np.float64(0),)]\n"
     script.write_text(f"{text}with fl.round(models[0], samples=1): pass\n")
@@ -139,8 +139,7 @@ with fl.round(model, samples=4):
 @pytest.mark.parametrize(
     ("text", "name"), [(FLAX, "params.kernel"), (NNX, "layer.kernel")], ids=["linen", "nnx"]
 )
-def test_flax_joins_by_two_lines(tmp_path: Path, text: str, name: str) -> None:
-    """Parameters in dictionaries, and modules that hold theirs."""
+def test_flax_linen_and_nnx_models_train_in_a_round(tmp_path: Path, text: str, name: str) -> None:
     pytest.importorskip("flax", reason="Flax is not installed: `pip install flax` to run this")
     script = tmp_path / "train.py"
     script.write_text(text)

@@ -49,8 +49,7 @@ def script(tmp_path: Path) -> Path:
     return tmp_path / "train.py"
 
 
-def test_alone_the_lines_do_nothing(script: Path, tmp_path: Path) -> None:
-    """Without a proplet the script trains its own model, once, and writes nothing."""
+def test_standalone_script_trains_once_and_writes_no_output(script: Path, tmp_path: Path) -> None:
     given = ScriptTask(tmp_path / "t")
     nothing = dict.fromkeys(given.environ, "")
     for text, said in ((ONE, "trained [1.0, 1.0, 1.0]"), (MANY, "after [1.0, 1.0]")):
@@ -66,8 +65,7 @@ def run_alone(script: Path, nothing: dict[str, str]) -> str:
     return subprocess.check_output([sys.executable, script], env=env, text=True).strip()
 
 
-def test_a_round_loads_the_base_and_hands_in_an_update(script: Path, tmp_path: Path) -> None:
-    """The coordinator's own reader finds parameters, samples, and both kinds of metrics."""
+def test_round_loads_the_base_model_and_submits_an_update(script: Path, tmp_path: Path) -> None:
     script.write_text(ONE)
     given = ScriptTask(tmp_path / "t", BASE, settings={"lr": 10})
     done = run(script, given)
@@ -85,8 +83,7 @@ def test_a_round_loads_the_base_and_hands_in_an_update(script: Path, tmp_path: P
     assert done.stderr == ""
 
 
-def test_what_a_script_prints_is_progress(script: Path, tmp_path: Path) -> None:
-    """Lines of JSON as they are, others as text; a bar that redraws itself leaves its end."""
+def test_printed_lines_become_progress_events(script: Path, tmp_path: Path) -> None:
     lines = ("""'{"loss": 2}'""", "'{x}'", r"'10 %\r90 %'", "", "'end', end=''")
     script.write_text(ONE + "".join(f"print({line})\n" for line in lines))
     done = run(script, ScriptTask(tmp_path / "t", BASE))
@@ -100,8 +97,9 @@ def test_what_a_script_prints_is_progress(script: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("step", ["w -= 1", "w = w - 1"])
-def test_arrays_that_nobody_changed_are_told(script: Path, tmp_path: Path, step: str) -> None:
-    """The script learns and says so, while the model stays as it came."""
+def test_rebinding_an_array_causes_an_unchanged_model_warning(
+    script: Path, tmp_path: Path, step: str
+) -> None:
     begin = ONE.partition("@fl")[0].replace('"w": np', '"w": (w := np').replace("32)", "32))")
     script.write_text(f"{begin}with fl.round(model, samples=12):\n    {step}\n    print('well')\n")
     done = run(script, ScriptTask(tmp_path / "t", BASE))
@@ -112,8 +110,7 @@ def test_arrays_that_nobody_changed_are_told(script: Path, tmp_path: Path, step:
     assert found == [True] * (step == "w = w - 1")
 
 
-def test_the_first_version_is_the_scripts_own_model(script: Path, tmp_path: Path) -> None:
-    """A task without a base model gets the fresh one, and nobody trains."""
+def test_task_without_a_base_model_submits_the_initial_model(script: Path, tmp_path: Path) -> None:
     script.write_text(ONE)
     given = ScriptTask(tmp_path / "t")
     done = run(script, given)
@@ -122,8 +119,7 @@ def test_the_first_version_is_the_scripts_own_model(script: Path, tmp_path: Path
     assert set(given.first().tensors) == {"w"}
 
 
-def test_the_first_version_is_fresh_also_after_rounds(script: Path, tmp_path: Path) -> None:
-    """Or a new model would begin with what an earlier one has learnt."""
+def test_initial_model_is_untrained_even_after_earlier_rounds(script: Path, tmp_path: Path) -> None:
     script.write_text(MANY)
     again = ScriptTask(tmp_path / "t1")
     with loaded(script, ScriptTask(tmp_path / "t0", {"w": np.full(2, 5, np.float32)})) as process:
@@ -132,8 +128,7 @@ def test_the_first_version_is_fresh_also_after_rounds(script: Path, tmp_path: Pa
     assert again.first().tensors["w"].tolist() == [0, 0]
 
 
-def test_evaluating_measures_and_does_not_train(script: Path, tmp_path: Path) -> None:
-    """The argument `evaluate` asks for the measurement alone, as of the training guest."""
+def test_evaluate_argument_evaluates_without_training(script: Path, tmp_path: Path) -> None:
     script.write_text(ONE)
     given = ScriptTask(tmp_path / "t", BASE, args=("evaluate",))
     done = run(script, given)
@@ -142,8 +137,7 @@ def test_evaluating_measures_and_does_not_train(script: Path, tmp_path: Path) ->
     assert not (given.folder / "out/update").exists()
 
 
-def test_a_loop_stays_loaded_between_rounds(script: Path, tmp_path: Path) -> None:
-    """One process does all tasks, the first version among them, and ends when there is no more."""
+def test_rounds_loop_handles_all_tasks_in_one_process(script: Path, tmp_path: Path) -> None:
     script.write_text(MANY)
     tasks = [ScriptTask(tmp_path / "t0")]
     tasks += [
@@ -176,10 +170,9 @@ def test_a_loop_stays_loaded_between_rounds(script: Path, tmp_path: Path) -> Non
         ("fl.round(model, samples=1).__enter__()", "cannot be nested"),
     ],
 )
-def test_a_script_that_fails_hands_in_nothing(
+def test_failing_script_prints_a_traceback_and_submits_nothing(
     script: Path, tmp_path: Path, line: str, says: str
 ) -> None:
-    """The last line of its traceback says why."""
     script.write_text(ONE.replace("    fl.log(loss=0.125)", f"    {line}"))
     given = ScriptTask(tmp_path / "t", BASE)
     done = run(script, given)
@@ -189,8 +182,7 @@ def test_a_script_that_fails_hands_in_nothing(
     assert not list((given.folder / "out").iterdir())
 
 
-def test_a_script_says_what_it_does_not_do(script: Path, tmp_path: Path) -> None:
-    """The training guest corrects its steps by `scaffold`; a script does so if it reads it."""
+def test_script_that_ignores_scaffold_fails(script: Path, tmp_path: Path) -> None:
     given = ScriptTask(tmp_path / "t", BASE, settings={"scaffold": 0.5, "lr": 2})
     script.write_text(ONE)
     done = run(script, given)
@@ -204,8 +196,8 @@ def test_a_script_says_what_it_does_not_do(script: Path, tmp_path: Path) -> None
     assert run(script, ScriptTask(tmp_path / "u", BASE, settings={"scaffold": 0})).returncode == 0
 
 
-def test_a_script_without_fedprox_still_counts(script: Path, tmp_path: Path) -> None:
-    """Rounds with `proximal_mu` took such scripts in before; now they say what they leave out."""
+def test_script_that_ignores_proximal_mu_only_warns(script: Path, tmp_path: Path) -> None:
+    """Earlier releases accepted such scripts in FedProx rounds."""
     script.write_text(ONE)
     done = run(script, ScriptTask(tmp_path / "t", BASE, settings={"proximal_mu": 0.5}))
     assert done.returncode == 0
@@ -216,8 +208,8 @@ def test_a_script_without_fedprox_still_counts(script: Path, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("text", ["import roost.train", MANY.replace("model[", "break; model[", 1)])
-def test_a_script_without_a_round_is_told(script: Path, tmp_path: Path, text: str) -> None:
-    """It hands nothing in, and only a word about that helps; one that left a round has failed."""
+def test_exit_without_an_update_is_reported(script: Path, tmp_path: Path, text: str) -> None:
+    """Breaking out of a round also fails the task."""
     script.write_text(text)
     done = run(script, ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)}))
     assert done.returncode == ("break" in text)
@@ -232,8 +224,10 @@ def test_a_script_without_a_round_is_told(script: Path, tmp_path: Path, text: st
         ("print('no data', file=sys.stderr); sys.exit(1)", "no data\n"),
     ],
 )
-def test_a_script_that_gives_up_has_the_last_word(tmp_path: Path, last: str, told: str) -> None:
-    """People see standard error, and its last line first."""
+def test_last_message_of_a_failing_script_goes_to_stderr(
+    tmp_path: Path, last: str, told: str
+) -> None:
+    """Users see the last line of standard error first."""
     script = tmp_path / "train.py"
     text = f"import sys\nprint('there is no data.csv')\n{last}\n"
     script.write_text(f"{text}import roost.train as fl\nwith fl.round({{}}, samples=1): pass\n")
@@ -247,8 +241,7 @@ def test_a_script_that_gives_up_has_the_last_word(tmp_path: Path, last: str, tol
     assert (done.returncode, done.stderr) == (1, told)
 
 
-def test_an_evaluation_after_the_round_is_told(script: Path, tmp_path: Path) -> None:
-    """Else the script's writer waits for numbers; before a next round it is in time."""
+def test_evaluate_called_after_the_round_gets_a_warning(script: Path, tmp_path: Path) -> None:
     base = {"w": np.zeros(2, np.float32)}
     one = """
 import numpy as np
@@ -267,7 +260,7 @@ with fl.round(model, samples=1):
 
 
 def test_random_numbers_differ_by_round_and_device(script: Path, tmp_path: Path) -> None:
-    """Though the script seeds them, and a repeated round draws the same ones."""
+    """This holds even if the script sets a seed; a repeated round gets the same numbers."""
     script.write_text(ONE.replace("import numpy as np", "import numpy as np; np.random.seed(0)")
                       .replace('fl.settings.get("lr", 1)', "np.random.random()"))  # fmt: skip
     drawn = []
@@ -294,8 +287,7 @@ print(os.getppid())
 """
 
 
-def test_a_script_without_a_loop_is_loaded_once(script: Path, tmp_path: Path) -> None:
-    """It runs from its first to its last line for each task, in a copy of one process."""
+def test_script_without_a_loop_reruns_in_a_fork_for_each_task(script: Path, tmp_path: Path) -> None:
     script.write_text(AGAIN)
     command = ("-m", "roost.train", str(script), "--fast")
     first = ScriptTask(tmp_path / "t0")
@@ -313,8 +305,7 @@ def test_a_script_without_a_loop_is_loaded_once(script: Path, tmp_path: Path) ->
     assert out == f'{{"printed": "{process.process.pid}"}}\n' * 2
 
 
-def test_an_edited_script_is_what_runs_next(script: Path, tmp_path: Path) -> None:
-    """Regression: a script that stayed loaded ran as it had been, until nobody used it for long."""
+def test_edited_script_takes_effect_in_the_next_task(script: Path, tmp_path: Path) -> None:
     script.write_text(AGAIN)
     first, second = (
         ScriptTask(tmp_path / f"t{n}", {"w": np.zeros(2, np.float32)}, n) for n in (1, 2)
@@ -327,10 +318,9 @@ def test_an_edited_script_is_what_runs_next(script: Path, tmp_path: Path) -> Non
     assert [each.new()["w"].tolist() for each in (first, second)] == [[1, 1], [5, 5]]
 
 
-def test_libraries_stay_loaded_also_from_an_environment_beside_the_script(
+def test_libraries_in_a_project_venv_stay_loaded_but_project_modules_reload(
     script: Path, tmp_path: Path
 ) -> None:
-    """There `python -m venv .venv` puts them; the script's own files are read for each task."""
     venv.create(tmp_path / ".venv", symlinks=True)
     [packages] = tmp_path.glob(".venv/lib/python*/site-packages")
     for folder, name in ((packages, "library"), (tmp_path, "own")):
@@ -344,8 +334,9 @@ def test_libraries_stay_loaded_also_from_an_environment_beside_the_script(
         process.end()
 
 
-def test_a_script_that_is_loaded_once_fails_as_alone(script: Path, tmp_path: Path) -> None:
-    """With its exit code, and a traceback that begins in the script."""
+def test_preloaded_script_fails_with_its_own_exit_code_and_traceback(
+    script: Path, tmp_path: Path
+) -> None:
     script.write_text(AGAIN)
     given = ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)}, settings={"bad": 1})
     with loaded(("-m", "roost.train", str(script), "--fast"), given) as process:
@@ -357,8 +348,8 @@ def test_a_script_that_is_loaded_once_fails_as_alone(script: Path, tmp_path: Pat
     ]
 
 
-def test_warnings_stay_in_sight(script: Path, tmp_path: Path) -> None:
-    """Of progress only the last is kept, so all of it has them; Python's own count as well."""
+def test_last_progress_event_includes_all_warnings(script: Path, tmp_path: Path) -> None:
+    """Only the last progress event is stored."""
     text = """
 import warnings
 import numpy as np

@@ -24,8 +24,7 @@ with fl.round(model, samples=1):
 BASE = {"made": np.zeros(1), "drawn": np.zeros(1)}
 
 
-def test_a_seed_gives_each_round_and_device_numbers_of_its_own(tmp_path: Path) -> None:
-    """Whatever the round is called, so that an experiment can be repeated."""
+def test_seed_is_reproducible_and_varies_by_round_and_device(tmp_path: Path) -> None:
     (tmp_path / "train.py").write_text(SCRIPT)
 
     def drawn(name: str, number: int, seed: int, proplet: str) -> float:
@@ -39,8 +38,8 @@ def test_a_seed_gives_each_round_and_device_numbers_of_its_own(tmp_path: Path) -
     assert len({first, *others}) == 4
 
 
-def test_what_a_script_draws_before_the_round_is_the_same_in_each(tmp_path: Path) -> None:
-    """Else it would train in one round on what it held back in the others."""
+def test_random_draws_before_the_round_are_identical_in_every_round(tmp_path: Path) -> None:
+    """Otherwise one round would train on data that another round held out."""
     (tmp_path / "train.py").write_text(SCRIPT)
     command = ("-m", "roost.train", str(tmp_path / "train.py"))
     made, splits = [], []
@@ -59,8 +58,8 @@ def test_what_a_script_draws_before_the_round_is_the_same_in_each(tmp_path: Path
     assert splits[4] == splits[5] != splits[0]
 
 
-def test_pytorch_is_seeded_whenever_the_script_imports_it(tmp_path: Path, torch: Any) -> None:
-    """Regression: in the first round it came too late, and what was held back was another part."""
+def test_pytorch_is_seeded_even_if_imported_late(tmp_path: Path, torch: Any) -> None:
+    """Regression: the first round was seeded too late and held out different rows."""
     (tmp_path / "train.py").write_text(
         "import numpy as np\nimport roost.train as fl\nfrom importlib.util import find_spec\n"
         "model = {'made': np.zeros(1)}\ndef main():\n    find_spec('torch')\n    import torch\n"

@@ -146,7 +146,7 @@ def test_a_test_set_without_one_class_has_the_training_proportions() -> None:
     ("rows", "settings", "number", "is_reported"),
     [(9, {}, 1, True), (8, {}, 1, False), (9, {"seed": 1}, 1, False), (9, {}, 2, False)],
 )
-def test_the_device_that_creates_the_model_is_compared_too(
+def test_sharding_check_includes_the_device_that_creates_the_model(
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     rows: int,
@@ -154,7 +154,7 @@ def test_the_device_that_creates_the_model_is_compared_too(
     number: int,
     is_reported: bool,
 ) -> None:
-    """It shards before any round exists, and then trains the first one with that partition."""
+    """That device shards before any round exists, and reuses the partition in round 1."""
     first = ScriptTask(tmp_path / "1", env={"ROUND_ID": ""})
     trainer_for(first, ROOST_SHARD="1/2").shard(np.arange(8))
     second = ScriptTask(tmp_path / "2", {"w": np.ones(1)}, number, settings)

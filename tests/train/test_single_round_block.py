@@ -30,8 +30,9 @@ def told(folder: Path, text: str) -> tuple[int, str]:
         ("other = {'w': np.ones(2)}\n" + TRAIN.replace("model", "other"), "starts a second round"),
     ],
 )
-def test_what_comes_after_the_block(tmp_path: Path, after: str, said: str) -> None:
-    """The best checkpoint that is loaded there does not count; further folds never run."""
+def test_model_change_or_second_round_after_the_block_gets_a_warning(
+    tmp_path: Path, after: str, said: str
+) -> None:
     code, text = told(tmp_path, TRAIN + after)
     assert code == 0, text
     assert said in text
@@ -44,13 +45,10 @@ def test_what_comes_after_the_block(tmp_path: Path, after: str, said: str) -> No
 
 @pytest.mark.usefixtures("torch")
 @pytest.mark.parametrize(("made", "learned"), [("copy.deepcopy(net)", 5.0), ("Linear(3, 1)", 7.0)])
-def test_the_best_copy_counts_if_the_script_goes_on_with_it(
+def test_rebound_model_is_submitted_only_if_its_shapes_match(
     tmp_path: Path, made: str, learned: float
 ) -> None:
-    """Regression: the last state was handed in, as `model = train(model)` returned the best one.
-
-    Another module under that name is none of the round's.
-    """
+    """Regression: `model = train(model)` submitted the last state, not the returned best."""
     script = tmp_path / "train.py"
     script.write_text(
         "import copy, torch, roost.train as fl\n"
@@ -72,8 +70,7 @@ def test_the_best_copy_counts_if_the_script_goes_on_with_it(
 
 
 @pytest.mark.parametrize("more", ["", "model = (model[0] + 1,)"])
-def test_a_loop_over_rounds_is_no_second_block(tmp_path: Path, more: str) -> None:
-    """Also where each step makes another object, as in JAX."""
+def test_rounds_loop_does_not_trigger_the_second_round_warning(tmp_path: Path, more: str) -> None:
     loop = f"model = (np.zeros(2),)\nfor _ in fl.rounds(model, samples=1):\n    pass\n    {more}\n"
     script = tmp_path / "train.py"
     script.write_text(HEAD + loop)
@@ -82,15 +79,15 @@ def test_a_loop_over_rounds_is_no_second_block(tmp_path: Path, more: str) -> Non
     assert "second round" not in done.stdout
 
 
-def test_a_script_that_leaves_within_the_block_has_failed(tmp_path: Path) -> None:
-    """Regression: the round named what it did not get, "round_id", as malformed."""
+def test_exit_inside_the_round_block_fails_the_task(tmp_path: Path) -> None:
+    """Regression: the round reported a malformed `round_id` instead."""
     code, text = told(tmp_path, TRAIN.replace("model['w'] += 1", "raise SystemExit(0)"))
     assert code == 1
     assert "without submitting an update" in text.splitlines()[-1]
 
 
-def test_a_batch_may_lack_a_class(tmp_path: Path) -> None:
-    """As by hand, with `partial_fit` of a perceptron; what is saved needs no Roost."""
+def test_partial_fit_accepts_a_batch_with_a_missing_class(tmp_path: Path) -> None:
+    """The pickled estimator does not depend on Roost."""
     pytest.importorskip("sklearn")
     script = tmp_path / "train.py"
     script.write_text(

@@ -27,37 +27,35 @@ def train(folder: Path, take: Callable[[Trainer], object], **env: str) -> Script
     return given
 
 
-def test_batches_go_round_until_the_steps_are_taken(tmp_path: Path) -> None:
-    """In the place of the script's epochs (WORK-002)."""
+def test_batches_cycle_until_the_assigned_steps_are_done(tmp_path: Path) -> None:
+    """WORK-002."""
     given = train(tmp_path, lambda fl: [*fl.batches(LOADER, epochs=9)], STEPS="5")
     assert given.new()["w"][0] == 1 + 122
     assert given.update().metrics["steps"] == 5
 
 
-def test_without_steps_the_script_decides(tmp_path: Path) -> None:
-    """In other rounds, and alone."""
+def test_script_defaults_apply_without_assigned_steps(tmp_path: Path) -> None:
     given = train(tmp_path, lambda fl: [*fl.batches(LOADER, epochs=2), fl.steps(7)], STEPS="")
     assert given.new()["w"][0] == 1 + 222 + 7
     assert "steps" not in given.update().metrics
     assert (list(Trainer({}).batches(LOADER)), Trainer({}).steps(7)) == (list(LOADER), 7)
 
 
-def test_a_loader_that_runs_dry_ends_the_steps(tmp_path: Path) -> None:
-    """The update says how many there were."""
+def test_exhausted_loader_stops_early_and_reports_the_actual_steps(tmp_path: Path) -> None:
     given = train(tmp_path, lambda fl: [*fl.batches(iter(LOADER))], STEPS="5")
     assert given.update().metrics["steps"] == 3
 
 
-def test_what_was_learned_is_multiplied(tmp_path: Path) -> None:
-    """What was measured is not (WORK-003)."""
+def test_update_scale_applies_only_to_trainable_tensors(tmp_path: Path) -> None:
+    """WORK-003."""
     new = train(tmp_path, lambda fl: fl.steps(7), STEPS="4", UPDATE_SCALE="2.5").new()
     assert (new["w"][0], new["seen"][0]) == (1 + 10, 1 + 4)
 
 
-def test_a_script_that_does_not_ask_is_told(
+def test_ignoring_assigned_steps_warns_or_fails_with_secure_aggregation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Its update counts as it is; in a sum nobody would notice, so it fails (WORK-006)."""
+    """The coordinator cannot detect the mistake in a secure sum (WORK-006)."""
     given = train(tmp_path, lambda _: 4, STEPS="9", UPDATE_SCALE="3")
     assert given.new()["w"][0] == 1 + 4
     assert "steps" not in given.update().metrics

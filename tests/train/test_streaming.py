@@ -46,7 +46,9 @@ def run_round(task: ScriptTask, model: dict, trained: dict) -> bytes:
 
 
 @pytest.mark.parametrize("metadata", [{}, {"ä": '\n"'}, {"z": "é", "a": ""}])
-def test_a_model_file_has_the_released_bytes(tmp_path: Path, metadata: dict[str, str]) -> None:
+def test_model_file_is_byte_identical_to_the_released_encoder(
+    tmp_path: Path, metadata: dict[str, str]
+) -> None:
     """PROG-061."""
     tensors = {**mixed_model(0), "empty": np.zeros((0, 2)), "count": np.array(3)}
     tensors |= {code: np.ones(3, code) for code in ("?", "u1", "i1", "i2", "u2", "i4", "u4", "u8")}
@@ -65,8 +67,10 @@ def test_messagepack_uses_the_shortest_length_field(tmp_path: Path, size: int) -
 
 
 @pytest.mark.parametrize("kind", ["F32", "F16", "I8", "topk:0.001", "topk:0.3", "topk:1"])
-def test_updates_and_residuals_have_the_released_bytes(tmp_path: Path, kind: str) -> None:
-    """Two rounds, so that the second one reads the first one's residual (PROG-061)."""
+def test_updates_and_residuals_are_byte_identical_to_the_released_encoder(
+    tmp_path: Path, kind: str
+) -> None:
+    """The second round reads the residual of the first (PROG-061)."""
     base = {
         name: array.astype(array.dtype.newbyteorder("<")) for name, array in mixed_model(0).items()
     }
@@ -168,7 +172,7 @@ def test_a_truncated_file_is_an_error(tmp_path: Path) -> None:
 def test_a_round_needs_only_a_few_blocks_of_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, kind: str
 ) -> None:
-    """With a warm process, evaluation, a checkpoint, local tensors and scaling (PROG-060)."""
+    """Covers a warm process, evaluation, a checkpoint, local tensors and scaling (PROG-060)."""
     monkeypatch.setattr("roost.train.tensors.BLOCK_SIZE", 2**14)
     monkeypatch.setattr("roost.train.topk.BLOCK_SIZE", 2**14)
     monkeypatch.setattr(stored_tensors, "_MAX_SPOOL_MEMORY", 1000)
@@ -208,7 +212,7 @@ def test_a_checkpoint_of_an_earlier_release_is_read(tmp_path: Path) -> None:
 
 
 def test_an_earlier_release_ignores_a_new_checkpoint(tmp_path: Path) -> None:
-    """It could not unpickle the references to tensors."""
+    """An earlier release could not unpickle the tensor references."""
     checkpoint_file.write(tmp_path / "loop-1", b"run", as_views({"w": np.ones(2)}))
     content = (tmp_path / "loop-1").read_bytes()
     assert content[:32] != hashlib.sha256(b"run" + content[32:]).digest()

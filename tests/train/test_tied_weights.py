@@ -59,15 +59,14 @@ def train(folder: Path, module: Any, base: dict[str, Any], **env: str) -> set[st
     return {name for name, _ in parse_update((folder / "update").read_bytes()).shapes}
 
 
-def test_a_new_model_has_the_shared_tensor_once(torch: Any, tmp_path: Path) -> None:
-    """Under the name that `state_dict()` has first, as pretrained models are saved."""
+def test_initial_model_stores_tied_weights_once(torch: Any, tmp_path: Path) -> None:
+    """The first name in `state_dict()` is used, as in pretrained checkpoints."""
     base = first(tmp_path, language_model(torch))
     assert set(base) == {READS, BIAS}
     assert set(first(tmp_path, language_model(torch, tied=False))) == {READS, WRITES, BIAS}
 
 
-def test_a_module_at_two_places_travels_once(torch: Any, tmp_path: Path) -> None:
-    """With its running means."""
+def test_reused_submodule_is_sent_once(torch: Any, tmp_path: Path) -> None:
     norm = torch.nn.BatchNorm1d(3)
     base = first(tmp_path, torch.nn.Sequential(norm, torch.nn.Linear(3, 3), norm))
     assert {name for name in base if name.startswith("2.")} == set()
@@ -76,7 +75,7 @@ def test_a_module_at_two_places_travels_once(torch: Any, tmp_path: Path) -> None
 
 @pytest.mark.parametrize("kind", ["F32", "F16", "I8", "topk:0.5"])
 @pytest.mark.parametrize("names", [(READS,), (WRITES,), (READS, WRITES)])
-def test_a_round_goes_by_the_names_of_its_model(
+def test_update_uses_the_tied_names_of_the_base_model(
     torch: Any, tmp_path: Path, names: tuple[str, ...], kind: str
 ) -> None:
     """Older models have both names; other programs may have stored the second one."""
@@ -87,8 +86,7 @@ def test_a_round_goes_by_the_names_of_its_model(
     assert module.lm_head.weight is module.wte.weight
 
 
-def test_different_numbers_for_one_tensor_are_refused(torch: Any, tmp_path: Path) -> None:
-    """Some other device's script has two tables: nobody knows which one is meant."""
+def test_different_values_for_tied_weights_are_rejected(torch: Any, tmp_path: Path) -> None:
     base = first(tmp_path / "a", language_model(torch, tied=False))
     with pytest.raises(
         ModelMismatchError, match=r"'wte\.weight' and 'lm_head\.weight'.*m_v0.*tied"
@@ -99,15 +97,14 @@ def test_different_numbers_for_one_tensor_are_refused(torch: Any, tmp_path: Path
         load(language_model(torch), file)
 
 
-def test_what_stays_on_the_device_is_named_whole(torch: Any, tmp_path: Path) -> None:
-    """With one name kept and the other not, the tensor would travel all the same."""
+def test_keep_must_match_all_names_of_a_tied_tensor(torch: Any, tmp_path: Path) -> None:
+    """Otherwise the tensor would still be sent under its other name."""
     with pytest.raises(UsageError, match=r"'lm_head\.weight'.*'wte\.weight'.*tied"):
         first(tmp_path, language_model(torch), ("lm_head.*",))
     assert set(first(tmp_path, language_model(torch), ("*.weight",))) == {BIAS}
 
 
-def test_a_published_model_is_loaded_by_roost_and_others(torch: Any, tmp_path: Path) -> None:
-    """With the table in both places."""
+def test_tied_model_loads_with_roost_and_safetensors(torch: Any, tmp_path: Path) -> None:
     from safetensors.torch import load_model  # noqa: PLC0415 - it imports PyTorch
 
     base = first(tmp_path, language_model(torch))

@@ -45,20 +45,22 @@ def hand_in(
 
 
 @pytest.mark.parametrize(("kind", "most"), [("F32", 4), ("F16", 2), ("I8", 1), ("topk:0.05", 0.11)])
-def test_it_takes_as_many_bytes_as_said(tmp_path: Path, kind: str, most: float) -> None:
-    """For each number, beside the header (UPDATE-012, UPDATE-013)."""
+def test_update_size_matches_the_documented_bytes_per_parameter(
+    tmp_path: Path, kind: str, most: float
+) -> None:
+    """UPDATE-012, UPDATE-013."""
     assert train(tmp_path, kind).shapes == (("w", BASE.shape),)
     assert (tmp_path / "update").stat().st_size < most * BASE.size + 400
 
 
-def test_the_same_training_gives_the_same_bytes(tmp_path: Path) -> None:
-    """Whatever order a library keeps metadata in: an update made again has the digest it had."""
+def test_update_encoding_is_deterministic(tmp_path: Path) -> None:
+    """A regenerated update must have the same digest, regardless of metadata order."""
     files = {bytes(train(tmp_path, "I8").file) for _ in range(20)}
     assert len(files) == 1
 
 
-def test_what_was_left_out_comes_later(tmp_path: Path) -> None:
-    """Also without any further change; once, if no version was made of the first (UPDATE-013)."""
+def test_topk_residual_is_sent_in_a_later_round(tmp_path: Path) -> None:
+    """Repeating a round on the same base model produces the same update (UPDATE-013)."""
     first = train(tmp_path, "topk:0.5")
     assert train(tmp_path, "topk:0.5").file == first.file
     rest = train(tmp_path, "topk:0.5", version=1, change=0.0)
@@ -66,8 +68,8 @@ def test_what_was_left_out_comes_later(tmp_path: Path) -> None:
     assert rest.file != first.file
 
 
-def test_a_short_copy_of_the_model_is_read(tmp_path: Path) -> None:
-    """A model of one byte a number; the script's own numbers stay what they are (MODEL-005)."""
+def test_quantized_model_is_read_as_float32(tmp_path: Path) -> None:
+    """MODEL-005."""
     (tmp_path / "whole").write_bytes(encode_safetensors({"w": CHANGE}, {}))
     (tmp_path / "short").write_bytes(quantize_model((tmp_path / "whole").read_bytes()))
     found = read_model(tmp_path / "short")["w"]
@@ -75,8 +77,8 @@ def test_a_short_copy_of_the_model_is_read(tmp_path: Path) -> None:
     assert np.abs(found - CHANGE).max() <= np.abs(CHANGE).max() / 127 / 2 * 1.001
 
 
-def test_variances_are_whole_in_a_short_copy(tmp_path: Path) -> None:
-    """In steps of the largest one the smallest would be 0, and its channel grow without bound."""
+def test_running_variances_are_not_quantized(tmp_path: Path) -> None:
+    """Quantization would round a small variance to 0 and make its channel diverge."""
     variances = np.array([1000, 0.1], np.float16)
     model = {"w": CHANGE, "bn.running_var": variances, "odd": np.ones(3, np.float64)}
     (tmp_path / "short").write_bytes(quantize_model(encode_safetensors(model, {})))
@@ -85,8 +87,7 @@ def test_variances_are_whole_in_a_short_copy(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["F32", "F16", "I8", "topk:0.05"])
-def test_no_short_update_carries_a_variance_below_zero(tmp_path: Path, kind: str) -> None:
-    """It lies between the old and the new one, although other channels change far more."""
+def test_compressed_update_never_makes_a_variance_negative(tmp_path: Path, kind: str) -> None:
     was = np.concatenate([[1000], np.linspace(0.3, 30, 999)]).astype(np.float32)
     now = np.concatenate([[1], was[1:] * 1e-6]).astype(np.float32)
     update = hand_in(tmp_path, kind, {"w": BASE, "v": was}, {"v": now}, non_trainable=("v",))
@@ -104,16 +105,15 @@ def test_no_short_update_carries_a_variance_below_zero(tmp_path: Path, kind: str
 
 
 @pytest.mark.parametrize(("kind", "is_told"), [("F16", True), ("I8", False), ("F32", False)])
-def test_a_change_that_is_cut_short_is_told(
+def test_delta_beyond_the_f16_range_gets_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], kind: str, is_told: bool
 ) -> None:
-    """Such as that of a bias that is to become the price of a house."""
     hand_in(tmp_path, kind, {"b": np.zeros(1)}, {"b": np.full(1, 250_000.0)})
     assert ("'b' exceeds the F16 range" in capsys.readouterr().out) == is_told
 
 
-def test_a_sum_gets_the_change_by_the_share_of_samples(tmp_path: Path) -> None:
-    """Nothing else of the device is written (UPDATE-015)."""
+def test_secure_sum_input_is_the_delta_weighted_by_sample_share(tmp_path: Path) -> None:
+    """UPDATE-015."""
     base = {"b": np.ones(2, np.float32), "a": np.zeros((2, 2), np.float32)}
     env = {"UPDATE_TYPE": "sum", "MODEL_URI": "fl/models/m_v0", "MAX_SAMPLES": "6"}
     write_model(tmp_path / "model", base)

@@ -51,7 +51,7 @@ def test_a_script_that_cannot_start_threads_still_writes_its_output(tmp_path, mo
     assert np.array_equal(read_model(tmp_path / "model")["w"], LARGE["w"])
 
 
-def test_a_c_library_without_the_function_causes_no_traceback(tmp_path, monkeypatch):
+def test_libc_without_sync_file_range_causes_no_traceback(tmp_path, monkeypatch):
     errors = []
     monkeypatch.setattr(threading, "excepthook", errors.append)
     monkeypatch.setattr(writeback.ctypes, "CDLL", lambda _name: object())
