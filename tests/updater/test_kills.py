@@ -115,10 +115,10 @@ KILLS = [(operation, keeps_names) for operation in range(16) for keeps_names in 
 
 
 @pytest.mark.parametrize(("operations", "keeps_names"), KILLS)
-def test_a_change_of_version(
+def test_upgrade_survives_power_loss_at_any_step(
     board: Board, monkeypatch: pytest.MonkeyPatch, operations: int, keeps_names: bool
 ) -> None:
-    """Forward: afterwards the new version is on trial, whenever the power went (RELEASE-005)."""
+    """RELEASE-005."""
     board.updates.root.mkdir()
     board.updates.write(UpdateRecord().with_switch("new", "update:1"))
     with monkeypatch.context() as patched:
@@ -131,10 +131,10 @@ def test_a_change_of_version(
 
 
 @pytest.mark.parametrize(("operations", "keeps_names"), KILLS)
-def test_the_way_back(
+def test_rollback_survives_power_loss_at_any_step(
     board: Board, monkeypatch: pytest.MonkeyPatch, operations: int, keeps_names: bool
 ) -> None:
-    """The old version comes back with the state that it can read (RELEASE-005)."""
+    """The old release starts with a state that it can read (RELEASE-005)."""
     board.updates.root.mkdir()
     board.updates.write(UpdateRecord().with_switch("new", "update:1"))
     for _ in range(TRIAL_STARTS):
@@ -159,8 +159,9 @@ def _start(board: Board) -> bool:
     return False
 
 
-def test_the_kills_reach_each_operation(board: Board, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else the last ones were never tried."""
+def test_kill_points_cover_every_disk_operation(
+    board: Board, monkeypatch: pytest.MonkeyPatch
+) -> None:
     board.updates.root.mkdir()
     board.updates.write(UpdateRecord().with_switch("new", "update:1"))
     disk = Disk(1000, keeps_names=True)
@@ -169,8 +170,7 @@ def test_the_kills_reach_each_operation(board: Board, monkeypatch: pytest.Monkey
     assert 8 <= 1000 - disk.left < 16
 
 
-def test_the_owner_has_the_last_word(board: Board) -> None:
-    """Then the version that was installed by hand runs, with a state that it can read."""
+def test_owner_opt_out_returns_to_the_manually_installed_release(board: Board) -> None:
     board.updates.root.mkdir()
     board.updates.write(UpdateRecord().with_switch("new", "update:1"))
     assert board.start().runs == "new"

@@ -63,7 +63,7 @@ def test_a_release_that_cannot_be_executed_is_rolled_back(
 def test_a_committed_release_that_no_longer_starts_is_not_recorded_as_running(
     updates: ReleaseStore,
 ) -> None:
-    """For example after its Python was removed."""
+    """This happens if the release's Python is removed."""
     updates.write(UpdateRecord(runs="bad"))
     assert start(updates) == INSTALLED
     assert updates.read().runs is None

@@ -20,16 +20,15 @@ BEGUN = (
 )
 
 
-def test_a_version_that_does_stays() -> None:
-    """And the one before is known, for the way back."""
+def test_commit_ends_the_trial_and_remembers_the_previous_release() -> None:
     assert BEGUN.trial is not None
     settled = BEGUN.committed()
     assert (settled.runs, settled.before, settled.trial) == ("2", "1", None)
     assert settled.with_start_counted(9999.0, "boot", "") == settled
 
 
-def test_a_version_that_ends_again_and_again_goes() -> None:
-    """Its last words are the reason (RELEASE-004)."""
+def test_crash_looping_release_is_rolled_back() -> None:
+    """RELEASE-004."""
     record = BEGUN
     for _ in range(TRIAL_STARTS - 1):
         record = record.with_start_counted(101.0, "boot", "it broke")
@@ -42,8 +41,8 @@ def test_a_version_that_ends_again_and_again_goes() -> None:
     assert (back.runs, back.trial) == ("1", None), "the one before needs no trial"
 
 
-def test_a_version_that_never_joins_goes_in_time() -> None:
-    """Also where the board was off meanwhile: each boot has a clock of its own (RELEASE-004)."""
+def test_release_that_never_connects_is_rolled_back_at_the_deadline() -> None:
+    """A reboot restarts the deadline, because each boot has its own clock (RELEASE-004)."""
     late = BEGUN.with_start_counted(100.0 + TRIAL_S, "boot", "")
     assert late.switch == PendingReleaseSwitch("1", None)
     again = BEGUN.with_start_counted(5.0, "another boot", "")
@@ -54,8 +53,8 @@ def test_a_version_that_never_joins_goes_in_time() -> None:
     ).switch == PendingReleaseSwitch("1", None)
 
 
-def test_a_mark_keeps_what_it_said_first() -> None:
-    """A service that is to bring that version back says the same name (RELEASE-007)."""
+def test_existing_bookmark_is_not_overwritten() -> None:
+    """A rollback request reuses the bookmark's name (RELEASE-007)."""
     assert BEGUN.with_bookmark("m").marks == {"m": "2"}
     marked = (
         UpdateRecord(runs="1")
@@ -68,8 +67,7 @@ def test_a_mark_keeps_what_it_said_first() -> None:
 
 @given(st.lists(st.sampled_from(["start", "want", "settle", "boot"]), max_size=30))
 @examples(200)
-def test_each_record_reads_as_it_was_written(steps: list[str]) -> None:
-    """Whatever happened, and a field of a newer version does no harm."""
+def test_record_round_trips_and_ignores_unknown_fields(steps: list[str]) -> None:
     record, boot = UpdateRecord(), 0
     for n, step in enumerate(steps):
         if step == "want":
