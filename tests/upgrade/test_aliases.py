@@ -67,12 +67,12 @@ assert "numpy" not in sys.modules and "roost.client.rounds" not in sys.modules
 
 
 @pytest.mark.parametrize("program", PROGRAMS.values(), ids=PROGRAMS)
-def test_in_a_fresh_interpreter(program):
+def test_aliases_work_in_a_fresh_interpreter(program):
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_the_training_library_has_the_same_import_hook():
-    """It imports nothing else from Roost, so it has a copy."""
+    """`roost.train` imports nothing else from Roost, so it has a copy."""
     original, copy = (
         Path(module.__file__).read_text().split('"""', 2)[2]
         for module in (import_aliases, _alias_hook)

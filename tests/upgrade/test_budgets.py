@@ -19,8 +19,8 @@ LIMIT = PrivacyBudgetLimit(3, 1e-5)
 
 
 @pytest.mark.parametrize("recorded", KEPT, ids=lambda path: path.stem)
-def test_a_recorded_ledger_goes_on(recorded: Path, tmp_path: Path) -> None:
-    """From where it was, where it was (BUDGET-020)."""
+def test_recorded_ledger_accumulates_new_charges(recorded: Path, tmp_path: Path) -> None:
+    """BUDGET-020."""
     folder = tmp_path / "budgets/train"
     folder.mkdir(parents=True)
     (folder / "lock").touch()
@@ -30,8 +30,8 @@ def test_a_recorded_ledger_goes_on(recorded: Path, tmp_path: Path) -> None:
     assert found.spent == pytest.approx(epsilon(compose_costs([*SPENT, gaussian(5, 1)]), 1e-5))
 
 
-def test_the_way_back_from_an_update_leaves_it_alone(tmp_path: Path) -> None:
-    """Although it puts back the state of before (BUDGET-020)."""
+def test_release_rollback_does_not_revert_the_privacy_ledger(tmp_path: Path) -> None:
+    """BUDGET-020."""
     updates = ReleaseStore(tmp_path / "updates", tmp_path / "state.sqlite")
     updates.root.mkdir()
 

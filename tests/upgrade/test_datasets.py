@@ -18,7 +18,7 @@ RECORDINGS = sorted((Path(__file__).parent / "datasets").glob("*/*"))
 
 
 @pytest.mark.parametrize("folder", RECORDINGS, ids=lambda path: f"{path.parent.name}-{path.name}")
-def test_a_recorded_dataset_evaluates_alike(folder):
+def test_recorded_dataset_gives_the_recorded_evaluation(folder):
     """DATASET-001, DATASET-040."""
     model = folder / "model.safetensors"
     for subset, expected in json.loads((folder / "evaluation.json").read_text()).items():
@@ -29,7 +29,7 @@ def test_a_recorded_dataset_evaluates_alike(folder):
 
 
 @pytest.mark.parametrize("version", [2, 3])
-def test_a_recorded_pixel_range_converts_an_image_alike(version):
+def test_recorded_pixel_range_gives_the_recorded_pixels(version):
     """DATASET-015."""
     folder = Path(__file__).parent / f"datasets/{version}/image"
     spec = ModelInput.from_file(folder / "model.safetensors")

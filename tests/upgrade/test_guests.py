@@ -48,7 +48,7 @@ def test_the_abilities_of_every_released_guest_are_declared():
 
 
 @pytest.mark.parametrize("other", [card("b"), card("b", default_image(), SECOND)])
-def test_nothing_is_added_if_every_device_allows_the_current_guest(other):
+def test_no_fallback_is_added_if_every_device_allows_the_current_guest(other):
     assert images(other) == [default_image()]
 
 
@@ -64,7 +64,7 @@ def test_nothing_is_added_if_every_device_allows_the_current_guest(other):
         (card("b"), {"cron": "0 2 * * *"}),
     ],
 )
-def test_earlier_guests_follow_the_current_one_if_a_device_might_need_them(other, fields):
+def test_earlier_guests_are_added_as_fallbacks_when_a_device_may_need_them(other, fields):
     assert images(other, **fields) == [default_image(), *EARLIER]
 
 
@@ -96,7 +96,7 @@ def test_a_refusal_names_the_renewal_only_if_an_earlier_guest_is_allowed():
     )
 
 
-def test_a_device_that_the_quorum_can_spare_is_only_a_warning():
+def test_outdated_device_only_warns_if_quorum_is_reachable():
     warnings = []
     request = {**REQUEST, "k_of_n": 1, "work_s": 10}
     add_fallback_guest_images(request, [card("a"), card("b", SECOND)], warnings.append)

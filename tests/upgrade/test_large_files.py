@@ -95,7 +95,7 @@ def recording(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
 def test_a_sealed_output_is_served_under_its_recorded_manifest(
     recording: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is not hashed again (TASK-243, TASK-246)."""
+    """The output is not hashed again (TASK-243, TASK-246)."""
     monkeypatch.setattr(file_publisher, "build_manifest", Mock(side_effect=AssertionError))
     device = Device(tmp_path)
     allow(device.data, RULE)

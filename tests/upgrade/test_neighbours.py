@@ -87,10 +87,10 @@ def await_online(environment: Mapping[str, str], names: set[str], *at: object) -
 
 
 @pytest.mark.parametrize("services", [TODAY, *RELEASED])
-def test_devices_of_all_releases_learn_in_one_round(
+def test_devices_of_all_releases_train_in_one_round(
     releases: dict[str, dict[str, str]], tmp_path: Path, services: str
 ) -> None:
-    """So a site is updated machine by machine, in any order."""
+    """This lets a site upgrade its machines in any order."""
     port, mine = free_port(), {**releases[services], "ROOST_MDNS": "off"}
     at = ["--state", tmp_path / "state"]
     with ExitStack() as stack:

@@ -49,8 +49,8 @@ def record(file: Path) -> None:
 
 
 @pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
-def test_a_recorded_sum_stays_on_demand(recorded: Path) -> None:
-    """So do its pending effects (SUM-055, WIRE-045)."""
+def test_recorded_sum_and_its_pending_effects_stay_on_demand(recorded: Path) -> None:
+    """SUM-055, WIRE-045."""
     stored = json.loads(recorded.read_text(encoding="utf-8"))
     cancel, add, send = (
         SERIALIZER.load_effect(OutboxRow(kind, json.dumps(body).encode()))
@@ -66,8 +66,8 @@ def test_a_recorded_sum_stays_on_demand(recorded: Path) -> None:
 @pytest.mark.system
 @pytest.mark.slow
 @pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed")
-def test_a_released_proplet_follows_a_plan_with_on_demand(tmp_path: Path) -> None:
-    """Its masks cancel those of current proplets, so its upgrade changes no bit (SUM-055)."""
+def test_previous_release_proplet_joins_an_on_demand_sum(tmp_path: Path) -> None:
+    """The resulting model is identical before and after the proplet's upgrade (SUM-055)."""
     fleet, name = Fleet(tmp_path, FAULT_ON_DEMAND=1), PROPLETS[0]
     fleet.services[SERVER] = service(SERVER, fleet.broker.url, tmp_path, FAULT_ON_DEMAND=1)
     current = fleet.services[name]

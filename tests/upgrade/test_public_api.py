@@ -151,8 +151,8 @@ def test_manual_and_examples_import_only_public_names() -> None:
         "roost.client:reach(broker, state, make=)",
     ],
 )
-def test_each_kind_of_break_is_detected(line: str) -> None:
-    """Removed names, and renamed, reordered, keyword-only or newly required parameters."""
+def test_each_kind_of_breaking_change_is_detected(line: str) -> None:
+    """Covers removed names and renamed, reordered, keyword-only or required parameters."""
     assert incompatibility(line) is not None
 
 

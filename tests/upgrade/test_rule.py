@@ -36,8 +36,8 @@ def record(file: Path) -> None:
 
 
 @pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
-def test_the_call_counts_and_the_next_night_comes(recorded: Path) -> None:
-    """The call is repeated with the bytes that it had (RULE-011, WIRE-045)."""
+def test_recorded_experiment_counts_its_reserve_and_resumes_its_schedule(recorded: Path) -> None:
+    """The reserve request is resent with its original bytes (RULE-011, WIRE-045)."""
     kept = json.loads(recorded.read_text())
     states = kept.pop("states")
     fleet = Fleet(**kept)

@@ -25,12 +25,8 @@ KEPT = sorted(STATES.iterdir())
 
 
 @pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
-def test_what_was_stored_is_read(folder: Path) -> None:
-    """Fails when a form has changed without a migration (WIRE-045).
-
-    The cure: give a new field a default; for anything else add a ``Migration`` to the service's
-    core, as ``roost.chassis.core`` says, and record the site again under a new number.
-    """
+def test_recorded_schemas_are_compatible_or_migrated(folder: Path) -> None:
+    """Fix: give new fields a default, or add a `Migration` and record the site anew (WIRE-045)."""
     before, now = json.loads((folder / FILE).read_text(encoding="utf-8")), shapes()
     for service, old in before.items():
         new = now[service]
@@ -45,11 +41,10 @@ def test_what_was_stored_is_read(folder: Path) -> None:
 
 @pytest.mark.parametrize("service", SERVICES)
 @pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
-def test_a_recorded_file_is_read(folder: Path, service: str, tmp_path: Path) -> None:
-    """Each state and each effect that is left, migrated where that is needed (WIRE-041, WIRE-045).
-
-    Opened again, it is as it was: what is migrated is migrated once.
-    """
+def test_recorded_state_file_loads_and_is_migrated_once(
+    folder: Path, service: str, tmp_path: Path
+) -> None:
+    """WIRE-041, WIRE-045."""
     kept = json.loads((folder / "site.json").read_text(encoding="utf-8"))
     restore(kept[service], tmp_path)
     core = cores()["proplet" if service in PROPLETS else service]
@@ -63,15 +58,17 @@ def test_a_recorded_file_is_read(folder: Path, service: str, tmp_path: Path) -> 
     assert found[0][0]
 
 
-def test_the_newest_record_is_of_today() -> None:
-    """Each form that there ever was is recorded: its number of versions has a folder."""
+def test_newest_recording_has_the_current_schema_versions() -> None:
     newest = json.loads((KEPT[-1] / FILE).read_text(encoding="utf-8"))
     versions = {service: each["version"] for service, each in shapes().items()}
     assert {service: each["version"] for service, each in newest.items()} == versions
 
 
-def test_a_restore_knows_every_migration() -> None:
-    """Else it would take a state of today for a newer Roost's (UPKEEP-005)."""
+def test_restore_lists_every_migration() -> None:
+    """Otherwise a restore would mistake a current state for that of a newer release.
+
+    UPKEEP-005.
+    """
     folders = {"proplet": "proplets"}
     for service, core in cores().items():
         known = MIGRATIONS.get(folders.get(service, service), ())
@@ -128,8 +125,7 @@ def schema(**fields: Any) -> Any:
         (Literal["a"], Literal["a", "b"]), (int, Any),
     ],
 )  # fmt: skip
-def test_what_can_be_read(old: Any, new: Any) -> None:
-    """A wider type reads what a narrower one wrote, and a new field may have a default."""
+def test_widened_type_or_new_field_with_a_default_is_compatible(old: Any, new: Any) -> None:
     assert list(broken(schema(a=old), schema(a=new, b=(int, 0)))) == []
 
 
@@ -150,21 +146,18 @@ def test_what_can_be_read(old: Any, new: Any) -> None:
         (Annotated[int, Le(5)], Annotated[int, Le(4)], ".a: maximum is 4, was 5"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_read(old: Any, new: Any, why: str) -> None:
-    """A narrower type, or another name, needs a migration."""
+def test_narrowed_or_changed_type_is_incompatible(old: Any, new: Any, why: str) -> None:
     assert why in list(broken(schema(a=old), schema(a=new)))
 
 
 @given(st.data())
-def test_a_wider_pattern_matches_all_that_the_earlier_one_did(data: st.DataObject) -> None:
-    """So that what was stored by the earlier one can be read."""
+def test_widened_pattern_matches_all_previously_valid_values(data: st.DataObject) -> None:
     earlier = data.draw(st.sampled_from(sorted(WIDER)))
     text = data.draw(st.from_regex(earlier, fullmatch=True))
     for wider in WIDER[earlier]:
         assert re.fullmatch(wider, text), (wider, text)
 
 
-def test_a_field_that_is_missing_or_lost() -> None:
-    """One without a default cannot be read, one of another name would be forgotten."""
+def test_new_required_field_or_removed_field_is_incompatible() -> None:
     assert list(broken(schema(a=int), schema(a=int, b=int))) == [".b: is new and has no default"]
     assert list(broken(schema(a=int), schema(b=(int, 0)))) == [".a: would be lost"]

@@ -20,7 +20,9 @@ pytestmark = pytest.mark.system
 RECORDED = Path(__file__).with_name("shared_site")
 
 
-def test_a_recorded_server_follows_its_recorded_site(tmp_path: Path, postgresql: Server) -> None:
+def test_recorded_server_syncs_from_the_recorded_site_tables(
+    tmp_path: Path, postgresql: Server
+) -> None:
     url, state = postgresql.new_store_url(), StateDir(tmp_path)
     create = f"CREATE SCHEMA {parse_store_url(url).schema('site')};"
     Location(tmp_path, url, "site").execute(create + (RECORDED / "format-1.sql").read_text())

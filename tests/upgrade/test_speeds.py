@@ -32,8 +32,8 @@ def record(file: Path) -> None:
 
 
 @pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
-def test_the_next_experiment_begins_with_them(recorded: Path) -> None:
-    """Under the name that they had (WORK-005, WIRE-045)."""
+def test_recorded_device_speeds_set_the_steps_of_the_next_experiment(recorded: Path) -> None:
+    """WORK-005, WIRE-045."""
     world = lively()
     for id_, body in json.loads(recorded.read_text()).items():
         world.states.put((KIND, id_), BODIES.load_state(KIND, json.dumps(body).encode()))

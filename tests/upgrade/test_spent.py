@@ -16,8 +16,7 @@ KEPT = sorted((Path(__file__).parent / "spent").glob("*.json"))
 
 
 @pytest.mark.parametrize("recorded", KEPT, ids=lambda path: path.stem)
-def test_states_and_label_say_what_they_said(recorded: Path) -> None:
-    """And counted again it is the same epsilon (DP-010)."""
+def test_recorded_privacy_spend_is_consistent_and_recomputable(recorded: Path) -> None:
     kept = json.loads(recorded.read_text())
     said = read_label(ModelFormat.SAFETENSORS, kept.pop("label")).dp_spent
     bodies = Serializer({**ModelServerCore.kinds, **CoordinatorCore.kinds}, ())

@@ -33,8 +33,8 @@ def fleet(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[SummingFle
     found.abandon()
 
 
-def test_it_ends_with_all_parts(fleet: SummingFleet) -> None:
-    """Those that were in count, and the one that was masked and not sent comes."""
+def test_recorded_sum_completes_with_all_inputs(fleet: SummingFleet) -> None:
+    """One input was masked but not yet sent when the state was recorded."""
     fleet.start()
     ended = fleet.end(NAME)
     assert (ended.state, ended.missing) == (SumStatus.ADDED, ()), ended

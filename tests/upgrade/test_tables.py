@@ -21,13 +21,10 @@ GUESTS = [
 
 @pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
 @pytest.mark.parametrize("guest", GUESTS, ids=lambda path: path.stem)
-def test_a_recorded_table_is_learned_from(
+def test_every_guest_release_trains_on_recorded_tables(
     folder: Path, guest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With words and missing values. A new form gets a folder of its own, the old ones stay.
-
-    By the guests of earlier releases, too: in a round, a board may have one of these.
-    """
+    """Record each new format in a new folder, and keep the old folders."""
     monkeypatch.setattr(runner, "guest_path", lambda: guest)
     monkeypatch.setattr(runner, "_compiled", runner._compiled.__wrapped__)
     files = {f"train/{file.name}": file.read_bytes() for file in (folder / "fruit").iterdir()}
@@ -39,7 +36,7 @@ def test_a_recorded_table_is_learned_from(
 
 
 @pytest.mark.parametrize("guest", [guest_path(), *released_guests()], ids=lambda path: path.stem)
-def test_only_guests_that_know_people_train_on_a_table_with_ids(
+def test_only_guests_with_person_grouping_train_on_a_table_with_ids(
     guest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TABLE-009, DP-017: an earlier guest would protect rows instead of people."""

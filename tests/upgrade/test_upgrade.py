@@ -48,10 +48,10 @@ def fleet(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Fleet]:
     found.abandon()
 
 
-def test_it_goes_on_where_it_was(fleet: Fleet) -> None:
-    """The updates that were in count, the guest that ran runs again, the next round follows.
+def test_recorded_site_resumes_mid_round_and_completes_its_experiment(fleet: Fleet) -> None:
+    """No dead letters means that every stored state and effect was understood.
 
-    Nothing was set aside, so every state and every effect was understood (WIRE-041, WIRE-045).
+    WIRE-041, WIRE-045.
     """
     operator = fleet.operator
     before = [key for key in _spooled(fleet) if MIDDLE in key]
