@@ -27,11 +27,8 @@ def _find_npm() -> str:
 
 
 @pytest.mark.slow
-def test_the_builds_are_what_is_checked_in(tmp_path: Path) -> None:
-    """Types, lint and guests in the shim are right, and the sources build these very files.
-
-    The tests that need no package run in tests/protocol/phone and tests/dashboard.
-    """
+def test_checked_in_bundles_match_a_fresh_build(tmp_path: Path) -> None:
+    """Also runs the type check, the linter and the tests that need npm packages."""
     npm = _find_npm()
     for name in NEEDED:
         (tmp_path / name).symlink_to(ROOT / name)
