@@ -28,8 +28,8 @@ VALUES = st.recursive(
 @pytest.mark.parametrize(
     "spelled", ["0", "-0", "1", "0.10", "1e2", "1E+2", "-1.50e-07", "9" * 400, "0.1" + "0" * 40]
 )
-def test_numbers_keep_their_spelling(spelled: str) -> None:
-    """Whatever it is (BIND-021)."""
+def test_number_literals_are_preserved_verbatim(spelled: str) -> None:
+    """BIND-021."""
     value = read_object(b'{"n":' + spelled.encode() + b"}")["n"]
     assert isinstance(value, RawJsonNumber)
     assert value_to_text(value) == spelled
@@ -49,14 +49,16 @@ def test_numbers_keep_their_spelling(spelled: str) -> None:
         (b"[]", "[]"),
     ],
 )
-def test_values_as_text(sent: bytes, text: str) -> None:
-    """Text as it is, all else as compact JSON in order (BIND-021)."""
+def test_value_to_text_returns_strings_verbatim_and_other_values_as_json(
+    sent: bytes, text: str
+) -> None:
+    """BIND-021."""
     assert value_to_text(read_object(b'{"x":' + sent + b"}")["x"]) == text
 
 
 @given(st.dictionaries(st.text(), VALUES))
-def test_compact_means_the_same(message: dict[str, object]) -> None:
-    """As what was sent (BIND-021)."""
+def test_compact_dump_round_trips(message: dict[str, object]) -> None:
+    """BIND-021."""
     try:
         sent = json.dumps(message, ensure_ascii=False).encode()
     except UnicodeEncodeError:
@@ -86,36 +88,36 @@ def test_compact_means_the_same(message: dict[str, object]) -> None:
         (b'{"a":' * 5000 + b"1" + b"}" * 5000, "deeper"),
     ],
 )
-def test_refused(payload: bytes, why: str) -> None:
-    """No object, a name twice, no number, half a character, too deep (BIND-010)."""
+def test_invalid_json_object_is_rejected_as_malformed(payload: bytes, why: str) -> None:
+    """BIND-010."""
     with pytest.raises(RejectedError) as caught:
         read_object(payload)
     assert caught.value.refusal.name == "malformed"
     assert why in caught.value.detail
 
 
-def test_as_deep_as_allowed() -> None:
-    """64 lists and objects in each other, with something in the last (BIND-010)."""
+def test_maximum_nesting_depth_is_accepted() -> None:
+    """BIND-010."""
     depth = MAX_DEPTH - 1
     read_object(b'{"a":' + b"[" * depth + b"1" + b"]" * depth + b"}")
 
 
-def test_a_byte_order_mark_means_nothing() -> None:
-    """Windows' Notepad begins a file with it, if asked for UTF-8 with one."""
+def test_byte_order_mark_is_ignored() -> None:
+    """Windows Notepad can write a byte order mark."""
     payload = b'\xef\xbb\xbf{"reason":"x"}'
     assert read_object(payload) == {"reason": "x"}
     assert CancelTask.decode(payload).reason == "x"
 
 
-def test_a_name_that_is_there_twice_is_found_among_many() -> None:
-    """In a time that grows with their number, no faster."""
+def test_duplicate_key_is_detected_in_a_large_object() -> None:
+    """The check must take linear time."""
     names = ",".join(f'"{number}":0' for number in range(200_000))
     with pytest.raises(RejectedError, match='the field "199999" occurs twice'):
         read_object(f'{{{names},"199999":1}}'.encode())
 
 
 @pytest.mark.parametrize("spelled", ["1e999", "-1e999", "NaN", "Infinity"])
-def test_a_number_is_finite_unless_the_caller_looks(spelled: str) -> None:
+def test_non_finite_numbers_are_rejected_by_default(spelled: str) -> None:
     """WIRE-012."""
     with pytest.raises(InvalidJsonError):
         read_json(spelled)
@@ -123,13 +125,13 @@ def test_a_number_is_finite_unless_the_caller_looks(spelled: str) -> None:
 
 
 def test_a_number_of_thousands_of_digits_is_refused() -> None:
-    """Python reads none."""
+    """Python limits the number of digits in integer conversion."""
     with pytest.raises(InvalidJsonError, match="digits"):
         read_json("9" * 5000)
 
 
-def test_too_large() -> None:
-    """Above 4 MiB (BIND-010)."""
+def test_oversized_payload_is_rejected() -> None:
+    """BIND-010."""
     with pytest.raises(RejectedError) as caught:
         read_object(b" " * (MAX_JSON_BYTES + 1))
     assert caught.value.refusal.name == "too_large"

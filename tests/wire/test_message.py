@@ -19,14 +19,13 @@ def refusal(payload: bytes) -> Refusal:
     return caught.value.refusal
 
 
-def test_round_trip() -> None:
-    """What is encoded decodes to the same."""
+def test_encode_and_decode_round_trip() -> None:
     message = StopTask(attempt=3, reason=StopReason.STALE)
     assert StopTask.decode(message.encode()) == message
 
 
 def test_unknown_fields_are_ignored() -> None:
-    """A newer sender of the same version may say more (WIRE-011)."""
+    """A newer sender may add fields within the same protocol version (WIRE-011)."""
     assert StopTask.decode(b'{"attempt":1,"reason":"stale","new":[1]}').attempt == 1
 
 
@@ -44,18 +43,18 @@ def test_unknown_fields_are_ignored() -> None:
         b'{"attempt":1,"reason":"no such"}',
     ],
 )
-def test_malformed(payload: bytes) -> None:
-    """Whatever is no such object is refused as malformed (WIRE-010, WIRE-011)."""
+def test_invalid_payload_is_rejected_as_malformed(payload: bytes) -> None:
+    """WIRE-010, WIRE-011."""
     assert refusal(payload) is MALFORMED
 
 
-def test_newer_version() -> None:
-    """A payload of a version that this side cannot read is refused by that name (WIRE-013)."""
+def test_newer_protocol_version_is_rejected() -> None:
+    """WIRE-013."""
     assert refusal(b'{"attempt":1,"reason":"stale","v":2}') is NEWER_VERSION
 
 
-def test_too_large() -> None:
-    """A payload is measured before it is parsed (WIRE-010)."""
+def test_oversized_payload_is_rejected_before_parsing() -> None:
+    """WIRE-010."""
     assert refusal(b" " * (MAX_JSON_BYTES + 1)) is TOO_LARGE
 
 
@@ -67,31 +66,31 @@ def test_too_large() -> None:
         ({"stream": {"topics": ["a"], "to": "alarms/#"}}, "name one topic, without + and #"),
     ],
 )
-def test_common_slips_are_told_in_words(fields: dict[str, object], cure: str) -> None:
-    """Regression: whoever wrote the JSON got a regular expression for an answer."""
+def test_common_mistakes_get_plain_language_errors(fields: dict[str, object], cure: str) -> None:
+    """Regression: the error showed a regular expression."""
     order = {"task_id": "t", "image": "program:x", **fields}
     with pytest.raises(RejectedError, match=re.escape(cure)):
         TaskRequest.decode(json.dumps(order).encode())
 
 
-def test_the_message_names_field_value_and_cure() -> None:
-    """A person can correct the payload from the error alone (WIRE-021)."""
+def test_error_names_the_field_value_and_fix() -> None:
+    """WIRE-021."""
     with pytest.raises(RejectedError, match=r"field 'attempt'.*got -1.*Send a JSON object"):
         StopTask.decode(b'{"attempt":-1,"reason":"stale"}')
     with pytest.raises(RejectedError, match=r"field 'image' is missing; .*and 2 more"):
         TaskRequest.decode(b'{"deadline_s":0,"env":1,"mounts":["/"]}')
 
 
-def test_nan_is_refused() -> None:
-    """NaN and infinity are no numbers on the wire (WIRE-012)."""
+def test_nan_and_infinity_are_rejected() -> None:
+    """WIRE-012."""
     for word in (b"NaN", b"Infinity", b"1e999"):
         with pytest.raises(RejectedError):
             TaskRequest.decode(b'{"task_id":"t","image":"blob:x","deadline_s":' + word + b"}")
 
 
 @pytest.mark.parametrize("given", [{}, {"topic": "a", "text": "b"}])
-def test_an_input_has_one_source(given: dict[str, str]) -> None:
-    """No source and two sources are both refused, with the input's name (TASK-003)."""
+def test_input_requires_exactly_one_source(given: dict[str, str]) -> None:
+    """TASK-003."""
     with pytest.raises(ValueError, match="input 'x' needs exactly one"):
         TaskInput(name="x", **given)
 
@@ -106,28 +105,27 @@ def test_an_input_has_one_source(given: dict[str, str]) -> None:
         ({"blob": f"o/{'0' * 64}"}, None),
     ],
 )
-def test_an_input_brings_its_content_or_names_where_it_is(
+def test_only_text_and_base64_inputs_have_inline_content(
     given: dict[str, str], content: bytes | None
 ) -> None:
-    """Text and base64 come with the task, even when they are empty (TASK-003)."""
+    """TASK-003."""
     assert TaskInput(name="x", **given).inline_content() == content
 
 
-def test_an_input_in_bad_base64_is_not_guessed_at() -> None:
-    """What is no base64 is no content (TASK-003)."""
+def test_invalid_base64_input_is_rejected() -> None:
+    """TASK-003."""
     with pytest.raises(ValueError, match="invalid base64"):
         TaskInput(name="x", base64="not base64!").inline_content()
 
 
 @pytest.mark.parametrize(("size", "chunks"), [(0, 0), (1, 1), (1024, 1), (1025, 2)])
-def test_chunks(size: int, chunks: int) -> None:
-    """The number of chunks covers all bytes (BLOB-003)."""
+def test_manifest_chunk_count_rounds_up(size: int, chunks: int) -> None:
+    """BLOB-003."""
     manifest = Manifest(owner="o", sha256="0" * 64, size=size, chunk_bytes=1024)
     assert manifest.chunks == chunks
 
 
-def test_spec_is_the_request_without_place_and_time() -> None:
-    """What a proplet gets is what the request said."""
+def test_spec_has_the_request_env_but_no_task_id() -> None:
     request = TaskRequest(task_id=derive_id("a", "b"), image="blob:x", env={"A": "1"})
     assert request.spec().env == {"A": "1"}
     assert not hasattr(request.spec(), "task_id")

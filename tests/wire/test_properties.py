@@ -27,13 +27,12 @@ USER = st.lists(st.tuples(TEXT, TEXT), max_size=6)
     st.none() | st.binary(max_size=300),
     st.none() | st.integers(1, 2**32 - 1),
 )
-def test_what_is_written_is_what_another_reads(
+def test_packed_properties_round_trip_and_match_paho(
     user: list[tuple[str, str]],
     content_type: str | None,
     correlation: bytes | None,
     expiry: int | None,
 ) -> None:
-    """All properties that Roost sends, in a PUBLISH and in a last will."""
     data = pack_properties(user, content_type, correlation, expiry)
     expected = {
         "ContentType": content_type,
@@ -52,10 +51,10 @@ def test_what_is_written_is_what_another_reads(
 
 
 @given(TEXT, USER, st.integers(0, 20_000), st.none() | st.floats(1, 1e9))
-def test_the_size_of_a_packet(
+def test_packet_size_matches_an_encoded_publish(
     topic: str, user: list[tuple[str, str]], size: int, expiry_s: float | None
 ) -> None:
-    """It is that of one written by MQTT 5.0, section 3.3, with QoS 1 (FWD-006)."""
+    """The reference is a QoS 1 packet as defined in MQTT 5.0, section 3.3 (FWD-006)."""
     name = f"site/{topic}".encode()
     expiry = None if expiry_s is None else int(expiry_s)
     properties = pack_properties(user, expiry_s=expiry)
@@ -65,8 +64,7 @@ def test_the_size_of_a_packet(
     assert packet_size("site/", message) == len(packet)
 
 
-def test_a_message_without_properties_carries_none() -> None:
-    """And fractions of a second of life are one whole second."""
+def test_empty_properties_are_omitted_and_subsecond_expiry_rounds_up() -> None:
     assert publish_properties(Publish("t", b"x")) is None
     short = publish_properties(Publish("t", b"x", expiry_s=0.2))
     assert short is not None
@@ -74,8 +72,8 @@ def test_a_message_without_properties_carries_none() -> None:
     assert str(short) == "[6 bytes]"
 
 
-def test_varint() -> None:
-    """The examples of MQTT 5.0, table 1-1."""
+def test_varint_matches_the_mqtt_spec_examples() -> None:
+    """See MQTT 5.0, table 1-1."""
     assert varint(0) == b"\x00"
     assert varint(127) == b"\x7f"
     assert varint(128) == b"\x80\x01"
@@ -85,8 +83,8 @@ def test_varint() -> None:
     assert read_varint(b"x\x80\x80\x01y", 1) == (16_384, 4)
 
 
-def test_what_a_broker_adds_is_read_or_passed_over() -> None:
-    """Format, subscription identifier and response topic; with a mark that other readers refuse."""
+def test_broker_added_properties_are_parsed_or_skipped() -> None:
+    """The response topic is a byte order mark, which other parsers reject."""
     data = b"\x01\x01\x0b\x80\x01\x08\x00\x03\xef\xbb\xbf"
     assert unpack_properties(data) == {"PayloadFormatIndicator": 1, "ResponseTopic": "\ufeff"}
 
@@ -97,6 +95,6 @@ def test_what_a_broker_adds_is_read_or_passed_over() -> None:
      b"\x26\x00\x00\x00\x00" * (MAX_BYTES // 5 + 1)],
     ids=["unknown", "cut text", "cut number", "cut length", "no text", "too long"],
 )  # fmt: skip
-def test_properties_that_cannot_be_read_are_none(broken: bytes) -> None:
-    """Their sender chose them, and the message must not come again and again (WIRE-050)."""
+def test_malformed_properties_are_dropped(broken: bytes) -> None:
+    """Raising an error would cause endless redelivery of the message (WIRE-050)."""
     assert unpack_properties(b"\x02\x00\x00\x00\x01" + broken) == {}

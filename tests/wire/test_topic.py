@@ -19,7 +19,6 @@ NAMES = (
 
 @given(st.text(alphabet="abcXYZ019._-", min_size=1, max_size=64).filter(lambda s: s[0].isalnum()))
 def test_format_and_match_are_inverse(id_: str) -> None:
-    """Whatever id goes into a topic comes out of it again."""
     topic = task_topics.START.format(proplet_id=id_, task_id=f"{id_[:20]}:{id_[:20]}")
     assert task_topics.START.match(topic) == {
         "proplet_id": id_,
@@ -28,14 +27,13 @@ def test_format_and_match_are_inverse(id_: str) -> None:
 
 
 @pytest.mark.parametrize("bad", ["", "a/b", "+", "#", "a b", "ä", ".a", "a\n", "a" * 65, "a:", ":"])
-def test_format_refuses_what_is_no_id(bad: str) -> None:
-    """No id may change the levels of a topic or reach into another one (WIRE-001, WIRE-002)."""
+def test_format_rejects_invalid_ids(bad: str) -> None:
+    """An ID must not add topic levels or wildcards (WIRE-001, WIRE-002)."""
     with pytest.raises(ValueError, match="are not valid ids for the topic"):
         task_topics.STATE.format(task_id=bad)
 
 
-def test_no_topic_belongs_to_two_rows() -> None:
-    """A topic that arrives has one meaning."""
+def test_each_topic_matches_exactly_one_template() -> None:
     fields = {**dict.fromkeys(NAMES, "7"), "sha256": "a" * 64, "stream": "b" * 16}
     samples = {row: row.format(**fields) for row in ALL}
     for row, topic in samples.items():
@@ -61,8 +59,10 @@ def test_no_topic_belongs_to_two_rows() -> None:
         ("a/b/c", "a/b", False),
     ],
 )
-def test_matches_as_mqtt_says(topic_filter: str, topic: str, covered: bool) -> None:
-    """The examples of MQTT 5.0, section 4.7."""
+def test_filter_matching_follows_the_mqtt_spec(
+    topic_filter: str, topic: str, covered: bool
+) -> None:
+    """See MQTT 5.0, section 4.7."""
     assert matches(topic_filter, topic) is covered
 
 
@@ -81,8 +81,10 @@ def test_matches_as_mqtt_says(topic_filter: str, topic: str, covered: bool) -> N
         ("a\x00b", "characters"),
     ],
 )
-def test_filters_are_told_from_what_is_none(topic_filter: str, problem: str | None) -> None:
-    """Wildcards stand for whole levels, # for the last (MQTT 5.0, section 4.7.1)."""
+def test_filter_validation_rejects_misplaced_wildcards(
+    topic_filter: str, problem: str | None
+) -> None:
+    """See MQTT 5.0, section 4.7.1."""
     found = find_filter_error(topic_filter)
     assert found is None if problem is None else problem in str(found)
 
@@ -94,10 +96,9 @@ def test_filters_are_told_from_what_is_none(topic_filter: str, problem: str | No
     st.booleans(),
     st.lists(st.sampled_from("ab"), min_size=1, max_size=5),
 )
-def test_filters_that_cover_one_topic_overlap(
+def test_filters_that_match_the_same_topic_overlap(
     a: list[str], b: list[str], a_multi: bool, b_multi: bool, topic: list[str]
 ) -> None:
-    """If some topic is covered by both filters, they overlap."""
     filter_a = "/".join([*a, *["#"] * a_multi])
     filter_b = "/".join([*b, *["#"] * b_multi])
     name = "/".join(topic)
@@ -106,8 +107,7 @@ def test_filters_that_cover_one_topic_overlap(
         assert overlaps(filter_b, filter_a)
 
 
-def test_a_filter_covers_another() -> None:
-    """Exactly if there is no topic that the other one alone covers."""
+def test_filter_covers_another_exactly_when_it_matches_a_superset() -> None:
     levels = [*product("ab+"), *product("ab+", repeat=2), *product("ab+", repeat=3)]
     filters = ["#", *("/".join(each) for each in levels), *("/".join((*e, "#")) for e in levels)]
     topics = ["/".join(each) for size in range(1, 6) for each in product("ab", repeat=size)]
@@ -119,7 +119,6 @@ def test_a_filter_covers_another() -> None:
 
 @given(st.lists(st.sampled_from("ab+"), min_size=1, max_size=4))
 def test_filters_that_overlap_share_a_topic(a: list[str]) -> None:
-    """Filters of single levels that overlap cover a common topic, built level by level."""
     for b in (["a"] * len(a), ["+"] * len(a), ["b"] * len(a)):
         common = [y if x == "+" else x for x, y in zip(a, b, strict=True)]
         topic = "/".join("a" if level == "+" else level for level in common)
@@ -127,8 +126,7 @@ def test_filters_that_overlap_share_a_topic(a: list[str]) -> None:
         assert overlaps("/".join(a), "/".join(b)) is both
 
 
-def test_pattern_fields_are_bound() -> None:
-    """A field with its own pattern takes nothing else."""
+def test_field_matches_only_its_custom_pattern() -> None:
     row = Topic("x_{n}", None, (), (), retained=False, about="", patterns=(("n", "[0-9]+"),))
     assert row.match("x_12") == {"n": "12"}
     assert row.match("x_a") is None
