@@ -101,7 +101,7 @@ def test_task_side_sources_contain_no_learning_terms() -> None:
 
 
 def test_example_is_short_and_declares_its_background_task() -> None:
-    """iOS terminates an app that registers a background task missing from Info.plist."""
+    """Apple's iOS terminates an app that registers a background task missing from Info.plist."""
     example = text_of(PACKAGE / "Example")
     assert example.count("\n") < 300
     (identifier,) = re.findall(r'let backgroundTaskID = "(.+)"', example)

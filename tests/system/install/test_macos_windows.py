@@ -18,7 +18,7 @@ UNREACHABLE = re.compile(
 
 #: Tests of the proplet that need a sandbox, a symbolic link or /proc themselves.
 NEED_LINUX = (
-    "gets_no_data", "another_name", "keeps_is_not_there",
+    "no_cost_is_denied_data", "symlinked_mount_overlapping", "persistent_files_are_hidden",
 )  # fmt: skip
 
 
