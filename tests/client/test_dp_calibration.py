@@ -28,6 +28,7 @@ MNIST = dp_calibration.PrivacyTarget(
 def test_calibration_spends_nearly_all_of_epsilon_and_never_more(
     wish: dp_calibration.PrivacyTarget, rows: float, rounds: int
 ) -> None:
+    """DP-010."""
     dp_sgd = dp_sgd_of(dp_calibration.calibrate(wish, rows).hyperparams)
     assert dp_sgd is not None
     counted = compose_spend((*wish.before, *dp_sgd.mechanisms(rounds)), dp_sgd.delta)
@@ -83,6 +84,7 @@ def test_calibration_keeps_explicit_hyperparameters() -> None:
 def test_invalid_or_conflicting_epsilon_request_is_rejected(
     order: dict[str, Any], words: str
 ) -> None:
+    """DP-008."""
     with pytest.raises(UsageError, match=words):
         check_epsilon({"epsilon": 3, **order})
 

@@ -60,6 +60,7 @@ def gradient(layers: tuple[Layer, ...], x: Array, label: int) -> Array:
 
 
 def test_per_sample_gradients_are_clipped_jointly_across_layers() -> None:
+    """DP-002."""
     layers, (x, y) = random_layers([13, 14, 5, 3], 0), samples(300, 13, 3)
     each = np.array([gradient(layers, *sample) for sample in zip(x, y, strict=True)])
     lengths = np.linalg.norm(each, axis=1, keepdims=True)
@@ -72,7 +73,7 @@ def test_per_sample_gradients_are_clipped_jointly_across_layers() -> None:
 
 @pytest.mark.parametrize("size", [1e3, 1e18, 1e25, 3e38])
 def test_sample_influence_is_bounded_by_the_clipping_norm(size: float) -> None:
-    """An overflowing sample must not fail the task, which would reveal the sample."""
+    """An overflowing sample must not fail the task, which would reveal the sample (DP-002)."""
     layers, (x, y) = random_layers([4, 6, 3], 0), samples(3, 4, 3)
     for label in range(3):
         more = np.vstack([x, np.float32([[size, -size, size, size]])]), np.append(y, label)
@@ -93,7 +94,7 @@ def only_noise(**dp: Any) -> Array:
     "dp", [{"noise": 1.3, "clip": 0.5}, {"noise": 4, "clip": 2, "steps": 9, "rate": 0.01}]
 )
 def test_noise_has_the_requested_standard_deviation(dp: dict[str, float]) -> None:
-    """Steps with an empty batch add noise too."""
+    """Steps with an empty batch add noise too (DP-003)."""
     found = only_noise(**dp) / (dp["noise"] * dp["clip"] * math.sqrt(dp.get("steps", 1)))
     assert found.std() == pytest.approx(1, rel=0.015)
     assert abs(found.mean()) < 0.02
@@ -101,7 +102,7 @@ def test_noise_has_the_requested_standard_deviation(dp: dict[str, float]) -> Non
 
 
 def test_noise_is_gaussian_and_on_a_grid() -> None:
-    """A chi-squared test compares bins of 1/16 standard deviation, including the tails."""
+    """A chi-squared test compares bins of 1/16 standard deviation, including the tails (DP-003)."""
     steps = np.concatenate([only_noise(noise=1) for _ in range(5)]) * 16
     assert np.array_equal(steps, np.rint(steps))
     below = [0, *((1 + math.erf((k + 0.5) / 16 / math.sqrt(2))) / 2 for k in range(-62, 62)), 1]
@@ -111,20 +112,20 @@ def test_noise_is_gaussian_and_on_a_grid() -> None:
 
 
 def test_same_seed_gives_independent_noise() -> None:
-    """The requester knows the seed."""
+    """The requester knows the seed (DP-004)."""
     assert abs(np.corrcoef(only_noise(noise=1), only_noise(noise=1))[0, 1]) < 0.02
 
 
 @pytest.mark.parametrize("error", [0, 52])
 def test_missing_entropy_source_fails_without_output(error: int) -> None:
-    """A host may return an error or leave the buffer unchanged."""
+    """A host may return an error or leave the buffer unchanged (DP-004)."""
     done = run(job(random_layers([4, 3], 0), *samples(9, 4, 3)), lambda _at, _size: error)
     assert (done.code, done.files) == (4, {})
     assert "no entropy source" in done.stderr
 
 
 def test_batches_use_poisson_sampling() -> None:
-    """Each sample has a dedicated weight that shows whether it was drawn."""
+    """Each sample has a dedicated weight that shows whether it was drawn (DP-002)."""
     layers = (Layer(np.zeros((2, 200)), np.zeros(2)),)
     one = job(layers, np.eye(200, dtype=np.float32), np.zeros(200, np.int64), {"rate": 0.25})
     drawn = np.array([run(one).layers[0].weight[0] * 50 > 0.25 for _ in range(200)])
@@ -135,7 +136,7 @@ def test_batches_use_poisson_sampling() -> None:
 
 
 def test_step_is_divided_by_the_noisy_sample_count() -> None:
-    """Dividing by the true count would reveal it."""
+    """Dividing by the true count would reveal it (DP-005)."""
     layers = (Layer(np.zeros((2, 1)), np.zeros(2)),)
     one = job(
         layers, np.zeros((1000, 1), np.float32), np.zeros(1000, np.int64), {"count_noise": 50}
@@ -148,6 +149,7 @@ def test_step_is_divided_by_the_noisy_sample_count() -> None:
 
 
 def test_private_training_reports_no_loss_and_stores_no_state(tmp_path: Path) -> None:
+    """DP-005."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"steps": 30})
     done = run(replace(one, keep=tmp_path))
     assert done.events == [
@@ -164,7 +166,7 @@ def measured(one: Job, *argv: str) -> dict[str, Any]:
 
 
 def test_evaluation_metric_noise_scales_with_the_training_noise() -> None:
-    """At 50% accuracy, noise in the sample count adds no noise to the accuracy."""
+    """At 50% accuracy, noise in the sample count adds no noise to the accuracy (DP-005)."""
     layers = (Layer(np.zeros((2, 1)), np.array([1.0, 0.0])),)
     one = job(
         layers, np.zeros((2000, 1), np.float32), np.arange(2000) % 2, {"noise": 30, "steps": 4}
@@ -188,7 +190,7 @@ def test_metrics_dominated_by_noise_are_omitted() -> None:
 
 
 def test_adding_a_sample_does_not_change_the_holdout_split() -> None:
-    """Otherwise a sample would change the step by more than its gradient."""
+    """Otherwise a sample would change the step by more than its gradient (DP-005)."""
     layers = (Layer(np.zeros((2, 300)), np.zeros(2)),)
     x, y = np.eye(300, dtype=np.float32), np.zeros(300, np.int64)
 
@@ -204,13 +206,13 @@ def test_adding_a_sample_does_not_change_the_holdout_split() -> None:
 
 
 def test_zero_steps_reports_only_the_sample_count() -> None:
-    """The count is used to calibrate the noise."""
+    """The count is used to calibrate the noise (DP-006)."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"steps": 0})
     assert measured(one, "all") == {"event": "evaluated", "dp_sgd": True, "num_samples": 50}
 
 
 def test_json_and_secure_sum_updates_are_marked_private() -> None:
-    """The marker is a named field in JSON and an extra value in a secure sum."""
+    """The marker is a named field in JSON and an extra value in a secure sum (DP-007)."""
     (layer,), (x, y) = random_layers([4, 3], 0), samples(500, 4, 3)
     one = job((layer,), x, y, holdout=0.2)
     update = parse_update(run(replace(one, model=json_model(layer))).files["update"])
@@ -261,6 +263,7 @@ def test_declared_privacy_cost_matches_coordinator_accounting(argv: tuple[str, .
 def test_invalid_job_is_rejected_without_output_or_leaking_data(
     change: dict[str, Any], words: str, tmp_path: Path
 ) -> None:
+    """DP-008."""
     one = job(random_layers([4, 3], 0), *samples(9, 4, 3))
     done = run(replace(one, keep=tmp_path, **change))
     assert (done.code, done.files) == (2, {})
@@ -277,6 +280,7 @@ def test_invalid_job_is_rejected_without_output_or_leaking_data(
 def test_released_guests_without_dp_sgd_reject_private_requests(
     guest: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """DP-001."""
     engine = wasmtime.Engine()
     compiled = engine, wasmtime.Module.from_file(engine, str(guest))
     monkeypatch.setattr(runner, "_compiled", lambda: compiled)

@@ -17,6 +17,7 @@ KEPT = sorted((Path(__file__).parent / "spent").glob("*.json"))
 
 @pytest.mark.parametrize("recorded", KEPT, ids=lambda path: path.stem)
 def test_recorded_privacy_spend_is_consistent_and_recomputable(recorded: Path) -> None:
+    """DP-010."""
     kept = json.loads(recorded.read_text())
     said = read_label(ModelFormat.SAFETENSORS, kept.pop("label")).dp_spent
     bodies = Serializer({**ModelServerCore.kinds, **CoordinatorCore.kinds}, ())

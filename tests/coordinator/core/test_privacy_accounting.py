@@ -72,6 +72,7 @@ def measure(world: World, round_id: str, hyperparams: Any = NOISE, **more: Any) 
 
 
 def test_version_privacy_spend_includes_only_its_ancestors() -> None:
+    """DP-010."""
     world = lively()
     assert train(world, "r1") == rounds(1)
     world.restart()
@@ -84,6 +85,7 @@ def test_version_privacy_spend_includes_only_its_ancestors() -> None:
 
 
 def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
+    """DP-011."""
     world = lively()
     train(world, "r1")
     assert train(world, "plain", hyperparams={}) is None
@@ -95,6 +97,7 @@ def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
 
 
 def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> None:
+    """DP-012."""
     world = lively()
     order(world, "fails")
     world.pass_time(61)
@@ -114,6 +117,7 @@ def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> 
 
 
 def test_a_round_that_was_never_launched_costs_nothing() -> None:
+    """DP-012."""
     world = lively()
     order(world, "r")
     world.happen(RoundStartsRejected(world.now, {world.round().start_sha256: "no such field"}))
@@ -122,6 +126,7 @@ def test_a_round_that_was_never_launched_costs_nothing() -> None:
 
 
 def test_rollback_does_not_refund_privacy_spend() -> None:
+    """DP-012."""
     world = lively()
     more = {"hyperparams": NOISE, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
     made = begin(world, **more)
@@ -137,7 +142,7 @@ def test_rollback_does_not_refund_privacy_spend() -> None:
 
 
 def test_stale_update_is_charged_to_its_original_round() -> None:
-    """Every round is charged for every device, regardless of which devices responded."""
+    """Every round is charged for every device, regardless of which devices responded (DP-010)."""
     world = lively()
     (first,) = deliver(world, begin(world, hyperparams=NOISE, max_staleness=2))
     deliver(world, answer(world, first.round_id, "a"))
@@ -150,7 +155,7 @@ def test_stale_update_is_charged_to_its_original_round() -> None:
 def test_test_device_adds_noise_only_if_also_a_participant(
     test_on: str, *, has_noise: bool
 ) -> None:
-    """Test-only rows have no privacy guarantee."""
+    """Test-only rows have no privacy guarantee (DP-013)."""
     world = lively()
     (first,) = deliver(world, begin(world, hyperparams=NOISE, test_on=test_on))
     made = answer(world, first.round_id)
@@ -159,6 +164,7 @@ def test_test_device_adds_noise_only_if_also_a_participant(
 
 
 def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
+    """DP-007."""
     world = lively()
     order(world, "r")
     world.arrive("a", is_private=False)
@@ -198,6 +204,7 @@ def test_secure_sum_is_marked_private_by_an_extra_value(
 
 
 def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
+    """DP-006."""
     world = lively()
     measure(world, "rows", {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}, measure_on=MeasureOn.ALL)
     world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
@@ -222,7 +229,7 @@ def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
 def test_request_without_a_computable_privacy_cost_is_rejected(
     more: dict[str, Any], words: str
 ) -> None:
-    """COMPAT-001."""
+    """DP-008, COMPAT-001."""
     world = lively()
     order(world, "r", **more)
     assert world.outcome().reason == "bad_policy"

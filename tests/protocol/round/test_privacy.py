@@ -23,6 +23,7 @@ SPENT = compose_spend(merge_mechanisms((1.1, 0.04, 100), (50.0, 1.0, 3)), 1e-5)
 
 @pytest.mark.parametrize("form", ModelFormat)
 def test_privacy_spend_round_trips_in_the_label_and_is_not_inherited(form: ModelFormat) -> None:
+    """DP-010."""
     said = json.loads(json.dumps(with_label(form, {}, ModelLabel(dp_spent=SPENT))))
     assert read_label(form, said).dp_spent == SPENT
     assert read_label(form, with_label(form, said, ModelLabel())).dp_spent is None
@@ -31,7 +32,7 @@ def test_privacy_spend_round_trips_in_the_label_and_is_not_inherited(form: Model
 
 
 def test_dp_sgd_flag_is_not_parsed_as_a_metric() -> None:
-    """In Python, `True` is a number."""
+    """In Python, `True` is a number (DP-007)."""
     payload = b'{"dp_sgd": true, "accuracy": 0.5, "num_samples": 9}'
     assert parse_evaluation(payload) == {"accuracy": 0.5, "num_samples": 9}
     assert is_private(payload)
@@ -60,7 +61,7 @@ def test_subtracting_mechanisms_never_gives_negative_steps() -> None:
     ("epsilon", "text"), [(3.0, "3"), (2.9901, "3"), (3.0001, "3.01"), (1.1, "1.1"), (100.0, "100")]
 )
 def test_epsilon_is_rounded_up(epsilon: float, text: str) -> None:
-    """The printed value must remain an upper bound."""
+    """The printed value must remain an upper bound (DP-014)."""
     assert format_epsilon(epsilon) == text
 
 

@@ -60,6 +60,7 @@ def new_model(
 def test_small_dataset_warns_and_spends_the_requested_epsilon(
     roost: Roost, site: RunningRoost
 ) -> None:
+    """DP-010."""
     page = (ROOT / "docs/guides/privacy/differential-privacy.md").read_text()
     (command,) = re.findall(r"<!-- run: epsilon -->\n```sh\nroost (.*)\n", page)
     new_model(roost, site, "global_model", "64,16,10")
@@ -85,7 +86,7 @@ def test_small_dataset_warns_and_spends_the_requested_epsilon(
 def test_secure_aggregation_trains_and_spent_epsilon_follows_the_model(
     roost: Roost, site: RunningRoost
 ) -> None:
-    """A copy inherits the spent epsilon; a round without noise voids the guarantee."""
+    """A copy inherits the spent epsilon; a round without noise voids the guarantee (DP-011)."""
     order = ("experiment", "start", "--id", "e", "--rounds", 2, "--update-type", "sum", *MANY)
     on = new_model(roost, site, "summed")
     done = roost(*order, "--epsilon", 2, *on, "--json")
@@ -168,7 +169,7 @@ def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site)
 
 
 def test_the_same_fresh_command_gets_the_same_noise(roost, site):
-    """An earlier evaluation of version 0 is not charged to the new experiment."""
+    """An earlier evaluation of version 0 is not charged to the new experiment (DP-012)."""
     client, model = connect(state=site.state.root), new_model(roost, site, "again")
     start = ("experiment", "start", "--fresh", "--rounds", 1, "--epsilon", 3, *MANY, *model)
     noises = [float(re.findall(r"noise multiplier ([\d.]+)", roost(*start).err)[0])]
@@ -181,7 +182,7 @@ def test_the_same_fresh_command_gets_the_same_noise(roost, site):
 
 
 def test_epsilon_is_rejected_with_an_outdated_binding(roost: Roost, site: RunningRoost) -> None:
-    """The old binding would let scripts train without noise."""
+    """The old binding would let scripts train without noise (DP-001)."""
     file = site.state.root.parent / "workloads" / BINDING
     today = file.read_text()
     earlier = today.replace("{hyperparams.dp_sgd.input}", "model").replace('"hyperparams.dp', "#")
