@@ -6,15 +6,15 @@ from typing import Any
 import pytest
 from roost.coordinator.core.effects import FetchModel
 from roost.coordinator.core.events import RoundStartsRejected, TelemetryReceived
-from roost.coordinator.core.model_fit import (
+from roost.coordinator.core.planning.client_sampling import MAINS
+from roost.protocol.round.feature_compatibility import SITE_IMAGE
+from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
+from roost.protocol.round.model_fit import (
     DeviceLimits,
     ModelNeeds,
     binding_limits,
     find_fit_problem,
 )
-from roost.coordinator.core.planning.client_sampling import MAINS
-from roost.protocol.round.feature_compatibility import SITE_IMAGE
-from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
 from roost.protocol.task.request import Limits
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.workloads import BindingState, WorkloadsState

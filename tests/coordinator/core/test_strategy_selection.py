@@ -8,12 +8,13 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.chassis.effects import Publish
-from roost.coordinator.core import strategies
+from roost.coordinator.core import strategies, strategy_loader
 from roost.coordinator.core.effects import Average, Tidy
 from roost.coordinator.core.events import AggregationSucceeded
 from roost.coordinator.core.states import StrategyConfig
 from roost.coordinator.core.strategy_loader import add_strategy_directory, load, strategy_names
 from roost.protocol.round.messages import RoundStart
+from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES, StrategySpec, built_in_strategy
 from roost.wire.refusal import RejectedError
 
 from tests.coordinator.world import DIGEST, World, sha
@@ -157,3 +158,14 @@ def test_documented_custom_strategy_example_works(
     monkeypatch.setattr(type(measuring), "average", lambda _, block: asked.append(block.measured))
     measuring.combine(np.zeros(2), [[0.5, 9.0], [0.5, -2.0]])
     assert asked[0].tolist() == [81.25, 4.25]
+
+
+def test_clients_know_the_settings_and_limits_of_every_built_in_strategy() -> None:
+    """A client rejects a private request with any other strategy before it spends budget."""
+    assert list(BUILT_IN_STRATEGIES) == strategy_loader.strategy_names()
+    for name in BUILT_IN_STRATEGIES:
+        spec, strategy = built_in_strategy(name)(), strategy_loader.load(name)
+        assert isinstance(strategy, type(spec))
+        assert spec.model_dump() == strategy.model_dump()
+        for limit in ("fewest_updates", *StrategySpec.__class_vars__):
+            assert getattr(spec, limit) == getattr(strategy, limit)

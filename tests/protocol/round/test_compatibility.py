@@ -16,6 +16,7 @@ from roost.protocol.round.feature_compatibility import (
     find_conflict_between,
     request_features,
 )
+from roost.protocol.round.strategy_specs import strategy_features
 from roost.wire.refusal import RejectedError
 
 F = Feature
@@ -66,7 +67,7 @@ def test_the_table_classifies_built_in_strategies_by_their_traits(name):
     listed = {feature for feature, names in STRATEGIES.items() if name in names}
     assert len(listed) == (name != "fedavg")
     for other in (F.SECURE_AGGREGATION, F.TOP_K):
-        by_traits = find_conflict({other, *strategy_loader.strategy_features(name)})
+        by_traits = find_conflict({other, *strategy_features(name, strategy_loader.strategy_class)})
         assert (by_traits is None) == (find_conflict({other, *listed}) is None)
 
 

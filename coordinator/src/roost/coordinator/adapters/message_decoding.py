@@ -33,7 +33,6 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
 from roost.coordinator.core.legacy_messages import mentions_signal
-from roost.coordinator.core.model_fit import DeviceLimits, binding_limits
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.protocol.round.messages import (
     Adopt,
@@ -44,6 +43,7 @@ from roost.protocol.round.messages import (
     Rollback,
     RoundStart,
 )
+from roost.protocol.round.model_fit import DeviceLimits, binding_limits
 from roost.protocol.round.refusals import BAD_SOURCE
 from roost.protocol.round.topics import (
     EXPERIMENT_START,

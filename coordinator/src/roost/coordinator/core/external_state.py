@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from roost.coordinator.core.model_fit import DeviceLimits
+from roost.protocol.round.model_fit import DeviceLimits
 from roost.protocol.task.state import TaskStatus
 
 # Reason names come from outside and may be published thousands of times, so cap their length.

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from roost.coordinator.core.ancestry import Ancestry
-from roost.coordinator.core.planning.evaluation_rounds import EvaluationKind
 from roost.coordinator.core.planning.schedule import ScheduleState
+from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Evaluation,
     EvaluationStart,

@@ -4,20 +4,14 @@ import pkgutil
 from collections.abc import Mapping
 from importlib import import_module
 from types import ModuleType
-from typing import Final
 
-from pydantic import ValidationError
 from roost.coordinator.core import strategies
 from roost.coordinator.core.states import StrategyConfig
 from roost.coordinator.core.strategies import Strategy
-from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import DEFAULT_STRATEGY, RoundPolicy
 from roost.protocol.round.refusals import BAD_POLICY
-from roost.wire.message import summarize_validation_error
+from roost.protocol.round.strategy_specs import configure_strategy, require_known_strategy
 from roost.wire.refusal import RejectedError
-
-_CLIENT_SIDE_ALGORITHMS: Final = {"fedprox": '"proximal_mu": 0.01', "scaffold": '"scaffold": 1'}
-"""Algorithms that other frameworks call strategies, but are guest hyperparameters in Roost."""
 
 
 def add_strategy_directory(folder: str) -> None:
@@ -37,14 +31,7 @@ def strategy_class(name: str) -> type[Strategy]:
     Raises:
         RejectedError: If no strategy has this name, or its module cannot be used.
     """
-    if name in _CLIENT_SIDE_ALGORITHMS and name not in strategy_names():
-        hint = f"add {_CLIENT_SIDE_ALGORITHMS[name]} to the hyperparameters"
-        raise RejectedError(BAD_POLICY, f"'{name}' is a client-side option, not a strategy: {hint}")
-    if name not in strategy_names():
-        available = ", ".join(strategy_names())
-        raise RejectedError(
-            BAD_POLICY, f"unknown strategy '{name}'; available: {available}{_empty_folder_hint()}"
-        )
+    require_known_strategy(name, strategy_names(), _empty_folder_hint())
     try:
         module = import_module(f"{strategies.__name__}.{name}")
     except Exception as error:
@@ -72,36 +59,8 @@ def _defined_in(module: ModuleType) -> list[type[Strategy]]:
 
 
 def load(name: str | None, settings: Mapping[str, float] | None = None) -> Strategy:
-    """Instantiate a strategy with the given settings.
-
-    Args:
-        name: The strategy's name, or None for FedAvg.
-        settings: The settings. Those that are omitted take their defaults.
-
-    Raises:
-        RejectedError: If no strategy has this name, or the settings are invalid.
-    """
-    name = name or DEFAULT_STRATEGY
-    cls, values = strategy_class(name), dict(settings or {})
-    for setting in values:
-        if setting not in cls.model_fields:
-            available = ", ".join(cls.model_fields) or "none"
-            detail = (
-                f"strategy '{name}' has no setting '{setting}'; available settings: {available}"
-            )
-            raise RejectedError(BAD_POLICY, detail)
-    try:
-        strategy = cls.model_validate(values)
-    except ValidationError as error:
-        raise RejectedError(
-            BAD_POLICY, f"strategy '{name}': {summarize_validation_error(error)}"
-        ) from None
-    for setting, value in strategy.model_dump(exclude_none=True).items():
-        if type(value) not in (int, float):
-            raise RejectedError(
-                BAD_POLICY, f"strategy '{name}': setting '{setting}' is not a number"
-            )
-    return strategy
+    """Instantiate a built-in or custom strategy. See `configure_strategy`."""
+    return configure_strategy(name, settings, strategy_class)
 
 
 def strategy_config(policy: RoundPolicy) -> StrategyConfig | None:
@@ -116,48 +75,6 @@ def strategy_config(policy: RoundPolicy) -> StrategyConfig | None:
     return StrategyConfig(
         policy.strategy or DEFAULT_STRATEGY, strategy.model_dump(exclude_none=True)
     )
-
-
-def find_strategy_error(policy: RoundPolicy, fewest: int) -> str | None:
-    """Return why the requested strategy cannot aggregate the round's updates, or None.
-
-    Args:
-        policy: The round or experiment request.
-        fewest: The minimum number of updates with which the round may finish.
-    """
-    if policy.strategy is None and policy.strategy_settings is None:
-        return None
-    try:
-        strategy = load(policy.strategy, policy.strategy_settings)
-    except RejectedError as problem:
-        return problem.detail
-    name = policy.strategy or DEFAULT_STRATEGY
-    minimum, maximum = strategy.fewest_updates, strategy.most_updates
-    if fewest < minimum:
-        return (
-            f"strategy '{name}' needs at least {minimum} updates, but the round may end with "
-            f"{fewest}"
-        )
-    if policy.k_of_n > maximum:
-        return (
-            f"strategy '{name}' supports at most {maximum} updates, but k_of_n is {policy.k_of_n}"
-        )
-    return None
-
-
-def strategy_features(name: str | None) -> set[Feature]:
-    """Return a built-in or custom strategy's features, for checking which options it supports."""
-    if name is None:
-        return set()
-    try:
-        strategy = strategy_class(name)
-    except RejectedError:
-        return set()  # `find_strategy_error` reports it.
-    traits = {
-        Feature.PER_UPDATE_STRATEGY: not strategy.takes_total,
-        Feature.COORDINATE_STRATEGY: strategy.whole_updates,
-    }
-    return {feature for feature, applies in traits.items() if applies}
 
 
 def has_custom_strategy_directory() -> bool:

@@ -6,7 +6,6 @@ from roost.chassis.effects import Publish, note
 from roost.coordinator.core.dispatch import round_dispatch
 from roost.coordinator.core.events import RoundRequested, RoundRequestInvalid
 from roost.coordinator.core.experiment import fedbuff
-from roost.coordinator.core.request_validation import dp_settings_of, find_policy_error
 from roost.coordinator.core.round import device_speeds, privacy_accounting, state_machine
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import describe_result, outcome_message
@@ -20,9 +19,10 @@ from roost.coordinator.core.states import (
     UsedRoundIdRecord,
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
-from roost.coordinator.core.strategy_loader import load, strategy_config
+from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_config
 from roost.protocol.round.messages import EvaluationStart, RoundStatus
 from roost.protocol.round.refusals import BAD_POLICY, ROUND_REUSED
+from roost.protocol.round.request_validation import dp_settings_of, find_policy_error
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START, unquantized_topic
 from roost.wire.requester import COPY_PROPERTY
 
@@ -44,7 +44,7 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     context = RoundContext(changes, round_, at)
     stragglers = fedbuff.adopt_stragglers(context, start.participants)
     context.invite(start.participants, stragglers)
-    problem = find_policy_error(start, start.round_id, len(stragglers))
+    problem = find_policy_error(start, start.round_id, strategy_class, len(stragglers))
     if problem is not None:
         transitions = state_machine.reject(context, BAD_POLICY, problem)
     else:

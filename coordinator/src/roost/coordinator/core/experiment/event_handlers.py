@@ -11,9 +11,8 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
 from roost.coordinator.core.experiment.training_steps import assign_steps
-from roost.coordinator.core.planning import client_sampling, evaluation_rounds
+from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.request_validation import find_experiment_error
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import did_all_participants_refuse
 from roost.coordinator.core.round.reports import (
@@ -31,8 +30,10 @@ from roost.coordinator.core.states import (
     UsedRoundIdRecord,
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
+from roost.coordinator.core.strategy_loader import strategy_class
 from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus, UpdateType
 from roost.protocol.round.refusals import BAD_EXPERIMENT
+from roost.protocol.round.request_validation import find_experiment_error
 from roost.protocol.round.timeouts import default_timeout_fields, is_large_model
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.refusal import RejectedError
@@ -63,7 +64,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         requester=event.requester,
         sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
     )
-    problem = find_experiment_error(order, evaluation_rounds.longest_round_id(order))
+    problem = find_experiment_error(order, strategy_class)
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)

@@ -7,10 +7,10 @@ published, in parts, so the cost per round does not grow with its length.
 from typing import Final
 
 from roost.chassis.effects import Publish
-from roost.coordinator.core.planning import evaluation_rounds
-from roost.coordinator.core.planning.evaluation_rounds import EvaluationKind
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Experiment, LearningCurveChunk, PublishedRoundOutcome
+from roost.protocol.round import evaluation_rounds
+from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, RoundComplete, RoundStatus
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,

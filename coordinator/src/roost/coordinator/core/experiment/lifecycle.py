@@ -13,13 +13,13 @@ from typing import Final, TypeAlias
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer, note
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.experiment import early_stopping, participant_selection, time_estimate
-from roost.coordinator.core.model.versioning import model_name
-from roost.coordinator.core.planning import client_sampling, evaluation_rounds
+from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.planning.evaluation_rounds import EvaluationKind
 from roost.coordinator.core.round.reports import describe_result, start_request_fields
 from roost.coordinator.core.states import Experiment, Round
+from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.device_speeds import update_scale_factors
+from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Choose,
     ExperimentStart,
@@ -35,6 +35,7 @@ from roost.protocol.round.topics import (
     MODEL,
     ROUND_EVALUATE,
     ROUND_START,
+    model_name,
     quantized_topic,
     unquantized_topic,
 )

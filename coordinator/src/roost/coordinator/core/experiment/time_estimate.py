@@ -5,8 +5,8 @@ from dataclasses import replace
 from statistics import fmean, median_low
 from typing import Final
 
-from roost.coordinator.core.planning import evaluation_rounds
 from roost.coordinator.core.states import Experiment
+from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus, Until
 
 _MEDIAN_WINDOW: Final = 5

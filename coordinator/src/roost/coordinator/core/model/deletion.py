@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.states import Round
 from roost.protocol.round.messages import ModelAction, ModelIndex
+from roost.protocol.round.topics import model_name
 
 
 def find_new_deletions(before: ModelIndex | None, index: ModelIndex) -> set[str]:

@@ -16,6 +16,7 @@ from roost.protocol.round.messages import Rollback as RollbackRequest
 from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.model_label import rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION
+from roost.protocol.round.topics import model_name
 
 _MAX_VERSIONS_SHOWN = 10
 
@@ -64,7 +65,7 @@ def on_rollback_requested(changes: StateChanges, event: RollbackRequested) -> No
 
 def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
     """Roll back the version that a round produced, unless a newer version already exists."""
-    name = versioning.model_name(round_.model_uri)
+    name = model_name(round_.model_uri)
     index: ModelIndex | None = changes.get("index", "")
     line = index.models.get(name) if index else None
     if line is not None and line.latest == round_.version and round_.worse_than is not None:

@@ -14,7 +14,6 @@ from roost.coordinator.core.effects import PublishModel
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import ModelIndex, ModelVersion, RoundStatus
-from roost.protocol.round.topics import MODEL
 from roost.wire.backoff import backoff
 
 FIRST_RETRY_S: Final = 2.0
@@ -28,12 +27,6 @@ MAX_DEFERRING_ATTEMPTS: Final = 5
 def publication_timer_key(publish_id: str) -> str:
     """Return the key of the timer that resends a model to the model server."""
     return f"publish/{publish_id}"
-
-
-def model_name(model_uri: str) -> str:
-    """Return the model name in a model topic, or "" if it has none, as in an invalid request."""
-    fields = MODEL.match(model_uri)
-    return fields["name"] if fields else ""
 
 
 def active_publications(changes: StateChanges) -> Iterator[ModelPublication]:

@@ -10,7 +10,6 @@ from roost.coordinator.core.external_state import (
     PropletCapabilities,
     PropletInfo,
 )
-from roost.coordinator.core.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
@@ -22,6 +21,7 @@ from roost.protocol.round.messages import (
     RoundStart,
     UpdateType,
 )
+from roost.protocol.round.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits

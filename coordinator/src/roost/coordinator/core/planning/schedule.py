@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.protocol.round.messages import ExperimentStart
+from roost.protocol.round.request_validation import find_schedule_error
 from roost.protocol.task.cron import MIN_VALID_TIME, format_time, next_run_after
-from roost.wire.refusal import RejectedError
 
 CLOCK_CHECK_INTERVAL_S: Final = 60.0
 """The longest interval between clock readings, which bounds the delay in noticing a jump."""
@@ -44,20 +44,6 @@ class RoundStartDelay:
 
     reason: str
     seconds: float = CLOCK_CHECK_INTERVAL_S
-
-
-def find_schedule_error(request: ExperimentStart) -> str | None:
-    """Return an error message if the request's schedule is invalid, otherwise None."""
-    if request.cron is None:
-        is_stray = request.zone is not None or request.within_s is not None
-        return (
-            "zone and within_s apply only to scheduled rounds; set cron too" if is_stray else None
-        )
-    try:
-        next_run_after(request.cron, request.zone or "UTC", MIN_VALID_TIME)
-    except RejectedError as refused:
-        return refused.detail
-    return None
 
 
 def advance_schedule(

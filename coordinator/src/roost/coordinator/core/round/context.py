@@ -19,7 +19,7 @@ from roost.coordinator.core.external_state import (
     TaskInfo,
 )
 from roost.coordinator.core.model import ownership
-from roost.coordinator.core.model.versioning import model_name, versions_being_published
+from roost.coordinator.core.model.versioning import versions_being_published
 from roost.coordinator.core.participants import (
     EMPTY,
     INVITED,
@@ -37,6 +37,7 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round
 from roost.coordinator.core.tensor_shapes import BaseModelShapes, Tensors
 from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.topics import model_name
 from roost.wire.blob import Manifest
 
 

@@ -33,6 +33,7 @@ from roost.protocol.round.refusals import (
     UNREACHABLE_QUORUM,
     WRONG_SHAPE,
 )
+from roost.protocol.round.topics import model_name
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.refusal import Refusal
@@ -187,7 +188,7 @@ def _check_model_fits(context: RoundContext) -> Transition | None:
 
 
 def _not_owned_message(context: RoundContext) -> str:
-    name = versioning.model_name(context.round.model_uri)
+    name = model_name(context.round.model_uri)
     return ownership.not_owned_message(
         name, context.index.models.get(name) if context.index else None
     )
@@ -199,7 +200,7 @@ def _existing_version(context: RoundContext) -> ModelVersion | None:
     Such a version rules out publishing another.
     """
     round_, index = context.round, context.index
-    name = versioning.model_name(round_.model_uri)
+    name = model_name(round_.model_uri)
     return versioning.find_by_publish_id(round_.round_id, name, index) if index else None
 
 

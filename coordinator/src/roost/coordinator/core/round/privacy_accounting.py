@@ -8,7 +8,6 @@ spend is recorded against their base model until the next version derived from i
 from typing import Final
 
 from roost.coordinator.core.model.privacy_spend import compose_spend, unrecorded_spend_by_base_model
-from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round
@@ -16,7 +15,7 @@ from roost.coordinator.core.status import publish_unrecorded_privacy_spend
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.privacy import Mechanisms, combine_mechanisms, subtract_mechanisms
 from roost.protocol.round.refusals import NOT_LAUNCHED
-from roost.protocol.round.topics import MODEL
+from roost.protocol.round.topics import MODEL, model_name
 from roost.protocol.task.report import FailureReason
 
 _RELEASES_NOTHING: Final = frozenset(

@@ -7,11 +7,11 @@ from typing import Final, TypeAlias
 from roost.chassis.effects import Note, Publish, note
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.participants import Participant
-from roost.coordinator.core.planning import evaluation_rounds
 from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import MAX_DETAILED_FAILURES
 from roost.coordinator.core.states import PublishedRoundOutcome, Round
+from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.hyperparameter_limits import MAX_HYPERPARAM_DEPTH
 from roost.protocol.round.messages import (
     Evaluation,

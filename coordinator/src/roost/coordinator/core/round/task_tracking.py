@@ -7,12 +7,11 @@ from roost.chassis.effects import Publish, SetTimer
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
-from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import Round
 from roost.protocol.round.refusals import MODEL_TOO_LARGE, OTHER_LAUNCH
-from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START
+from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START, model_name
 from roost.protocol.task.request import CancelTask
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.topics import CANCEL, DISCARD, RESEND, SUM_RESEND

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from statistics import median_low
 from typing import Final
 
-from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
     ACCEPTED,
@@ -29,6 +28,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
 from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.topics import model_name
 from roost.protocol.round.update import NUM_SAMPLES
 
 ACCURACY_DROP_THRESHOLD: Final = 0.3

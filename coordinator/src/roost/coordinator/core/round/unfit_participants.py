@@ -1,11 +1,11 @@
 """The participants of a round on whose devices its model does not fit (ROUND-126)."""
 
 from roost.coordinator.core.external_state import PropletInfo
-from roost.coordinator.core.model_fit import ModelNeeds
 from roost.coordinator.core.planning.device_readiness import find_model_fit_problem
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import build_cancel_request, record_failure
 from roost.protocol.round.messages import EvaluationStart, RoundStart
+from roost.protocol.round.model_fit import ModelNeeds
 from roost.protocol.round.refusals import MODEL_TOO_LARGE
 from roost.protocol.round.timeouts import is_large_model
 

@@ -9,8 +9,8 @@ from functools import cached_property
 from typing import ClassVar
 
 import numpy as np
-from pydantic import BaseModel, ConfigDict
 from roost.coordinator.core.weighted_average import Floats, weighted_mean
+from roost.protocol.round.strategy_specs import StrategySpec
 from roost.protocol.round.tensorfile import Array
 
 __all__ = ["Block", "Floats", "Strategy"]
@@ -89,7 +89,7 @@ class Block:
         return (1 - share) * self.base + share * self.mean(weights)
 
 
-class Strategy(BaseModel):
+class Strategy(StrategySpec):
     """An aggregation strategy, which computes a new model from the base model and the updates.
 
     A strategy's fields are its settings. The first paragraph of its docstring states its purpose,
@@ -103,30 +103,21 @@ class Strategy(BaseModel):
         takes_total: Whether it gives the same result for a single update that is the mean of all,
             as secure aggregation requires.
         most_updates: The maximum number of updates that it can handle.
+        fewest_updates: The minimum number of updates that it requires, as a property.
         whole_updates: Whether it compares updates coordinate by coordinate. It then cannot use
             top-k sparsification, because the unchanged values would outvote the changed ones.
         holds_out: Whether it is robust, excluding bad updates and staying within the range of the
             others. It is then also applied to non-trainable tensors.
     """
 
-    model_config = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
-
     state: ClassVar[tuple[str, ...]] = ()
     sums_only: ClassVar[bool] = False
-    takes_total: ClassVar[bool] = False
-    most_updates: ClassVar[int] = 10_000
-    whole_updates: ClassVar[bool] = False
     holds_out: ClassVar[bool] = False
 
     @property
     def name(self) -> str:
         """The strategy's name, which is the name of its module."""
         return type(self).__module__.rpartition(".")[2]
-
-    @property
-    def fewest_updates(self) -> int:
-        """The minimum number of updates that the strategy requires."""
-        return 1
 
     def measure(self, block: Block) -> Floats:
         """Return a block's contribution to whole-update statistics, such as squared norms.

@@ -1,23 +1,17 @@
 """FedAdagrad (Reddi et al. 2021)."""
 
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import FedAdagradSpec
 
 
-class FedAdagrad(Strategy):
+class FedAdagrad(FedAdagradSpec, Strategy):
     """Server-side Adagrad: a parameter's steps shrink the more it has moved.
 
     The step size only decreases, so it does not suit models trained for hundreds of rounds.
     """
 
-    lr: float = Field(default=0.1, gt=0, description="server learning rate")
-    tau: float = Field(
-        default=0.001, ge=0, description="adaptivity constant added to the denominator"
-    )
-
     state = ("squares",)
     sums_only = True
-    takes_total = True
 
     def average(self, block: Block) -> Floats:
         """Apply an Adagrad step: the mean change over the root of its accumulated squares."""

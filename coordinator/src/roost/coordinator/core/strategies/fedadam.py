@@ -2,26 +2,18 @@
 
 import math
 
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import FedAdamSpec
 
 
-class FedAdam(Strategy):
+class FedAdam(FedAdamSpec, Strategy):
     """Server-side Adam, with an adaptive step size per parameter. For sparse and non-IID data.
 
     Try several values of `lr`, usually from 0.01 to 0.1, since the best one depends on the model.
     """
 
-    lr: float = Field(default=0.03, gt=0, description="server learning rate")
-    beta1: float = Field(default=0.9, ge=0, lt=1, description="decay rate of the first moment")
-    beta2: float = Field(default=0.99, ge=0, lt=1, description="decay rate of the second moment")
-    tau: float = Field(
-        default=0.001, ge=0, description="adaptivity constant added to the denominator"
-    )
-
     state = ("step", "square")
     sums_only = True
-    takes_total = True
 
     def average(self, block: Block) -> Floats:
         """Apply a bias-corrected Adam step, using the mean change as the pseudo-gradient."""

@@ -1,18 +1,16 @@
 """FedNova (Wang et al. 2020), for devices that train by plain SGD."""
 
 import numpy as np
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import FedNovaSpec
 
 
-class FedNova(Strategy):
+class FedNova(FedNovaSpec, Strategy):
     """FedAvg normalized by local steps, so devices that take more steps do not bias the model.
 
     Steps are derived from the sample count and batch size, unless all participants report a `steps`
     metric. Devices must train without momentum and without `proximal_mu`.
     """
-
-    batch_size: int = Field(default=32, ge=1, description="batch size that the devices train with")
 
     sums_only = True
 

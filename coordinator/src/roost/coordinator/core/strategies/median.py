@@ -1,19 +1,17 @@
 """The median of each parameter (Yin et al. 2018)."""
 
-from typing import ClassVar
-
 import numpy as np
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import MedianSpec
 
 
-class Median(Strategy):
+class Median(MedianSpec, Strategy):
     """The coordinate-wise median. It is robust as long as fewer than half of the updates are bad.
 
     It ignores sample counts, and it ignores rare data that only a few devices have.
     """
 
-    whole_updates: ClassVar[bool] = True
-    holds_out: ClassVar[bool] = True
+    holds_out = True
 
     def average(self, block: Block) -> Floats:
         """Return the median of each parameter across the updates."""

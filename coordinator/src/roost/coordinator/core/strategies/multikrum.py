@@ -1,29 +1,18 @@
 """Multi-Krum (Blanchard et al. 2017)."""
 
 import numpy as np
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import MultiKrumSpec
 
 
-class MultiKrum(Strategy):
+class MultiKrum(MultiKrumSpec, Strategy):
     """The mean of the updates that are closest to their neighbors. Outliers are dropped entirely.
 
     It ignores sample counts, and drops honest devices whose data differs from that of the others.
     It needs 2 × `attackers` + 3 updates, and compares every pair, which is slow for hundreds.
     """
 
-    attackers: int = Field(default=1, ge=0, description="number of Byzantine updates to tolerate")
-
-    most_updates = 1_000
     holds_out = True
-
-    @property
-    def fewest_updates(self) -> int:
-        """The minimum number of updates that Multi-Krum needs, as given in the paper.
-
-        With fewer updates, colluding attackers could get theirs selected.
-        """
-        return 2 * self.attackers + 3
 
     def measure(self, block: Block) -> Floats:
         """Return the pairwise squared distances between the updates."""

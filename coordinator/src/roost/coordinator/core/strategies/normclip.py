@@ -1,21 +1,15 @@
 """FedAvg with a bound on the norm of each update (Sun et al. 2019)."""
 
 import numpy as np
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import NormClipSpec
 
 
-class NormClip(Strategy):
+class NormClip(NormClipSpec, Strategy):
     """FedAvg with norm clipping of each update, so that no device can move the model far.
 
     Updates are weighted by self-reported sample counts, so cap those with `max_samples`.
     """
-
-    norm: float | None = Field(
-        default=None,
-        gt=0,
-        description="maximum L2 norm of an update; default: the round's median norm",
-    )
 
     holds_out = True
 

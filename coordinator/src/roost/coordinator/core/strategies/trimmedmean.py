@@ -1,24 +1,17 @@
 """The trimmed mean of each parameter (Yin et al. 2018)."""
 
-from typing import ClassVar
-
 import numpy as np
-from pydantic import Field
 from roost.coordinator.core.strategies import Block, Floats, Strategy
+from roost.protocol.round.strategy_specs import TrimmedMeanSpec
 
 
-class TrimmedMean(Strategy):
+class TrimmedMean(TrimmedMeanSpec, Strategy):
     """The mean of each parameter, excluding its largest and smallest values.
 
     It ignores sample counts, and it ignores rare data that only a few devices have.
     """
 
-    whole_updates: ClassVar[bool] = True
-    holds_out: ClassVar[bool] = True
-
-    trim: float = Field(
-        default=0.2, ge=0, lt=0.5, description="fraction of the values to trim from each end"
-    )
+    holds_out = True
 
     def average(self, block: Block) -> Floats:
         """Return the mean of each parameter after trimming both extremes."""

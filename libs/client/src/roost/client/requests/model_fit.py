@@ -4,14 +4,14 @@ from collections.abc import Iterable
 
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.state.queries import model_index
-from roost.coordinator.core.model_fit import (
+from roost.protocol.round.messages import ExperimentStart, ModelVersion, RoundStart
+from roost.protocol.round.model_fit import (
     DeviceLimits,
     FitProblem,
     ModelNeeds,
     binding_limits,
     find_fit_problem,
 )
-from roost.protocol.round.messages import ExperimentStart, ModelVersion, RoundStart
 from roost.protocol.round.timeouts import is_large_model
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import Presence, Telemetry

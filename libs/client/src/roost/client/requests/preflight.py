@@ -4,15 +4,14 @@ from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.queries import experiment_states
-from roost.coordinator.core import strategy_loader
-from roost.coordinator.core.model.versioning import model_name
-from roost.coordinator.core.planning import evaluation_rounds
-from roost.coordinator.core.request_validation import find_experiment_error, find_policy_error
 from roost.protocol.round.messages import CoordinatorState, ExperimentStart, ExperimentStatus
+from roost.protocol.round.request_validation import find_experiment_error, find_policy_error
+from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES, built_in_strategy
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
     ROUND_STATE,
+    model_name,
     unquantized_topic,
 )
 from roost.protocol.task.presence import Presence
@@ -31,7 +30,7 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
     """
     state = get_retained(wire, COORDINATOR_STATE, CoordinatorState)
     may_be_custom = state is None or state.custom_strategies is not False
-    if may_be_custom and request.strategy not in (None, *strategy_loader.strategy_names()):
+    if may_be_custom and request.strategy not in (None, *BUILT_IN_STRATEGIES):
         request = request.model_copy(update={"strategy": None, "strategy_settings": None})
     known = {presence.proplet_id for presence in list_retained(wire, PRESENCE, Presence)}
     if unknown := [name for name in request.participants if name not in known]:
@@ -39,10 +38,10 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
     if isinstance(request, ExperimentStart):
         if request.among is not None:
             request = request.model_copy(update={"participants": ()})
-        problem = find_experiment_error(request, evaluation_rounds.longest_round_id(request))
+        problem = find_experiment_error(request, built_in_strategy)
         problem = problem or _conflicting_experiment(wire, request)
     else:
-        problem = find_policy_error(request, request.round_id)
+        problem = find_policy_error(request, request.round_id, built_in_strategy)
         topics = (ROUND_STATE, ROUND_COMPLETE)
         if wire.collect(*(topic.format(round_id=request.round_id) for topic in topics)):
             problem = f"round {request.round_id} already exists: choose another id"

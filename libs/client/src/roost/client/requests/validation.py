@@ -9,7 +9,6 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM
 from roost.client.requests.partners import named_partners
 from roost.client.state.service_faults import Notify
-from roost.coordinator.core.model_fit import FitProblem
 from roost.protocol.round.feature_compatibility import (
     REQUIREMENTS,
     Feature,
@@ -19,6 +18,7 @@ from roost.protocol.round.feature_compatibility import (
     request_features,
 )
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart
+from roost.protocol.round.model_fit import FitProblem
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.runtimes import can_run_image
 from roost.protocol.task.sums import MIN_SUM_DEVICES

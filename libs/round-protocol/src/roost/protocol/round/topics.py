@@ -208,3 +208,9 @@ def quantized_topic(model_uri: str) -> str:
     """Map a model version's topic to its quantized copy's; return other topics unchanged."""
     ids = MODEL.match(model_uri)
     return model_uri if ids is None else QUANTIZED_MODEL.format(**ids)
+
+
+def model_name(model_uri: str) -> str:
+    """Return the model name in a model topic, or "" if it has none, as in an invalid request."""
+    fields = MODEL.match(model_uri)
+    return fields["name"] if fields else ""

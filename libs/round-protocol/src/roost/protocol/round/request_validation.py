@@ -3,18 +3,23 @@
 import re
 from collections import Counter
 
-from roost.coordinator.core.planning import evaluation_rounds, schedule
-from roost.coordinator.core.states import Policy
-from roost.coordinator.core.strategy_loader import find_strategy_error, strategy_features
+from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.device_speeds import find_step_budget_error
 from roost.protocol.round.feature_compatibility import find_conflict, request_features
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DpSgd, dp_sgd_of
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
+from roost.protocol.round.strategy_specs import (
+    StrategyLookup,
+    find_strategy_error,
+    strategy_features,
+)
 from roost.protocol.round.topics import unquantized_topic
+from roost.protocol.task.cron import MIN_VALID_TIME, next_run_after
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
+from roost.wire.refusal import RejectedError
 
 _MAX_NAMES_SHOWN = 5
 _QUANTIZED_NEEDS_DELTAS = (
@@ -31,10 +36,11 @@ _NO_HOLDOUT = (
 )
 
 
-def find_experiment_error(request: ExperimentStart, id_: str) -> str | None:
-    """Return why an experiment request is invalid, or None. `id_` is its longest round id."""
+def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> str | None:
+    """Return why an experiment request is invalid, or None. `lookup` finds its strategy."""
+    id_ = evaluation_rounds.longest_round_id(request)
     count, available = request.participants_per_round, len(request.participants)
-    if problem := _selection_problem(request) or schedule.find_schedule_error(request):
+    if problem := _selection_problem(request) or find_schedule_error(request):
         return problem
     if count is not None and count > available and request.among is None:
         return f"participants_per_round is {count}, but there are only {available} participants"
@@ -47,11 +53,11 @@ def find_experiment_error(request: ExperimentStart, id_: str) -> str | None:
     ):
         return _NO_HOLDOUT
     if request.at_least is None:
-        return find_policy_error(request, id_)
+        return find_policy_error(request, id_, lookup)
     # The participants vary from round to round, so validate the smallest possible round.
     fewest = min(request.k_of_n, request.at_least)
     smallest = request.model_copy(update={"k_of_n": fewest})
-    return find_policy_error(smallest, id_, fewest if request.among else 0)
+    return find_policy_error(smallest, id_, lookup, fewest if request.among else 0)
 
 
 def _selection_problem(request: ExperimentStart) -> str | None:
@@ -74,13 +80,14 @@ def _selection_problem(request: ExperimentStart) -> str | None:
 
 
 def find_policy_error(
-    policy: RoundStart | ExperimentStart, id_: str, stragglers: int = 0
+    policy: RoundStart | ExperimentStart, id_: str, lookup: StrategyLookup, stragglers: int = 0
 ) -> str | None:
     """Return why a round policy is invalid, or None.
 
     Args:
         policy: The round or experiment request.
         id_: The id of its round.
+        lookup: Finds a strategy by name.
         stragglers: The number of stragglers from earlier rounds that may also count in it.
     """
     invited = policy.participants
@@ -100,14 +107,15 @@ def find_policy_error(
     for name, limit in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
         if limit is not None and policy.min_updates > limit:
             return f"min_updates must be at most {name} ({limit}), got {policy.min_updates}"
-    conflict = find_conflict(request_features(dict(policy)) | strategy_features(policy.strategy))
+    features = request_features(dict(policy)) | strategy_features(policy.strategy, lookup)
+    conflict = find_conflict(features)
     problem = (
         _secure_aggregation_problem(policy) or _quantization_problem(policy) or _dp_problem(policy)
     )
     problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
     problem = problem or find_step_budget_error(policy) or _deadline_problem(policy)
     problem = problem or find_nesting_error(policy.hyperparams)
-    return problem or find_strategy_error(policy, Policy.of(policy).sufficient_update_count)
+    return problem or find_strategy_error(policy, lookup)
 
 
 def _deadline_problem(policy: RoundStart | ExperimentStart) -> str | None:
@@ -199,3 +207,17 @@ def _quantization_problem(policy: RoundStart | ExperimentStart) -> str | None:
     return (
         _QUANTIZED_NEEDS_DELTAS if is_quantized and sends_parameters and not is_evaluation else None
     )
+
+
+def find_schedule_error(request: ExperimentStart) -> str | None:
+    """Return an error message if the request's schedule is invalid, otherwise None."""
+    if request.cron is None:
+        is_stray = request.zone is not None or request.within_s is not None
+        return (
+            "zone and within_s apply only to scheduled rounds; set cron too" if is_stray else None
+        )
+    try:
+        next_run_after(request.cron, request.zone or "UTC", MIN_VALID_TIME)
+    except RejectedError as refused:
+        return refused.detail
+    return None
