@@ -90,7 +90,9 @@ def test_no_two_members_share_a_package() -> None:
 
 def test_architecture_page_matches_member_packages_and_dependencies() -> None:
     page = (ROOT / "docs/concepts/architecture.md").read_text()
-    rows = re.findall(r"^\| `([a-z-/]+)` \| (`roost\.[^|]+) \| ([^|]+) \|$", page, re.MULTILINE)
+    rows = re.findall(
+        r"^\| `([a-z-/]+)` \|[^|]+\| (`roost\.[^|]+) \| ([^|]+) \|$", page, re.MULTILINE
+    )
     assert {ROOT / folder for folder, _, _ in rows} == set(MEMBERS)
     for folder, packages, said in rows:
         assert set(re.findall(r"`(roost\.[a-z_.]+)`", packages)) == packages_of(ROOT / folder)

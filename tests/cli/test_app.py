@@ -126,8 +126,8 @@ def test_interrupt_prints_follow_up_commands_without_duplicate_options(
         raise KeyboardInterrupt
 
     monkeypatch.setattr("roost.cli.options.CommandContext.connect", lambda _: nullcontext())
-    monkeypatch.setattr("roost.cli.fleet.draining.request_drain", lambda *_, **__: None)
-    monkeypatch.setattr("roost.cli.fleet.draining.wait_until_drained", interrupted)
+    monkeypatch.setattr("roost.site.fleet.draining.request_drain", lambda *_, **__: None)
+    monkeypatch.setattr("roost.site.fleet.draining.wait_until_drained", interrupted)
     answer = roost("proplet", "drain", "p", "--state", "s")
     assert answer.code == 130
     assert "watch: roost proplet list --state s ;" in answer.err

@@ -18,7 +18,7 @@ CASES = json.loads((VECTORS / "traces.json").read_text())["cases"]
 
 @pytest.mark.parametrize("case", CASES, ids=[case["name"] for case in CASES])
 def test_handset_actions_match_the_trace(case: dict[str, Any]) -> None:
-    """Several rules.
+    """The traces cover these rules.
 
     PHONE-002, PHONE-010, PHONE-011, PHONE-014, PHONE-015, PHONE-016, PHONE-017, PHONE-018,
     PHONE-019.

@@ -11,10 +11,10 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 from roost.cli.errors import WaitTimeoutError
-from roost.cli.fleet import draining
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
+from roost.site.fleet import draining
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, kill_outright, start, wasm
 

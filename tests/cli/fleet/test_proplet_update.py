@@ -12,7 +12,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.release import platform_build_key
 from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
-from roost.site.release_builder import DEVICE_DEPENDENCIES, build_release
+from roost.site.fleet.release_builder import DEVICE_DEPENDENCIES, build_release
 
 from tests.support.cli import Roost
 from tests.support.uv import find_uv

@@ -1,7 +1,5 @@
 """`roost backup` and `roost restore`: save the state folder to one file, and restore it."""
 
-import shutil
-import sqlite3
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -9,15 +7,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
-from roost.chassis.errors import StateTooNewError
 from roost.chassis.logs import configure, get_logger, log_format_from_env
 from roost.chassis.version import roost_version
 from roost.cli import success_messages
 from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.site.backup import model_integrity, rotation
-from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, extract_archive, write_archive
-from roost.site.backup.restore import cancel_rollouts, check_database_versions
+from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_archive
+from roost.site.backup.restore import restore_backup
 from roost.site.backup.snapshot import snapshot
 from roost.site.store_move import move_site
 from roost.site.workload_folders import bindings_folder_not_backed_up
@@ -177,7 +174,7 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
             f"{root} is not empty, and a restore never overwrites existing state; choose a new "
             "folder with --state, or move this one"
         )
-    label, had_rollout = _restore(file, root)
+    label, had_rollout = restore_backup(file, root)
     urls = {"--store-url": store_url, "--blob-url": blob_url}
     if options := " ".join(f"{option} URL" for option, url in urls.items() if url is not None):
         target = "the database" if blob_url is None else "the given stores"
@@ -204,29 +201,3 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
         success_messages.RESTORED(folder=root, at=label.made_at)
         + f" (written by Roost {label.roost}){missing}",
     )
-
-
-def _restore(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
-    """Restore a backup atomically: unpack it into a sibling folder, then rename that folder.
-
-    Returns:
-        The backup's label, and whether it held a rollout of Roost to devices.
-    """
-    partial = root.with_name(f".{root.name}.restoring")
-    shutil.rmtree(partial, ignore_errors=True)  # left over from a killed restore
-    try:
-        partial.mkdir(mode=0o700, parents=True)
-        label = extract_archive(file, partial)
-        check_database_versions(partial)
-        had_rollout = cancel_rollouts(partial)
-        partial.rename(root)
-    except StateTooNewError as error:
-        message = str(error).replace(str(partial), str(file))
-        raise UsageError(f"{message}; nothing was restored") from error
-    except sqlite3.Error as error:
-        raise UsageError(f"cannot restore to {root}: {error}") from error
-    except OSError as error:
-        raise UsageError(f"cannot restore to {root}: {error.strerror}") from error
-    finally:
-        shutil.rmtree(partial, ignore_errors=True)
-    return label, had_rollout

@@ -97,7 +97,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
     queued.
     """
     require_id("proplet", name)
-    from roost.cli.fleet import draining  # noqa: PLC0415 - not for `list`
+    from roost.site.fleet import draining  # noqa: PLC0415 - not for `list`
 
     with call.connect() as connection:
         state = draining.request_drain(connection, name, call.timeout_s, drain=not undo)

@@ -135,7 +135,7 @@ def _publish_release(
     call: CommandContext, connection: BrokerConnection, kinds: set[str]
 ) -> Release:
     """Build the release and publish its packages, which `roost up` republishes after a restart."""
-    from roost.site.release_builder import build_release  # noqa: PLC0415 - not for other commands
+    from roost.site.fleet.release_builder import build_release  # noqa: PLC0415 - not for other commands
 
     call.out.status("collecting packages")
     release = build_release(call.state.releases, kinds)

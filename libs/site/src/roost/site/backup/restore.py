@@ -1,15 +1,45 @@
-"""Preparation of a backup's state so that this Roost's services can resume from it."""
+"""Restoring a backup into a new state folder."""
 
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+from roost.chassis.errors import StateTooNewError
 from roost.chassis.storage.schema import check_schema_not_newer
+from roost.client.errors import UsageError
 from roost.manager.core.handlers.rollout_guard import RESTORED_TIMER
 from roost.manager.core.states import TASK
 from roost.protocol.task.release import UPDATE
+from roost.site.backup.archive import BackupMetadata, extract_archive
 from roost.site.backup.file_selection import find_databases, parts_within_site
 from roost.site.store.migrations import MIGRATIONS
+
+
+def restore_backup(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
+    """Restore a backup atomically: unpack it into a sibling folder, then rename that folder.
+
+    Returns:
+        The backup's label, and whether it held a rollout of Roost to devices.
+    """
+    partial = root.with_name(f".{root.name}.restoring")
+    shutil.rmtree(partial, ignore_errors=True)  # left over from a killed restore
+    try:
+        partial.mkdir(mode=0o700, parents=True)
+        label = extract_archive(file, partial)
+        check_database_versions(partial)
+        had_rollout = cancel_rollouts(partial)
+        partial.rename(root)
+    except StateTooNewError as error:
+        message = str(error).replace(str(partial), str(file))
+        raise UsageError(f"{message}; nothing was restored") from error
+    except sqlite3.Error as error:
+        raise UsageError(f"cannot restore to {root}: {error}") from error
+    except OSError as error:
+        raise UsageError(f"cannot restore to {root}: {error.strerror}") from error
+    finally:
+        shutil.rmtree(partial, ignore_errors=True)
+    return label, had_rollout
 
 
 def check_database_versions(folder: Path) -> None:

@@ -2,13 +2,13 @@
 
 import time
 
-from roost.cli.errors import WaitTimeoutError
-from roost.cli.output import CommandOutput
+from roost.client.errors import WaitTimeoutError
 from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import DrainProplet
+from roost.site.reporting import Reporter
 
 _RETRY_S = 3.0
 _MAX_TASKS_SHOWN = 5
@@ -39,9 +39,7 @@ def request_drain(
     raise WaitTimeoutError(_timeout_message(name, last, timeout_s), timeout_s=timeout_s)
 
 
-def wait_until_drained(
-    connection: BrokerConnection, out: CommandOutput, presence: Presence
-) -> Presence:
+def wait_until_drained(connection: BrokerConnection, out: Reporter, presence: Presence) -> Presence:
     """Wait until only long-running tasks remain on the proplet, or the drain is cancelled."""
     while presence.draining and presence.unfinished:
         out.note(format_drain_status(presence))

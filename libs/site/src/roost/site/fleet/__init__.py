@@ -1,0 +1,1 @@
+"""Operations on enrolled devices: draining and over-the-air upgrades."""
