@@ -11,6 +11,11 @@ from tests.support.uv import ROOT
 
 #: `tests/system/install/test_install.py` runs their subcommands from the installed package.
 OWNER_COMMANDS = ("doctor", "data", "program", "proplet", "guest", "work", "image", "stats")
+#: The other commands that must keep starting there.
+OTHER_COMMANDS = (
+    "examples", "up", "workload", "kafka", "phone", "top", "energy", "log", "record", "user",
+    "audit", "broker", "backup", "restore", "store", "clean",
+)  # fmt: skip
 
 SCRIPT = """
 import sys
@@ -20,6 +25,13 @@ missing, commands = sys.argv[1].split(), sys.argv[2:]
 for module, names in packages_distributions().items():
     if any(name.lower() in missing for name in names):
         sys.modules[module] = None
+
+import roost
+from pathlib import Path
+from roost.chassis.version import SERVER_PACKAGES
+
+omitted = {name.removeprefix("roost.") for name in SERVER_PACKAGES}
+roost.__path__ = [p for p in roost.__path__ if not any(Path(p, n).exists() for n in omitted)]
 
 from roost.cli.app import main
 
@@ -37,7 +49,7 @@ def dependencies(folder: str) -> set[str]:
 def test_owner_commands_import_no_server_dependency() -> None:
     """`roost model` needs NumPy, which shows that the packages are really hidden."""
     missing = " ".join(dependencies(".") - dependencies("deploy/board"))
-    argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, "model"]
+    argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, *OTHER_COMMANDS, "model"]
     result = subprocess.run(argv, capture_output=True, text=True, check=True)
     assert result.stdout.splitlines()[-1] == "failed: model", result.stderr
 
@@ -51,3 +63,11 @@ def test_an_unknown_command_is_reported_without_the_server_dependencies(word, hi
     argv = [sys.executable, "-c", SCRIPT, missing, word]
     result = subprocess.run(argv, capture_output=True, text=True, check=True)
     assert hint in result.stderr
+
+
+@pytest.mark.system
+def test_command_that_needs_an_omitted_service_names_the_full_package() -> None:
+    argv = [sys.executable, "-c", SCRIPT, "", "try", "task", "model", "experiment"]
+    result = subprocess.run(argv, capture_output=True, text=True, check=True)
+    assert result.stdout.splitlines()[-1] == "failed: try"
+    assert "needs the full roost package" in result.stderr

@@ -17,7 +17,7 @@ from typing import Any
 
 import click
 from roost.chassis.import_gc import gc_paused_for_imports
-from roost.chassis.version import roost_version
+from roost.chassis.version import SERVER_PACKAGES, roost_version
 from roost.cli import platform_guards
 from roost.cli.command_suggestions import suggest_command
 from roost.cli.errors import INTERRUPTED, OK, CliError, UsageError
@@ -222,6 +222,8 @@ def _as_cli_error(error: ModuleNotFoundError | OSError) -> CliError | None:
     """Convert an error that the user can fix to a `CliError`; return None for a bug in Roost."""
     if isinstance(error, OSError):
         return error.filename and CliError(f"{error.filename}: {error.strerror}")
+    if error.name in SERVER_PACKAGES:
+        return CliError("this command needs the full roost package instead of roost-board")
     if error.name is None or error.name.startswith("roost."):
         return None
     return CliError(
