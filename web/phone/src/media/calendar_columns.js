@@ -16,12 +16,16 @@ const NAMES = {
   second: /^(second|sec|ss|sekunde)$/i,
   hhmm: /^(time|hhmm)$/i,
 };
+/** Abbreviations that name a reading if the table also has one of these columns. */
+const RIVALS = new Map([["min", /^(max|minute)$/i], ["mn", /^(mx|minute)$/i], ["sec", /^second$/i], ["hr", /^hour$/i]]);
 const DATES = ["year month day", "year ordinal", "year day"];
 const CLOCKS = [" clock", " hour minute second", " hour minute", " hour", " hhmm", ""];
 const COMBINATIONS = [...DATES.flatMap((date) => CLOCKS.map((clock) => date + clock)), "year month", "year quarter", "year", "day hhmm", "ordinal hhmm"];
 const LIMITS = Object.entries({ ordinal: 366, hour: 24, minute: 59, second: 60 });
 const [MIN_YEAR, MAX_YEAR] = [1500, 2199];
 const MAX_UNUSABLE = 0.05;
+const MIN_REGULARITY = 0.5;
+const MIN_BUSINESS_DAYS = 10;
 const SECONDS_PER_DAY = 86_400;
 
 /** Return the fields of a date or time that a column's name may mean. @param {string} name */
@@ -38,10 +42,11 @@ function findFields(columns) {
     const { name, kind, values, words = [] } = column;
     const fits = (/** @type {string} */ field) => kind === "number" || (kind === "words" && ["month", "quarter"].includes(field));
     const unused = (kind === "time" ? ["clock"] : calendarFields(name).filter(fits)).find((field) => !(field in fields));
-    if (unused === undefined) continue;
+    if (unused === undefined || columns.some((other) => RIVALS.get(name.toLowerCase())?.test(other.name))) continue;
     const numbers = words.map((word) => Number(/^q([1-4])$/i.exec(word)?.[1] ?? firstDayOfMonth(`${word} 2000`)?.split("-")[1]));
     fields[unused] = kind === "words" ? { ...column, values: values.map((code) => numbers[code]) } : column;
   }
+  for (const field of ["minute", "second"]) if (fields[field]?.values.some((value) => Math.abs(value % 1) > 0)) delete fields[field];
   return fields;
 }
 
@@ -62,6 +67,45 @@ function isOrderedEnough(names, times) {
   return names.includes("year") ? names.length > 1 || 3 * Math.min(...changes) < Math.max(...changes) : changes.includes(0);
 }
 
+/** @typedef {{ names: string[], times: Float64Array, unusable: number }} Combination */
+
+/** Yield the combinations that tell the rows apart, most precise first. @param {Record<string, SeriesColumn>} fields @param {SeriesColumn[]} sources */
+function* usableCombinations(fields, sources) {
+  for (const combination of COMBINATIONS) {
+    const names = combination.split(" ");
+    if (!names.every((name) => name in fields) || ("month" in fields && combination.startsWith("year day"))) continue;
+    const times = fields[names[0]].values.map((_, row) => toDays(Object.fromEntries(names.map((name) => [name, fields[name].values[row]]))));
+    const unusable = times.filter((day, row) => Number.isNaN(day) || (day === times[row - 1] && sources.every(({ values }) => values[row] === values[row - 1]))).length;
+    if (unusable <= MAX_UNUSABLE * times.length && isOrderedEnough(names, times)) yield { names, times, unusable };
+  }
+}
+
+/** @param {Float64Array} values */
+const sortDistinct = (values) => Float64Array.from(new Set(values.filter(Number.isFinite))).sort();
+
+/** Return the fraction of the steps between distinct times that have the most common length. @param {Float64Array} times */
+function regularity(times) {
+  const [distinct, counts] = [sortDistinct(times), new Map()];
+  for (let n = 1; n < distinct.length; n++) {
+    const step = Math.round((distinct[n] - distinct[n - 1]) * SECONDS_PER_DAY);
+    counts.set(step, (counts.get(step) ?? 0) + 1);
+  }
+  return [...counts.values()].reduce((most, count) => Math.max(most, count / (distinct.length - 1)), 0);
+}
+
+/** Check whether the further fields only disturb regular times, like a minimum named `min`. @param {Combination} coarse @param {Combination} fine */
+function omitsOnlyReadings(coarse, fine) {
+  const before = regularity(fine.times);
+  const isMoreRegular = regularity(coarse.times) > Math.max(before, MIN_REGULARITY);
+  return coarse.names.every((name) => fine.names.includes(name)) && isMoreRegular && (coarse.unusable <= fine.unusable || before < MIN_REGULARITY);
+}
+
+/** Check whether times skip the same one or two days of every week. @param {Float64Array} times */
+function hasBusinessDays(times) {
+  const days = sortDistinct(times.map(Math.floor));
+  return days.length >= MIN_BUSINESS_DAYS && [5, 6].includes(new Set(days.map((day) => (day - days[0]) % 7)).size);
+}
+
 /**
  * Return a column of the combined times, or null if no combination tells the rows apart.
  * @param {SeriesColumn[]} columns
@@ -72,14 +116,13 @@ export function combineCalendar(columns, time) {
   const fields = findFields(columns);
   const sources = columns.filter(({ name }) => SOURCE_NAME.test(name));
   if (time !== "" && !Object.values(fields).some(({ name }) => name === time)) return null;
-  for (const combination of COMBINATIONS) {
-    const names = combination.split(" ");
-    if (!names.every((name) => name in fields) || ("month" in fields && combination.startsWith("year day"))) continue;
-    const times = columns[0].values.map((_, row) => toDays(Object.fromEntries(names.map((name) => [name, fields[name].values[row]]))));
-    const unusable = times.filter((day, row) => Number.isNaN(day) || (day === times[row - 1] && sources.every(({ values }) => values[row] === values[row - 1])));
-    if (unusable.length > MAX_UNUSABLE * times.length || !isOrderedEnough(names, times)) continue;
-    const used = names.map((name) => fields[name].name);
-    return time === "" || (used.length > 1 && used.includes(time)) ? { name: `${used.join(", ")} (as a date)`, kind: "date", values: times } : null;
+  let best = null;
+  for (const next of usableCombinations(fields, sources)) {
+    if (best === null || omitsOnlyReadings(next, best)) best = next;
+    if (!["hour", "minute", "second"].includes(best.names[best.names.length - 1])) break;
   }
-  return null;
+  if (best === null) return null;
+  const used = best.names.map((name) => fields[name].name);
+  if (time !== "" && !(used.length > 1 && used.includes(time))) return null;
+  return { name: `${used.join(", ")} (as a date)`, kind: "date", values: best.times, hasBusinessDays: hasBusinessDays(best.times) };
 }

@@ -11,7 +11,7 @@ import { resolveClockChanges } from "./series_times.js";
 /** @import { RawColumn, Table } from "../data/table_import.js" */
 /** @import { NamedBytes } from "../types.js" */
 
-/** @typedef {{ name: string, kind: string, unit?: string, words?: string[], values: Float64Array }} SeriesColumn NaN is a missing value */
+/** @typedef {{ name: string, kind: string, unit?: string, words?: string[], hasBusinessDays?: boolean, values: Float64Array }} SeriesColumn NaN is a missing value */
 /**
  * `time` and `label` name a column each, or are empty.
  * @typedef {{ file: string, columns: SeriesColumn[], time: string, label: string }} Series

@@ -39,27 +39,29 @@ export const standardize = ({ mean, scale }, column, value) => (value - (mean?.[
 
 /**
  * Return the positions in `order` at which a window can start.
- * @param {{ times: Float64Array, recordings: number[][] }} rows
+ * @param {{ times: Float64Array, recordings: number[][], hasBusinessDays: boolean }} rows
  * @param {SeriesColumn[]} columns
  * @param {number} span the number of rows in a window and its forecast
  */
-export function windowStarts({ times, recordings }, columns, span) {
+export function windowStarts({ times, recordings, hasBusinessDays }, columns, span) {
   let end = 0;
   return recordings.flatMap((order) => {
     end += order.length;
-    return startsInRecording(times, order, columns, span).map((start) => start + end - order.length);
+    return startsInRecording(times, order, columns, span, hasBusinessDays).map((start) => start + end - order.length);
   });
 }
 
-/** @param {Float64Array} times @param {number[]} order @param {SeriesColumn[]} columns @param {number} span */
-function startsInRecording(times, order, columns, span) {
+/** @param {Float64Array} times @param {number[]} order @param {SeriesColumn[]} columns @param {number} span @param {boolean} hasBusinessDays */
+function startsInRecording(times, order, columns, span, hasBusinessDays) {
   const steps = order.map((row, n) => (n === 0 ? NaN : times[row] - times[order[n - 1]]));
   const positive = Float64Array.from(steps.filter((step) => step > 0)).sort();
   const maxStep = (MAX_STEP_FACTOR * (positive[(positive.length - 1) >> 1] + positive[positive.length >> 1])) / 2;
   const starts = [];
   let run = 0;
   for (const [n, row] of order.entries()) {
-    if (steps[n] > maxStep * (1 + STEP_TOLERANCE)) run = 0;
+    const days = Math.floor(times[row]) - Math.floor(times[order[n - 1]]);
+    const followsClosure = hasBusinessDays && days > 0 && days < 7;
+    if (steps[n] > maxStep * (1 + STEP_TOLERANCE) && !followsClosure) run = 0;
     const isRepeated = span > 1 && (steps[n] === 0 || steps[n + 1] === 0);
     run = isRepeated || columns.some(({ values }) => Number.isNaN(values[row])) ? 0 : run + 1;
     if (run >= span) starts.push(n + 1 - span);

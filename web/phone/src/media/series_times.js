@@ -91,5 +91,6 @@ export function sortRows(series, model) {
     if (time === "") rows.forEach((row, n) => (times[row] = n));
     rows.sort((one, other) => times[one] - times[other]);
   }
-  return { times, order: recordings.flat(), recordings, sources };
+  const hasBusinessDays = series.columns.some((column) => column.name === time && column.hasBusinessDays);
+  return { times, order: recordings.flat(), recordings, sources, hasBusinessDays };
 }

@@ -6,7 +6,8 @@ import datetime as dt
 import math
 import re
 from array import array
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -26,6 +27,8 @@ _NAMES: Final = {
     "second": "second|sec|ss|sekunde",
     "hhmm": "time|hhmm",
 }
+_RIVALS: Final = {"min": "max minute", "mn": "mx minute", "sec": "second", "hr": "hour"}
+"""Abbreviations that name a reading if the table also has one of these columns."""
 _DATES: Final = ("year month day", "year ordinal", "year day")
 _CLOCKS: Final = ("clock", "hour minute second", "hour minute", "hour", "hhmm", "")
 _COMBINATIONS: Final = (
@@ -37,13 +40,18 @@ _LIMITS: Final = {"ordinal": 366, "hour": 24, "minute": 59, "second": 60}
 _YEARS: Final = range(1500, 2200)
 _MAX_UNUSABLE: Final = 0.05
 """The fraction of rows that may lack a time, or repeat that of the previous row."""
+_MIN_REGULARITY: Final = 0.5
+_MIN_BUSINESS_DAYS: Final = 10
 _EPOCH: Final = dt.date(1970, 1, 1).toordinal()
 
 
 def find_calendar_fields(columns: Sequence[Column], skip: Collection[str]) -> dict[str, int]:
     """Return the index of the column for each field of a date or time, such as `year`."""
     fields: dict[str, int] = {}
+    header = {column.name.lower() for column in columns}
     for at, column in enumerate(columns):
+        if header.intersection(_RIVALS.get(column.name.lower(), "").split()):
+            continue
         matches = [f for f, names in _NAMES.items() if re.fullmatch(names, column.name.lower())]
         if column.kind == "time":
             matches = ["clock"]
@@ -64,18 +72,60 @@ def combine_calendar_fields(
         sources: The columns that identify a row's source. Different sources may share a time.
     """
     numbers = {field: _as_numbers(*column) for field, column in fields.items()}
+    for field in ("minute", "second"):
+        if any(value % 1 > 0 for value in numbers.get(field, ())):
+            del numbers[field]
+    candidates = _usable_combinations(numbers, sources)
+    if (finest := next(candidates, None)) is None:
+        return None
+    names, times, unusable = finest
+    while names[-1] in ("hour", "minute", "second") and (coarser := next(candidates, None)):
+        fewer_names, coarse_times, coarse_unusable = coarser
+        regularity = _regularity(times)
+        # A field that only disturbs regular times is a reading, such as a minimum named `min`.
+        if (
+            {*fewer_names} < {*names}
+            and _regularity(coarse_times) > max(regularity, _MIN_REGULARITY)
+            and (coarse_unusable <= unusable or regularity < _MIN_REGULARITY)
+        ):
+            names, times, unusable = coarser
+    return names, times
+
+
+def has_business_days(times: Iterable[float]) -> bool:
+    """Return whether times, in seconds, skip the same one or two days of every week."""
+    days = {time // SECONDS_PER_DAY for time in times if not math.isnan(time)}
+    return len(days) >= _MIN_BUSINESS_DAYS and len({day % 7 for day in days}) in (5, 6)
+
+
+def _regularity(times: Iterable[float]) -> float:
+    """Return the fraction of the steps between distinct times that have the most common length."""
+    distinct = sorted({time for time in times if not math.isnan(time)})
+    steps = Counter(round(later - earlier) for earlier, later in pairwise(distinct))
+    return max(steps.values()) / steps.total() if steps else 0
+
+
+def _usable_combinations(
+    numbers: Mapping[str, Values], sources: Sequence[Values]
+) -> Iterator[tuple[list[str], array[float], int]]:
+    """Yield the fields that tell the rows apart, their times, and the number of unusable rows."""
+    repetitive: set[str] = set()
     for names in map(str.split, _COMBINATIONS):
-        if not set(names) <= fields.keys() or ("month" in fields and names[:2] == ["year", "day"]):
+        if not {*names} <= numbers.keys() or ("month" in numbers and names[:2] == ["year", "day"]):
+            continue
+        if {*names} < repetitive:
             continue
         rows = zip(*(numbers[name] for name in names), strict=True)
         times = array("d", (_to_seconds(dict(zip(names, row, strict=True))) for row in rows))
-        unusable = sum(map(math.isnan, times)) + sum(
+        repeats = sum(
             all(values[row] == values[row - 1] for values in (times, *sources))
             for row in range(1, len(times))
         )
-        if unusable <= _MAX_UNUSABLE * len(times) and _is_ordered_enough(names, times):
-            return names, times
-    return None
+        unusable = repeats + sum(map(math.isnan, times))
+        if repeats > _MAX_UNUSABLE * len(times):
+            repetitive = {*names}
+        elif unusable <= _MAX_UNUSABLE * len(times) and _is_ordered_enough(names, times):
+            yield names, times, unusable
 
 
 def _is_ordered_enough(names: Sequence[str], times: Iterable[float]) -> bool:

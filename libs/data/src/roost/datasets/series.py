@@ -231,6 +231,9 @@ def find_segments(series: Series, length: int, max_gap: float) -> list[range]:
             usual = statistics.median([step for step in steps[start:end] if step > 0] or [1])
             limit = max_gap * usual * (1 + 1e-9)
             gaps += [row for row, step in enumerate(steps[start:end], start + 1) if step > limit]
+        if any(map(series.follows_closure, gaps)):
+            series.notes.append("the rows are business days, so windows span weekends and holidays")
+            gaps = [row for row in gaps if not series.follows_closure(row)]
         if gaps:
             series.notes.append(
                 f"gaps of more than {max_gap:g} times the usual step: {len(gaps)}, first after "

@@ -35,6 +35,7 @@ class Series:
         notes: Findings to report.
         keys: The values of the columns that may identify a row's source or recording.
         breaks: The first row of each recording except the first.
+        has_business_days: Whether windows may span nights, weekends and holidays.
     """
 
     columns: dict[str, array[float]]
@@ -46,9 +47,17 @@ class Series:
     notes: list[str] = field(default_factory=list)
     keys: dict[str, array[float]] = field(default_factory=dict)
     breaks: list[int] = field(default_factory=list)
+    has_business_days: bool = False
 
     def __len__(self) -> int:
         return len(next(iter(self.columns.values())))
+
+    def follows_closure(self, row: int) -> bool:
+        """Return whether a row starts a business day, less than a week after the previous one."""
+        if self.times is None or not self.has_business_days:
+            return False
+        previous, day = (time // SECONDS_PER_DAY for time in self.times[row - 1 : row + 1])
+        return previous < day < previous + 7
 
     def format_time(self, row: int) -> str:
         """Return a row's time, or else its number, and its recording if there are several."""

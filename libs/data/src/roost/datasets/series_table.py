@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from roost.datasets.calendar_columns import combine_calendar_fields, find_calendar_fields
+from roost.datasets.calendar_columns import combine_calendar_fields, find_calendar_fields, has_business_days
 from roost.datasets.errors import DatasetError
 from roost.datasets.numeric_times import (
     changes_with_most_rows,
@@ -247,6 +247,7 @@ def _set_calendar_times(
     if not {*clock} < {*used}:
         return []
     series.times, series.has_dates = times, "year" in names
+    series.has_business_days = has_business_days(times or ())
     for at in used:
         if sink.form.name(at) != source:
             series.keys.pop(sink.form.name(at), None)
