@@ -195,7 +195,8 @@ def _features(request: Mapping[str, Any]) -> Iterator[GuestFeature]:
 
 def _might_refuse(card: Presence, mount: str, image: str) -> bool:
     """Return whether a device might deny an image access to a mount, as no permission is known."""
-    if card.status is PresenceStatus.OFFLINE:
+    # A Swift app runs only its built-in guest, which a phone's presence does not name.
+    if card.status is PresenceStatus.OFFLINE or card.labels.get("kind") == "phone":
         return True
     # Releases that do not report their version do not report their guarded mounts either.
     is_unannounced = card.release is None and mount in card.mounts

@@ -1,7 +1,7 @@
-"""Falls back to a task's next guest when a proplet's data policy refuses one (TASK-113).
+"""Falls back to a task's next guest when a device refuses one (TASK-113).
 
-Proplets of earlier releases do not announce their policies, so the manager can only try each guest.
-Programs are never substituted.
+Proplets of earlier releases do not announce their data policies, and apps do not announce their
+built-in guests, so the manager can only try each one. Programs are never substituted.
 """
 
 from roost.manager.core.task.model import AttemptReported, Task
@@ -11,17 +11,17 @@ from roost.protocol.task.state import TaskStatus
 
 
 def is_refused_before_start(task: Task, event: AttemptReported) -> bool:
-    """Return whether a device's data policy refused a task's guest program before it read data."""
+    """Return whether a device refused a task's guest program before it read data."""
     report = event.report
     return (
-        report.reason is FailureReason.DATA_REFUSED
+        report.reason in (FailureReason.DATA_REFUSED, FailureReason.IMAGE_REFUSED)
         and task.status is TaskStatus.DISPATCHED
         and report.usage is None
     )
 
 
 def may_try_another_guest(task: Task, event: AttemptReported) -> bool:
-    """Return whether a task that a data policy refused is retried with another guest program."""
+    """Return whether a task that a device refused is retried with another guest program."""
     guests = untried_guests(task)
     is_choice = task.pinned and task.image in guests and len(guests) > 1
     return is_choice and is_refused_before_start(task, event)

@@ -40,7 +40,7 @@ def _pause_s(task: Task) -> float:
 
 
 def _with_next_guest(task: Task, event: AttemptReported) -> Task:
-    """Requeue a task to try its next guest image after a data policy refused the current one.
+    """Requeue a task to try its next guest image after its device refused the current one.
 
     The task is queued immediately, and this does not count as a retry.
     """
@@ -53,7 +53,7 @@ def _with_next_guest(task: Task, event: AttemptReported) -> Task:
             task.first_refusal_code if task.first_refusal else event.report.message_code
         ),
         again_at=event.at,
-        message=f"{event.proplet} does not let that guest read its data; trying the next one",
+        message=f"{event.proplet} refused that guest; trying the next one",
         message_code=MessageCode.AWAITING_RETRY,
         accepted=False,
         missing_at=None,

@@ -1,0 +1,48 @@
+"""A Swift app of an earlier release trains with its built-in guest (RELEASE-008, TASK-113)."""
+
+import pytest
+from roost.client.requests.defaults import default_image
+from roost.client.requests.guest_compatibility import add_fallback_guest_images
+from roost.ios_bridge.core.events import TaskFilesPrepared
+from roost.protocol.phone.messages import PhoneReportStatus
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.report import FailureReason
+
+from tests.ios_bridge import world as phones
+from tests.manager.core.test_runtimes import images, launch
+from tests.manager.world import EACH_BINDING, make_world
+
+BUILT_IN = {
+    "d25cc5a": "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445",
+    "74215343": "194a8a96c5a1b1a6590436e59239325e00b3818e18f3329fe0c0007725ed954c",
+}
+# An app names neither its release nor its programs.
+APP = {"device_model": "iPhone16,2", "os": "iOS 18.5.0", "mounts": ("train",)}
+REQUEST = {"task_wasm_image": default_image(), "model_uri": "m", "participants": ["phone"]}
+
+
+@pytest.mark.parametrize("is_awake", [True, False])
+@pytest.mark.parametrize("release", BUILT_IN)
+def test_a_default_request_runs_the_guest_that_a_released_app_contains(release, is_awake):
+    bridge, manager = phones.world("phone"), make_world(EACH_BINDING)
+    bridge.restart(0.0)
+    bridge.do(phones.told(**APP))
+    asleep, *_, awake = bridge.said("proplets/phone/presence")
+    presence = Presence.model_validate(awake if is_awake else asleep, strict=False)
+    request = add_fallback_guest_images(REQUEST, [presence])
+    manager.receive("proplets/phone/presence", awake)
+    launch(manager, request["task_wasm_image"], "phone")
+    attempt = 0
+    while image := images(manager).get("phone"):
+        attempt += 1
+        bridge.do(phones.start("j:phone", attempt, spec=phones.PLAIN))
+        bridge.do(TaskFilesPrepared(1.0, "j:phone", attempt, phones.IMAGE, (), device="phone"))
+        outcome = {"status": PhoneReportStatus.FAILED, "reason": FailureReason.IMAGE_REFUSED}
+        if image.endswith(BUILT_IN[release]):
+            outcome = {"status": PhoneReportStatus.RUNNING}
+        bridge.do(phones.reported("j:phone", attempt=attempt, at=1.0, **outcome))
+        for report in bridge.said("j:phone/report"):
+            manager.receive("proplets/phone/tasks/j:phone/report", report)
+        manager.wait(0)
+    state = manager.state("j:phone")
+    assert (state["state"], state["image"][-64:]) == ("running", BUILT_IN[release])
