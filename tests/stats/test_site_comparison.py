@@ -3,7 +3,9 @@
 import numpy as np
 import pytest
 from roost.client.errors import UsageError
+from roost.client.tabular.model_builder import model_from_schema
 from roost.client_wasm import released_stats_guests
+from roost.tables import InputColumn, OutputColumn, Schema
 
 from scripts.stats_driver import run_query
 from tests.client_wasm.stats.tables import counts, moments, policy_env
@@ -236,3 +238,65 @@ def test_a_count_that_is_withheld_with_custom_levels_is_in_no_other_total(tmp_pa
     rows = fleet.histogram(DATA, "k", levels={"k": ["a", "b", "r"]}).rows()
     assert [row["count"] for row in rows] == [60, None, None, 19]
     assert not any("17" in total.split() for total in fleet.totals[1:])
+
+
+@pytest.mark.parametrize(
+    ("rare", "min_count"),
+    [([7, 7], 5), ([7, 7, 7, 7, 9, 9], 5), ([7] * 6, 10)],
+    ids=["withheld", "implied by the other category", "named but withheld"],
+)
+def test_counts_that_would_let_sums_imply_a_small_count_are_in_no_total(tmp_path, rare, min_count):
+    grades = [[0] * 31 + [1] * 17 + rare, [0] * 30 + [2] * 19, [0] * 22 + [3] * 23]
+    fleet = LocalFleet(tmp_path, [{"grade": g, "x": np.arange(len(g)) / 3} for g in grades])
+    for analyse in (
+        lambda: fleet.describe(DATA, ["grade"], quantiles=(), min_count=min_count),
+        lambda: fleet.glm(DATA, "x ~ grade", min_count=min_count),
+        lambda: fleet.glm(DATA, "x ~ I(grade == 1)", min_count=min_count),
+        lambda: fleet.histogram(DATA, "x", bins=[0, 99], where="grade == 1", min_count=min_count),
+    ):
+        notes = analyse().notes
+        assert not any({"83", "19", "23"} <= {*total.split()} for total in fleet.totals[1:])
+        assert "skipped for 'grade'" in " ".join(notes)
+
+
+def test_a_column_with_withheld_levels_gets_no_sum_from_the_comparison(tmp_path):
+    doses = [[0.5] * 20 + [1.5] * 10 + [2.5] * rare for rare in (2, 0, 0)]
+    fleet = LocalFleet(tmp_path, [{"dose": d, "x": np.arange(len(d)) / 3} for d in doses])
+    result = fleet.histogram(DATA, "dose", levels={"dose": [0.5, 1.5, 2.5]})
+    assert not published_sizes(fleet, "moments")
+    assert "skipped for 'dose'" in " ".join(result.notes)
+
+
+@pytest.fixture(scope="module")
+def unlabeled(tmp_path_factory):
+    """Three sites in which one person lacks `died` and another `outcome`, with a classifier."""
+    sites = [site(n, differs=n == 2) for n in range(3)]
+    sites[0]["died"], sites[0]["outcome"][1] = ["", *sites[0]["died"][1:]], ""
+    fleet = LocalFleet(tmp_path_factory.mktemp("unlabeled"), sites)
+    schema = Schema((InputColumn("mass", "number", "", 77, 14),), OutputColumn("died", ("0", "1")))
+    fleet.model = model_from_schema(schema, [4], 1)
+    return fleet
+
+
+@pytest.mark.parametrize(("by", "used"), [(None, "269"), ("outcome", "268")])
+def test_km_compares_only_the_rows_of_its_curves(unlabeled, by, used):
+    result = unlabeled.km(DATA, time="mass", event="died", until=400, by=by, min_count=1)
+    assert published_sizes(unlabeled, "moments") == {used}
+    assert "the magnitude of 'mass'" in " ".join(result.notes)
+
+
+def test_km_that_chooses_its_range_gets_no_second_sum_of_times(unlabeled):
+    result = unlabeled.km(DATA, time="mass", event="died")
+    assert len(published_sizes(unlabeled, "moments")) == 1
+    assert unlabeled.totals[-1].split()[1] == "269"
+    assert "the magnitude of 'mass'" in " ".join(result.notes)
+
+
+@pytest.mark.parametrize(
+    ("rows", "sizes", "note"),
+    [({"all_rows": True}, {"269"}, "magnitude of"), ({"holdout": 0.3}, set(), "skipped for")],
+)
+def test_roc_compares_no_rows_that_it_does_not_evaluate(unlabeled, rows, sizes, note):
+    result = unlabeled.roc(DATA, **rows)
+    assert published_sizes(unlabeled, "moments") == sizes
+    assert f"{note} 'mass'" in " ".join(result.notes)

@@ -80,6 +80,15 @@ def roc(
     total = study.sum(query, [single_cell(2 + 2 * REAL_DIGITS), binned], model=model.topic)
     if total.has_undefined:
         study.note("Rows of a class that the model lacks were left out.")
+    study.required = [output.name, *filter(None, [study.options.by])]
+    if (
+        total.has_undefined
+        or not all_rows
+        or any(b.sections[0][0].rows is None for b in total.blocks)
+    ):
+        study.comparison_obstacle = (
+            "it cannot select the evaluated rows; use `roost stats describe`"
+        )
 
     tables: dict[str, list[Row]] = {"summary": [], "confusion": [], "calibration": [], "curve": []}
     for block in total.blocks:

@@ -1,9 +1,9 @@
 """Warnings about devices that disagree on a column's codes, unit or magnitude (STAT-069)."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 from roost.client.errors import UsageError
 from roost.client_wasm.stats_vectors import WIDE_DIGITS, decode_number
@@ -16,8 +16,6 @@ from roost.wire.name_lists import abbreviate_names
 
 Pooled: TypeAlias = Mapping[str, Sequence[float]]
 """The values with which devices compare themselves, by column (STAT-039)."""
-TableSummer: TypeAlias = Callable[[Mapping[str, Any], Sequence[Section]], Copy]
-"""A function that runs a query and returns its total, which may have several groups."""
 
 _BATCH: Final = 100
 _NAMES_SHOWN: Final = 30
@@ -28,6 +26,15 @@ _EVERYONE: Final = 1e9
 _ALLOWING_MEANS: Final = ("describe", "quantiles", "corr", "glm", "cox")
 _ALLOWING_ONE_MEAN: Final = (*_ALLOWING_MEANS, "histogram", "km")
 _ALLOWING_COUNTS: Final = ("describe", "histogram", "crosstab", "glm", "cox")
+
+
+class TableSummer(Protocol):
+    """A function that runs a query and returns its total, which may have several groups."""
+
+    def __call__(
+        self, query: Mapping[str, Any], sections: Sequence[Section], *, zeros_only: bool
+    ) -> Copy:
+        """Return the total. With `zeros_only`, any count of fewer than all people is small."""
 
 
 class _SkippedError(Exception):
@@ -61,12 +68,24 @@ def schema_warnings(column: Column, devices: int) -> Iterator[str]:
 class SiteComparison:
     """Secure sums that count the devices whose columns differ from the pooled ones."""
 
-    def __init__(self, policies: Policies, add: TableSummer) -> None:
-        self._policies, self._add = policies, add
+    def __init__(self, policies: Policies, add: TableSummer, people: int) -> None:
+        """Prepare a comparison. `people` is the size of all tables."""
+        self._policies, self._add, self._people = policies, add, people
 
-    def check_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
-        """Yield notes on numeric columns. `known` has the moments that need no further sum."""
+    def check_magnitudes(
+        self, columns: Sequence[Column], known: Pooled, obstacle: str = ""
+    ) -> Iterator[str]:
+        """Yield notes on numeric columns.
+
+        Args:
+            columns: The columns to check.
+            known: The moments that need no further sum.
+            obstacle: The reason to skip the check, if there is one.
+        """
         numeric = [c for c in columns if c.kind == NUMBER and not c.levels and not c.conflict]
+        if obstacle and numeric:
+            yield _skipped_note("magnitudes", numeric, obstacle)
+            return
         size = 1 if self._policies.refusing(_ALLOWING_MEANS) else _BATCH
         for start in range(0, len(numeric), size):
             batch = numeric[start : start + size]
@@ -76,12 +95,15 @@ class SiteComparison:
             except _SkippedError as reason:
                 yield _skipped_note("magnitudes", batch, reason)
 
-    def check_codes(self, columns: Sequence[Column], people: int | None = None) -> Iterator[str]:
+    def check_codes(
+        self, columns: Sequence[Column], counted: Collection[str] | None
+    ) -> Iterator[str]:
         """Yield notes on columns with categories that may be synonyms.
 
         Args:
             columns: The columns to check.
-            people: The size of all tables, for a weaker check that publishes no category counts.
+            counted: The columns whose category counts the analysis has published. None selects a
+                weaker check that publishes no counts.
         """
         suspects = [c for c in columns if c.possible_synonyms and not c.mixed_codings]
         for start in range(0, len(suspects), _BATCH):
@@ -89,9 +111,11 @@ class SiteComparison:
             reason = "pooled category counts could be subtracted from this result's"
             try:
                 self._require_consent(_ALLOWING_COUNTS, "category counts")
-                differing = self._differing_codes(batch, self._pooled_codes(batch, people))
+                counts = {} if counted is None else self._count_codes(batch, counted)
+                pooled = [counts.get(c.name) or _least_people(c, self._people) for c in batch]
+                differing = self._differing_codes(batch, pooled)
                 yield from map(_coding_warning, differing)
-                unsettled = [] if people is None else [c for c in batch if c not in differing]
+                unsettled = [c for c in batch if c.name not in counts and c not in differing]
             except _SkippedError as error:
                 reason = str(error)
             if unsettled:
@@ -130,12 +154,18 @@ class SiteComparison:
             raise _SkippedError(f"the policy of {refusing} does not allow {what}")
 
     def _sum(
-        self, query: Mapping[str, Any], columns: Sequence[Column], sections: Sequence[Section]
+        self,
+        query: Mapping[str, Any],
+        columns: Sequence[Column],
+        sections: Sequence[Section],
+        *,
+        zeros_only: bool = False,
     ) -> list[list[Cell]]:
         """Return the cells of each section, those of all groups in one list."""
-        optional = [column.name for column in columns if column.absent]
+        if optional := [column.name for column in columns if column.absent]:
+            query = {**query, "optional": optional}
         try:
-            copy = self._add({**query, "optional": optional} if optional else query, sections)
+            copy = self._add(query, sections, zeros_only=zeros_only)
         except AnalysisRefusedError as error:
             raise _SkippedError("an owner's policy refused it") from error
         except UsageError as error:
@@ -145,13 +175,15 @@ class SiteComparison:
         return [[c for group in copy.groups for c in group[at]] for at in range(len(sections))]
 
     def _compare_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
-        query = {"op": "moments", "terms": [{"column": column.name} for column in columns]}
-        if all(column.name in known for column in columns):
-            pooled = [known[column.name] for column in columns]
-        else:
-            sections = [single_cell(2 + 2 * WIDE_DIGITS)] * len(columns)
-            pooled = [_decode_moments(cells) for cells in self._sum(query, columns, sections)]
-        comparison = {**query, "compare": _round(pooled)}
+        pooled = dict(known)
+        if unknown := [column for column in columns if column.name not in known]:
+            sections = [single_cell(2 + 2 * WIDE_DIGITS)] * len(unknown)
+            totals = zip(
+                unknown, self._sum(_moments_query(unknown), unknown, sections), strict=True
+            )
+            pooled |= {column.name: _decode_moments(cells) for column, cells in totals}
+        rounded = _round([pooled[column.name] for column in columns])
+        comparison = {**_moments_query(columns), "compare": rounded}
         (cells,) = self._sum(comparison, columns, [Section(len(columns), 2)])
         for column, cell in zip(columns, cells, strict=True):
             counts = zip(("smaller", "larger"), cell.values or (), strict=True)
@@ -163,17 +195,36 @@ class SiteComparison:
                     "much, the owners must import it with the same unit and missing-value codes."
                 )
 
-    def _pooled_codes(self, columns: Sequence[Column], people: int | None) -> list[Sequence[float]]:
-        if people is not None:
-            return [
-                [people, *(_MIN_NAMED * n * (level in c.possible_synonyms) for level, n in c.named)]
-                for c in columns
-            ]
+    def _count_codes(self, columns: Sequence[Column], counted: Collection[str]) -> Pooled:
+        """Return the category counts that cannot imply a small count, by column.
+
+        A sum of a column's values would reveal its withheld and unnamed categories. Unless the
+        analysis has published the counts, they are therefore summed only if there are none.
+        """
+        unnamed = self._with_unnamed_values([c for c in columns if c.name not in counted])
+        columns = [column for column in columns if column not in unnamed]
         sections = []
         for column in columns:
-            sections += [Section(len(column.named) + 1, 2, CellRule.WITHHOLD), Section(1, 2)]
-        grids = self._sum(_counts_query(columns), columns, sections)[::2]
-        return list(map(_decode_people, columns, grids))
+            cells = len(column.named) + 1
+            repeated = Section(cells, 2, CellRule.WITHHOLD)
+            sections += [
+                repeated if column.name in counted else _all_or_none(cells),
+                single_cell(2),
+            ]
+        grids = self._sum(_counts_query(columns), columns, sections)[::2] if columns else []
+        return {
+            column.name: _decode_people(column, grid)
+            for column, grid in zip(columns, grids, strict=True)
+            if column.name in counted or grid[0].values is not None
+        }
+
+    def _with_unnamed_values(self, columns: Sequence[Column]) -> list[Column]:
+        """Return the columns that have a value that no device named, without publishing counts."""
+        if not columns:
+            return []
+        sections = [_all_or_none(cells) for c in columns for cells in (len(c.named), 1, 1)]
+        others = self._sum(_counts_query(columns), columns, sections, zeros_only=True)[1::3]
+        return [column for column, (cell,) in zip(columns, others, strict=True) if cell.rows != 0]
 
     def _differing_codes(
         self, columns: Sequence[Column], pooled: Sequence[Sequence[float]]
@@ -181,6 +232,15 @@ class SiteComparison:
         comparison = {**_counts_query(columns), "compare": _round(pooled)}
         (cells,) = self._sum(comparison, columns, [Section(len(columns), 1)])
         return [c for c, cell in zip(columns, cells, strict=True) if any(cell.values or ())]
+
+
+def _all_or_none(cells: int) -> Section:
+    """Return a section of counts that are all withheld if one is small."""
+    return Section(1, 2 * cells, CellRule.MERGE, counts=2 * cells)
+
+
+def _moments_query(columns: Sequence[Column]) -> dict[str, Any]:
+    return {"op": "moments", "terms": [{"column": column.name} for column in columns]}
 
 
 def _counts_query(columns: Sequence[Column]) -> dict[str, Any]:
@@ -203,13 +263,20 @@ def _decode_moments(cells: Sequence[Cell]) -> Sequence[float]:
     return rows, float(mean), math.sqrt(max(0, variance))
 
 
+def _least_people(column: Column, people: int) -> Sequence[float]:
+    """Return all people, then a lower bound on those of each possible synonym."""
+    synonyms = column.possible_synonyms
+    return [people, *(_MIN_NAMED * n * (level in synonyms) for level, n in column.named)]
+
+
 def _decode_people(column: Column, cells: Sequence[Cell]) -> Sequence[float]:
     """Return all people, then those of each possible synonym: a lower bound where withheld."""
+    counts = [count for cell in cells for count in (cell.values or [None])[::2]]
     people = {
-        level: _MIN_NAMED * devices if cell.values is None else cell.values[0]
-        for (level, devices), cell in zip(column.named, cells, strict=False)
+        level: _MIN_NAMED * devices if count is None else count
+        for (level, devices), count in zip(column.named, counts, strict=False)
     }
-    total = sum(people.values()) + (cells[-1].values or [0])[0]
+    total = sum(people.values()) + (counts[-1] or 0)
     return [total, *(count * (name in column.possible_synonyms) for name, count in people.items())]
 
 

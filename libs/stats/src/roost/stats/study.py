@@ -90,6 +90,8 @@ class Study:
         notes: The caveats collected for the result.
         known_moments: The rows, mean and standard deviation of columns, if the analysis computed
             them. The comparison of the devices then publishes no moments of its own.
+        required: The columns without which the analysis drops a row, as the comparison then does.
+        comparison_obstacle: Why the comparison cannot select the analysed rows; empty if it can.
     """
 
     def __init__(self, analysis: str, options: Options, policies: Policies, summer: Summer) -> None:
@@ -98,6 +100,8 @@ class Study:
         self.by_axis: dict[str, Any] | None = None
         self.notes: list[str] = []
         self.known_moments: dict[str, Sequence[float]] = {}
+        self.required: list[str] = []
+        self.comparison_obstacle = ""
         self._compared: dict[str, Column] = {}
         self._all_names: list[str] | None = None
         self._table_people = 0
@@ -368,8 +372,8 @@ class Study:
                 "needs exact values, which differential privacy and privacy budgets rule out."
             )
             return
-        tables = SiteComparison(self.policies, self._sum_tables)
-        selection = SiteComparison(self.policies, self._sum_analysed_rows)
+        tables = SiteComparison(self.policies, self._sum_tables, self._table_people)
+        selection = SiteComparison(self.policies, self._sum_analysed_rows, self._table_people)
         filtered = {condition.column for clause in self._clauses for condition in clause}
         filter_only = [c for c in self._compared.values() if c.name in self._filter_only]
         analysed = [c for c in self._compared.values() if c.name not in self._filter_only]
@@ -379,13 +383,18 @@ class Study:
         if self._has_withheld:  # Other levels would be withheld in another pattern.
             countable -= self.options.levels.keys()
         counted = [c for c in analysed if c.name in countable]
+        if uses_all_rows:
+            self.required = []
+        hidden = [c for c in analysed if self._has_withheld and c.name in self.options.levels]
+        summable = [c for c in analysed if c not in hidden]
         refuted = tables.refuted_warnings([*analysed, *filter_only])
         self.notes = [text for text in self.notes if text not in refuted]
         for text in (
-            *selection.check_codes(counted),
-            *tables.check_codes([c for c in analysed if c not in counted], self._table_people),
-            *tables.check_codes(filter_only),
-            *selection.check_magnitudes(analysed, self.known_moments),
+            *selection.check_codes(counted, self._counted - self.options.levels.keys()),
+            *tables.check_codes([c for c in analysed if c not in counted], None),
+            *tables.check_codes(filter_only, ()),
+            *selection.check_magnitudes(summable, self.known_moments, self.comparison_obstacle),
+            *selection.check_magnitudes(hidden, {}, "its sum could reveal a withheld count"),
             *tables.check_magnitudes(filter_only, {}),
         ):
             self.note(text)
@@ -396,16 +405,28 @@ class Study:
                     "check, describe that column without the filter."
                 )
 
-    def _sum_tables(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
-        """Run a query without the filter, which could hide a device that has other units."""
-        return self._run(query, Layout(sections, selections=["the data"]), None)[0]
+    def _sum_tables(
+        self, query: Mapping[str, Any], sections: Sequence[Section], *, zeros_only: bool
+    ) -> Copy:
+        """Run a query without adding the filter, which could hide a device that has other units."""
+        people = self._size[0] if self._size and "where" in query else self._table_people
+        layout = Layout(sections, selections=["the data"])
+        return self._run(query, layout, None, people if zeros_only else None)[0]
 
-    def _sum_analysed_rows(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
+    def _sum_analysed_rows(
+        self, query: Mapping[str, Any], sections: Sequence[Section], *, zeros_only: bool
+    ) -> Copy:
         """Run a comparison's query on the selection. Moments cover a model's rows and groups."""
+        if query["op"] == "moments" and self.required:
+            if sum(map(len, self._clauses)) + len(self.required) > MAX_CONDITIONS:
+                raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
+            present = [{"column": name, "op": "present"} for name in self.required]
+            where = [*self._shared.get("where", ()), *present]
+            return self._sum_tables({**query, "where": where}, sections, zeros_only=zeros_only)
         terms = self._model_terms if query["op"] == "moments" else []
         query = {**query, "complete": True} if terms else query
         if query["op"] == "counts" or "compare" in query:
-            return self._sum_tables({**query, **self._shared}, sections)
+            return self._sum_tables({**query, **self._shared}, sections, zeros_only=zeros_only)
         groups = len(self.group_names) if terms else 0
         layout = Layout([*sections, *[sections[0]] * len(terms)], groups or 1, self._selections)
         query = {**query, "terms": [*query["terms"], *terms]}
@@ -483,7 +504,13 @@ class Study:
         self._size = size
         return copies
 
-    def _run(self, query: Mapping[str, Any], layout: Layout, model: str | None) -> list[Copy]:
+    def _run(
+        self,
+        query: Mapping[str, Any],
+        layout: Layout,
+        model: str | None,
+        min_count: int | None = None,
+    ) -> list[Copy]:
         if not _fits(layout):
             raise UsageError(
                 f"the analysis is too large: it needs {layout.size:,} numbers in one sum (the "
@@ -495,7 +522,9 @@ class Study:
             self.options.progress(f"secure sum {self._sums}: {query['op']}")
         request = {"v": 1, "data": self.options.data, **query}
         try:
-            total = self._summer(request, layout.thresholds(self.options.min_count), model)
+            total = self._summer(
+                request, layout.thresholds(min_count or self.options.min_count), model
+            )
         except RoostError as error:
             if error.details.get("reason") == BELOW_THRESHOLD and self.notes:
                 raise RoostError(" ".join([f"{error}.", *self.notes]), **error.details) from error

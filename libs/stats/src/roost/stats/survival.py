@@ -71,6 +71,8 @@ def km(
     study.open([time, factor.column])
     check_time_column(study, time)
     event = binary_term(study, factor)
+    needs_event = event.factors[0].get("op") not in ("missing", "present")
+    study.required = [time, *[factor.column] * needs_event, *filter(None, [study.options.by])]
     bins = _choose_bins(study, time, step, until)
     axis = {**bins.axis(time), "closed": "right"}
     total = _count_events(study, axis, event)
@@ -189,6 +191,7 @@ def _choose_bins(study: Study, time: str, step: float | None, until: float | Non
     end = until
     if end is None:
         (moments,) = pooled_moments(study, [time])
+        study.known_moments[time] = (moments.rows, moments.mean, moments.spread)
         end = max(moments.mean + _SPREADS * moments.spread, 0.0) or 1.0
     step = step or round_step(end / _DEFAULT_BINS)
     if end / step > _MAX_BINS:
