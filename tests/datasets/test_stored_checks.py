@@ -1,11 +1,13 @@
 """The checks that all imports share, with the vectors that the phone page also passes."""
 
 import json
+from itertools import zip_longest
 from pathlib import Path
 
 import pytest
+from PIL import Image
 from roost.client_wasm.reference import held_out
-from roost.datasets import DatasetError, SeriesOptions, import_series, import_text
+from roost.datasets import DatasetError, SeriesOptions, import_images, import_series, import_text
 from roost.tables import ReadOptions, import_table
 from roost.tables.stored_checks import StoredSummary, ValueRange
 
@@ -24,8 +26,8 @@ def test_findings_match_the_vectors(case):
         case.get("heldOutClasses", ()),
         case.get("splitsWords", False),
     )
-    for image in case.get("images", ()):
-        summary.add_image(image)
+    for image, label in zip_longest(case.get("images", ()), case.get("imageClasses", ())):
+        summary.add_image(image, label)
     for text in case.get("texts", ()):
         summary.add_text(text)
     assert [finding.code for finding in summary.check()] == case["findings"]
@@ -89,3 +91,12 @@ def test_a_series_without_enough_complete_rows_names_the_column(tmp_path):
     (tmp_path / "s.csv").write_text("\n".join(["wind,gust", *rows]))
     with pytest.raises(DatasetError, match="missing values in 'gust': 96"):
         import_series(tmp_path / "s.csv", tmp_path / "out", None, SeriesOptions(window=4))
+
+
+def test_one_blank_image_class_is_named(tmp_path):
+    for name in ("cat", "dog", "fox"):
+        (tmp_path / "in" / name).mkdir(parents=True)
+        image = Image.new("L", (256, 256)) if name == "dog" else Image.linear_gradient("L")
+        image.save(tmp_path / "in" / name / "1.png")
+    notes = import_images(tmp_path / "in", tmp_path / "out", None).notes
+    assert "warning: most images of 'dog' have almost no contrast" in notes

@@ -328,3 +328,15 @@ def test_a_label_of_only_f_among_boolean_labels_does_not_become_an_extra_class()
     schema, left_out = merge_schemas({"a": lone, "b": full})
     assert schema.output.classes == ("no", "yes")
     assert "write true or false" in left_out["a"]
+
+
+@pytest.mark.parametrize(("ones", "words"), [(0, ["N", "S"]), (2, ["x", "y", "z"])])
+def test_an_input_with_a_lone_letter_is_categorical_in_any_order_of_devices(ones, words) -> None:
+    lone = plain("x zone", zone={"kind": "yes/no", "sum": ones, "squares": ones})
+    full = plain("x zone", zone={"kind": "words", "words": words})
+    for tables in ({"a": lone, "b": full}, {"b": full, "a": lone}):
+        schema, left_out = merge_schemas(tables)
+        assert schema.inputs[1].words == tuple(words)
+        assert "--words 'zone'" in left_out["a"]
+    _, left_out = merge_schemas({"a": lone, "b": full, "c": lone})
+    assert "import theirs again with --words 'zone'" in left_out["b"]

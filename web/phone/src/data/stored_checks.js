@@ -19,6 +19,7 @@ const UNSPACED = /[\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff]{20}/;
  * @property {string[]} [trainingClasses]
  * @property {string[]} [heldOutClasses]
  * @property {Iterable<number>[]} [images] 8-bit values
+ * @property {string[]} [imageClasses] the class of each image
  * @property {string[]} [texts]
  * @property {boolean} [splitsWords] whether the tokenizer needs spaces between words
  */
@@ -58,13 +59,14 @@ function checkClasses({ trainingClasses, heldOutClasses }) {
 }
 
 /** @param {Stored} stored */
-function checkMedia({ images = [], texts = [], splitsWords }) {
-  const ranges = images.map(valueRange).filter(({ rows }) => rows >= MIN_PIXELS);
-  const flat = ranges.filter(({ low, high }) => high - low <= FLAT_LEVELS).length;
+function checkMedia({ images = [], imageClasses = [], texts = [], splitsWords }) {
+  const ranges = images.map((pixels, n) => ({ ...valueRange(pixels), label: imageClasses[n] })).filter(({ rows }) => rows >= MIN_PIXELS);
+  const flat = ranges.filter(({ low, high }) => high - low <= FLAT_LEVELS);
+  const blank = [...new Set(imageClasses)].filter((name) => 2 * flat.filter(({ label }) => label === name).length > ranges.filter(({ label }) => label === name).length);
   const matching = (/** @type {RegExp} */ pattern) => texts.filter((text) => pattern.test(text.slice(0, CHECKED_CHARS)));
   const excerpt = (/** @type {RegExp} */ pattern) => matching(pattern).slice(0, 1).map((text) => text.slice(Math.max(0, text.search(pattern) - EXCERPT_CHARS / 2)).slice(0, EXCERPT_CHARS));
   return [
-    ...(2 * flat > ranges.length ? [{ code: "flat", text: `${flat} of ${ranges.length} photos have almost no contrast.` }] : []),
+    ...(2 * flat.length > ranges.length ? [{ code: "flat", text: `${flat.length} of ${ranges.length} photos have almost no contrast.` }] : about("flat", blank, (names) => `Most photos of ${names} have almost no contrast.`)),
     ...about("garbled", excerpt(GARBLED), (text) => `${text} looks garbled. Save the file as UTF-8, and add it again.`),
     ...about("nested", 2 * matching(NESTED).length > texts.length ? excerpt(NESTED) : [], (text) => `Texts such as ${text} are stored with their brackets and keys. Add plain text instead.`),
     ...about("unspaced", splitsWords ? excerpt(UNSPACED) : [], (text) => `${text} has no spaces between its words, so this model reads each phrase as one token.`),

@@ -92,5 +92,5 @@ export async function photoFolder(model, photos, decode) {
   const { items, y } = isAutoencoder ? { items: photos.slice(-limit), y: null } : selectLabeled(model, photos, "photos", limit);
   const values = new Uint8Array(items.length * size);
   for (const [n, photo] of items.entries()) values.set(imageSample(await decode(photo), layout), n * size);
-  return makeFolder({ values, shape }, y, { kind: "image", classes: y && classes }, { images: items.map((_, n) => values.subarray(n * size, (n + 1) * size)) });
+  return makeFolder({ values, shape }, y, { kind: "image", classes: y && classes }, { images: items.map((_, n) => values.subarray(n * size, (n + 1) * size)), imageClasses: y ? items.map(({ label }) => label) : [] });
 }

@@ -280,7 +280,7 @@ def import_images(
                     layout.skipped.add(file, error.reason)
                     continue
                 writer.add(array("B", pixels), shape, source.label, held_out=source.held_out)
-                writer.summary.add_image(pixels)
+                writer.summary.add_image(pixels, source.label)
                 caption = source.label or class_name(file.name)
                 if len(thumbnails) < MAX_THUMBNAILS and caption not in thumbnails:
                     thumbnails[caption] = _make_thumbnail(pixels, shape)

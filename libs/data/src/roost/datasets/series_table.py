@@ -10,7 +10,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from roost.datasets.calendar_columns import combine_calendar_fields, find_calendar_fields, has_business_days
+from roost.datasets.calendar_columns import (
+    combine_calendar_fields,
+    find_calendar_fields,
+    has_business_days,
+)
 from roost.datasets.errors import DatasetError
 from roost.datasets.numeric_times import (
     changes_with_most_rows,

@@ -4,6 +4,7 @@ The phone page has the same checks; ``specs/vectors/import-checks.json`` tests b
 """
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -75,18 +76,18 @@ class StoredSummary:
     training_classes: Collection[str] = ()
     held_out_classes: Collection[str] = ()
     splits_words: bool = False
-    _images: int = 0
-    _flat_images: int = 0
+    _images: Counter[str | None] = field(default_factory=Counter)
+    _flat_images: Counter[str | None] = field(default_factory=Counter)
     _texts: int = 0
     _nested_texts: int = 0
     _excerpts: dict[str, str] = field(default_factory=dict)
 
-    def add_image(self, pixels: Collection[int]) -> None:
-        """Record the 8-bit values of an image."""
+    def add_image(self, pixels: Collection[int], label: str | None = None) -> None:
+        """Record the 8-bit values of an image, and its class if it has one."""
         if len(pixels) >= _MIN_PIXELS:
             levels = set(pixels)
-            self._images += 1
-            self._flat_images += max(levels) - min(levels) <= FLAT_LEVELS
+            self._images[label] += 1
+            self._flat_images[label] += max(levels) - min(levels) <= FLAT_LEVELS
 
     def add_text(self, text: str) -> None:
         """Record the start of a document, or a name."""
@@ -137,11 +138,13 @@ class StoredSummary:
             )
 
     def _check_media(self) -> Iterator[Finding]:
-        if 2 * self._flat_images > self._images:
+        flat, images = self._flat_images, self._images
+        if 2 * flat.total() > images.total():
             yield Finding(
-                "flat",
-                f"{self._flat_images} of {self._images} stored images have almost no contrast",
+                "flat", f"{flat.total()} of {images.total()} stored images have almost no contrast"
             )
+        elif blank := [label for label in images if label and 2 * flat[label] > images[label]]:
+            yield Finding("flat", f"most images of {format_names(blank)} have almost no contrast")
         if excerpt := self._excerpts.get("garbled"):
             yield Finding(
                 "garbled",

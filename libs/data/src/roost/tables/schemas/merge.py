@@ -43,8 +43,9 @@ def merge_schemas(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Schema, dict
         reasons = "; ".join(f"{name} {reason}" for name, reason in left_out.items())
         raise TableError(reasons or "there is no table to train on")
     shapes = {name: _shape(table) for name, table in tables.items()}
-    shape = Counter(shapes.values()).most_common(1)[0][0]
-    first = next(table for name, table in tables.items() if shapes[name] == shape)
+    votes, misread = Counter(shapes.values()), _devices_with_lone_letters(tables)
+    winner = max(tables, key=lambda name: (votes[shapes[name]], name not in misread))
+    first, shape = tables[winner], shapes[winner]
     common = _common_columns(first, list(tables.values()))
     columns = {name: TYPE_FAMILIES[column["kind"]] for name, column in common.items()}
     units = {name: column.get("unit", "") for name, column in common.items()}
@@ -66,6 +67,18 @@ def merge_schemas(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Schema, dict
         _input(name, device_columns[name]) for name in sorted(columns) if device_columns[name]
     ]
     return Schema(tuple(inputs), _output([table["output"] for table in fitting])), left_out
+
+
+def _devices_with_lone_letters(tables: Mapping[str, Mapping[str, Any]]) -> set[str]:
+    """Return the devices with a constant yes/no input whose letter is a category elsewhere."""
+    inputs = [(device, column) for device, table in tables.items() for column in table["inputs"]]
+    words = {(c["name"], w.lower()) for _, c in inputs if c["kind"] == "words" for w in c["words"]}
+    return {
+        device
+        for device, column in inputs
+        if column["kind"] == "yes/no" and column["sum"] in (0, column["count"])
+        if (column["name"], "y" if column["sum"] else "n") in words
+    }
 
 
 def _class_coding_mismatch(table: Mapping[str, Any], other: Mapping[str, Any]) -> str:
@@ -295,6 +308,8 @@ def _type_fix(column: Mapping[str, Any], expected: str) -> str:
         return ""
     if {word.lower() for word in column["words"]} in ({"f"}, {"t"}):
         return ": write true or false if it is boolean, and import it again"
+    if {word.lower() for word in column["words"]} & {"n", "y"}:
+        return f": if they have only y or n, import theirs again with --words {column['name']!r}"
     return ": import it again with the latest Roost, and without --words"
 
 
