@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import shutil
 import ssl
 from concurrent.futures import ThreadPoolExecutor
@@ -522,6 +523,30 @@ def test_republished_site_keeps_its_passphrase_unless_cleared(tmp_path, url, giv
     execute(url, f"DROP SCHEMA {parse_store_url(url).schema('site')} CASCADE")
     host = server(tmp_path / "a", url, passphrase=given)
     assert ("authority/ca-key.pem" in readable_keys(host)) is is_readable
+
+
+@pytest.mark.parametrize("new", ["another long passphrase", ""], ids=["changed", "removed"])
+def test_the_manuals_steps_change_the_passphrase_and_keep_the_ca_and_devices(tmp_path, url, new):
+    one, other = (server(tmp_path / name, url, passphrase=PASSPHRASE) for name in "ab")
+    broker(tmp_path / "broker", url)
+    assert redeem(other, invite(one, "attic"))
+    one.sync()
+    key = one.folder.paths.ca_key.read_bytes()
+    manual = Path(__file__).parents[2] / "docs/guides/operations/high-availability.md"
+    (statement,) = re.findall(r"2\. Run `(DROP [^`]+)`", manual.read_text(encoding="utf-8"))
+    execute(url, statement.replace("roost_site", parse_store_url(url).schema("site")))
+
+    for name in "abc":
+        host = server(tmp_path / name, url, passphrase=new)
+        assert host.folder.paths.ca_key.read_bytes() == key
+    restarted = server(tmp_path / "b", url)
+    assert redeem(restarted, invite(host, "cellar"))
+    passwords = broker(tmp_path / "broker", url).folder.paths.passwords("devices").read_text()
+    assert {"attic", "cellar"} <= {line.split(":")[0] for line in passwords.split()}
+    assert ("authority/ca-key.pem" in readable_keys(restarted)) is (not new)
+    if new:
+        with pytest.raises(UsageError, match="ROOST_CA_PASSPHRASE is wrong"):
+            server(tmp_path / "d", url, passphrase=PASSPHRASE)
 
 
 def test_short_passphrase_is_refused(tmp_path, url):

@@ -46,7 +46,7 @@ def test_recorded_encrypted_key_is_decrypted(tmp_path: Path, postgresql: Server)
     tables = "".join((RECORDED / f"format-{number}.sql").read_text() for number in (1, 2))
     Location(tmp_path, url, "site").execute(create + tables)
     file = shutil.copytree(RECORDED, state.broker) / "shared.json"
-    own = {"store_url": url, "passphrase": "correct horse battery staple"}
-    file.write_text(json.dumps(json.loads(file.read_text()) | own))
+    recorded = json.loads((RECORDED / "shared-with-passphrase.json").read_text())
+    file.write_text(json.dumps(recorded | {"store_url": url}))
     Host(state, Membership.read(state.broker)).sync()
     assert (state.broker / "authority/ca-key.pem").read_text() == "placeholder for a key\n"

@@ -406,6 +406,27 @@ def test_a_running_copy_stops_before_it_deletes_anything(
     original.change("4")
 
 
+@pytest.mark.parametrize("step", [1, -1], ids=["the original writes", "the copy writes"])
+def test_of_two_identical_states_the_later_writer_is_refused_and_no_file_is_lost(
+    start, copy_state, tmp_path, objects, step
+):
+    """OBJ-015."""
+    original = start("a")
+    original.change("1")
+    first, second = (original, Process(tmp_path / "copy", copy_state(), objects))[::step]
+    for process in (first, second):
+        process.storage.mark_owner()
+        process.collect_garbage()
+    first.change("2")
+    second.write("2", b"other")
+    second.commit()
+    with pytest.raises(OutdatedCopyError):
+        second.storage.mark_owner()
+    for name in "12":
+        (first.folder / name).unlink(missing_ok=True)
+        assert first.read(name) == name.encode()
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_crashes_and_late_requests_never_lock_out_the_only_state(start, objects, seed):
     """OBJ-015."""
