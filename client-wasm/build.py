@@ -22,9 +22,11 @@ GUEST = Guest(
     pages=(ROOT / "docs" / "getting-started" / "quickstart.md", ROOT / "specs" / "guest.md"),
 )
 _SHARED = (
-    "buffer", "common", "csprng", "dataset", "fixed_point", "holdout", "json", "kernels", "model",
-    "model_json", "model_reader", "model_safetensors", "network", "npy", "random", "safetensors",
-    "table_schema", "text", "text_match", "update",
+    "base/buffer", "base/common", "base/random", "data/dataset", "data/holdout", "formats/json",
+    "formats/npy", "formats/safetensors", "formats/text", "mlp/kernels", "mlp/network",
+    "model/model", "model/model_json", "model/model_reader", "model/model_safetensors",
+    "privacy/csprng", "privacy/fixed_point", "tables/table_schema", "tables/text_match",
+    "update/update",
 )  # fmt: skip
 STATS_GUEST = Guest(
     HERE / "stats",

@@ -24,8 +24,9 @@ SANITIZER_OPTIONS = {"ASAN_OPTIONS": "detect_leaks=0"}  # The guest frees almost
 
 
 def _sources() -> list[str]:
-    engine = sorted(path.name for path in GUEST.glob("graph_*.c"))
-    return [*engine, "common.c", "json.c", "random.c", "../graph_driver/driver.c", "-lm"]
+    engine = sorted(f"graph/{path.name}" for path in GUEST.glob("graph/*.c"))
+    support = ["base/common.c", "formats/json.c", "base/random.c"]
+    return [*engine, *support, "../graph_driver/driver.c", "-lm"]
 
 
 def build_sanitized(output: Path) -> None:

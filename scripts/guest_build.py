@@ -124,16 +124,23 @@ class Guest:
         self._compile((*flags, '-DGUEST_ROOT="."'), output, 0o755)
 
     def c_files(self) -> list[str]:
-        """Return the files to compile, relative to `source`."""
-        own = sorted(path.name for path in self.source.glob("*.c"))
-        return [*own, *(os.path.relpath(path, self.source) for path in self.shared)]
+        """Return the files to compile, relative to `source`.
+
+        The link order determines the module's bytes. It follows the file names, so that moving a
+        file to another directory does not change the digest.
+        """
+        return [
+            os.path.relpath(path, self.source)
+            for files in (self.source.rglob("*.c"), self.shared)
+            for path in sorted(files, key=lambda path: (path.name, path))
+        ]
 
     def _compile(self, flags: Sequence[str], output: Path, mode: int) -> None:
         compile_c(self.source, [*FLAGS, *flags, *self.c_files(), "-lm"], output, mode)
 
     def _inputs(self) -> list[Path]:
         """Return the guest's files, the shared ones, and every header that those include."""
-        files = {*self.source.iterdir(), *self.shared}
+        files = {*filter(Path.is_file, self.source.rglob("*")), *self.shared}
         pending = list(files) if self.shared else []
         while pending:
             path = pending.pop()

@@ -3,8 +3,8 @@
  *     driver < case > result    runs one case; scripts/graph_driver.py defines both formats
  *     driver case...            natively: runs each case in a child, and prints the exit codes */
 #define _DEFAULT_SOURCE
-#include "../guest/graph_matrix.h"
-#include "../guest/graph_operator.h"
+#include "../guest/graph/graph_matrix.h"
+#include "../guest/graph/graph_operator.h"
 
 #include <stdio.h>
 #include <stdlib.h>

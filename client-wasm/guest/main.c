@@ -3,22 +3,22 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "dp_sgd.h"
-#include "hyperparams.h"
-#include "model_data.h"
-#include "model_identity.h"
-#include "model_reader.h"
-#include "people.h"
+#include "privacy/dp_sgd.h"
+#include "training/hyperparams.h"
+#include "data/model_data.h"
+#include "model/model_identity.h"
+#include "model/model_reader.h"
+#include "data/people.h"
 #include "predict.h"
-#include "preparation.h"
-#include "random.h"
-#include "sum_input.h"
-#include "table.h"
-#include "table_summary.h"
-#include "text.h"
-#include "topk.h"
-#include "training.h"
-#include "update.h"
+#include "data/preparation.h"
+#include "base/random.h"
+#include "privacy/sum_input.h"
+#include "tables/table.h"
+#include "tables/table_summary.h"
+#include "formats/text.h"
+#include "update/topk.h"
+#include "training/training.h"
+#include "update/update.h"
 
 enum { ID_LIMIT = 1024 };
 

@@ -4,13 +4,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "model_data.h"
-#include "model_reader.h"
-#include "portable_math.h"
-#include "runner.h"
-#include "text.h"
-#include "training.h"
-#include "update.h"
+#include "data/model_data.h"
+#include "model/model_reader.h"
+#include "base/portable_math.h"
+#include "model/runner.h"
+#include "formats/text.h"
+#include "training/training.h"
+#include "update/update.h"
 
 enum { DEFAULT_TOP = 5, MAX_TOP = 100 };
 

@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_HASH_H
 #define ROOST_STATS_HASH_H
 
-#include "../guest/common.h"
+#include "../guest/base/common.h"
 
 /* Returns the 64-bit FNV-1a hash of `size` bytes. */
 static inline uint64_t hash_bytes(const void *bytes, size_t size) {

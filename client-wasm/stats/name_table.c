@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-#include "../guest/random.h"
+#include "../guest/base/random.h"
 #include "hash.h"
 
 enum { QUARTERS = 4, FRAGMENT_BYTES = 36, ENTRY_WORDS = NAME_CELL_SIZE - 1 };

@@ -4,7 +4,7 @@
 #ifndef ROOST_STATS_NAME_TABLE_H
 #define ROOST_STATS_NAME_TABLE_H
 
-#include "../guest/common.h"
+#include "../guest/base/common.h"
 
 enum { NAME_CELL_SIZE = 15, MAX_TEXT_LENGTH = 65535 };
 

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../guest/text.h"
+#include "../guest/formats/text.h"
 #include "name_table.h"
 #include "operations.h"
 

@@ -2,7 +2,7 @@
 #include <float.h>
 #include <math.h>
 
-#include "../guest/holdout.h"
+#include "../guest/data/holdout.h"
 #include "operations.h"
 #include "table_model.h"
 

@@ -3,7 +3,7 @@
 #include <math.h>
 #include <string.h>
 
-#include "../guest/buffer.h"
+#include "../guest/base/buffer.h"
 
 /* A histogram with more bins than this is a quantile estimate, whatever the query calls it. */
 enum { MAX_HISTOGRAM_BINS = 200, NAME_CAPACITY = 40 };

@@ -1,8 +1,8 @@
 #include "privacy.h"
 
-#include "../guest/csprng.h"
-#include "../guest/text.h"
-#include "../guest/update.h"
+#include "../guest/privacy/csprng.h"
+#include "../guest/formats/text.h"
+#include "../guest/update/update.h"
 #include "policy.h"
 
 static const char path[] = OUT_DIR "/cost";

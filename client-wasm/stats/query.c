@@ -3,7 +3,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "../guest/text.h"
+#include "../guest/formats/text.h"
 
 enum {
     MAX_QUERY_BYTES = 1 << 20,

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../guest/csprng.h"
-#include "../guest/update.h"
+#include "../guest/privacy/csprng.h"
+#include "../guest/update/update.h"
 #include "hash.h"
 #include "privacy.h"
 

@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_RESULT_H
 #define ROOST_STATS_RESULT_H
 
-#include "../guest/fixed_point.h"
+#include "../guest/privacy/fixed_point.h"
 #include "scan.h"
 
 enum { TALLY_SIZE = 2, REAL_SIZE = 4, WIDE_SIZE = WIDE_DIGITS };

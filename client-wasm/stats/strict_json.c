@@ -3,7 +3,7 @@
 #include <math.h>
 #include <string.h>
 
-#include "../guest/buffer.h"
+#include "../guest/base/buffer.h"
 
 enum { NAME_CAPACITY = 40 };
 

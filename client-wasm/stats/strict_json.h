@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_STRICT_JSON_H
 #define ROOST_STATS_STRICT_JSON_H
 
-#include "../guest/json.h"
+#include "../guest/formats/json.h"
 
 /* A set of keys or choices, as bits by their index. */
 #define BIT(index) (UINT32_C(1) << (index))

@@ -4,7 +4,7 @@
 #include <math.h>
 #include <string.h>
 
-#include "../guest/model_reader.h"
+#include "../guest/model/model_reader.h"
 
 enum { MAX_BLOCK_FEATURES = 1 << 20 };
 

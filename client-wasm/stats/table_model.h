@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_TABLE_MODEL_H
 #define ROOST_STATS_TABLE_MODEL_H
 
-#include "../guest/model.h"
+#include "../guest/model/model.h"
 #include "policy.h"
 
 typedef struct {

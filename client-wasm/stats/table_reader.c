@@ -6,9 +6,9 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "../guest/dataset.h"
-#include "../guest/text.h"
-#include "../guest/text_match.h"
+#include "../guest/data/dataset.h"
+#include "../guest/formats/text.h"
+#include "../guest/tables/text_match.h"
 #include "hash.h"
 
 enum { MAX_COLUMNS = 10000, MAX_DESCRIPTION_BYTES = 16 << 20, BLOCK_BYTES = 1 << 20, KEY = 16 };

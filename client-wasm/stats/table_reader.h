@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_TABLE_READER_H
 #define ROOST_STATS_TABLE_READER_H
 
-#include "../guest/table_schema.h"
+#include "../guest/tables/table_schema.h"
 
 enum { BLOCK_ROWS = 1024 };
 

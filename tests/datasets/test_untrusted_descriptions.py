@@ -55,7 +55,7 @@ def test_damaged_descriptions_pass_the_sanitizers(tmp_path):
     if shutil.which("gcc") is None:
         pytest.skip("SKIPPED LOUDLY: the sanitizers need gcc")
     guest, data = tmp_path / "guest", tmp_path / "data/train"
-    sources = sorted(path.name for path in GUEST.glob("*.c"))
+    sources = sorted(GUEST.rglob("*.c"))
     build = ["gcc", *SANITIZER_FLAGS, '-DGUEST_ROOT="."', *sources, "-lm", "-o", guest]
     subprocess.run(build, cwd=GUEST, check=True)
     for folder in (tmp_path / "in", tmp_path / "out", data):

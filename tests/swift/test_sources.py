@@ -61,7 +61,7 @@ def test_c_sources_call_only_redirected_or_harmless_functions(tmp_path: Path):
     sources = [*swift_sources.GENERATED.glob("*.c"), PACKAGE / "Sources" / "CRoost" / "masks.c"]
     assert symbols_of(sources, tmp_path) == NOISE_ONLY
     uses_them = re.compile(r"= .*\b(exp|log)\(")
-    users = [p.name for p in swift_sources.GUEST.glob("*.c") if uses_them.search(p.read_text())]
+    users = [p.name for p in swift_sources.GUEST.rglob("*.c") if uses_them.search(p.read_text())]
     assert users == ["csprng.c"]
 
 

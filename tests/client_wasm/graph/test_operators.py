@@ -39,7 +39,7 @@ def test_operator_matches_pytorch(engine, op):
 
 
 def test_every_operator_is_tested_and_specified():
-    source = "".join(path.read_text() for path in GUEST.glob("graph_ops_*.c"))
+    source = "".join(path.read_text() for path in GUEST.glob("graph/graph_ops_*.c"))
     names = set(re.findall(r'(?:\{"|    OPERATOR\()(\w+)', source))
     assert names == {*OPERATORS, "input", "tensor", "constant", "reshape"}
     spec = (GUEST.parents[1] / "specs" / "graph.md").read_text()

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/dataset.c"
+#include "../../../../../client-wasm/guest/data/dataset.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/dp_sgd.c"
+#include "../../../../../client-wasm/guest/privacy/dp_sgd.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/fixed_point.c"
+#include "../../../../../client-wasm/guest/privacy/fixed_point.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/graph_ops_reduction.c"
+#include "../../../../../client-wasm/guest/graph/graph_ops_reduction.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/model_identity.c"
+#include "../../../../../client-wasm/guest/model/model_identity.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/npy.c"
+#include "../../../../../client-wasm/guest/formats/npy.c"

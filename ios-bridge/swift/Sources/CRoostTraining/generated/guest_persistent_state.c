@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/persistent_state.c"
+#include "../../../../../client-wasm/guest/training/persistent_state.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/sha256.c"
+#include "../../../../../client-wasm/guest/base/sha256.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/sum_input.c"
+#include "../../../../../client-wasm/guest/privacy/sum_input.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/sum_metrics.c"
+#include "../../../../../client-wasm/guest/privacy/sum_metrics.c"

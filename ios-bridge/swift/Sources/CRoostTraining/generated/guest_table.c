@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/table.c"
+#include "../../../../../client-wasm/guest/tables/table.c"

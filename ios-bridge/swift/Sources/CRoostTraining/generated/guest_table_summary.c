@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/table_summary.c"
+#include "../../../../../client-wasm/guest/tables/table_summary.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/text.c"
+#include "../../../../../client-wasm/guest/formats/text.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/text_match.c"
+#include "../../../../../client-wasm/guest/tables/text_match.c"

@@ -1,3 +1,3 @@
 /* Written by swift_sources.py. */
 #include "names.h"
-#include "../../../../../client-wasm/guest/update_tensors.c"
+#include "../../../../../client-wasm/guest/update/update_tensors.c"

@@ -1,0 +1,218 @@
+#include "table.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "../data/people.h"
+#include "../base/random.h"
+
+enum { PATH_CAPACITY = 256, MAX_NAMES_SIZE = 1000 };
+
+static bool has_file(const char *name, const char *file) {
+    char path[PATH_CAPACITY];
+    snprintf(path, sizeof path, DATA_DIR "/%s/%s", name, file);
+    return is_file(path);
+}
+
+void require_label(const char *name) {
+    if (!has_file(name, "analysis.json") || has_file(name, "table.json") || has_file(name, "x.npy"))
+        return;
+    fail(EXIT_BAD_INPUT,
+         "the table in %s has no label, so it cannot be trained on; repeat `roost data import` "
+         "with --label COLUMN --replace",
+         name);
+}
+
+uint32_t *read_table_people(const char *name, const table_schema *table, size_t rows) {
+    uint32_t *people = read_people(name, rows);
+    if (people == NULL && table->has_people) {
+        fail(EXIT_BAD_INPUT, "the table in %s has an id, but no subjects.npy; import it again", name);
+    }
+    return people;
+}
+
+const char *samples_path(const char *name) {
+    if (!has_file(name, "table.json") || !has_file(name, "subjects.npy"))
+        return dataset_path(name, "x.npy");
+    table_schema table = read_schema_file(dataset_path(name, "table.json"));
+    bool is_plain = table.has_people;
+    for (size_t at = 0; at < table.count; at++) {
+        is_plain &= !table.inputs[at].is_categorical && table.inputs[at].count == table.rows;
+    }
+    return dataset_path(name, is_plain ? "features.npy" : "x.npy");
+}
+
+static size_t find_column(const table_schema *table, const char *name, const char *path) {
+    const column *match = find_input(table, name);
+    if (match != NULL) return (size_t)(match - table->inputs);
+    char available[200] = "";
+    for (size_t at = 0; at < table->count; at++) {
+        size_t used = strlen(available);
+        snprintf(available + used, sizeof available - used, "%s%s", at == 0 ? "" : ", ",
+                 table->inputs[at].name);
+    }
+    fail(EXIT_BAD_INPUT, "%s has no column %s, which the model takes; it has %s", path, name,
+         available);
+}
+
+/* Rejects a column whose unit differs from the model's. A missing unit is accepted. */
+static void check_unit(const column *local, const column *expected, const char *path) {
+    if (local->unit == NULL || expected->unit == NULL || strcmp(local->unit, expected->unit) == 0)
+        return;
+    fail(EXIT_BAD_INPUT, "%s has column %s in %s, the model takes it in %s", path, local->name,
+         local->unit, expected->unit);
+}
+
+/* Maps each local category to its index in the model's schema, or to -1. */
+static int32_t *match_categories(const column *local, const column *expected) {
+    int32_t *indexes =
+        allocate(local->words.count + 1, sizeof *indexes, "the categories of a column");
+    for (size_t w = 0; w < local->words.count; w++) {
+        size_t index = find_category(&expected->words, local->words.items[w]);
+        indexes[w] = index < expected->words.count ? (int32_t)index : -1;
+    }
+    return indexes;
+}
+
+static float scaled(const npy *from, size_t row, double value, const column *expected) {
+    float number = (float)((value - expected->mean) / expected->scale);
+    if (isfinite(number)) return number;
+    fail_sensitive("%s: row %zu has %g as %s, which is out of the model's range", from->path, row,
+                   value, expected->name);
+}
+
+/* Encodes one schema column into `out`, whose rows are `stride` values apart. */
+static void encode(const npy *x, size_t from, const column *local, const column *expected,
+                   float *out, size_t stride) {
+    int32_t *indexes = expected->is_categorical ? match_categories(local, expected) : NULL;
+    for (size_t row = 0; row < x->rows; row++, out += stride) {
+        double value = npy_real(x, row * x->columns + from);
+        if (isnan(value)) continue; /* missing: zeros encode the mean, or no category */
+        if (indexes == NULL) {
+            *out = scaled(x, row, value, expected);
+        } else if (value >= 0 && value < (double)local->words.count &&
+                   indexes[(size_t)value] >= 0) {
+            out[indexes[(size_t)value]] = 1;
+        }
+    }
+}
+
+/* Sets the labels of `d`, and drops the rows of rare classes that the model lacks. */
+static void label_rows(dataset *d, float *encoded, uint32_t *people, const npy *y,
+                       const column *local, const column *expected, bool skips_rare) {
+    const char *unknown = find_unknown_class(y, people, local, expected, skips_rare);
+    if (unknown != NULL && skips_rare) {
+        fail_sensitive("%s has rows with a class of %s that the model does not know", y->path,
+                       local->name);
+    } else if (unknown != NULL) {
+        fail_sensitive("%s has rows with %s = %s, a class that the model does not know", y->path,
+                       local->name, unknown);
+    }
+    int32_t *indexes = match_categories(local, expected);
+    size_t count = 0, width = d->features;
+    d->labels = allocate(y->rows, sizeof *d->labels, y->path);
+    for (size_t row = 0; row < y->rows; row++) {
+        int32_t label = indexes[class_of_row(y, row, local)];
+        if (label < 0) continue;
+        if (count < row)
+            memcpy(encoded + count * width, encoded + row * width, width * sizeof *encoded);
+        if (people != NULL) people[count] = people[row];
+        d->labels[count++] = (uint32_t)label;
+    }
+    d->count = d->x.rows = count;
+}
+
+static float *scale_targets(const npy *y, const column *expected) {
+    float *targets = allocate(y->rows, sizeof *targets, y->path);
+    for (size_t row = 0; row < y->rows; row++) {
+        targets[row] = scaled(y, row, npy_real(y, row), expected);
+    }
+    return targets;
+}
+
+/* A truncated list ends with a hash, so that lists that differ only at the end stay distinct. */
+const char *column_names(const char *name) {
+    char path[PATH_CAPACITY];
+    snprintf(path, sizeof path, DATA_DIR "/%s/table.json", name);
+    if (!is_file(path)) return NULL;
+    table_schema table = read_schema_file(path);
+    size_t size = 1;
+    for (size_t i = 0; i < table.count; i++) size += strlen(table.inputs[i].name) + 2;
+    char *names = allocate(size, 1, "the names of columns"), *end = names;
+    for (size_t i = 0; i < table.count; i++) {
+        end += sprintf(end, "%s%s", i == 0 ? "" : ", ", table.inputs[i].name);
+    }
+    if (size <= MAX_NAMES_SIZE) return names;
+    uint64_t hash = derived_seed(names, "");
+    char *cut = names + MAX_NAMES_SIZE - 32;
+    while (((unsigned char)*cut & 0xC0) == 0x80) cut--; /* not within a character */
+    sprintf(cut, "… %016llx", (unsigned long long)hash);
+    return names;
+}
+
+dataset load_table(const char *name, const char *schema, size_t inputs, size_t outputs,
+                   bool is_private) {
+    char path[PATH_CAPACITY];
+    snprintf(path, sizeof path, DATA_DIR "/%s/table.json", name);
+    table_schema table = read_schema_file(path);
+    table_schema expected = parse_schema(schema, strlen(schema), "the model's schema");
+    size_t width = 0;
+    for (size_t i = 0; i < expected.count; i++) {
+        width += expected.inputs[i].is_categorical ? expected.inputs[i].words.count : 1;
+    }
+    size_t classes = expected.output.is_categorical ? expected.output.words.count : 1;
+    if (width != inputs || classes != outputs) {
+        fail(EXIT_BAD_INPUT,
+             "the model's schema has %zu inputs and %zu outputs, its layers have %zu and %zu",
+             width, classes, inputs, outputs);
+    }
+    if (strcmp(table.output.name, expected.output.name) != 0 ||
+        table.output.is_categorical != expected.output.is_categorical) {
+        fail(EXIT_BAD_INPUT, "%s has the label %s (%s), but the model predicts %s (%s)", path,
+             table.output.name, table.output.is_categorical ? "classes" : "a number",
+             expected.output.name, expected.output.is_categorical ? "classes" : "a number");
+    }
+    check_unit(&table.output, &expected.output, path);
+    npy x = read_features(name), y = read_label_column(name);
+    if (x.rows == 0 || x.rows != y.rows || x.columns != table.count) {
+        fail(EXIT_BAD_INPUT, "%s and %s do not match; import the table again", x.path, y.path);
+    }
+    float *encoded =
+        allocate(checked_mul(x.rows, width, "the table"), sizeof *encoded, "the table");
+    for (size_t i = 0, at = 0; i < expected.count; i++) {
+        const column *input = &expected.inputs[i];
+        size_t input_count = input->is_categorical ? input->words.count : 1;
+        if (find_text(&table.empty, input->name) < table.empty.count) { /* empty column */
+            at += input_count;
+            continue;
+        }
+        size_t from = find_column(&table, input->name, path);
+        const column *local = &table.inputs[from];
+        if (local->is_categorical != input->is_categorical) {
+            fail(EXIT_BAD_INPUT, "%s has %s in column %s, where the model takes %s", path,
+                 local->is_categorical ? "words" : "numbers", input->name,
+                 input->is_categorical ? "words" : "numbers");
+        }
+        check_unit(local, input, path);
+        encode(&x, from, local, input, encoded + at, width);
+        at += input_count;
+    }
+    uint32_t *people = read_table_people(name, &table, x.rows);
+    dataset d = {.x = x, .count = x.rows, .features = width, .scale = 1, .people = people};
+    d.x.kind = 'f';
+    d.x.item_size = sizeof *encoded;
+    d.x.columns = width;
+    d.x.data = (const unsigned char *)encoded;
+    d.target_size = 1;
+    d.is_regression = !expected.output.is_categorical;
+    if (expected.output.is_categorical) {
+        d.classes = classes == 1 ? 2 : classes;
+        bool skips_rare = is_private || expected.source != NULL;
+        label_rows(&d, encoded, people, &y, &table.output, &expected.output, skips_rare);
+    } else {
+        d.targets = scale_targets(&y, &expected.output);
+        d.unit = expected.output.scale;
+    }
+    return d;
+}

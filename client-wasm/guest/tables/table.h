@@ -1,0 +1,31 @@
+/* Encodes a table with named columns for a model that has a schema.
+ *
+ * Columns are matched by name. Numeric columns are standardized with the schema's mean and scale,
+ * and missing values are imputed with the mean. Categorical columns are one-hot encoded. */
+#ifndef ROOST_TABLE_H
+#define ROOST_TABLE_H
+
+#include "../data/dataset.h"
+#include "table_schema.h"
+
+/* Fails if /data/<name> holds a table that was imported without a label. */
+void require_label(const char *name);
+
+/* Returns the person of each of a table's `rows` rows, or NULL if it has no id. */
+uint32_t *read_table_people(const char *name, const table_schema *table, size_t rows);
+
+/* Returns the path of the samples for a model without a schema: x.npy, or the features of a table
+ * that lacks that file only because it has an id. */
+const char *samples_path(const char *name);
+
+/* Loads /data/<name> as the network's inputs and labels. `schema` is the model's own. A private
+ * task skips the rows of rare classes that the model lacks, and names no class in an error. */
+dataset load_table(const char *name, const char *schema, size_t inputs, size_t outputs,
+                   bool is_private);
+
+/* Returns the column names of /data/<name> in order (at most 1,000 bytes), or NULL if it has none.
+ * A model without a schema identifies columns by position, so all devices must use the same
+ * order. */
+const char *column_names(const char *name);
+
+#endif

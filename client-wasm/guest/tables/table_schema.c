@@ -1,0 +1,207 @@
+#include "table_schema.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "../formats/json.h"
+#include "../data/people.h"
+#include "../formats/text.h"
+#include "text_match.h"
+
+enum { PATH_CAPACITY = 256, KEY = 16 };
+
+static const char hint[] = "`roost data import` makes it from a table";
+
+string_list read_strings(json *j) {
+    string_list t = {0};
+    size_t capacity = 0;
+    bool first = true;
+    json_expect(j, '[');
+    while (json_element(j, &first)) {
+        if (t.count == capacity) {
+            capacity = capacity == 0 ? 16 : 2 * capacity;
+            t.items = reallocate(t.items, capacity, sizeof *t.items, "the categories of a column");
+        }
+        t.items[t.count++] = json_text(j);
+    }
+    return t;
+}
+
+static double *read_numbers(json *j, const string_list *classes) {
+    double *numbers = allocate(classes->count, sizeof *numbers, "the classes");
+    size_t count = 0;
+    bool first = true;
+    json_expect(j, '[');
+    while (json_element(j, &first)) {
+        if (count == classes->count) json_fail(j, "more \"numbers\" than \"classes\"");
+        numbers[count++] = json_number(j);
+    }
+    if (count != classes->count) json_fail(j, "fewer \"numbers\" than \"classes\"");
+    return numbers;
+}
+
+static bool read_flag(json *j) {
+    bool is_true = json_peek(j) == 't';
+    json_skip(j);
+    return is_true;
+}
+
+column read_column(json *j) {
+    column c = {.scale = 1, .spread = NAN};
+    bool first = true;
+    char key[KEY];
+    json_expect(j, '{');
+    while (json_member(j, &first, key, sizeof key)) {
+        if (strcmp(key, "name") == 0) c.name = json_text(j);
+        else if (strcmp(key, "kind") == 0) c.kind = json_text(j);
+        else if (strcmp(key, "unit") == 0) c.unit = json_text(j);
+        else if (strcmp(key, "words") == 0 || strcmp(key, "classes") == 0) {
+            if (c.is_categorical) json_fail(j, "a column lists its categories twice");
+            c.words = read_strings(j);
+            c.is_categorical = true;
+        } else if (strcmp(key, "numbers") == 0) c.numbers = read_numbers(j, &c.words);
+        else if (strcmp(key, "mean") == 0) c.mean = json_number(j);
+        else if (strcmp(key, "scale") == 0) c.scale = json_number(j);
+        else if (strcmp(key, "count") == 0) c.count = json_number(j);
+        else if (strcmp(key, "sum") == 0) c.sum = json_number(j);
+        else if (strcmp(key, "squares") == 0) c.squares = json_number(j);
+        else if (strcmp(key, "spread") == 0) c.spread = json_number(j);
+        else if (strcmp(key, "exact") == 0) c.exact = read_flag(j);
+        else if (strcmp(key, "rounded") == 0) c.rounded = read_flag(j);
+        else json_skip(j);
+    }
+    if (c.name == NULL) json_fail(j, "a column has no \"name\"");
+    if (!(c.scale > 0) || !isfinite(c.scale) || !isfinite(c.mean)) {
+        json_fail(j, "a column's \"scale\" must be above 0");
+    }
+    return c;
+}
+
+table_schema parse_schema(const char *text, size_t size, const char *name) {
+    table_schema d = {0};
+    size_t capacity = 0;
+    bool first = true, inner = true;
+    char key[KEY];
+    if (!is_utf8(text)) fail(EXIT_BAD_INPUT, "%s is not UTF-8", name);
+    json j = json_open(text, size, name);
+    json_expect(&j, '{');
+    while (json_member(&j, &first, key, sizeof key)) {
+        if (strcmp(key, "v") == 0) {
+            uint64_t version = json_uint(&j);
+            d.has_people = version == 2 && strstr(name, "table.json") != NULL;
+            if (version != 1 && !d.has_people)
+                json_fail(&j, "written by a newer Roost; use its guest");
+        } else if (strcmp(key, "output") == 0) d.output = read_column(&j);
+        else if (strcmp(key, "rows") == 0) d.rows = json_number(&j);
+        else if (strcmp(key, "source") == 0) d.source = json_text(&j);
+        else if (strcmp(key, "empty") == 0) d.empty = read_strings(&j);
+        else if (strcmp(key, "inputs") == 0) {
+            json_expect(&j, '[');
+            while (json_element(&j, &inner)) {
+                if (d.count == capacity) {
+                    capacity = capacity == 0 ? 16 : 2 * capacity;
+                    d.inputs = reallocate(d.inputs, capacity, sizeof *d.inputs, "the columns");
+                }
+                d.inputs[d.count++] = read_column(&j);
+            }
+        } else json_skip(&j);
+    }
+    json_finish(&j);
+    if (d.count == 0 || d.output.name == NULL) {
+        fail(EXIT_BAD_INPUT, "%s lacks \"inputs\" or \"output\"", name);
+    }
+    return d;
+}
+
+size_t find_text(const string_list *t, const char *text) {
+    size_t at = 0;
+    while (at < t->count && strcmp(t->items[at], text) != 0) at++;
+    return at;
+}
+
+size_t find_category(const string_list *t, const char *word) {
+    size_t exact = find_text(t, word), match = t->count, count = 0;
+    if (exact < t->count) return exact;
+    for (size_t at = 0; at < t->count; at++) {
+        if (!texts_match(t->items[at], word)) continue;
+        match = at;
+        count++;
+    }
+    if (count > 1) return t->count; /* ambiguous: the model distinguishes these spellings */
+    const char *other = count == 0 ? boolean_synonym(word) : NULL;
+    return other == NULL ? match : find_text(t, other);
+}
+
+table_schema read_schema_file(const char *path) {
+    file_bytes file = read_file(path, hint);
+    return parse_schema(file.bytes, file.size, path);
+}
+
+static npy read_either(const char *name, const char *plain, const char *other) {
+    char *path = allocate(PATH_CAPACITY, 1, "a path");
+    snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, plain);
+    if (!is_file(path)) snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, other);
+    return npy_read(path, hint);
+}
+
+npy read_features(const char *name) { return read_either(name, "x.npy", "features.npy"); }
+
+npy read_label_column(const char *name) {
+    npy y = read_either(name, "y.npy", "label.npy");
+    if (y.columns != 1) {
+        fail(EXIT_BAD_INPUT, "%s must have one column; import the table again", y.path);
+    }
+    return y;
+}
+
+const column *find_input(const table_schema *table, const char *name) {
+    for (size_t at = 0; at < table->count; at++) {
+        if (strcmp(table->inputs[at].name, name) == 0) return &table->inputs[at];
+    }
+    return NULL;
+}
+
+size_t class_of_row(const npy *y, size_t row, const column *label) {
+    double value = npy_real(y, row);
+    size_t classes = label->words.count, c = 0;
+    if (label->numbers == NULL) c = value >= 0 && value < (double)classes ? (size_t)value : classes;
+    else
+        while (c < classes && label->numbers[c] != value) c++;
+    if (c >= classes) {
+        fail_sensitive("%s: row %zu has a class that is not in table.json", y->path, row);
+    }
+    return c;
+}
+
+size_t *count_classes(const npy *y, const uint32_t *people, const column *label) {
+    size_t *counts = allocate(label->words.count, sizeof *counts, "the classes");
+    size_t *previous = allocate(label->words.count, sizeof *previous, "the classes");
+    for (size_t row = 0; row < y->rows; row++) {
+        size_t c = class_of_row(y, row, label);
+        counts[c] += is_new_person(people, row, &previous[c]);
+    }
+    return counts;
+}
+
+const char *find_unknown_class(const npy *y, const uint32_t *people, const column *label,
+                               const column *expected, bool skips_rare) {
+    size_t *counts = count_classes(y, people, label);
+    bool *is_unknown = allocate(label->words.count, sizeof *is_unknown, "the classes");
+    const char *last = NULL;
+    for (size_t c = 0; c < label->words.count; c++) {
+        if (find_category(&expected->words, label->words.items[c]) < expected->words.count)
+            continue;
+        last = label->words.items[c];
+        if (!skips_rare || counts[c] >= MIN_CATEGORY_ROWS) return last;
+        is_unknown[c] = true;
+    }
+    size_t total = 0, previous = 0, affected = 0, previous_affected = 0, kept_rows = 0;
+    for (size_t row = 0; last != NULL && row < y->rows; row++) {
+        total += is_new_person(people, row, &previous);
+        if (!is_unknown[class_of_row(y, row, label)]) kept_rows++;
+        else affected += is_new_person(people, row, &previous_affected);
+    }
+    bool are_few = affected < MIN_CATEGORY_ROWS || affected <= total / 10;
+    return are_few && kept_rows > 0 ? NULL : last;
+}

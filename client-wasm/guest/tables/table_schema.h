@@ -1,0 +1,72 @@
+/* Column descriptions, from a dataset's table.json or a model's schema. */
+#ifndef ROOST_TABLE_SCHEMA_H
+#define ROOST_TABLE_SCHEMA_H
+
+#include "../formats/json.h"
+#include "../formats/npy.h"
+
+/* A category of fewer people than this is rare: its name stays on the device. */
+enum { MIN_CATEGORY_ROWS = 5 };
+
+typedef struct {
+    char **items;
+    size_t count;
+} string_list;
+
+typedef struct {
+    char *name, *kind, *unit; /* kind and unit may be NULL */
+    string_list words; /* the categories of a column, or the classes of the label */
+    bool is_categorical;
+    bool exact; /* categories that differ only in spelling are distinct */
+    double *numbers; /* each class's number in y.npy; NULL: its index */
+    double mean, scale; /* in a schema */
+    double count, sum, squares, spread; /* in table.json; spread is NaN in early releases */
+    bool rounded; /* in a request for moments: round this column's statistics */
+} column;
+
+typedef struct {
+    column *inputs, output;
+    size_t count;
+    string_list empty; /* columns in which no row has a value */
+    double rows; /* in table.json */
+    bool has_people; /* whether table.json has version 2: the table was imported with an id */
+    char *source; /* set in a schema that was built without the devices' rare classes */
+} table_schema;
+
+/* Read a JSON array of strings, and the description of one column. */
+string_list read_strings(json *j);
+column read_column(json *j);
+
+/* Parses a table.json or a schema. `name` identifies it in error messages. */
+table_schema parse_schema(const char *text, size_t size, const char *name);
+
+/* Reads and parses the file at `path`. */
+table_schema read_schema_file(const char *path);
+
+/* Read the two arrays of the table in /data/<name>. */
+npy read_features(const char *name);
+npy read_label_column(const char *name);
+
+/* Returns the index of `text`, or `t->count`. */
+size_t find_text(const string_list *t, const char *text);
+
+/* Like find_text(), but also matches a different spelling of the category. */
+size_t find_category(const string_list *t, const char *word);
+
+/* Returns the input column called `name`, or NULL. */
+const column *find_input(const table_schema *table, const char *name);
+
+/* Returns the index of a row's class in `label->words`. */
+size_t class_of_row(const npy *y, size_t row, const column *label);
+
+/* Returns the number of people in each class. For `people`, see people.h. */
+size_t *count_classes(const npy *y, const uint32_t *people, const column *label);
+
+/* Returns a class in the table that the model lacks and that prevents training, or NULL.
+ *
+ * With `skips_rare`, unknown classes are tolerated if they are rare, because their rows are
+ * skipped. In total they may cover a tenth of the people, or fewer than MIN_CATEGORY_ROWS. */
+const char *find_unknown_class(const npy *y, const uint32_t *people, const column *label,
+                               const column *expected, bool skips_rare);
+
+#endif

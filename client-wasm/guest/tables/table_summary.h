@@ -1,0 +1,24 @@
+/* Reports on a device's table before training: columns, statistics and schema compatibility.
+ *
+ * Each function reads /data/<name>. No other code sends anything from table.json. */
+#ifndef ROOST_TABLE_SUMMARY_H
+#define ROOST_TABLE_SUMMARY_H
+
+#include "../base/common.h"
+
+enum summary_detail {
+    EXACT_STATISTICS, /* for a plain request: also the row count and every class */
+    ROUNDED_STATISTICS,
+    NO_STATISTICS,
+};
+
+/* Writes /out/table: each column's name, kind and unit, and its common categories, sorted. */
+void write_summary(const char *name, enum summary_detail detail);
+
+/* Writes /out/moments, the input of a secure sum, for the numeric columns of /in/schema. */
+void write_moments(const char *name);
+
+/* Writes /out/table: whether the table fits /in/schema, and the reason if it does not. */
+void write_schema_check(const char *name, bool is_private);
+
+#endif

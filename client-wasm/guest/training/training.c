@@ -1,0 +1,264 @@
+#include "training.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#include "checkpoint.h"
+#include "../data/holdout.h"
+#include "../data/people.h"
+#include "../base/random.h"
+#include "../model/runner.h"
+#include "scaffold.h"
+#include "../formats/text.h"
+
+enum { REPORTS = 100 };
+/* A secure sum has room for about 50 metrics, those of training and evaluation together. */
+enum { MAX_CLASS_SHARES = 32, MAX_TRAINING_CLASS_SHARES = 16 };
+
+void add_extra(metrics *result, const char *name, double value) {
+    if (result->extras == NULL) {
+        result->extras = allocate(MAX_CLASS_SHARES, sizeof *result->extras, "the metrics");
+    }
+    named_value *extra = &result->extras[result->extra_count++];
+    snprintf(extra->name, sizeof extra->name, "%s", name);
+    extra->value = value;
+}
+
+static void add_shares(metrics *result, const double *shares, size_t classes, size_t limit) {
+    if (classes == 2) {
+        add_extra(result, "positive_label_share", shares[1]);
+    } else if (classes <= limit) {
+        for (size_t k = 0; k < classes; k++) {
+            char name[sizeof result->extras->name];
+            snprintf(name, sizeof name, "class_share_%u", (unsigned)k);
+            add_extra(result, name, shares[k]);
+        }
+    } else {
+        double largest = 0;
+        for (size_t k = 0; k < classes; k++) largest = shares[k] > largest ? shares[k] : largest;
+        add_extra(result, "baseline_accuracy", largest);
+    }
+}
+
+void add_label_shares(metrics *result, const double *shares, size_t classes) {
+    add_shares(result, shares, classes, MAX_CLASS_SHARES);
+}
+
+static void count_labels(metrics *result, const dataset *data, const sample_set *s, size_t limit) {
+    size_t count = data->classes, labeled = 0;
+    if (count == 0) return;
+    double *shares = allocate(count, sizeof *shares, "the label shares");
+    for (size_t i = 0; i < s->count; i++) {
+        uint32_t label = data->labels[s->order[i]];
+        if (label != IGNORED_LABEL) shares[label]++, labeled++;
+    }
+    for (size_t k = 0; labeled > 0 && k < count; k++) shares[k] /= (double)labeled;
+    add_shares(result, shares, count, limit);
+    free(shares);
+}
+
+sample_set new_sample_set(size_t capacity) {
+    return (sample_set){allocate(capacity, sizeof(uint32_t), "the order of samples"), 0};
+}
+
+static void add_range(sample_set *s, size_t from, size_t to) {
+    for (size_t i = from; i < to; i++) s->order[s->count++] = (uint32_t)i;
+}
+
+static void split(size_t count, double share, sample_set *train_set, sample_set *holdout_set) {
+    holdout_walk walk = {.count = count, .share = share};
+    size_t from = 0;
+    for (size_t chosen; (chosen = next_held_out(&walk)) < count; from = chosen + 1) {
+        add_range(train_set, from, chosen);
+        add_range(holdout_set, chosen, chosen + 1);
+    }
+    add_range(train_set, from, count);
+}
+
+/* Splits the people like split() does samples, so that all rows of a person are on one side. */
+static void split_people(const dataset *data, double share, sample_set *train_set,
+                         sample_set *holdout_set) {
+    size_t count = 0, previous = 0;
+    for (size_t row = 0; row < data->count; row++)
+        count += is_new_person(data->people, row, &previous);
+    sample_set others = new_sample_set(count), held_out = new_sample_set(count);
+    split(count, share, &others, &held_out);
+    for (size_t person = 0, next = 0, row = 0; person < count; person++) {
+        size_t end = person_end(data->people, row, data->count);
+        bool is_held_out = next < held_out.count && held_out.order[next] == person;
+        add_range(is_held_out ? holdout_set : train_set, row, end);
+        next += is_held_out;
+        row = end;
+    }
+    free(others.order);
+    free(held_out.order);
+}
+
+static metrics mean(score_totals total, const dataset *data) {
+    double count = total.targets > 0 ? (double)total.targets : 1;
+    if (!data->is_regression) {
+        return (metrics){.loss = total.loss / count,
+                         .score_name = "accuracy",
+                         .score_value = (double)total.correct / count,
+                         .num_samples = total.count};
+    }
+    return (metrics){.loss = total.loss / count,
+                     .score_name = "mae",
+                     .score_value = total.error / count * data->unit,
+                     .num_samples = total.count};
+}
+
+/* Trains on each batch, or only scores it if `o` is NULL. */
+static score_totals run_epoch(runner *r, const sample_set *s, optimizer *o) {
+    score_totals total = {0};
+    for (size_t start = 0, rows; start < s->count; start += rows) {
+        size_t left = s->count - start;
+        rows = left < r->batch_size ? left : r->batch_size;
+        if (o == NULL) score_batch(r, s->order + start, rows, &total);
+        else train_batch(r, s->order + start, rows, o, &total);
+    }
+    return total;
+}
+
+static metrics evaluate_samples(model *m, const dataset *data, const sample_set *s,
+                                const hyperparams *h) {
+    runner r = open_runner(m, data, evaluation_batch_size(m, h, s->count), GRAPH_EVALUATION);
+    score_totals total = run_epoch(&r, s, NULL);
+    close_runner(&r);
+    metrics result = mean(total, data);
+    count_labels(&result, data, s, MAX_CLASS_SHARES);
+    if (data->classes == 2 && isfinite(total.probability)) {
+        add_extra(&result, "mean_probability", total.probability / (double)total.count);
+    }
+    return result;
+}
+
+void put_metrics(FILE *out, metrics result) {
+    char loss[NUMBER_CAPACITY], score_value[NUMBER_CAPACITY];
+    format_double(result.loss, loss);
+    format_double(result.score_value, score_value);
+    fprintf(out, "\"loss\":%s,\"%s\":%s", loss, result.score_name, score_value);
+    for (size_t i = 0; i < result.extra_count; i++) {
+        char value[NUMBER_CAPACITY];
+        format_double(result.extras[i].value, value);
+        fprintf(out, ",\"%s\":%s", result.extras[i].name, value);
+    }
+}
+
+static void report_epoch(metrics result, size_t epoch, size_t epochs) {
+    printf("{\"event\":\"epoch_finished\",\"epoch\":%zu,\"epochs\":%zu,", epoch, epochs);
+    put_metrics(stdout, result);
+    printf(",\"num_samples\":%zu}\n", result.num_samples);
+    fflush(stdout);
+}
+
+static void check_finite(const model *m, double loss, const hyperparams *h, size_t epoch) {
+    if (isfinite(loss) && all_finite(m)) return;
+    fail(EXIT_DIVERGED,
+         "training diverged in epoch %zu: the loss or a parameter is no longer finite; "
+         "lower lr (now %g) or scale the data down",
+         epoch, (double)h->lr);
+}
+
+static void split_holdout(const dataset *data, const hyperparams *h, sample_set *train_set,
+                          sample_set *holdout_set) {
+    *train_set = new_sample_set(data->count), *holdout_set = new_sample_set(data->count);
+    double share = data->count < h->holdout_from ? 0 : h->holdout;
+    if (data->held_out > 0 && h->holdout > 0) {
+        add_range(train_set, 0, data->count - data->held_out);
+        add_range(holdout_set, train_set->count, data->count);
+    } else if (data->people != NULL) split_people(data, share, train_set, holdout_set);
+    else split(data->count, share, train_set, holdout_set);
+}
+
+/* Running statistics are not scaled: they estimate the data, whatever the number of steps. */
+static void scale_update(model *m, float scale) {
+    FOR_EACH_TENSOR(t, m) {
+        float *now = t->state->values;
+        for (size_t i = 0; t->role == GRAPH_TRAINED && i < t->size; i++) {
+            now[i] = t->initial[i] + scale * (now[i] - t->initial[i]);
+        }
+    }
+}
+
+/* Batch normalization cannot use a last batch of one sample, so each epoch leaves that out. */
+static size_t samples_per_epoch(const model *m, size_t count, size_t batch_size) {
+    return has_batch_norm(m) && count > batch_size && count % batch_size == 1 ? count - 1 : count;
+}
+
+training_result train(model *m, const dataset *data, const hyperparams *h, uint64_t seed) {
+    sample_set train_set, holdout_set;
+    split_holdout(data, h, &train_set, &holdout_set);
+    size_t batch_size = h->batch_size < train_set.count ? h->batch_size : train_set.count;
+    check_training_memory(m, h, batch_size);
+    training_result result = {0};
+    if (holdout_set.count > 0) result.base = evaluate_samples(m, data, &holdout_set, h);
+    /* An extreme sample can overflow the loss, and JSON cannot represent NaN or infinity. */
+    if (!isfinite(result.base.loss)) result.base = (metrics){0};
+    optimizer o = prepare_optimizer(m, h);
+    runner r = open_runner(m, data, batch_size, GRAPH_TRAINING);
+    r.seed = seed;
+    size_t per_epoch = samples_per_epoch(m, train_set.count, batch_size);
+    size_t batches = (per_epoch + batch_size - 1) / batch_size;
+    size_t epochs = h->steps ? (h->steps + batches - 1) / batches : h->epochs;
+    size_t report_every = h->steps ? (epochs + REPORTS - 1) / REPORTS : 1;
+    float steps = h->steps ? (float)h->steps * h->update_scale : (float)(batches * epochs);
+    if (h->update_scale != 1) save_base_parameters(m);
+    scaffold_state scaffold = {.steps = 0};
+    bool uses_scaffold = h->scaffold > 0 && has_persistent_storage();
+    if (uses_scaffold) scaffold = apply_scaffold(m, h->scaffold, steps);
+    checkpoint saved = open_checkpoint(m, data, h, epochs);
+    size_t done = resume_checkpoint(&saved);
+    for (size_t epoch = 1; epoch <= epochs; epoch++) {
+        /* Shuffle for completed epochs too, because each permutation builds on the previous one. */
+        shuffle(train_set.order, train_set.count, &seed);
+        sample_set taken = {train_set.order, per_epoch};
+        /* The partial epoch comes first, so that the last epoch's metrics cover all samples. */
+        if (epoch == 1 && h->steps % batches != 0) taken.count = h->steps % batches * batch_size;
+        if (epoch <= done) {
+            o.steps += (taken.count + batch_size - 1) / batch_size;
+            continue;
+        }
+        result.last = mean(run_epoch(&r, &taken, &o), data);
+        check_finite(m, result.last.loss, h, epoch);
+        if (epoch % report_every != 0 && epoch < epochs) continue;
+        if (epoch < epochs) save_checkpoint_if_due(&saved, epoch);
+        report_epoch(result.last, epoch, epochs);
+    }
+    close_runner(&r);
+    result.last.num_samples = train_set.count; /* the weight, even after a partial epoch */
+    /* Every device reports the same names, whatever its size: a secure sum would reveal a metric
+     * that only one device has. A JSON update keeps its two metrics. */
+    if (m->format == SAFETENSORS) {
+        count_labels(&result.last, data, &train_set, MAX_TRAINING_CLASS_SHARES);
+    }
+    result.steps = h->steps;
+    if (h->update_scale != 1) {
+        scale_update(m, h->update_scale);
+        check_finite(m, result.last.loss, h, epochs);
+    }
+    if (uses_scaffold) save_scaffold_state(&scaffold, m);
+    return result;
+}
+
+static metrics evaluate_or_fail(model *m, const dataset *data, const sample_set *s,
+                                const hyperparams *h) {
+    metrics result = evaluate_samples(m, data, s, h);
+    if (!isfinite(result.loss)) {
+        fail(EXIT_DIVERGED,
+             "the loss is not finite: the model's scores overflow float32 on this data");
+    }
+    return result;
+}
+
+metrics evaluate(model *m, const dataset *data, const hyperparams *h) {
+    sample_set all = new_sample_set(data->count);
+    add_range(&all, 0, data->count);
+    return evaluate_or_fail(m, data, &all, h);
+}
+
+metrics evaluate_held_out(model *m, const dataset *data, const hyperparams *h) {
+    sample_set train_set, holdout_set;
+    split_holdout(data, h, &train_set, &holdout_set);
+    return holdout_set.count == 0 ? (metrics){0} : evaluate_or_fail(m, data, &holdout_set, h);
+}
