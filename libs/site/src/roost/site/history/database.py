@@ -11,14 +11,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.errors import InvalidSettingError
+from roost.chassis.storage.postgres.drivers import INSTALL_PSYCOPG, connect, load_driver
 from roost.chassis.storage.postgres.libpq import describe_error, describe_server
 from roost.chassis.storage.postgres.url import EXAMPLE, parse_url
 from roost.client.errors import RoostError, UsageError
-from roost.site.history.postgresql import connect, load_driver
 from roost.site.history.schema import TABLES, Row, TableSchema
 
 _RECEIVED_AT_COLUMN: Final = "heard_at"
 _KEYWORD_STRING: Final = re.compile(r"(^|\s)(host|dbname|user|password|service)\s*=")
+_NO_DRIVER: Final = f"PostgreSQL needs a driver: {INSTALL_PSYCOPG}"
 _PRIVILEGES: Final = ("SELECT", "INSERT", "UPDATE")
 
 
@@ -119,9 +120,10 @@ def _sqlite(file: str) -> Iterator[Database]:
 def _postgresql(url: str, warn: Callable[[str], None]) -> Iterator[Database]:
     try:
         parameters = parse_url(url)
+        driver = load_driver("psycopg", "pg8000.dbapi", otherwise=_NO_DRIVER)
     except InvalidSettingError as error:
         raise UsageError(str(error)) from None
-    driver, name = load_driver(), f"PostgreSQL at {describe_server(parameters)}"
+    name = f"PostgreSQL at {describe_server(parameters)}"
     try:
         connection = connect(driver, parameters, warn)
         try:

@@ -5,19 +5,18 @@ import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from importlib import import_module
-from types import ModuleType
 from typing import Any, Final
 
-from roost.chassis.errors import InvalidSettingError, StoreError, StoreUnavailableError
-from roost.chassis.storage.postgres import pg8000_options
+from roost.chassis.errors import StoreError, StoreUnavailableError
 from roost.chassis.storage.postgres.arrays import enable_binary_arrays
+from roost.chassis.storage.postgres.drivers import connect_pg8000, load_driver
 from roost.chassis.storage.postgres.libpq import describe_error
-from roost.chassis.storage.postgres.url import StoreUrl, parse_store_url
+from roost.chassis.storage.postgres.url import StoreUrl
 
 CONNECT_TIMEOUT_S: Final = 10.0
 STATEMENT_TIMEOUT_S: Final = 120.0
 """How long the server may be silent during a statement before the connection counts as broken."""
+_NO_DRIVER: Final = "storing state in PostgreSQL needs the pg8000 driver: run `pip install pg8000`"
 _POOLER_PROBES: Final = 3
 _KEEPALIVE: Final = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
 # SQLSTATE classes and codes: connection, read-only, rollback, resources, lock, operator, system.
@@ -38,43 +37,6 @@ SET client_encoding = 'UTF8'; SET bytea_output = hex; SET extra_float_digits = 3
 SET default_transaction_isolation = 'read committed'; SET jit = off;
 SET IntervalStyle = postgres
 """
-
-
-def _load_driver() -> ModuleType:
-    try:
-        return import_module("pg8000.native")
-    except ImportError:
-        raise InvalidSettingError(
-            "storing state in PostgreSQL needs the pg8000 driver: run `pip install pg8000`"
-        ) from None
-
-
-def connect(url: str | StoreUrl, timeout_s: float = STATEMENT_TIMEOUT_S) -> Any:
-    """Open a `pg8000.native.Connection` with the URL's TLS settings and TCP keepalives.
-
-    Args:
-        url: The store's URL.
-        timeout_s: How long the server may be silent during a statement.
-
-    Raises:
-        InvalidSettingError: If the URL is invalid or pg8000 is not installed.
-        StoreUnavailableError: If the server is unreachable, or starting or stopping.
-        StoreError: If the server rejects the login, or its certificate is not trusted.
-    """
-    url = parse_store_url(url) if isinstance(url, str) else url
-    driver = _load_driver()
-    try:
-        connection = pg8000_options.connect(
-            driver, url.settings, lambda _warning: None, url.connect_timeout_s or CONNECT_TIMEOUT_S
-        )
-        sock = connection._usock  # noqa: SLF001 - pg8000 has no options for these
-        sock.settimeout(timeout_s)
-        for name, value in _KEEPALIVE.items():
-            with suppress(AttributeError, OSError):  # another platform, or a Unix socket
-                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-    except (driver.Error, OSError, UnicodeError) as error:
-        raise _translate(url, error) from None
-    return connection
 
 
 class SharedSessionError(StoreError):
@@ -115,12 +77,17 @@ class Database:
     """
 
     def __init__(self, url: StoreUrl, timeout_s: float = STATEMENT_TIMEOUT_S) -> None:
-        """Connect. See `connect` for the arguments and errors."""
+        """Connect. `timeout_s` is how long the server may be silent during a statement.
+
+        Raises:
+            InvalidSettingError: If pg8000 is not installed.
+        """
         self.url, self.is_broken = url, False
         self.on_broken: Callable[[str], None] = lambda _why: None
-        self._connection = connect(url, timeout_s)
+        self._driver = load_driver("pg8000.native", otherwise=_NO_DRIVER)
+        self._errors = (self._driver.Error, OSError)
+        self._connection = self._connect(timeout_s)
         enable_binary_arrays(self._connection)
-        self._errors = (_load_driver().Error, OSError)
         self._lock = threading.RLock()
         self._prepared: dict[str, Any] = {}
         try:
@@ -129,6 +96,20 @@ class Database:
         except StoreError:
             self.close()
             raise
+
+    def _connect(self, timeout_s: float) -> Any:
+        """Open a connection with the URL's TLS settings and TCP keepalives."""
+        connect_s = self.url.connect_timeout_s or CONNECT_TIMEOUT_S
+        try:
+            connection = connect_pg8000(self._driver, self.url.settings, timeout_s=connect_s)
+            sock = connection._usock  # noqa: SLF001 - pg8000 has no options for these
+            sock.settimeout(timeout_s)
+            for name, value in _KEEPALIVE.items():
+                with suppress(AttributeError, OSError):  # another platform, or a Unix socket
+                    sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        except (self._driver.Error, OSError, UnicodeError) as error:
+            raise _translate(self.url, error) from None
+        return connection
 
     def _require_own_session(self, timeout_s: float) -> None:
         """Refuse a pooler that shares sessions, and with them leases and default schemas."""
@@ -139,7 +120,7 @@ class Database:
             if own == {int.from_bytes(announced[:4])}:
                 return
             others = set()
-            with closing(connect(self.url, timeout_s)) as other:
+            with closing(self._connect(timeout_s)) as other:
                 for _ in range(_POOLER_PROBES):
                     others |= {_backend_pid(other), _backend_pid(other)}
                     own.add(_backend_pid(self._connection))

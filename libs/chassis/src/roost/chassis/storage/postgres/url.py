@@ -11,8 +11,8 @@ from typing import Final
 from urllib.parse import unquote
 
 from roost.chassis.errors import InvalidSettingError
+from roost.chassis.storage.postgres.drivers import SSL_MODES, SUPPORTED
 from roost.chassis.storage.postgres.libpq import describe_server, trust_settings, with_environment
-from roost.chassis.storage.postgres.pg8000_options import SSL_MODES, SUPPORTED
 
 EXAMPLE: Final = "postgresql://user:password@host/name"
 DEFAULT_PREFIX: Final = "roost"

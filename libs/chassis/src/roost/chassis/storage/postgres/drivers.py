@@ -1,13 +1,20 @@
-"""Maps the common libpq parameters to pg8000."""
+"""Opens every PostgreSQL connection, from libpq's parameters.
+
+Service state always uses pg8000, whose socket timeouts bound a lease. `roost record` prefers
+psycopg, because its URLs may rely on libpq's password and service files.
+"""
 
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
 
+from roost.chassis.errors import InvalidSettingError
 from roost.chassis.storage.postgres.channel_binding import connect_with_channel_binding
+from roost.chassis.storage.postgres.libpq import trust_settings, with_environment
 
 INSTALL_PSYCOPG: Final = 'pip install "psycopg[binary]"'
 
@@ -18,17 +25,50 @@ SUPPORTED: Final = frozenset(
 )  # fmt: skip
 
 
-def connect(
+def load_driver(*names: str, otherwise: str) -> ModuleType:
+    """Import the first installed driver, or raise `InvalidSettingError` with `otherwise`."""
+    for name in names:
+        with suppress(ImportError):  # Also raised by a psycopg that finds no libpq.
+            return import_module(name)
+    raise InvalidSettingError(otherwise)
+
+
+def connect(driver: ModuleType, parameters: Mapping[str, str], warn: Callable[[str], None]) -> Any:
+    """Open a DB-API connection, completing the parameters from the environment as psql does.
+
+    Two defaults extend libpq's, because released versions of Roost had them: a URL without a user
+    or host first tries `postgres` at `localhost`, and verification falls back to the system's CAs.
+    """
+    settings = with_environment(parameters)
+    defaults = {}
+    if "service" not in settings:  # A service file may set any parameter.
+        parameters = {**parameters, **trust_settings(settings)}
+        defaults = {"user": "postgres", "host": settings.get("hostaddr", "localhost")}
+        defaults = {key: value for key, value in defaults.items() if key not in settings}
+    if driver.__name__ != "psycopg":
+        return connect_pg8000(driver, {**defaults, **settings, **parameters}, warn)
+    parameters = {"fallback_application_name": "roost", "client_encoding": "UTF8", **parameters}
+    failures = []
+    for attempt in [{**defaults, **parameters}, parameters] if defaults else [parameters]:
+        try:
+            # Prepared statements would break behind a connection pooler in transaction mode.
+            return driver.connect(driver.conninfo.make_conninfo(**attempt), prepare_threshold=None)
+        except driver.OperationalError as error:
+            failures.append(str(error))
+    raise driver.OperationalError("; ".join(dict.fromkeys(failures)))
+
+
+def connect_pg8000(
     driver: ModuleType,
     settings: Mapping[str, str],
-    warn: Callable[[str], None],
+    warn: Callable[[str], None] = lambda _warning: None,
     timeout_s: float | None = None,
 ) -> Any:
     """Open a connection, and warn about the settings that pg8000 cannot apply.
 
     Args:
         driver: `pg8000.dbapi` or `pg8000.native`.
-        settings: The parameters, by their libpq keywords.
+        settings: The complete parameters, by their libpq keywords.
         warn: Receives the warnings.
         timeout_s: The socket's timeout, or None to wait indefinitely.
     """
