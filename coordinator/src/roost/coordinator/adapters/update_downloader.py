@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from roost.chassis.errors import ChassisError, FetchTimeoutError
 from roost.chassis.logs import get_logger
+from roost.chassis.transfer.download_tracker import DownloadTracker
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.effects import CancelFetches, FetchTotal, FetchUpdate, FindLost
 from roost.coordinator.core.events import (
@@ -45,9 +46,8 @@ class UpdateDownloader:
         """
         self._timeout_s = timeout_s
         self._fetcher, self._spool, self._clock = fetcher, spool, clock
-        self._closed_rounds: deque[str] = deque(maxlen=_HISTORY)
+        self._downloads = DownloadTracker(fetcher.partials, _HISTORY)
         self._spooled: deque[tuple[FetchUpdate | FetchTotal, str]] = deque(maxlen=_HISTORY)
-        self._interrupted: deque[FetchUpdate | FetchTotal] = deque(maxlen=_HISTORY)
 
     def fetch_update(self, effect: FetchUpdate) -> Iterable[Any]:
         """Fetch a large update and spool it as if it had arrived inline.
@@ -67,7 +67,7 @@ class UpdateDownloader:
             self._fetch_blob(effect, into)
             total = self._spool.store_total_file(round_id, into)
         except FetchTimeoutError:  # Retry until the round ends.
-            self._record_interruption(effect)
+            self._downloads.record_interruption(round_id, effect.manifest)
             return [SecureTotalManifestArrived(self._clock(), round_id, effect.manifest)]
         except ChassisError as error:  # The core requests the total again after a delay.
             get_logger().warning("total.unavailable", round_id=round_id, why=str(error))
@@ -85,18 +85,12 @@ class UpdateDownloader:
             for fetched, name in self._spooled.copy()
         )
 
-    def _record_interruption(self, effect: FetchUpdate | FetchTotal) -> None:
-        if effect.round_id in self._closed_rounds:
-            self._fetcher.partials.discard(effect.manifest)
-        else:
-            self._interrupted.append(effect)
-
     def _fetch(self, effect: FetchUpdate) -> UpdateArrived | UpdateUnreadable:
         round_id, sender = effect.round_id, effect.sender
         try:
             arrival = self._download(effect)
         except ChassisError as error:
-            self._record_interruption(effect)
+            self._downloads.record_interruption(round_id, effect.manifest)
             return UpdateUnreadable(self._clock(), round_id, sender, BLOB_UNAVAILABLE, str(error))
         except RejectedError as error:
             return UpdateUnreadable(self._clock(), round_id, sender, error.refusal, error.detail)
@@ -113,7 +107,7 @@ class UpdateDownloader:
 
     def _fetch_blob(self, effect: FetchUpdate | FetchTotal, into: Path) -> None:
         self._spool.cold_files.make_room(effect.manifest.size)
-        fetcher = self._fetcher.until(lambda: effect.round_id in self._closed_rounds)
+        fetcher = self._fetcher.until(lambda: self._downloads.is_cancelled(effect.round_id))
         timeout_s = self._timeout_s * (_STALL_FACTOR if effect.manifest.on_demand else 1)
         fetcher.fetch_blob(
             effect.manifest, timeout_s, into, late_s=self._timeout_s, link=True, will_sync=True
@@ -121,14 +115,12 @@ class UpdateDownloader:
 
     def cancel_fetches(self, effect: CancelFetches) -> Iterable[Any]:
         """Make the downloads of a round's updates end as unavailable."""
-        self._closed_rounds.append(effect.round_id)
+        self._downloads.cancel(effect.round_id)
         return ()
 
     def discard_partial_files(self, keep_rounds: Collection[str]) -> None:
         """Delete the interrupted downloads of all other rounds."""
-        for effect in self._interrupted.copy():
-            if effect.round_id not in keep_rounds:
-                self._fetcher.partials.discard(effect.manifest)
+        self._downloads.discard_partial_files(lambda round_id: round_id not in keep_rounds)
 
     def find_lost(self, effect: FindLost) -> Iterable[Any]:
         """Find the large updates that the broker has lost, by checking for their manifests.

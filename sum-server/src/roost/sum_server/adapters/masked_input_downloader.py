@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.chassis.errors import ChassisError
 from roost.chassis.logs import get_logger
 from roost.chassis.transfer.blobs import BlobFolder
+from roost.chassis.transfer.download_tracker import DownloadTracker
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.protocol.task.sums import MAX_SUM_DEVICES
 from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
@@ -37,9 +38,8 @@ class MaskedInputDownloader:
         """Create the handlers. They may run concurrently for different devices."""
         self._fetcher, self._blobs, self._files, self._clock = fetcher, blobs, files, clock
         self._slots = threading.Semaphore(MAX_DOWNLOADS)
-        self._closed_sums: deque[str] = deque(maxlen=MAX_SUM_DEVICES)
+        self._downloads = DownloadTracker(fetcher.partials, MAX_SUM_DEVICES)
         self._saved: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
-        self._interrupted: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
 
     def fetch(self, effect: FetchPart) -> Iterable[Any]:
         """Download a masked input once, although a device offers it until the download ends."""
@@ -49,21 +49,19 @@ class MaskedInputDownloader:
             return self._download(effect)
 
     def _download(self, effect: FetchPart) -> Iterable[Any]:
-        if effect.sum_id in self._closed_sums:
+        if self._downloads.is_cancelled(effect.sum_id):
             self._fetcher.partials.discard(effect.manifest)
             return ()
         path = self._files.temporary()
-        fetcher = self._fetcher.until(lambda: effect.sum_id in self._closed_sums)
+        fetcher = self._fetcher.until(lambda: self._downloads.is_cancelled(effect.sum_id))
         try:
             # A proplet writes the masked input itself, so no program can change a linked file.
             if not self._blobs.link(effect.manifest, path):
                 fetcher.fetch_blob(effect.manifest, _STALL_TIMEOUT_S, path, will_sync=True)
             part = self._files.read(path)
         except (ChassisError, OSError, RejectedError) as error:
-            self._interrupted.append(effect)
-            if effect.sum_id in self._closed_sums:
-                fetcher.partials.discard(effect.manifest)
-            else:  # The core requests the part again.
+            self._downloads.record_interruption(effect.sum_id, effect.manifest)
+            if not self._downloads.is_cancelled(effect.sum_id):  # The core requests it again.
                 get_logger().warning("part.unavailable", device=effect.device, why=str(error))
             return ()
         self._saved.append(effect)
@@ -71,7 +69,5 @@ class MaskedInputDownloader:
 
     def cancel(self, effect: CancelFetches) -> None:
         """End a sum's downloads, and delete their partial files."""
-        self._closed_sums.append(effect.sum_id)
-        for fetch in self._interrupted.copy():
-            if fetch.sum_id == effect.sum_id:
-                self._fetcher.partials.discard(fetch.manifest)
+        self._downloads.cancel(effect.sum_id)
+        self._downloads.discard_partial_files(lambda sum_id: sum_id == effect.sum_id)
