@@ -11,7 +11,6 @@ import os
 import signal
 import sys
 import threading
-import warnings
 from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
@@ -20,7 +19,7 @@ from roost.train.debugging import ignore_breakpoints
 from roost.train.exit_cleanup import finalize_objects_since_fork, skip_operator_deregistration
 from roost.train.module_changes import ModuleChangeDetector
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
-from roost.train.preload import ImportRecorder, is_fork_unsafe, preload_imports
+from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
 from roost.train.progress_output import ProgressStdout, TrackedStderr
 from roost.train.project_imports import ScriptProject
 from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
@@ -118,15 +117,9 @@ def _fork_for_each_task(
     control: NextTaskSocket, project: ScriptProject, *, ahead: bool
 ) -> ImportRecorder:
     """Fork once per task; return only in the child, with a channel to report its imports."""
-    if sys.platform == "win32":
-        sys.exit("a script cannot stay loaded on Windows: unset ROOST_CONTROL")
     files = ModuleChangeDetector()
     while True:
-        imports = ImportRecorder(project)
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # about threads, which NumPy manages itself
-            gc.freeze()  # or the child's first collection would copy every shared page
-            child = os.fork()
+        child, imports = fork_task(project)
         if child == 0:
             return imports
         _, status = os.waitpid(child, 0)

@@ -10,7 +10,6 @@ id and later the exit status. Closing the status socket kills the process and it
 """
 
 import ctypes
-import gc
 import json
 import os
 import runpy
@@ -18,7 +17,6 @@ import selectors
 import signal
 import socket
 import sys
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,7 +24,7 @@ from functools import cache
 from typing import Any, Final
 
 from roost.train.huge_pages import collapse_heap
-from roost.train.preload import ImportRecorder, is_fork_unsafe
+from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe
 from roost.train.project_imports import ScriptProject
 
 assert sys.platform != "win32"
@@ -90,20 +88,17 @@ class ForkServer:
         with status.makefile("rb") as lines:
             job = json.loads(lines.readline() or "{}")
         mount = _load_mount_function(job["mount_module"]) if job.get("overlays") else None
-        child = _Child(status, ImportRecorder(self._project))
-        with warnings.catch_warnings(action="ignore"):  # about threads, which NumPy manages itself
-            gc.freeze()  # or the child's first collection would copy every shared page
-            pid = os.fork()
+        pid, imports = fork_task(self._project)
         if pid == 0:
             self._close_in_fork(status)
             _set_up(job, descriptors, mount)
             if not self._is_preloaded:
                 os.environ["ROOST_FORK_SERVER"] = ""  # Run the script without another fork.
                 os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - itself
-            return child.imports
+            return imports
         for descriptor in descriptors:
             os.close(descriptor)
-        self._children[pid] = child
+        self._children[pid] = _Child(status, imports)
         self._selector.register(status, selectors.EVENT_READ, pid)
         _send(status, {"pid": pid})
         return None

@@ -6,11 +6,13 @@ the script's environment, because libraries read variables such as ``HF_HUB_OFFL
 """
 
 import ast
+import gc
 import importlib
 import json
 import os
 import sys
 import threading
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib.machinery import ModuleSpec
@@ -91,6 +93,16 @@ class ImportRecorder:
         """Return the environment variables that the script set."""
         return {name: value for name, value in os.environ.items()
                 if self._environ.get(name) != value}  # fmt: skip
+
+
+def fork_task(project: ScriptProject) -> tuple[int, ImportRecorder]:
+    """Fork for a task. Return the child's process ID (0 in the child) and its import channel."""
+    if sys.platform == "win32":
+        sys.exit("a script cannot stay loaded on Windows: unset ROOST_CONTROL")
+    imports = ImportRecorder(project)
+    with warnings.catch_warnings(action="ignore"):  # about threads, which NumPy manages itself
+        gc.freeze()  # or the child's first collection would copy every shared page
+        return os.fork(), imports
 
 
 class _UnpredictableStatementError(Exception):
