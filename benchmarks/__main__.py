@@ -41,6 +41,7 @@ TOPICS = (
     "averaging",
     "forwarding",
     "embedded",
+    "overrides",
     "guest",
     "networks",
     "learning",
