@@ -1,5 +1,7 @@
 """The meaning of `--mlflow`. No test contacts a server."""
 
+from unittest.mock import Mock
+
 import pytest
 from roost.cli.rounds.tracking import TrackingTargets
 from roost.client.errors import UsageError
@@ -40,3 +42,12 @@ def test_the_destination_is_described_without_credentials(tmp_path):
     assert describe_destination("./databricks").startswith(f"sqlite:///{tmp_path / 'databricks'}/")
     shown = describe_destination("http://ada:secret@localhost:5000")
     assert shown == "http://localhost:5000, in the experiment /Shared/x"
+
+
+def test_a_tracked_run_reports_its_destination(monkeypatch):
+    for name in ("require_mlflow", "MlflowWriter", "LiveCurve"):
+        monkeypatch.setattr(f"{TrackingTargets.__module__}.{name}", Mock())
+    monkeypatch.setattr(f"{TrackingTargets.__module__}._MLFLOW_DEFAULTS", {})
+    out = Mock()
+    with TrackingTargets(mlflow="databricks").open(out, "", "e", {}):
+        assert "at databricks, in the experiment /Shared/x" in out.note.call_args.args[0]
