@@ -1,9 +1,10 @@
-"""The CPU time that each replacement of library code saves."""
+"""The CPU time or memory that each replacement of library code saves."""
 
 import random
 import statistics
 import tempfile
 import time
+import tracemalloc
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -31,17 +32,17 @@ from benchmarks.overrides.state_copies import measure_manager
 from benchmarks.scale.run import DEADLINE_S, stage
 
 METHOD = (
-    "CPU time with each override of paho's private methods, against the same client without that "
+    "The cost with each override of paho's private methods, against the same client without that "
     "override. A sender and a receiver share one process and use Mosquitto without TLS; the "
     "broker's CPU time is excluded. Each row is the pair with the median ratio among alternating "
     "runs, on the workload that the override targets. The last row is the manager's CPU time in a "
     "real round, estimated by timing a random choice of the two functions at each call."
 )
 MAX_RATIO = 0.95
-PAIRS = 41
+CPU_PAIRS, MEMORY_PAIRS = 31, 5
 MESSAGES = "1,000 task reports"
 RETAINED = "retained 4 MB model, fetched 4 times"
-ON_DEMAND = "32 MB model on demand"
+ON_DEMAND = "peak allocations for a 32 MB model on demand"
 
 
 def plain(*names: str) -> dict[str, Any]:
@@ -52,10 +53,8 @@ def plain(*names: str) -> dict[str, Any]:
 #: Each optimization's workload, its class, and the attributes that disable it.
 OPTIMIZATIONS: Mapping[str, tuple[str, type, Mapping[str, Any]]] = {
     "PUBACK parsing": (MESSAGES, Client, plain("_handle_pubackcomp")),
-    "SUBACK parsing": (RETAINED, Client, plain("_handle_suback", "_handle_unsuback")),
-    "batched writes": (MESSAGES, BufferedClient, plain("_packet_write")),
     "fewer wake-ups": (MESSAGES, BufferedClient, plain("_loop", "_packet_queue")),
-    "batched reads": (MESSAGES, BufferedClient, plain("_sock_recv", "_packet_read")),
+    "batched reads": (MESSAGES, BufferedClient, plain("_sock_recv", "_packet_read", "_sock_close")),
     "reused receive buffer": (
         RETAINED,
         BufferedClient,
@@ -71,28 +70,45 @@ def measure() -> list[dict[str, Any]]:
     rows = []
     with workloads() as runs:
         for name, (workload, owner, attributes) in OPTIMIZATIONS.items():
-            value, baseline = compare(runs[workload], owner, attributes)
+            meter, unit, count = (
+                (peak_mb, "MB", MEMORY_PAIRS)
+                if workload == ON_DEMAND
+                else (cpu_ms, "ms", CPU_PAIRS)
+            )
+            value, baseline = compare(partial(meter, runs[workload]), owner, attributes, count)
             without = "without it", baseline
-            rows.append(row(f"{name}; {workload}", value, "ms", without, max_ratio=MAX_RATIO))
+            rows.append(row(f"{name}; {workload}", value, unit, without, max_ratio=MAX_RATIO))
     return [*rows, measure_manager(MAX_RATIO)]
 
 
+def cpu_ms(run: Callable[[], None]) -> float:
+    """Return the CPU time of all threads during a call."""
+    began = time.process_time()
+    run()
+    return (time.process_time() - began) * 1000
+
+
+def peak_mb(run: Callable[[], None]) -> float:
+    """Return the peak of the memory that Python allocates during a call."""
+    tracemalloc.start()
+    try:
+        run()
+        return tracemalloc.get_traced_memory()[1] / 1e6
+    finally:
+        tracemalloc.stop()
+
+
 def compare(
-    run: Callable[[], None], owner: type, attributes: Mapping[str, Any]
+    cost: Callable[[], float], owner: type, attributes: Mapping[str, Any], count: int
 ) -> tuple[float, float]:
-    """Return the median pair's CPU milliseconds: unchanged, and with the attributes replaced."""
-
-    def cpu_ms(*, is_baseline: bool) -> float:
-        with patch.multiple(owner, **attributes) if is_baseline else ExitStack():
-            began = time.process_time()
-            run()
-            return (time.process_time() - began) * 1000
-
+    """Return the median pair's costs: unchanged, and with the class's attributes replaced."""
     pairs = {}
-    for number in range(PAIRS):
-        order = (False, True) if number % 2 else (True, False)
-        times = {is_baseline: cpu_ms(is_baseline=is_baseline) for is_baseline in order}
-        pairs[times[False] / times[True]] = times[False], times[True]
+    for number in range(count):
+        costs = {}
+        for is_baseline in (False, True) if number % 2 else (True, False):
+            with patch.multiple(owner, **attributes) if is_baseline else ExitStack():
+                costs[is_baseline] = cost()
+        pairs[costs[False] / costs[True]] = costs[False], costs[True]
     return pairs[statistics.median_high(pairs)]
 
 

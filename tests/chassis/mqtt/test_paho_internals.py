@@ -17,20 +17,18 @@ from roost.chassis.mqtt.client import Client, DiscoveringClient
 from roost.chassis.mqtt.socket_io import BufferedClient
 
 METHODS: Final = {
+    "_create_socket": [],
     "_create_socket_connection": [],
     "_do_on_publish": ["mid", "reason_code", "properties"],
     "_handle_connack": [],
     "_handle_on_message": ["message"],
     "_handle_publish": [],
     "_handle_pubackcomp": ["cmd"],
-    "_handle_suback": [],
-    "_handle_unsuback": [],
     "_loop": ["timeout"],
     "_loop_rc_handle": ["rc"],
     "_pack_remaining_length": ["packet", "remaining_length"],
     "_packet_queue": ["command", "packet", "mid", "qos", "info"],
     "_packet_read": [],
-    "_packet_write": [],
     "_reset_sockets": ["sockpair_only"],
     "_send_publish": [
         "mid", "topic", "payload", "qos", "retain", "dup", "info", "properties",
@@ -55,6 +53,7 @@ ATTRIBUTES: Final = {
     "_ping_t": float,
     "_protocol": int,
     "_sockpairW": type(None),
+    "_ssl": bool,
     "_thread": type(None),
 }
 

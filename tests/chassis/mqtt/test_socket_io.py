@@ -1,4 +1,4 @@
-"""Small packets that are read and written in batches."""
+"""Small packets that are read in batches and written in order."""
 
 import random
 import select
@@ -66,7 +66,7 @@ def test_a_closed_connection_leaves_no_bytes_for_the_next(connection: Connection
 
 
 def test_queued_packets_are_written_in_order(connection: Connection) -> None:
-    """Small packets are joined, except a DISCONNECT, after which the socket must close."""
+    """The socket closes after a DISCONNECT."""
     client, broker, _ = connection
     client._thread = threading.current_thread()
     for mid in range(1, 4):

@@ -1,10 +1,8 @@
 """The MQTT client for all Roost connections: MQTT 5, manual acks, TLS and TCP_NODELAY."""
 
 import socket
-import ssl
 import time
 from collections.abc import Callable
-from functools import cache
 from typing import Any, Final, Literal
 
 import paho.mqtt.client as paho
@@ -29,14 +27,8 @@ _MID_BYTES: Final = 2
 _FAILURE: Final = b"\x80"
 _SUCCESS: Final = ReasonCode(PacketTypes.PUBACK)
 _NO_PROPERTIES: Final = Properties(PacketTypes.PUBACK)  # type: ignore[no-untyped-call]
-_SUCCESS_CODES: Final = {PacketTypes.SUBACK: {0, 1, 2}, PacketTypes.UNSUBACK: {0, 0x11}}
 _OLD_CONNACK_BYTES: Final = 2
 _UNSUPPORTED_VERSION: Final = b"\0\1"
-
-
-@cache
-def _reason_code(packet_type: int, code: int) -> ReasonCode:
-    return ReasonCode(packet_type, identifier=code)
 
 
 class Client(BufferedClient):
@@ -131,30 +123,6 @@ class Client(BufferedClient):
                 return self._do_on_publish(mid, _SUCCESS, _NO_PROPERTIES)
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
-    def _handle_suback(self) -> None:
-        """Handle a SUBACK, without paho's slow parser if possible."""
-        if not self._report_plain_ack(PacketTypes.SUBACK, self.on_subscribe):
-            super()._handle_suback()
-
-    def _handle_unsuback(self) -> MQTTErrorCode:
-        """Handle an UNSUBACK, without paho's slow parser if possible."""
-        if not self._report_plain_ack(PacketTypes.UNSUBACK, self.on_unsubscribe):
-            return super()._handle_unsuback()
-        return MQTTErrorCode.MQTT_ERR_SUCCESS
-
-    def _report_plain_ack(self, packet_type: int, callback: Callable[..., None] | None) -> bool:
-        """Pass an ack to its callback. Return False if it has properties or unusual reasons."""
-        packet = self._in_packet["packet"]
-        if self.protocol != paho.MQTTv5 or packet[_MID_BYTES : _MID_BYTES + 1] != b"\0":
-            return False
-        codes = packet[_MID_BYTES + 1 :]
-        if callback is None or not codes or not _SUCCESS_CODES[packet_type].issuperset(codes):
-            return False
-        reasons = [_reason_code(packet_type, code) for code in codes]
-        mid = int.from_bytes(packet[:_MID_BYTES])
-        callback(self, self.user_data_get(), mid, reasons, _NO_PROPERTIES)
-        return True
-
     def _update_inflight(self) -> MQTTErrorCode:
         """Send queued messages up to the in-flight limit, dropping any that have expired."""
         if self._inflight_messages == len(self._out_messages):
@@ -198,16 +166,13 @@ class DiscoveringClient(Client):
 
     locator: BrokerLocator
 
-    def _create_socket_connection(self) -> socket.socket:
+    def _create_socket(self) -> socket.socket:
         sock = self.locator.dial(self._connect_timeout)
         self._host = self.locator.server_name
-        return sock
-
-    def _ssl_wrap_socket(self, tcp_sock: socket.socket) -> ssl.SSLSocket:
         try:
-            return super()._ssl_wrap_socket(tcp_sock)
+            return self._ssl_wrap_socket(sock) if self._ssl else sock
         except OSError as error:
-            tcp_sock.close()
+            sock.close()
             self.locator.discard_address(error)
             raise
 

@@ -5,7 +5,6 @@ hands the interpreter lock to another thread, which costs more than a small pack
 """
 
 import socket
-import threading
 import time
 from contextlib import suppress
 from functools import cached_property
@@ -22,17 +21,15 @@ from roost.chassis.mqtt.large_packets import (
 )
 
 BATCH_BYTES: Final = 16_384
-"""The most bytes of small packets in one read or write: the size of a TLS record."""
+"""The most bytes of small packets in one read: the size of a TLS record."""
 _PACKET_TYPE: Final = 0xF0
 _SHORT_HEADER_BYTES: Final = 3
 """The longest fixed header of a packet under 16,384 bytes."""
 _CONTINUES: Final = 0x80
-_BATCH: Final = 0
-"""The command of a queue entry that holds several packets. No packet type has this value."""
 
 
 class BufferedClient(paho.Client):
-    """A paho client that batches small packets, and reads large ones into a reusable buffer."""
+    """A paho client that reads small packets in batches, and large ones into a reusable buffer."""
 
     _read_ahead = memoryview(b"")
     _is_draining = False
@@ -184,17 +181,6 @@ class BufferedClient(paho.Client):
             *(_out_packet(paho.PUBLISH, memoryview(part), mid, qos, info) for part in parts)
         )
 
-    def _packet_write(self) -> MQTTErrorCode:
-        """Write the queued packets, joining the small ones at the front into one write."""
-        queue = self._out_packet
-        if len(queue) > 1 and self._thread is threading.current_thread():
-            batch = bytearray()
-            while queue and _can_join(queue[0], BATCH_BYTES - len(batch)):
-                batch += queue.popleft()["packet"]
-            if batch:
-                queue.appendleft(_out_packet(_BATCH, memoryview(batch), 0, 1, None))
-        return super()._packet_write()
-
 
 def _out_packet(command: int, packet: Any, mid: int, qos: int, info: Any) -> Any:
     """Return an entry of paho's queue of outgoing packets."""
@@ -207,12 +193,3 @@ def _out_packet(command: int, packet: Any, mid: int, qos: int, info: Any) -> Any
         "packet": packet,
         "info": info,
     }
-
-
-def _can_join(entry: Any, room: int) -> bool:
-    """Return whether a queued packet is unsent, fits, and needs no action once it is written."""
-    command = entry["command"] & _PACKET_TYPE
-    is_qos_0 = command == paho.PUBLISH and not entry["qos"]
-    if is_qos_0 or command in (paho.DISCONNECT, _BATCH):
-        return False
-    return not entry["pos"] and len(entry["packet"]) <= room
