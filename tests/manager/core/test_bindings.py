@@ -4,7 +4,7 @@ from hashlib import sha256
 from pathlib import Path
 
 import pytest
-from roost.manager.bindings import InvalidBindingsError, check, load
+from roost.manager.bindings import BindingProblem, InvalidBindingsError, load
 from roost.manager.core.bindings.model import Bindings, TemplateList, TemplateObject, TemplateScalar
 from roost.manager.core.bindings.parser import TASK_SCHEMA, read_binding
 from roost.protocol.task.health import HealthCheck
@@ -20,6 +20,15 @@ key = "{id}"
 [launch.task]
 image = "oci://h/n:t"
 """
+
+
+def check(folder: Path) -> tuple[BindingProblem, ...]:
+    """Return the errors in a folder of workload bindings; empty if the manager would accept it."""
+    try:
+        load(folder)
+    except InvalidBindingsError as error:
+        return error.problems
+    return ()
 
 
 def problems_of(*texts: str) -> list[str]:

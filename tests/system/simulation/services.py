@@ -18,7 +18,6 @@ from roost.chassis.effects import Publish
 from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
-from roost.chassis.storage.port import Lease
 from roost.chassis.transfer import fetcher, inbox
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
@@ -92,7 +91,6 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "restart": lambda: None,
         "exec_program": lambda _argv: None,
         "blobs": BlobFolder(),
-        "lease": Lease(),
         "is_first_start": True,
         "state": None,
         "files": LOCAL_FILES,

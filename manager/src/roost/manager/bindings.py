@@ -1,7 +1,4 @@
-"""Loading and validation of a folder of workload bindings (TOML files).
-
-Usable without a broker: ``check(folder)`` is what ``roost workload check`` prints.
-"""
+"""Loading and validation of a folder of workload bindings (TOML files), without a broker."""
 
 from pathlib import Path
 
@@ -14,15 +11,7 @@ from roost.manager.core.bindings.model import (
 from roost.manager.core.bindings.parser import read_binding
 from roost.manager.core.bindings.validation import check as check_rules
 
-__all__ = [
-    "Binding",
-    "BindingProblem",
-    "Bindings",
-    "InvalidBindingsError",
-    "binding_files",
-    "check",
-    "load",
-]
+__all__ = ["Binding", "BindingProblem", "Bindings", "InvalidBindingsError", "binding_files", "load"]
 
 _LEFTOVERS = ("._", ".#")
 """Prefixes of the metadata files of macOS and the lock files of Emacs."""
@@ -62,12 +51,3 @@ def load(folder: Path) -> Bindings:
     if problems:
         raise InvalidBindingsError(problems)
     return bindings
-
-
-def check(folder: Path) -> tuple[BindingProblem, ...]:
-    """Return the errors in a folder of workload bindings; empty if the manager would accept it."""
-    try:
-        load(folder)
-    except InvalidBindingsError as error:
-        return error.problems
-    return ()

@@ -7,7 +7,7 @@ import hashlib
 import re
 import secrets
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -65,8 +65,6 @@ _CACHE_FOREVER: Final = "private, max-age=31536000, immutable"
 MAX_UPLOADS: Final = 4
 STALL_TIMEOUT_S: Final = 60.0
 """Timeout in seconds for receiving the next chunk of an upload."""
-
-Handler = Callable[[Request], Awaitable[Response]]
 
 
 class SensorReadingBody(Message, Reading):

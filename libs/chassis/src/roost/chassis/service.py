@@ -43,7 +43,7 @@ from roost.chassis.storage.disk_faults import (
     describe_disk_error,
     is_storage_error,
 )
-from roost.chassis.storage.port import Lease, StateBackend, StateReader
+from roost.chassis.storage.port import StateBackend, StateReader
 from roost.chassis.storage.state_lock import lock_state, require_local_state
 from roost.chassis.storage.store import SqliteBackend, SqliteReader
 from roost.chassis.transfer.blobs import BlobFolder
@@ -88,7 +88,6 @@ class ServiceContext:
         exec_program: Replaces the process with another program, which takes over its broker
             session.
         is_disk_full: Returns whether the fault that ``trouble`` reports is a full disk.
-        lease: The right to act as this service. Check it before changing shared storage.
         is_first_start: Whether the service had no stored state when this process started.
         state: Reads the committed state from any thread.
         files: The storage of the files that the state refers to.
@@ -108,7 +107,6 @@ class ServiceContext:
     restart: Callable[[], None] = lambda: None
     exec_program: Callable[[Sequence[str]], None] = lambda _argv: None
     is_disk_full: Callable[[], bool] = lambda: False
-    lease: Lease = field(default_factory=Lease)
     is_first_start: bool = True
     state: StateReader = field(default_factory=SqliteReader)
     files: DurableFiles = LOCAL_FILES
@@ -401,7 +399,6 @@ class _Process:
             set_will=self._leave,
             restart=self._restart,
             exec_program=self._become,
-            lease=backend.lease,
             is_first_start=backend.is_first_start,
             state=backend.reader,
             files=self._files.files,

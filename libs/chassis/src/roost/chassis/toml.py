@@ -79,7 +79,6 @@ def _has_open_quote(line: str) -> bool:
 
 @dataclass
 class _Scan:
-    text: str
     lines: dict[Path, int] = field(default_factory=dict)
     counts: dict[Path, int] = field(default_factory=dict)
 
@@ -93,7 +92,7 @@ def index_lines(text: str) -> dict[Path, int]:
     Returns:
         Lines by path; ``("launch", 0, "task")`` is the table ``task`` of the first ``[[launch]]``.
     """
-    scan = _Scan(text)
+    scan = _Scan()
     table: Path = ()
     for position, start in _statements(text):
         line = text.count("\n", 0, start) + 1

@@ -377,7 +377,8 @@ class BrokerConnection:
         take = partial(self._enqueue, inbox)
         filters = list(dict.fromkeys(topic_filters))
         subscribed = [name for name in filters if name in self._subscriptions]
-        # Some brokers send retained messages only for a new subscription.
+        # 0.2.0's embedded broker, which runs until `roost up` restarts after an upgrade, sends
+        # retained messages only for a new subscription.
         self.session.unsubscribe(subscribed)
         self._stale.forget(filters)
         self._marker.is_overlapped = any(
