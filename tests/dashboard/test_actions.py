@@ -1,6 +1,7 @@
 """Orders over HTTP: what is sent, and what comes back."""
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
 
 import pytest
 from roost.chassis.effects import Publish
@@ -243,3 +244,25 @@ def test_schedule_can_be_paused_and_resumed(harness: DashboardHarness) -> None:
     assert paused["total"] == 0
     assert harness.call("GET", "/api/v1/schedules/backup").json()["image"] == "program:backup"
     assert harness.call("POST", "/api/v1/schedules/none/pause", json={}).status_code == 404
+
+
+def test_model_above_the_size_limit_is_rejected_before_it_is_read(
+    harness: DashboardHarness,
+) -> None:
+    headers = {"Content-Length": str((2 << 30) + 1)}
+    response = harness.call("PUT", "/api/v1/models/own", headers=headers)
+    assert (response.status_code, harness.broker.published) == (413, [])
+
+
+def test_upload_of_unknown_size_is_streamed_to_the_state_directory_and_deleted(
+    harness: DashboardHarness, tmp_path: Path
+) -> None:
+    harness.watch.sharing.scratch, sizes = tmp_path, []
+
+    async def chunks() -> AsyncIterator[bytes]:
+        for _ in range(2):
+            yield bytes(1 << 20)
+            sizes.extend(file.stat().st_size for file in tmp_path.glob("*/file"))  # noqa: ASYNC240
+
+    assert harness.call("PUT", "/api/v1/models/own", content=chunks()).status_code == 422
+    assert (sizes, list(tmp_path.iterdir())) == ([1 << 20, 2 << 20], [])

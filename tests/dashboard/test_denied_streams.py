@@ -1,20 +1,18 @@
 """Every front end reports a stream that the site's ACL silences, from the manager's messages."""
 
-from unittest.mock import Mock
-
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.tasks.request import warn_unreadable_topics
+from roost.cli import app
+from roost.cli.options import CommandContext
 from roost.client.state.read_model import ReadModel
 from roost.doctor.site_checks import check_site
 from roost.manager.core.events import BindingsApplied
 from roost.manager.core.handle import ManagerCore
 from roost.protocol.task.request import TaskRequest
-from roost.site.state_dir import StateDir
 
 from tests.manager.world import IMAGE, bindings_of, make_world
 
-from .messages import task
+from .messages import presence, task
 from .test_actions import answering
 
 BINDING = """
@@ -38,6 +36,7 @@ def manager(*, generated_acl=True):
 
 
 def serve(harness, world):
+    harness.tell(presence("attic"))
     harness.tell(ReceivedMessage("workloads/state", world.retained["workloads/state"], retain=True))
     answering(harness, "tasks/launch", lambda sent: task(TaskRequest.decode(sent.payload).task_id))
 
@@ -60,7 +59,7 @@ def test_rest_launch_has_a_note_only_for_denied_topics(harness, source, to, gene
     assert [warning in note for note in notes] == [True] if warning else not notes
 
 
-def test_sdk_and_remote_command_warn(harness, tmp_path):
+def test_sdk_and_remote_command_warn(harness, tmp_path, monkeypatch, capsys):
     serve(harness, manager())
     roost = harness.watch.sharing.roost()
     with pytest.warns(UserWarning, match="receive nothing on sensors") as caught:
@@ -68,13 +67,10 @@ def test_sdk_and_remote_command_warn(harness, tmp_path):
     [warning] = [
         entry for entry in caught if entry.filename == __file__ and entry.category is UserWarning
     ]
-    call, fields = (
-        Mock(state=StateDir(tmp_path)),
-        {"task_id": "t", "image": IMAGE, "stream": DENIED},
-    )
-    with roost.wire() as connection:
-        warn_unreadable_topics(call, connection, TaskRequest.model_validate(fields, strict=False))
-    call.out.note.assert_called_once_with(str(warning.message))
+    monkeypatch.setattr(CommandContext, "connect", lambda _: roost.wire())
+    flags = ["--read", DENIED["topics"][0], "--publish", DENIED["to"], "--state", str(tmp_path)]
+    assert app.main(["task", "run", IMAGE, "--detach", *flags]) == 0
+    assert capsys.readouterr().err == f"{warning.message}\n"
 
 
 def test_doctor_reports_a_denied_stream_until_its_task_ends():

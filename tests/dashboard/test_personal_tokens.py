@@ -54,6 +54,7 @@ def test_each_role_has_its_permissions(dashboard: DashboardHarness) -> None:
     assert statuses("POST", "rounds") == [403, 422, 422, 401]
     assert statuses("POST", "statistics/describe") == [403, 422, 422, 401]
     assert statuses("POST", "statistics/histogram") == [403, 422, 422, 401]
+    assert statuses("PUT", "models/own") == [403, 422, 422, 401]
     assert statuses("POST", "invitations") == [403, 403, 422, 401]
     assert statuses("PUT", "data/train")[:2] == statuses("POST", "samples/digits")[:2] == [403, 403]
     session = dashboard.call("GET", "/api/v1/session", headers=bearer("ada")).json()

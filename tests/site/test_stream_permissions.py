@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.cli.tasks.acl_check import unreadable_topics_warning
-from roost.manager.core.bindings.topics import topics_of
+from roost.client.state.stream_permissions import denied_topics_warning
+from roost.manager.core.bindings.topics import device_topics, topics_of
 from roost.protocol.task.request import TaskInput, TaskRequest, TaskStream
+from roost.protocol.task.workloads import WorkloadsState
 from roost.site.broker_folder import BrokerFolder
 from roost.site.state_dir import StateDir
 
@@ -33,21 +34,25 @@ inputs = [{ name = "plan", topic = "plans/today" }]
 """
 
 
+def warning_for(request: TaskRequest, bindings: str) -> str | None:
+    """Return the warning for a task on a site whose ACL is generated from these bindings."""
+    allowed = device_topics(bindings_of(bindings))
+    return denied_topics_warning(request, WorkloadsState(device_topics=allowed))
+
+
 def test_unreadable_stream_topic_gets_a_warning(tmp_path: Path) -> None:
     stream = TaskStream(topics=("sensors/+/temperature",), to="alarms/heat")
     request = TaskRequest(task_id="t", image="program:hot", stream=stream)
     state = StateDir.at(tmp_path / "state")
-    assert unreadable_topics_warning(request, state) is None
+    assert denied_topics_warning(request, WorkloadsState()) is None
     workloads = tmp_path / "workloads"
     workloads.mkdir()
     broker = BrokerFolder(state.broker)
     state.root.mkdir()
     broker.setup(make_site(tmp_path, workloads=str(workloads)), NOW)
-    assert "on sensors/+/temperature" in (unreadable_topics_warning(request, state) or "")
-    (workloads / "hot.toml").write_text("[[broken")
-    assert unreadable_topics_warning(request, state) is None, "a task can be launched all the same"
+    assert "on sensors/+/temperature" in (warning_for(request, PLAN) or "")
     (workloads / "hot.toml").write_text(TASK)
-    assert unreadable_topics_warning(request, state) is None
+    assert warning_for(request, TASK) is None
     assert "sensors/+/temperature" not in broker.paths.acl.read_text()
     broker.regenerate_acl()
     assert "topic read" in broker.paths.acl.read_text()
@@ -66,21 +71,15 @@ def test_unreadable_stream_topic_gets_a_warning(tmp_path: Path) -> None:
     ],
 )
 def test_unreadable_input_topic_gets_a_warning(
-    tmp_path: Path, topic: str, where: dict[str, Any], is_told: bool
+    topic: str, where: dict[str, Any], is_told: bool
 ) -> None:
     """A device may not read another device's outputs, so the task would wait forever (WIRE-081)."""
-    workloads = tmp_path / "workloads"
-    workloads.mkdir()
-    (workloads / "plan.toml").write_text(PLAN)
-    state = StateDir.at(tmp_path / "state")
-    state.root.mkdir()
     inputs = (TaskInput(name="list", topic=topic), TaskInput(name="more", base64=""))
     request = TaskRequest(task_id="t", image="program:x", inputs=inputs, **where)
-    assert unreadable_topics_warning(request, state) is None, (
+    assert denied_topics_warning(request, WorkloadsState()) is None, (
         "without users everybody may read everything"
     )
-    BrokerFolder(state.broker).setup(make_site(tmp_path, workloads=str(workloads)), NOW)
-    note = unreadable_topics_warning(request, state) or ""
+    note = warning_for(request, PLAN) or ""
     assert (f"may not read {topic}" in note) == is_told
     assert ("--in list=FILE" in note) == is_told
 
@@ -109,12 +108,8 @@ def test_the_stream_sources_of_a_launch_binding_count_as_inputs():
         ("alarms/heat", None, False),
     ],
 )
-def test_stream_output_that_the_acl_denies_gets_a_warning(tmp_path, topic, proplet, warns):
-    (workloads := tmp_path / "workloads").mkdir()
-    (workloads / "hot.toml").write_text(TASK)
-    state = StateDir.at(tmp_path)
-    BrokerFolder(state.broker).setup(make_site(tmp_path, workloads=str(workloads)), NOW)
+def test_stream_output_that_the_acl_denies_gets_a_warning(topic, proplet, warns):
     stream = TaskStream(topics=("sensors/+/temperature",), to=topic)
     request = TaskRequest(task_id="t", image="program:hot", stream=stream, proplet=proplet)
-    note = unreadable_topics_warning(request, state)
+    note = warning_for(request, TASK)
     assert f"may not publish on {topic}" in note if warns else note is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from roost.cli.errors import CliError
-from roost.cli.rounds.idempotency import (
+from roost.client.requests.idempotency import (
     normalize_request,
     original_request_fields,
     reject_conflicting_request,

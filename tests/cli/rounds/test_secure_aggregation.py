@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from io import StringIO
-from pathlib import Path
 
 import pytest
 from roost.cli.errors import UsageError
-from roost.cli.options import CommandContext
 from roost.cli.output import CommandOutput
-from roost.cli.rounds.device_warnings import report_secure_sum_requirements
-from roost.cli.tasks.secure_sums import require_enough_devices, use_secure_sum_if_required
 from roost.client.requests.defaults import RequestFields
+from roost.client.requests.device_warnings import report_secure_sum_requirements
 from roost.client.requests.secure_aggregation import (
     apply_secure_aggregation_policies,
     required_secure_sum_devices,
 )
+from roost.client.requests.task_sums import require_enough_devices, use_secure_sum_if_required
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.request import TaskRequest
-from roost.site.state_dir import StateDir
 
 
 def card(name: str, **sums_of: int) -> Presence:
@@ -46,8 +43,7 @@ def order(**fields: object) -> TaskRequest:
 def placed(request: TaskRequest) -> tuple[TaskRequest, str]:
     """What becomes of an order, and what is said of that."""
     told = StringIO()
-    call = CommandContext(CommandOutput(err=told), StateDir.at(Path("none")))
-    return use_secure_sum_if_required(call, CARDS, request), told.getvalue()
+    return use_secure_sum_if_required(CommandOutput(err=told).note, CARDS, request), told.getvalue()
 
 
 @pytest.mark.parametrize(
@@ -148,7 +144,7 @@ def test_upgrade_to_secure_aggregation_is_reported_with_equivalent_options() -> 
     order = RoundStart.model_validate({**SUMMED, **rest}, strict=False)
     for given, is_told in (({}, True), ({"update_type": "sum"}, True), ({"sum_of": 5}, False)):
         told = StringIO()
-        report_secure_sum_requirements(CommandOutput(err=told), order, given)
+        report_secure_sum_requirements(CommandOutput(err=told).note, order, given)
         assert ("--update-type sum --sum-of 5" in told.getvalue()) is is_told
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from roost.cli.tasks.placement_warnings import (
+from roost.client.requests.task_placement import (
     explain_no_eligible_device,
     skipped_devices_warning,
     unknown_devices_warning,

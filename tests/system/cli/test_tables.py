@@ -185,3 +185,13 @@ def test_missing_table_and_missing_schema_are_reported(running: RunningRoost, ro
     answer = roost("model", "predict", "new.csv", *running.at)
     assert answer.code == 2
     assert "has no column schema" in answer.err
+
+
+def test_single_round_on_a_dataset_builds_its_model_and_can_be_repeated(
+    running: RunningRoost, roost: Roost
+) -> None:
+    give(running, roost, "once", ATTIC, CELLAR)
+    for flag in ("--dataset", "--data"):
+        result = roost("round", "start", "--id", "once", flag, "once", *running.at)
+        assert (result.code, "once_v1" in result.out) == (0, True), result.err
+    assert "was started before" in result.err

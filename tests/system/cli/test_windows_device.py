@@ -17,7 +17,10 @@ from roost.chassis.files import write_atomic
 from roost.cli.device import foreground_proplet
 from roost.client import RoostError, aio, connect
 from roost.client.deployment import Roost as Client
+from roost.client.state.watch import subscribe_task, task_changes
+from roost.client.tasks import parse_task
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.topics import LAUNCH
 from roost.simulation.digits_data import partition_digits
 from roost.site.device.program_availability import is_program_advertised
 from roost.site.device_enrollment import DeviceFolder, enroll
@@ -164,7 +167,12 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
         done = said_on("win32", *words, cwd=house.desk)
         assert done.returncode == 0, done.stderr
     house.await_program("script")
-    alone = house.run("program:turtle_count", args=["count"], mounts=["ward"])
+    fields = {"image": "program:turtle_count", "args": ["count"], "mounts": ["ward"]}
+    request = parse_task({**fields, "proplet": "pc", "deadline_s": 60})
+    with house.roost.wire() as wire:  # `launch` would reject it before the device could.
+        subscribe_task(wire, request.task_id)
+        wire.publish(LAUNCH.template, request)
+        *_, alone = task_changes(wire, request.task_id, DEADLINE_S)
     assert "only in a secure sum" in (alone.message or ""), alone
     assert "no sandbox on this device isolates" in (house.run("program:script").message or "")
     at = ("--state", house.state.root)

@@ -14,6 +14,7 @@ import httpx
 import numpy as np
 import pytest
 from roost.client_wasm import guest_path
+from roost.protocol.round.model import Model, ModelFormat, digest, encode_model
 from roost.site.key_certificate_issuer import certify_local_proplets
 from roost.site.login_check import log_in
 from roost.site.state_dir import StateDir
@@ -225,3 +226,23 @@ def test_analysis_is_audited_as_one_entry_with_its_queries(
     assert all(text in line for text in expected), line
     assert 'query={"v":1' in roost("audit", "--all", "--state", tmp_path).out
     assert "requested by ada" in roost("data", "sent", "--state", tmp_path).out
+
+
+def test_model_uploaded_by_rest_is_audited_under_the_callers_name(
+    tmp_path: Path, secured: SecuredBroker, roost: Roost
+) -> None:
+    """The model is too large for one message, so the dashboard serves it from its disk."""
+    run_as(roost, secured, None, "user", "add", "ada", "--role", "analyst")
+    tensors, port = {"w": np.ones(1_000_000, np.float32)}, free_port()
+    with run_services(
+        StateDir.at(tmp_path), secured, ("manager", "model-server", "dashboard"), (), port
+    ):
+        assert wait_open("127.0.0.1", port, DEADLINE_S)
+        with api_as(secured, "ada", port) as api:
+            content = encode_model(Model(ModelFormat.SAFETENSORS, tensors))
+            response = api.put("/models/own", content=content)
+    assert (response.status_code, response.json().get("digest")) == (201, digest(tensors)), (
+        response.text
+    )
+    lines = roost("audit", "--state", tmp_path).out.splitlines()
+    assert any("ada" in line and "publish model" in line for line in lines), "\n".join(lines)

@@ -5,7 +5,7 @@ from pathlib import Path
 from roost.cli.errors import UsageError
 from roost.cli.options import parse_key_values
 from roost.client.ids import require_id
-from roost.client.requests.defaults import RequestFields, resolve_program
+from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.client.time_zone import local_time_zone
 from roost.wire.json import InvalidJsonError
@@ -43,8 +43,7 @@ def parse_json(where: str, text: str) -> RequestFields:
 def merge_request_fields(file: Path | None, options: RequestFields) -> RequestFields:
     """Merge `--file` and the options into request fields. Options take precedence.
 
-    Comma-separated names become lists, `hyperparams` becomes an object, and `program` becomes an
-    image and a model name.
+    Comma-separated names become lists, and `hyperparams` becomes an object.
 
     Raises:
         UsageError: If the file, the JSON or an id is invalid.
@@ -65,4 +64,4 @@ def merge_request_fields(file: Path | None, options: RequestFields) -> RequestFi
     merged = {**from_file, **given}
     if merged.get("cron") is not None and merged.get("zone") is None:
         merged["zone"] = local_time_zone()
-    return resolve_program(merged)
+    return merged

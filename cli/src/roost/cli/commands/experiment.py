@@ -13,19 +13,8 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows
-from roost.cli.rounds.device_warnings import report_secure_sum_requirements, warn_offline_devices
 from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
-from roost.cli.rounds.idempotency import (
-    normalize_request,
-    original_request_fields,
-    reject_conflicting_request,
-)
-from roost.cli.rounds.options import (
-    DEFAULT_ROUNDS,
-    TRAINING_SECTIONS,
-    experiment_options,
-    round_options,
-)
+from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.rounds.progress import (
     format_best_version,
     format_evaluation,
@@ -37,7 +26,6 @@ from roost.cli.rounds.progress import (
 from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
-from roost.cli.tabular.model_options import prepare_tabular_request
 from roost.client.curve_export import export_to_mlflow, export_to_tensorboard, write_csv
 from roost.client.experiments import (
     CurveRow,
@@ -46,26 +34,29 @@ from roost.client.experiments import (
     describe_base_version,
     stop_experiment,
 )
-from roost.client.ids import generate_id, require_id
+from roost.client.ids import require_id
 from roost.client.mlflow_destination import describe_destination
 from roost.client.mqtt.connection import BrokerConnection, get_retained
-from roost.client.requests.defaults import apply_defaults, build_request, resolve_labels
-from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.requests.idempotency import check_repeated_request
 from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.time_left import estimate_time_left
 from roost.client.state.watch import experiment_changes, subscribe_experiment
+from roost.client.training_requests import (
+    find_accuracy_error,
+    parse_request,
+    prepare_experiment,
+    publish_request,
+)
 from roost.protocol.round.messages import (
-    ExperimentStart,
     ExperimentState,
     ExperimentStatus,
     MeasureOn,
     ModelLine,
     RoundComplete,
 )
-from roost.protocol.round.topics import EXPERIMENT_START, EXPERIMENT_STATE, MODEL
-from roost.protocol.task.cron import find_misleading_steps
+from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL
 from roost.site.output_file import open_output_file
 from roost.wire.transfers import TransferProgress
 
@@ -83,20 +74,11 @@ def group() -> None:
 @experiment_options
 @round_options
 @click.option(
-    "--data",
-    "mount",
-    metavar="MOUNT",
-    help="Train on the proplets' dataset with this name. If a table has no model yet, one is "
-    "built to fit it, named after the dataset or by --model.",
-)
-@click.option(
     "--detach", is_flag=True, help="Return when the coordinator has accepted the experiment."
 )
 @tracking_options
 @with_broker_options
-def start(
-    call: CommandContext, detach: bool, file: Path | None, mount: str | None, **options: Any
-) -> int:
+def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
     """Start an experiment and watch it until it finishes."""
     tracking = TrackingTargets(options.pop("tensorboard"), options.pop("mlflow"))
     if detach and tracking != TrackingTargets():
@@ -104,34 +86,17 @@ def start(
             "--tensorboard and --mlflow write only while this command runs; with --detach, pass "
             "them to `roost experiment watch` instead"
         )
-    fields = save_device_selector(merge_request_fields(file, options))
-    for warning in find_misleading_steps(str(fields.get("cron"))):
-        call.out.note(f"warning: {warning}")
-    if "task_wasm_image" not in fields:
-        _check_accuracy_target((options["until"] or {}).get("accuracy"))
-    experiment_id = require_id("experiment", fields.get("experiment_id", generate_id("e")))
+    fields = parse_request("experiment", merge_request_fields(file, options))
+    if options["until"] and (problem := find_accuracy_error(fields)):
+        raise UsageError(problem)
+    experiment_id = fields["experiment_id"]
     with call.connect() as connection:
         if (earlier := _final_state(connection, experiment_id)) is not None:
-            earlier_request = original_request_fields(earlier)
-            reject_conflicting_request(
-                "experiment",
-                experiment_id,
-                normalize_request(mount, fields, earlier_request),
-                earlier_request,
-            )
+            check_repeated_request(fields, earlier)
             call.out.note(f"experiment {experiment_id} was started before; showing its outcome")
             with tracking.open(call.out, connection.url, experiment_id, _hyperparams(earlier)):
                 return _report_outcome(call, connection, earlier)
-        warn_offline_devices(call.out, connection, fields)
-        fields = resolve_labels(connection, fields)
-        if mount is not None:
-            fields = prepare_tabular_request(call, connection, mount, fields)
-        with_defaults = {"rounds": DEFAULT_ROUNDS, **fields, "experiment_id": experiment_id}
-        filled = apply_defaults(
-            connection, with_defaults, model_is_checked=mount is not None, tell=call.out.note
-        )
-        request = build_request(ExperimentStart, filled)
-        report_secure_sum_requirements(call.out, request, fields)
+        request = prepare_experiment(connection, fields, call.timeout_s, call.out.note)
         subscribe_experiment(connection, experiment_id)
         with (
             call.hint_on_interrupt(
@@ -144,24 +109,9 @@ def start(
                 connection,
                 experiment_id,
                 curve,
-                submit=lambda: connection.publish(EXPERIMENT_START.template, request),
+                submit=lambda: publish_request(connection, request),
                 detach=detach,
             )
-
-
-def _check_accuracy_target(accuracy: float | None) -> None:
-    """Reject an accuracy target above 1, since the default guest reports a fraction.
-
-    Custom programs may use any scale.
-
-    Raises:
-        UsageError: If the target is above 1.
-    """
-    if accuracy is not None and accuracy > 1:
-        raise UsageError(
-            f"--until accuracy={accuracy:g}: accuracy cannot exceed 1; use accuracy="
-            f"{accuracy / 100:g} for {accuracy:g}%"
-        )
 
 
 @group.command("watch")

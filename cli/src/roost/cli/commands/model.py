@@ -1,6 +1,5 @@
 """`roost model`: create, publish, export and roll back model versions, and run inference."""
 
-import re
 import sys
 from contextlib import nullcontext
 from pathlib import Path
@@ -27,8 +26,8 @@ from roost.cli.tabular.parsing_options import (
 )
 from roost.client.checkpoints.attachments import has_archive, has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
-from roost.client.checkpoints.reading import read_checkpoint
 from roost.client.formatting.text_table import to_json_line
+from roost.client.model_api import push_model
 from roost.client.model_download import resumable_download, save_model, temporary_download
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.graph_models import GRAPH
@@ -36,12 +35,12 @@ from roost.client.modeling.inference import predict_rows
 from roost.client.modeling.onnx_export import export_onnx
 from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import (
+    check_model_name,
     create_model,
     delegate_versioning_to_coordinator,
     find_version,
     publish_initial_version,
     publish_new_model,
-    push_checkpoint,
     roll_back,
 )
 from roost.client.privacy_protection import PrivacyProtection
@@ -53,12 +52,7 @@ from roost.client.tabular.model_builder import (
     model_from_sample,
     publish_tabular_model,
 )
-from roost.protocol.round.messages import (
-    DEFAULT_MODEL_NAME,
-    MODEL_NAME_PATTERN,
-    ModelIndex,
-    ModelVersion,
-)
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelIndex, ModelVersion
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.tensorfile import Buffer
 from roost.protocol.round.topics import MODEL
@@ -178,7 +172,7 @@ def init(  # noqa: PLR0913 - an option each
     module with --torch. An MLP is a safetensors file with Glorot-uniform weights. A linear model
     has two layers and is the JSON object {"w","b"}, initialized to zero.
     """
-    _check_name(name)
+    check_model_name(name)
     conversion = model_torch.pop_options(sample)
     _check_sources(table, mount, sum_of, min_category_rows, sample)
     if conversion:
@@ -259,10 +253,7 @@ def push(call: CommandContext, path: Path, name: str) -> int:
     sharded or not. A directory's configuration and tokenizer files stay with every version. To
     resume an interrupted upload, run the command again.
     """
-    _check_name(name)
-    checkpoint = read_checkpoint(path, call.out.note)
-    with call.connect() as connection:
-        version = push_checkpoint(connection, name, checkpoint, call.timeout_s)
+    version = push_model(call.connect, path, name, call.timeout_s, call.out.note)
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
     )
@@ -548,10 +539,3 @@ def _format_row(row: Row) -> Row:
         if isinstance(epsilon := row.get("epsilon"), float)
         else "",
     }
-
-
-def _check_name(name: str) -> None:
-    if not re.fullmatch(MODEL_NAME_PATTERN, name):
-        raise UsageError(
-            f"invalid model name {name!r}: use letters, digits and dashes, with _ between words"
-        )

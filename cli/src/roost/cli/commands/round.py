@@ -12,8 +12,6 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.platform_guards import not_on_windows
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.rounds.device_warnings import report_secure_sum_requirements, warn_offline_devices
-from roost.cli.rounds.idempotency import original_request_fields, reject_conflicting_request
 from roost.cli.rounds.options import TRAINING_SECTIONS, round_options
 from roost.cli.rounds.progress import (
     format_device_metrics,
@@ -22,20 +20,20 @@ from roost.cli.rounds.progress import (
 )
 from roost.cli.table_rows import round_rows, warn_if_truncated
 from roost.cli.wait_with_progress import wait_for_round
-from roost.client.ids import generate_id, require_id
+from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
-from roost.client.requests.defaults import apply_defaults, build_request
+from roost.client.requests.idempotency import check_repeated_request
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import get_task_states, load_snapshot
 from roost.client.state.read_model import EntityKind
 from roost.client.state.watch import subscribe_round
+from roost.client.training_requests import parse_request, prepare_round, publish_request
 from roost.protocol.round.messages import (
     DEFAULT_STRATEGY,
     CoordinatorState,
     ExperimentState,
     RoundComplete,
-    RoundStart,
     RoundState,
     RoundStatus,
 )
@@ -43,7 +41,6 @@ from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     EXPERIMENT_STATE,
     ROUND_COMPLETE,
-    ROUND_START,
     ROUND_STATE,
 )
 from roost.wire.ids import derive_id
@@ -65,17 +62,14 @@ def group() -> None:
 @with_broker_options
 def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
     """Start a round and watch it until it finishes."""
-    fields = merge_request_fields(file, options)
-    round_id = require_id("round", fields.get("round_id", generate_id("r")))
+    fields = parse_request("round", merge_request_fields(file, options))
+    round_id = fields["round_id"]
     with call.connect() as connection:
         if (earlier := _get_outcome(connection, round_id)) is not None:
-            reject_conflicting_request("round", round_id, fields, original_request_fields(earlier))
+            check_repeated_request(fields, earlier)
             call.out.note(f"round {round_id} was started before; showing its outcome")
             return _report_outcome(call, connection, earlier)
-        warn_offline_devices(call.out, connection, fields)
-        filled = apply_defaults(connection, {**fields, "round_id": round_id}, tell=call.out.note)
-        request = build_request(RoundStart, filled)
-        report_secure_sum_requirements(call.out, request, fields)
+        request = prepare_round(connection, fields, call.timeout_s, call.out.note)
         subscribe_round(connection, round_id)
         with call.hint_on_interrupt(f"round watch {round_id}", None):
             end = wait_for_round(
@@ -83,7 +77,7 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
                 call.out,
                 round_id,
                 call.timeout_s,
-                order=lambda: connection.publish(ROUND_START.template, request),
+                order=lambda: publish_request(connection, request),
                 accepted_only=detach,
             )
         if isinstance(end, RoundComplete):

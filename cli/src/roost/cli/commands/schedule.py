@@ -10,13 +10,7 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.table_rows import format_for_display
 from roost.cli.tasks.follow import follow_task, format_task
-from roost.cli.tasks.placement_warnings import (
-    explain_no_eligible_device,
-    known_devices,
-    skipped_devices_warning,
-)
-from roost.cli.tasks.request import DEPENDENCY_PARAMS, build_task_request, warn_unreadable_topics
-from roost.cli.tasks.secure_sums import require_enough_devices, use_secure_sum_if_required
+from roost.cli.tasks.request import DEPENDENCY_PARAMS, build_task_request
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.requests.defaults import build_request
 from roost.client.schedules import (
@@ -83,27 +77,11 @@ def add(
             f"`roost schedule add {name} '0 3 * * *' program:backup`"
         )
     request = build_task_request(file, {**task, "task_id": name}, call.state.broker)
+    fields = {"cron": cron, "zone": zone or local_time_zone(), "missed": missed}
+    task = request.model_dump(mode="json", exclude_defaults=True)
+    schedule = build_request(SetSchedule, {**fields, "task": task})
     with call.connect() as connection:
-        warn_unreadable_topics(call, connection, request)
-        devices = known_devices(connection)
-        request = use_secure_sum_if_required(call, devices, request)
-        require_enough_devices(request)
-        fields = request.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
-        schedule = {
-            "cron": cron,
-            "zone": zone or local_time_zone(),
-            "missed": missed,
-            "task": fields,
-        }
-        state = set_schedule(connection, name, build_request(SetSchedule, schedule), call.timeout_s)
-    _show(call, state)
-    if (
-        note := explain_no_eligible_device(devices, request)
-        or skipped_devices_warning(devices, request)
-    ) is not None:
-        call.out.note(note)
-    if request.proplet is None and request.proplets is None:
-        call.out.note("Each run goes to one eligible proplet; use --all to run on every one.")
+        _show(call, set_schedule(connection, name, schedule, call.timeout_s, call.out.note))
 
 
 add.params += [param for param in launch.params if param.name not in _NON_TASK_OPTIONS]
@@ -126,7 +104,10 @@ def list_(call: CommandContext) -> None:
 def show(call: CommandContext, name: str) -> None:
     """Show a schedule's next run and the outcome of its last."""
     with call.connect() as connection:
-        _show(call, schedule_state(connection, name))
+        state = schedule_state(connection, name)
+    _show(call, state)
+    for warning in find_misleading_steps(state.cron):
+        call.out.note(f"warning: {warning}")
 
 
 @group.command("run")
@@ -210,5 +191,3 @@ def _show(call: CommandContext, state: ScheduleState) -> None:
     if skipped := state.last_skipped:
         lines.append(f"  skipped {skipped.planned}: {skipped.reason}")
     call.out.result(state, "\n".join(lines))
-    for warning in find_misleading_steps(state.cron):
-        call.out.note(f"warning: {warning}")

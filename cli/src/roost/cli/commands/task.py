@@ -22,18 +22,8 @@ from roost.cli.tasks.follow import (
     show_retained_output,
     stream_group_output,
 )
-from roost.cli.tasks.placement_warnings import (
-    known_devices,
-    skipped_devices_warning,
-    unknown_devices_warning,
-)
-from roost.cli.tasks.request import build_task_request, request_options, warn_unreadable_topics
-from roost.cli.tasks.secure_sums import (
-    follow_sum_task,
-    require_enough_devices,
-    require_partners,
-    use_secure_sum_if_required,
-)
+from roost.cli.tasks.request import build_task_request, request_options
+from roost.cli.tasks.secure_sums import follow_sum_task
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
@@ -47,10 +37,10 @@ from roost.client.state.watch import (
     task_changes,
 )
 from roost.client.tasks import (
-    can_reuse_task_id,
     cancel_task,
     fetch_task_output,
     get_task_state,
+    prepare_task,
     rerun_task,
 )
 from roost.protocol.task.state import TaskStatus
@@ -97,25 +87,10 @@ def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -
     request = build_task_request(file, options, call.state.broker)
     name, several = request.task_id, request.proplets is not None
     with call.connect() as connection:
-        warn_unreadable_topics(call, connection, request)
-        earlier = get_task_state(connection, name)
-        if request.update is not None and earlier is not None and not earlier.state.final:
+        request, is_update = prepare_task(connection, request, call.out.note)
+        if is_update:
             return follow_rolling_update(call, connection, request, detach=detach)
         detach = detach or request.is_service
-        if earlier is not None and not can_reuse_task_id(request, earlier):
-            hint = "replace it with --update, or " if request.is_service else ""
-            raise CliError(
-                f"task {name} was launched before ({earlier.state}); {hint}choose another --id"
-            )
-        devices = known_devices(connection)
-        request = use_secure_sum_if_required(call, devices, request)
-        require_enough_devices(request)
-        require_partners(connection, devices, request)
-        if (
-            note := unknown_devices_warning(devices, request)
-            or skipped_devices_warning(devices, request)
-        ) is not None:
-            call.out.note(note)
         if several:
             subscribe_task_group(connection, retained=False)
         else:

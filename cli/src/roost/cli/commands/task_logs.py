@@ -5,8 +5,8 @@ from datetime import datetime
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.tasks.placement_warnings import devices_by_name
 from roost.cli.time_parsing import seconds_ago
+from roost.client.requests.task_placement import devices_by_name
 from roost.client.state.task_logs import read_task_logs
 from roost.protocol.task.runtimes import LOGS
 

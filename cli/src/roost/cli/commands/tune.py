@@ -15,24 +15,13 @@ from roost.cli.errors import CliError, UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.rounds.options import (
-    DEFAULT_ROUNDS,
-    TRAINING_SECTIONS,
-    experiment_options,
-    round_options,
-)
+from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.simulation.options import simulation_options
-from roost.cli.tabular.model_options import prepare_tabular_request
-from roost.client.ids import generate_id, require_id
-from roost.client.requests.defaults import (
-    RequestFields,
-    apply_defaults,
-    resolve_labels,
-    select_trainers,
-)
-from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.ids import generate_id
+from roost.client.requests.defaults import RequestFields, select_trainers
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.device_rows import Row
+from roost.client.training_requests import DEFAULT_ROUNDS, complete_fields, parse_request
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import RoundPolicy
@@ -90,9 +79,6 @@ _TUNING = frozenset({Feature.TUNING})
     default=Path("tune.svg"),
     help="SVG file to plot the learning curves in.",
 )
-@click.option(
-    "--data", "mount", metavar="MOUNT", help="Train on the proplets' dataset with this name."
-)
 @simulation_options
 @experiment_options
 @round_options
@@ -103,7 +89,6 @@ def tune(
     seeds: int,
     keep_all: bool,
     picture: Path,
-    mount: str | None,
     file: Path | None,
     **options: Any,
 ) -> None:
@@ -121,10 +106,10 @@ def tune(
     fields = merge_request_fields(file, options)
     with ExitStack() as stack:
         if simulated["script"] is not None:
-            call, fields = stack.enter_context(_simulate(call, fields, mount, **simulated))
+            call, fields = stack.enter_context(_simulate(call, fields, **simulated))
         elif given := [name for name in _SIMULATION_OPTIONS if _is_given(name)]:
             raise UsageError(f"--{given[0]} needs a script to simulate: roost tune SCRIPT …")
-        request = _base_request(call, fields, mount, len(settings) * seeds)
+        request = _base_request(call, fields, len(settings) * seeds)
         tuning = Tuner(call, request)
         call.out.note(
             f"training {len(settings)} settings for {request['rounds']} rounds, as experiments "
@@ -142,7 +127,7 @@ def _is_given(option: str) -> bool:
 
 @contextmanager
 def _simulate(
-    call: CommandContext, fields: RequestFields, mount: str | None, python: str | None, **given: Any
+    call: CommandContext, fields: RequestFields, python: str | None, **given: Any
 ) -> Iterator[tuple[CommandContext, RequestFields]]:
     """Run a site with simulated devices; yield the context and request fields that address it.
 
@@ -151,8 +136,8 @@ def _simulate(
     """
     others = {
         "--broker": call.broker,
-        "--data": mount,
-        "--program or --image": fields.get("task_wasm_image"),
+        "--data": fields.get("data"),
+        "--program or --image": fields.get("program") or fields.get("task_wasm_image"),
         "--model": fields.get("model_uri"),
     }
     if option := next((name for name, value in others.items() if value is not None), None):
@@ -177,22 +162,13 @@ def _simulate(
         yield replace(call, state=site, broker=url), {**own, **fields, **program}
 
 
-def _base_request(
-    call: CommandContext, fields: RequestFields, mount: str | None, runs: int
-) -> RequestFields:
+def _base_request(call: CommandContext, fields: RequestFields, runs: int) -> RequestFields:
     """Build the experiment request that all hyperparameter tuning trials share."""
+    fresh = {} if "/" in str(fields.get("model_uri")) else {"fresh": True}
+    fields = parse_request("experiment", {"experiment_id": generate_id("tune"), **fields, **fresh})
     check_feature_conflicts(fields, _TUNING)
-    name = require_id("experiment", fields.get("experiment_id", generate_id("tune")))
     with call.connect() as connection:
-        fields = resolve_labels(connection, save_device_selector(fields))
-        if mount is not None:
-            fields = prepare_tabular_request(call, connection, mount, fields)
-        fresh = {} if "/" in str(fields.get("model_uri")) else {"fresh": True}
-        with_defaults = {"rounds": DEFAULT_ROUNDS, **fields, **fresh, "experiment_id": name}
-        checked = mount is not None
-        request = apply_defaults(
-            connection, with_defaults, model_is_checked=checked, tell=call.out.note, extra=_TUNING
-        )
+        request = complete_fields(connection, fields, call.timeout_s, call.out.note, _TUNING)
     # A device trains for the runs in turn, so scale the timeout by their number.
     single_run_s = request.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
     scaled = {

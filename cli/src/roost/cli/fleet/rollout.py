@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext
 from roost.cli.tasks.follow import follow_rolling_update
-from roost.cli.tasks.placement_warnings import devices_by_name
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection, await_state
+from roost.client.requests.task_placement import devices_by_name
 from roost.client.state.queries import task_states
 from roost.client.tasks import cancel_task, get_task_state
 from roost.protocol.task.health import HealthCheck

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from roost.cli.rounds.idempotency import original_request_fields
 from roost.client import experiments
+from roost.client.requests.idempotency import original_request_fields
 from roost.client.state.device_rows import Row
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import ExperimentState

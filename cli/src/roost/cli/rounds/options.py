@@ -14,10 +14,10 @@ from roost.cli.message_field_options import (
 )
 from roost.cli.options import combine_options, parse_key_values
 from roost.client.requests.differential_privacy import MAX_EPSILON, MIN_EPSILON
+from roost.client.training_requests import DEFAULT_ROUNDS
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     DEFAULT_STRATEGY,
-    MAX_PARTICIPANTS,
     ExperimentStart,
     RoundPolicy,
     TopKFraction,
@@ -25,7 +25,6 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 
-DEFAULT_ROUNDS = 10
 # Round policy fields that have no option, with the reason.
 FIELDS_WITHOUT_OPTION = {
     "strategy_settings": "set through --strategy",
@@ -43,22 +42,11 @@ def _parse_update_type(_context: click.Context, _option: click.Parameter, text: 
 
 
 def _parse_per_round(_context: click.Context, _option: click.Parameter, text: str | None) -> Any:
-    """Parse `--per-round` as a count or a fraction of the participants; None means all.
-
-    Raises:
-        UsageError: If the value is neither a valid count nor a percentage.
-    """
-    if text is None:
-        return None
-    number = text.removesuffix("%")
-    maximum = 100 if number != text else MAX_PARTICIPANTS
-    if not (number.isascii() and number.isdecimal() and 0 < int(number) <= maximum):
-        raise UsageError(
-            f"--per-round must be a count such as 5 or a percentage such as 20%, got {text}"
-        )
-    if number == text:
-        return int(number)
-    return int(number) / 100 if int(number) < maximum else None
+    """Convert a count or a fraction to a number. The SDK parses or rejects any other text."""
+    try:
+        return text and (int(text) if text.isdecimal() else float(text))
+    except ValueError:
+        return text
 
 
 def _parse_stopping_criteria(
@@ -123,6 +111,14 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
         "--model NAME|TOPIC",
         "Base model: a name (its latest version) or the topic of a specific version.",
         DEFAULT_MODEL_NAME,
+    ),
+    "data": click.option(
+        "--dataset",
+        "--data",
+        "data",
+        metavar="NAME",
+        help="Train on the proplets' dataset with this name. If a table has no model yet, one is "
+        "built to fit it, named after the dataset or by --model.",
     ),
     "task_wasm_image": OptionSpec(
         "--image REF",
@@ -291,7 +287,7 @@ round_options = combine_options(
 # Options that only apply to experiments.
 experiment_options = combine_options(*field_options(ExperimentStart, _EXPERIMENT_OPTIONS))
 TRAINING_SECTIONS = {
-    "Model and training": "--model --data --program --image --hyperparams --rounds --fresh",
+    "Model and training": "--model --dataset --program --image --hyperparams --rounds --fresh",
     "Client selection and sampling": (
         "--participants --label --per-round --choose --idle --on-power"
     ),

@@ -13,9 +13,7 @@ from roost.cli.tabular.parsing_options import (
     table_format_options,
 )
 from roost.client.modeling.architectures import MAX_WIDTH
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.tabular import model_builder
-from roost.client.tabular.model_builder import HIDDEN_SIZES, QueryContext
+from roost.client.tabular.model_builder import HIDDEN_SIZES
 from roost.tables import PublicColumns, read_sample
 
 DEFAULT_HIDDEN = ",".join(map(str, HIDDEN_SIZES))
@@ -100,12 +98,3 @@ def parse_hidden(text: str) -> list[int]:
     if not all(0 < size <= MAX_WIDTH for size in sizes):
         raise UsageError(f"--hidden must be 0 or a list of sizes such as 16,8, got {text!r}")
     return sizes
-
-
-def prepare_tabular_request(
-    call: CommandContext, connection: BrokerConnection, mount: str, fields: dict[str, Any]
-) -> dict[str, Any]:
-    """Complete an experiment request for the tables in `mount`, noting any excluded devices."""
-    return model_builder.prepare_tabular_request(
-        QueryContext(connection, call.timeout_s, call.out.note), mount, fields
-    )

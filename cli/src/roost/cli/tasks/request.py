@@ -8,17 +8,15 @@ from typing import Any
 import click
 from roost.cli.errors import UsageError
 from roost.cli.message_field_options import Option, OptionSpec, field_options, merge_nested_options
-from roost.cli.options import CommandContext, combine_options, parse_key_values
+from roost.cli.options import combine_options, parse_key_values
 from roost.cli.request_fields import read_json
 from roost.client.ids import generate_id, require_id
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import build_request, check_image_reference
-from roost.client.tasks import warn_of_denied_stream
+from roost.client.requests.task_sums import secure_sum_output_for_stdout
+from roost.client.tasks import parse_task
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Readers, Restart, TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.script_names import SCRIPT
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
-from roost.protocol.task.topics import SUM_SERVER
 from roost.site.signing.site_signatures import signed_script_inputs
 
 DEPENDENCY_PARAMS = ("after", "run_if")
@@ -28,7 +26,6 @@ _NON_FIELD_OPTIONS = {
     "places", "labels", "count", "update", "outputs__keep_s", "outputs__sum__at_least",
 }  # fmt: skip
 _UPDATE_OPTIONS = ("at_once", "then_at_once", "monitor_s")
-_SUM_RETENTION_S = 7 * 86_400.0
 _DEADLINE_S = TaskRequest.model_fields["deadline_s"].default
 
 
@@ -246,22 +243,7 @@ def build_task_request(
     if options["outputs__sum__at_least"] is not None and not options["outputs"]:
         at_least, keep_s = options["outputs__sum__at_least"], options["outputs__keep_s"]
         given["outputs"] = [secure_sum_output_for_stdout(name, at_least, keep_s)]
-    check_image_reference(given["image"])
-    return build_request(TaskRequest, given)
-
-
-def warn_unreadable_topics(
-    call: CommandContext, connection: BrokerConnection, request: TaskRequest
-) -> None:
-    """Warn about input topics that devices may not read, before the user waits for the task."""
-    if request.stream is None and not any(item.topic for item in request.inputs):
-        return
-    from roost.cli.tasks.acl_check import unreadable_topics_warning  # noqa: PLC0415 - not for other tasks
-
-    if (note := unreadable_topics_warning(request, call.state)) is not None:
-        call.out.note(note)
-    else:  # Only the server has the site's files.
-        warn_of_denied_stream(connection, request, call.out.note)
+    return parse_task(given)
 
 
 def _placement_fields(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -303,21 +285,6 @@ def _outputs(options: Mapping[str, Any]) -> list[dict[str, Any]]:
         {"file": name, "topic": topic, **given}
         for name, topic in parse_key_values("--out", options["outputs"]).items()
     ]
-
-
-def secure_sum_output_for_stdout(
-    task_id: str, at_least: int, keep_s: float | None = None
-) -> dict[str, Any]:
-    """Return the task output declaration for a secure sum of the numbers that devices print.
-
-    The total is retained for later reads.
-    """
-    return {
-        "file": "numbers",
-        "topic": f"outputs/{SUM_SERVER}/{task_id}",
-        "keep_s": keep_s or _SUM_RETENTION_S,
-        "sum": {"at_least": at_least},
-    }
 
 
 def _input(name: str, source: str) -> dict[str, str]:

@@ -1,93 +1,23 @@
 """Secure sums on the command line: the total over several devices, without individual values."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext
 from roost.cli.tasks.follow import format_task_summary, report_group_outcome, wait_for_task_group
-from roost.cli.tasks.placement_warnings import format_names, selected_devices
-from roost.cli.tasks.request import secure_sum_output_for_stdout
 from roost.client.mqtt.connection import BrokerConnection, decode_received
-from roost.client.requests.partners import check_partners
-from roost.client.requests.secure_aggregation import required_secure_sum_devices
-from roost.protocol.task.presence import Presence
-from roost.protocol.task.request import TaskOutput, TaskRequest
+from roost.client.requests.task_placement import format_names
+from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.sum_thresholds import MERGED, WITHHELD
-from roost.protocol.task.sums import PrivateSum, SumState, SumStatus
+from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import SUM_RESEND, SUM_STATE
 
 _UNCERTIFIED_WARNING: Final = (
     "the keys of these devices are not certified, so whoever runs the broker could have added fake "
     "devices. With `roost up --listen`, the site certifies them"
 )
-
-
-def use_secure_sum_if_required(
-    call: CommandContext, presences: Iterable[Presence], request: TaskRequest
-) -> TaskRequest:
-    """Turn a request into a secure sum if the device owners require one for its mounts.
-
-    A request that cannot become a sum is returned unchanged; the devices reject it with a reason.
-    """
-    devices = [
-        card for card in selected_devices(presences, request) if card.has_mounts(request.mounts)
-    ]
-    needed = required_secure_sum_devices(devices, request.mounts)
-    if needed is None or request.is_service or request.stream is not None:
-        return request
-    printed = TaskOutput.model_validate(secure_sum_output_for_stdout(request.task_id, needed))
-    output, *more = request.outputs or (printed,)
-    requested = output.sum.at_least if request.outputs and output.sum is not None else 0
-    if more or "{proplet}" in output.topic or requested >= needed:
-        return request
-    call.out.note(
-        f"the device owners require a secure sum over at least {needed} devices for the data in "
-        f"{', '.join(request.mounts)}, so the task uses --sum-of {needed}"
-    )
-    private_sum = (output.sum or PrivateSum()).model_copy(update={"at_least": needed})
-    summed = output.model_copy(update={"sum": private_sum})
-    return request.model_copy(update={"outputs": (summed,)})
-
-
-def require_enough_devices(request: TaskRequest) -> None:
-    """Reject a secure sum that needs more devices than its task uses; the manager would drop it.
-
-    Raises:
-        UsageError: If the task runs on too few devices.
-    """
-    needed = max(
-        (output.sum.at_least for output in request.outputs if output.sum is not None), default=0
-    )
-    placement = request.proplets
-    if isinstance(placement, str):
-        return
-    devices = placement if isinstance(placement, int) else len(placement or ("one",))
-    if devices < needed:
-        raise UsageError(
-            f"the sum needs at least {needed} devices, but the task runs on {devices}: use --all, "
-            "or add devices with --on"
-        )
-
-
-def require_partners(
-    connection: BrokerConnection, presences: Iterable[Presence], request: TaskRequest
-) -> None:
-    """Reject a secure sum that the named partners of its devices would make fail.
-
-    Raises:
-        RoostError: If it is bound to fail.
-    """
-    if not request.is_summed or isinstance(request.proplets, int):  # The manager picks those.
-        return
-    selected = [
-        card for card in selected_devices(presences, request) if card.has_mounts(request.mounts)
-    ]
-    names = {card.proplet_id for card in selected}
-    for mount in request.mounts:
-        check_partners(connection, selected, names, mount.removesuffix("?"), request.image)
 
 
 def follow_sum_task(

@@ -1,16 +1,12 @@
 """Routes that submit requests, with the same messages and errors as the `roost` command."""
 
-import re
 from itertools import pairwise
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
-from fastapi import APIRouter, Response
+from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, ConfigDict, Field
 from roost.client.errors import UsageError
-from roost.client.ids import require_id
-from roost.client.mqtt.connection import BrokerConnection
 from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
-from roost.client.state.queries import online_proplets
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, created_response, entity_response
 from roost.dashboard.adapters.error_mapping import (
@@ -20,6 +16,7 @@ from roost.dashboard.adapters.error_mapping import (
 from roost.dashboard.adapters.live_read_model import LiveModelDep
 from roost.dashboard.adapters.local_storage import LocalStorageDep
 from roost.dashboard.adapters.program_routes import resolve_program_image
+from roost.dashboard.adapters.uploads import Upload, file_body_schema
 from roost.dashboard.core.openapi_operations import JSON
 from roost.dashboard.core.request_bodies import (
     ExperimentBody,
@@ -29,16 +26,12 @@ from roost.dashboard.core.request_bodies import (
     TaskBody,
 )
 from roost.dashboard.core.response_models import ExperimentItem, RoundDetail, ScheduleItem, TaskItem
-from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelName, ModelVersion
-from roost.protocol.task.request import TaskRequest
+from roost.protocol.round.messages import ModelName, ModelVersion
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.wire.ids import Id
-from roost.wire.name_lists import abbreviate_names
 
 _MAX_WEIGHTS: Final = 16_000_000
-_MAX_NAMES_SHOWN: Final = 10
-
-Fields = dict[str, Any]
+_MAX_MODEL_BYTES: Final = 2 << 30
 
 router = APIRouter(tags=["Actions"])
 
@@ -76,6 +69,18 @@ class NewModel(BaseModel):
     )
 
 
+class StartedRound(RoundDetail):
+    """A newly started round, with notes about its setup."""
+
+    notes: tuple[str, ...] = ()
+
+
+class SavedSchedule(ScheduleItem):
+    """A created or updated schedule, with warnings about its task."""
+
+    notes: tuple[str, ...] = ()
+
+
 class StartedExperiment(ExperimentItem):
     """A newly started experiment, with notes about its setup."""
 
@@ -106,7 +111,7 @@ class RerunOptions(BaseModel):
     task_id: str | None = Field(default=None, description="generated if null")
 
 
-@router.post("/rounds", status_code=201, response_model=RoundDetail, summary="Start a round")
+@router.post("/rounds", status_code=201, response_model=StartedRound, summary="Start a round")
 def _start_round(watch: LiveModelDep, body: RoundBody, wait: WaitSeconds = 0) -> Response:
     """Responds once the coordinator has accepted the request.
 
@@ -114,9 +119,10 @@ def _start_round(watch: LiveModelDep, body: RoundBody, wait: WaitSeconds = 0) ->
     `global_model` and all online proplets. `model_uri` may be a model's name. Instead of
     `task_wasm_image`, `program` may name a program that the devices allow.
     """
+    notes: list[str] = []
     with limit_concurrency_and_map_errors():
-        name = watch.sharing.roost().rounds.submit(body.fields)
-    return created_response(watch, EntityKind.ROUND, name, wait)
+        name = watch.sharing.roost().rounds.submit(body.fields, notes.append)
+    return created_response(watch, EntityKind.ROUND, name, wait, notes=notes)
 
 
 @router.post(
@@ -129,13 +135,9 @@ def _start_experiment(watch: LiveModelDep, body: ExperimentBody, wait: WaitSecon
     their tables' columns. The response's `notes` explain which devices are excluded and why, what
     `epsilon` means, and what a private request leaves unprotected.
     """
-    roost, notes = watch.sharing.roost(), list[str]()
+    notes: list[str] = []
     with limit_concurrency_and_map_errors():
-        fields = body.fields
-        if body.data is not None:
-            with roost.wire() as connection:
-                fields = _prepare_tabular_request(connection, body.data, fields, notes)
-        name = roost.experiments.submit(fields, notes.append).experiment_id
+        name = watch.sharing.roost().experiments.submit(body.fields, notes.append).experiment_id
     return created_response(watch, EntityKind.EXPERIMENT, name, wait, notes=notes)
 
 
@@ -149,29 +151,6 @@ def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> Disclosure
         return DisclosurePreview(
             notes=tuple(privacy_notices.preview_disclosures(connection, fields, body.data))
         )
-
-
-def _prepare_tabular_request(
-    connection: BrokerConnection, data: str, request: Fields, notes: list[str]
-) -> Fields:
-    from roost.client.requests import defaults, readiness_rule  # noqa: PLC0415 - load NumPy
-    from roost.client.tabular import model_builder  # noqa: PLC0415 - load NumPy
-
-    fields = defaults.resolve_labels(
-        connection, readiness_rule.save_device_selector(defaults.resolve_program(request))
-    )
-    model = fields.get("model_uri", data)
-    if "/" not in model and not re.fullmatch(MODEL_NAME_PATTERN, model):
-        raise UsageError(f"{model!r} is not a valid model name; specify one as model_uri")
-    named = [require_id("proplet", device) for device in fields.get("participants", ())]
-    if named and not set(named) & set(online_proplets(connection)):
-        raise UsageError(
-            f"cannot get the columns of {data}: none of "
-            f"{abbreviate_names(named, _MAX_NAMES_SHOWN)} is online"
-        )
-    return model_builder.prepare_tabular_request(
-        model_builder.QueryContext(connection, RESPONSE_TIMEOUT_S, notes.append), data, fields
-    )
 
 
 @router.post(
@@ -221,25 +200,20 @@ def _cancel(watch: LiveModelDep, task_id: str, body: StopReason | None = None) -
     return entity_response(watch, EntityKind.TASK, task_id)
 
 
-@router.put("/schedules/{name}", response_model=ScheduleItem, summary="Create or update a schedule")
+@router.put(
+    "/schedules/{name}", response_model=SavedSchedule, summary="Create or update a schedule"
+)
 def _set_schedule(
     watch: LiveModelDep, machine: LocalStorageDep, name: Id, body: ScheduleBody
 ) -> Response:
     """Create or update a schedule. A `program` name is resolved now, not at each run."""
-    from roost.client.requests.defaults import build_request, check_image_reference  # noqa: PLC0415 - load NumPy
+    from roost.client.requests.defaults import build_request  # noqa: PLC0415 - loads NumPy
 
     with limit_concurrency_and_map_errors(), watch.sharing.wire() as connection:
-        fields = resolve_program_image(watch, machine, body.task)
-        check_image_reference(fields["image"])
-        request = build_request(TaskRequest, {**fields, "task_id": name})
-        task = request.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
-        set_schedule(
-            connection,
-            name,
-            build_request(SetSchedule, {**body.fields, "task": task}),
-            RESPONSE_TIMEOUT_S,
-        )
-    return entity_response(watch, EntityKind.SCHEDULE, name)
+        task, notes = resolve_program_image(watch, machine, body.task), list[str]()
+        request = build_request(SetSchedule, {**body.fields, "task": task})
+        set_schedule(connection, name, request, RESPONSE_TIMEOUT_S, notes.append)
+    return entity_response(watch, EntityKind.SCHEDULE, name, notes=notes)
 
 
 @router.delete("/schedules/{name}", status_code=204, summary="Delete a schedule")
@@ -299,6 +273,25 @@ def _make_model(watch: LiveModelDep, new: NewModel) -> CreatedModel:
         return CreatedModel(
             **dict(models.publish_new_model(connection, new.name, model, RESPONSE_TIMEOUT_S))
         )
+
+
+@router.put(
+    "/models/{name}",
+    status_code=201,
+    summary="Upload a model",
+    openapi_extra=file_body_schema(_MAX_MODEL_BYTES),
+)
+def _upload_model(
+    watch: LiveModelDep,
+    name: str,
+    upload: Upload,
+    file: Annotated[str, Query(description="file name, for error messages")] = "",  # noqa: ARG001 - read by `upload`
+) -> ModelVersion:
+    """Publish a safetensors or JSON file of up to 2 GB as version 0, as `roost model push` does."""
+    try:
+        return watch.sharing.roost().models.push(upload, name)
+    except UsageError as error:
+        raise UsageError(str(error).replace(str(upload), upload.name)) from error
 
 
 @router.post(

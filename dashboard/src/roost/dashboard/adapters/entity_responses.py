@@ -25,14 +25,14 @@ WaitSeconds = Annotated[
 
 
 def entity_response(
-    watch: LiveReadModel, kind: EntityKind, id_: str, wait_s: float = 0
+    watch: LiveReadModel, kind: EntityKind, id_: str, wait_s: float = 0, **extra: object
 ) -> Response:
     """Return an HTTP response with an entity's details, waiting up to `wait_s` for it to finish.
 
     Raises:
         HTTPException: If the id is unknown.
     """
-    return _EntityResponse(watch, kind, id_, wait_s, {})
+    return _EntityResponse(watch, kind, id_, wait_s, extra)
 
 
 def created_response(

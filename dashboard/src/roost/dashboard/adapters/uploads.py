@@ -7,17 +7,20 @@ import unicodedata
 from collections.abc import AsyncIterator
 from http import HTTPStatus
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Annotated, Any, Final
 
 from fastapi import Depends, HTTPException, Request
+from roost.client.scratch import scratch_directory
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
+from roost.dashboard.adapters.live_read_model import LiveModelDep
 from roost.dashboard.core.openapi_operations import MAX_BYTES_KEY
 from starlette.requests import ClientDisconnect
 
 OCTET_STREAM: Final = "application/octet-stream"
 _UPLOAD_LIMIT: Final = (threading.BoundedSemaphore(4), "uploads are in progress")
 _READ_TIMEOUT_S: Final = 60.0
+_MAX_TMP_BYTES: Final = 64 << 20
+"""The largest upload for the system's temporary directory, which may be held in memory."""
 _MAX_NAME_BYTES: Final = 200
 _MAX_ID_CHARS: Final = 28
 """The maximum id length, which leaves room for a numeric suffix in a model name."""
@@ -42,10 +45,12 @@ def _safe_file_name(name: str) -> str:
     return last.encode()[-_MAX_NAME_BYTES:].decode(errors="ignore").lstrip(".") or "file"
 
 
-async def _upload(request: Request) -> AsyncIterator[Path]:
+async def _upload(request: Request, watch: LiveModelDep) -> AsyncIterator[Path]:
+    size = int(request.headers.get("content-length", "0"))
+    parent = None if 0 < size <= _MAX_TMP_BYTES else watch.sharing.scratch
     with (
         limit_concurrency_and_map_errors(*_UPLOAD_LIMIT),
-        TemporaryDirectory(prefix="roost-upload-") as folder,
+        scratch_directory(size, parent) as folder,
     ):
         file = Path(folder, _safe_file_name(request.query_params.get("file", "")))
         chunks = request.stream()

@@ -1,12 +1,12 @@
 """Request bodies: a protocol message's fields, plus options that are resolved before sending."""
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from roost.client.requests.options import TrainingOptions
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, EvaluationStart, ExperimentStart
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import SetSchedule
-from roost.wire.ids import Id
 from roost.wire.message import Message
 
 _REF: Final = "#/components/schemas/{model}"
@@ -36,45 +36,26 @@ class RequestBody(BaseModel):
         return self.model_dump(exclude_unset=True)
 
 
-class RoundBody(RequestBody):
+class RoundBody(RequestBody, TrainingOptions):
     """A round request, which also accepts the fields of `fl/rounds/start`."""
 
     model_uri: str = Field(
         default="", pattern=MODEL_URI, description="a model name or the topic of a version"
-    )
-    program: str | None = Field(
-        default=None,
-        description="a program that the devices allow, to train with instead of the built-in guest",
-    )
-    labels: dict[str, str] | None = Field(
-        default=None, description="instead of participants: all online devices with these labels"
-    )
-    fresh: bool | None = Field(default=None, description="start from the model's first version")
-    model_type: Literal["F32", "I8"] | None = Field(
-        default=None, description="I8: devices download an 8-bit quantized model"
     )
     epsilon: float | None = Field(
         default=None,
         description="differential privacy budget, from 0.1 to 100: training adds noise to "
         "limit what the model reveals about any one row",
     )
-    task_wasm_image: str = ""
-    participants: list[str] = []
-    hyperparams: dict[str, Any] = {}
     timeout_s: float = 0
 
 
 class ExperimentBody(RoundBody):
     """An experiment request, which also accepts the fields of `fl/experiments/start`."""
 
-    data: Id | None = Field(
+    participants_per_round: int | float | str | None = Field(
         default=None,
-        description="tabular dataset to train on; the model has the same name and is created "
-        "if it does not exist",
-    )
-    participants_per_round: int | float | None = Field(
-        default=None,
-        description="client sampling: number of devices per round, or a fraction if below 1",
+        description="client sampling: devices per round, as a count, a fraction or a percentage",
     )
     cron: str | None = Field(
         default=None,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal, TypeAlias, Unpack, overload
 
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.formatting.text_table import TabularList
-from roost.client.ids import generate_id, require_id
+from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import (
     BrokerConnection,
     await_state,
@@ -20,10 +20,11 @@ from roost.client.mqtt.connection import (
 )
 from roost.client.requests.defaults import (
     RequestFields,
-    apply_defaults,
-    build_request,
-    resolve_program,
+    apply_defaults,  # noqa: F401 - released
+    build_request,  # noqa: F401 - released
+    resolve_program,  # noqa: F401 - released
 )
+from roost.client.requests.idempotency import require_unused_id
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,
     RESPONSE_TIMEOUT_S,
@@ -37,10 +38,15 @@ from roost.client.state.queries import collect_in_batches, experiment_states, mo
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.time_zone import local_time_zone
+from roost.client.training_requests import (
+    DEFAULT_ROUNDS,
+    parse_request,
+    prepare_experiment,
+    publish_request,
+)
 from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentCurve,
-    ExperimentStart,
     ExperimentState,
     ExperimentStatus,
     ExperimentStop,
@@ -49,7 +55,6 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,
-    EXPERIMENT_START,
     EXPERIMENT_STATE,
     EXPERIMENT_STOP,
     ROUND_COMPLETE,
@@ -76,7 +81,6 @@ _RETAINED_ROUNDS = 200
 """The number of rounds that a coordinator retains by default."""
 _TEST_SUFFIX = ".test"
 """The ID suffix of a round that evaluated a version on the test set (EXP-009)."""
-_DEFAULT_ROUNDS = 10
 
 
 def stop_experiment(
@@ -345,7 +349,7 @@ class Experiments:
         self,
         experiment_id: str | None = None,
         *,
-        rounds: int = _DEFAULT_ROUNDS,
+        rounds: int = DEFAULT_ROUNDS,
         per_round: float | str | None = None,
         choose: Literal["random", "fair"] | None = None,
         late: int | None = None,
@@ -423,23 +427,17 @@ class Experiments:
     def submit(self, fields: RequestFields, tell: Notify | None = None) -> Experiment:
         """Start an experiment from the raw fields of an `fl/experiments/start` message.
 
-        Defaults and exceptions are the same as for `start`. The `tell` callback receives an
-        explanation of what the requested `epsilon` means and costs.
+        Defaults and exceptions are the same as for `start`. The `tell` callback receives the
+        notes and warnings that the command would print, such as what `epsilon` means and costs.
         """
-        name = require_id("experiment", fields.get("experiment_id", generate_id("e")))
-        fields = {"rounds": _DEFAULT_ROUNDS, **resolve_program(fields), "experiment_id": name}
+        fields = parse_request("experiment", fields)
+        name = fields["experiment_id"]
         with self._connect() as wire:
-            request = build_request(ExperimentStart, apply_defaults(wire, fields, tell=tell))
-            if wire.retained(EXPERIMENT_STATE.format(experiment_id=name)) is not None:
-                raise RoostError(f"experiment {name} already exists: choose another id")
+            require_unused_id(wire, "experiment", name)
+            request = prepare_experiment(wire, fields, RESPONSE_TIMEOUT_S, tell)
             subscribe_experiment(wire, name)
-            changes = experiment_changes(
-                wire,
-                name,
-                RESPONSE_TIMEOUT_S,
-                order=lambda: wire.publish(EXPERIMENT_START.template, request),
-            )
-            first = next(changes)
+            publish = lambda: publish_request(wire, request)  # noqa: E731
+            first = next(experiment_changes(wire, name, RESPONSE_TIMEOUT_S, order=publish))
         if isinstance(first, ExperimentState) and first.state is ExperimentStatus.FAILED:
             raise RoostError(first.message or f"experiment {name} failed immediately")
         continues = describe_base_version(first) if isinstance(first, ExperimentState) else None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -21,18 +20,25 @@ from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.example_input import InputOptions
 from roost.client.modeling.inference import Prediction, predict
 from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
-from roost.client.models import find_version, publish_new_model, push_checkpoint, roll_back
+from roost.client.models import (
+    check_model_name,
+    find_version,
+    publish_new_model,
+    push_checkpoint,
+    roll_back,
+)
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
+from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_builder import (
     HIDDEN_SIZES,
     QueryContext,
     model_from_sample,
     publish_tabular_model,
 )
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_NAME_PATTERN, ModelVersion
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.tensorfile import Array
 from roost.tables import PredictionType, PublicColumns, ReadOptions, read_sample
@@ -188,7 +194,7 @@ class Models:
             UsageError: If the module cannot be converted, or the guest's results differ.
             RoostError: If the name is taken.
         """
-        _check_new_model(name, ())
+        check_model_name(name)
         model = model_from_torch(
             module,
             example,
@@ -265,10 +271,7 @@ class Models:
             UsageError: If the name is invalid, or the checkpoint is incomplete or unsupported.
             RoostError: If the name is taken.
         """
-        _check_new_model(name, ())
-        checkpoint = read_checkpoint(Path(path).expanduser(), log_notice)
-        with self._connect() as wire:
-            return push_checkpoint(wire, name, checkpoint, RESPONSE_TIMEOUT_S)
+        return push_model(self._connect, Path(path), name, RESPONSE_TIMEOUT_S, log_notice)
 
     def download(
         self, path: str | Path, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME
@@ -386,9 +389,18 @@ class Models:
             return predict(model, file, reading)
 
 
+def push_model(
+    connect: ConnectionFactory, path: Path, name: str, timeout_s: float, tell: Notify
+) -> ModelVersion:
+    """Validate a checkpoint, then connect and publish it. See `Models.push`."""
+    check_model_name(name)
+    checkpoint = read_checkpoint(path.expanduser(), tell)
+    with connect() as wire:
+        return push_checkpoint(wire, name, checkpoint, timeout_s)
+
+
 def _check_new_model(name: str, hidden: Sequence[int]) -> None:
-    if not re.fullmatch(MODEL_NAME_PATTERN, name):
-        raise UsageError(f"a model's name must match {MODEL_NAME_PATTERN}, got {name!r}")
+    check_model_name(name)
     if not all(0 < size <= MAX_WIDTH for size in hidden):
         raise UsageError(f"hidden layers must have 1 to {MAX_WIDTH} neurons, got {hidden}")
 

@@ -1,11 +1,12 @@
 """Creating, publishing, finding and rolling back model versions."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.checkpoints.reading import Checkpoint
-from roost.client.errors import NotFound, RoostError
+from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.model_submission import NOT_LISTED, submit_model, tensor_bytes
 from roost.client.modeling.architectures import init_linear, init_mlp
@@ -18,6 +19,7 @@ from roost.client.mqtt.connection import (
 from roost.client.state.queries import model_index
 from roost.protocol.round.floats import BF16
 from roost.protocol.round.messages import (
+    MODEL_NAME_PATTERN,
     Adopt,
     CoordinatorState,
     ModelIndex,
@@ -340,3 +342,11 @@ def _raise_if_refused(name: str, state: CoordinatorState, before: CoordinatorSta
 def model_versions(index: ModelIndex, name: str) -> tuple[ModelVersion, ...]:
     """Return the stored versions of `name`, oldest first; empty if there is no such model."""
     return index.models[name].versions if name in index.models else ()
+
+
+def check_model_name(name: str) -> None:
+    """Raise `UsageError` unless a model may have this name."""
+    if not re.fullmatch(MODEL_NAME_PATTERN, name):
+        raise UsageError(
+            f"invalid model name {name!r}: use letters, digits and dashes, with _ between words"
+        )

@@ -7,26 +7,23 @@ from typing import Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.formatting.text_table import TabularList
-from roost.client.ids import generate_id, require_id
+from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.defaults import (
     RequestFields,
-    apply_defaults,
-    build_request,
-    resolve_program,
+    apply_defaults,  # noqa: F401 - released
+    build_request,  # noqa: F401 - released
+    resolve_program,  # noqa: F401 - released
 )
+from roost.client.requests.idempotency import require_unused_id
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.entities import Round
 from roost.client.state.queries import list_rounds
+from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
-from roost.protocol.round.messages import (
-    EvaluationStart,
-    RoundComplete,
-    RoundStart,
-    RoundState,
-    RoundStatus,
-)
-from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_EVALUATE, ROUND_START, ROUND_STATE
+from roost.client.training_requests import parse_request, prepare_round, publish_request
+from roost.protocol.round.messages import RoundComplete, RoundPolicy, RoundState, RoundStatus
+from roost.protocol.round.topics import ROUND_COMPLETE
 
 _COLUMNS: Mapping[str, Callable[[Round], object]] = {
     "round_id": lambda round_: round_.round_id,
@@ -49,8 +46,12 @@ LOOKUP_TIMEOUT_S = 5.0
 class Policy(TypedDict, total=False):
     """The options of a round. Omitted options have the same defaults as in `roost round start`.
 
+    The other round settings of `fl/rounds/start` are accepted under their field names.
+
     Attributes:
         model: The base model: a name (for its newest version) or the topic of a version.
+        data: The name of the devices' dataset to train on, which is also the default `model`. If
+            tables have no model yet, one is built to fit them.
         image: The guest that trains the model: `blob:…`, `oci://…` or `file:…`.
         program: The name of an owner-approved program to train with instead of a guest. If the
             model does not exist yet, the program creates its first version.
@@ -87,6 +88,7 @@ class Policy(TypedDict, total=False):
     """
 
     model: str
+    data: str
     image: str
     program: str
     participants: Sequence[str]
@@ -123,7 +125,10 @@ def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -
     Raises:
         UsageError: If an option is unknown, so that a typo is not silently ignored.
     """
-    known = Policy.__annotations__
+    settings = [
+        name for name in RoundPolicy.model_fields if name not in _REQUEST_FIELD_NAMES.values()
+    ]
+    known = dict.fromkeys([*Policy.__annotations__, *settings])
     for name in policy:
         if name not in known:
             valid = ", ".join([*other_options, *known])
@@ -182,23 +187,20 @@ class Rounds:
         given = {} if round_id is None else {"round_id": round_id}
         return self.submit({**round_options_to_fields(policy), **given})
 
-    def submit(self, fields: RequestFields) -> str:
+    def submit(self, fields: RequestFields, tell: Notify | None = None) -> str:
         """Start a round from the raw fields of an `fl/rounds/start` message, and return its ID.
 
         With the field `measure_on`, the round evaluates a model instead of training it
-        (`fl/rounds/evaluate`). Defaults and exceptions are the same as for `start`.
+        (`fl/rounds/evaluate`). Defaults and exceptions are the same as for `start`. The `tell`
+        callback receives the notes and warnings that the command would print.
         """
-        trains = "measure_on" not in fields
-        kind, topic = (RoundStart, ROUND_START) if trains else (EvaluationStart, ROUND_EVALUATE)
-        name = require_id("round", fields.get("round_id", generate_id("r")))
-        fields = {**resolve_program(fields), "round_id": name}
+        fields = parse_request("round", fields)
+        name: str = fields["round_id"]
         with self._connect() as wire:
-            request = build_request(kind, apply_defaults(wire, fields))
-            topics = (ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
-            if wire.collect(*topics):
-                raise RoostError(f"round {name} already exists: choose another id")
+            require_unused_id(wire, "round", name)
+            request = prepare_round(wire, fields, RESPONSE_TIMEOUT_S, tell)
             subscribe_round(wire, name)
-            publish = lambda: wire.publish(topic.template, request)  # noqa: E731
+            publish = lambda: publish_request(wire, request)  # noqa: E731
             first = next(round_changes(wire, name, RESPONSE_TIMEOUT_S, order=publish))
         status = first.outcome if isinstance(first, RoundComplete) else first.state
         if status is RoundStatus.FAILED:

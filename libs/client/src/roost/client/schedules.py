@@ -12,9 +12,13 @@ from roost.client.mqtt.connection import (
     get_retained,
     list_retained,
 )
+from roost.client.state.service_faults import Notify
 from roost.client.state.status_reader import raise_if_rejected
+from roost.protocol.task.cron import find_misleading_steps
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.schedule import PauseSchedule, ScheduleState, SetSchedule
 from roost.protocol.task.topics import (
+    PRESENCE,
     SCHEDULE_PAUSE,
     SCHEDULE_REMOVE,
     SCHEDULE_SET,
@@ -45,17 +49,40 @@ def schedule_state(wire: BrokerConnection, name: str) -> ScheduleState:
 
 
 def set_schedule(
-    wire: BrokerConnection, name: str, order: SetSchedule, timeout_s: float
+    wire: BrokerConnection,
+    name: str,
+    order: SetSchedule,
+    timeout_s: float,
+    tell: Notify | None = None,
 ) -> ScheduleState:
-    """Create or update a schedule, and return its state.
+    """Create or update a schedule, and return its state. Warnings go to `tell`, or the log.
 
     Raises:
+        UsageError: If the task is invalid.
         RoostError: If the manager rejects the request. The message gives the reason.
         WaitTimeoutError: If no manager responds.
     """
-    digest = sha256(order.encode()).hexdigest()
-    topic = SCHEDULE_SET.format(schedule_id=require_id("schedule", name))
-    return _send_request(wire, name, topic, order, lambda s: s.sha256 == digest, timeout_s)
+    from roost.client import tasks  # noqa: PLC0415 - loads NumPy
+    from roost.client.requests import privacy_notices, task_placement, task_sums  # noqa: PLC0415
+
+    tell = tell or privacy_notices.log_notice
+    task = tasks.parse_task({**order.task, "task_id": require_id("schedule", name)})
+    tasks.warn_of_denied_topics(wire, task, tell)
+    devices = list_retained(wire, PRESENCE, Presence)
+    task = task_sums.use_secure_sum_if_required(tell, devices, task)
+    task_sums.require_enough_devices(task)
+    fields = task.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
+    order = order.model_copy(update={"task": fields})
+    digest, topic = sha256(order.encode()).hexdigest(), SCHEDULE_SET.format(schedule_id=name)
+    state = _send_request(wire, name, topic, order, lambda s: s.sha256 == digest, timeout_s)
+    for problem in find_misleading_steps(order.cron):
+        tell(f"warning: {problem}")
+    unable = task_placement.explain_no_eligible_device(devices, task)
+    if warning := unable or task_placement.skipped_devices_warning(devices, task):
+        tell(warning)
+    if task.proplet is None and task.proplets is None:
+        tell("Each run goes to one eligible proplet; use --all to run on every one.")
+    return state
 
 
 def pause_schedule(

@@ -3,6 +3,7 @@
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import NotFound, RoostError, UsageError
@@ -13,8 +14,11 @@ from roost.client.mqtt.connection import (
     await_state,
     decode_received,
     get_retained,
+    list_retained,
 )
+from roost.client.requests import task_placement, task_sums
 from roost.client.requests.defaults import RequestFields, build_request, check_image_reference
+from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,
     RESPONSE_TIMEOUT_S,
@@ -24,13 +28,15 @@ from roost.client.rounds import (
 from roost.client.state.queries import task_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.status_reader import raise_if_rejected
-from roost.client.state.stream_permissions import denied_stream_warning
+from roost.client.state.stream_permissions import denied_topics_warning
 from roost.client.state.watch import subscribe_task, task_changes
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import CancelTask, RerunTask, TaskRequest
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import (
     CANCEL,
     LAUNCH,
+    PRESENCE,
     RERUN,
     RESEND,
     SCHEDULE_RUN,
@@ -47,6 +53,58 @@ _COLUMNS: Mapping[str, Callable[[TaskState], object]] = {
     "seconds": lambda task: task.durations.running_s,
     "message": lambda task: task.message,
 }
+
+
+def parse_task(fields: RequestFields) -> TaskRequest:
+    """Build a task request, generating any missing IDs. Raise `UsageError` if it is invalid."""
+    fields = {**fields, "task_id": require_id("task", fields.get("task_id") or generate_id("t"))}
+    if isinstance(policy := fields.get("update"), Mapping):
+        fields["update"] = {"id": generate_id("u"), **policy}
+    check_image_reference(fields.get("image"))
+    return build_request(TaskRequest, fields)
+
+
+def prepare_task(
+    wire: BrokerConnection, request: TaskRequest, tell: Notify | None
+) -> tuple[TaskRequest, bool]:
+    """Check a task against the site, and apply the device owners' requirements.
+
+    Args:
+        wire: The broker connection.
+        request: The result of `parse_task`.
+        tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
+
+    Returns:
+        The request to send, and whether it updates a long-running task that has not ended.
+
+    Raises:
+        RoostError: If the ID is taken, or the task is bound to fail.
+    """
+    warn_of_denied_topics(wire, request, tell or partial(warnings.warn, stacklevel=5))
+    earlier = get_task_state(wire, request.task_id)
+    if earlier is not None and request.update is not None and not earlier.state.final:
+        return request, True
+    if earlier is not None and not can_reuse_task_id(request, earlier):
+        hint = "replace it with --update, or " if request.is_service else ""
+        raise RoostError(
+            f"task {request.task_id} was launched before ({earlier.state}); {hint}choose another id"
+        )
+    note, devices = tell or log_notice, list_retained(wire, PRESENCE, Presence)
+    request = task_sums.use_secure_sum_if_required(note, devices, request)
+    task_sums.require_enough_devices(request)
+    task_sums.require_partners(wire, devices, request)
+    unknown = task_placement.unknown_devices_warning(devices, request)
+    if warning := unknown or task_placement.skipped_devices_warning(devices, request):
+        note(warning)
+    return request, False
+
+
+def warn_of_denied_topics(wire: BrokerConnection, request: TaskRequest, warn: Notify) -> None:
+    """Warn if the site's ACL denies devices a topic of a task's stream or inputs."""
+    if request.stream is not None or any(item.topic for item in request.inputs):
+        workloads = get_retained(wire, WORKLOADS_STATE, WorkloadsState)
+        if warning := denied_topics_warning(request, workloads):
+            warn(warning)
 
 
 def cancel_task(wire: BrokerConnection, task_id: str, reason: str, timeout_s: float) -> TaskState:
@@ -79,12 +137,6 @@ def can_reuse_task_id(request: TaskRequest, earlier: TaskState) -> bool:
     return request.is_service and earlier.state.final
 
 
-def _can_reuse_id(order: TaskRequest | RerunTask, earlier: TaskState) -> bool:
-    if isinstance(order, TaskRequest):
-        return can_reuse_task_id(order, earlier)
-    return earlier.state.final  # The manager checks whether it was a long-running task.
-
-
 def _require_task(wire: BrokerConnection, task_id: str) -> TaskState:
     """Return a task's retained state.
 
@@ -110,6 +162,9 @@ def rerun_task(
     name = require_id("task", new_id or generate_id("t"))
     request = build_request(RerunTask, {"task_id": name})
     _require_task(wire, task_id)
+    # The manager checks whether a task that has ended was long-running, which frees its ID.
+    if (earlier := get_task_state(wire, name)) is not None and not earlier.state.final:
+        raise RoostError(f"task {name} already exists: choose another id")
     return _launch(wire, name, RERUN.format(task_id=task_id), request, timeout_s)
 
 
@@ -168,10 +223,6 @@ def _launch(
     wire: BrokerConnection, name: str, topic: str, order: TaskRequest | RerunTask, timeout_s: float
 ) -> TaskState:
     """Publish a request that creates a task, and return the task's first state."""
-    earlier = get_task_state(wire, name)
-    can_reuse_id = earlier is not None and _can_reuse_id(order, earlier)
-    if earlier is not None and not can_reuse_id:
-        raise RoostError(f"task {name} already exists: choose another id")
     subscribe_task(wire, name, retained=False)
     wire.publish(topic, order)
     return next(task_changes(wire, name, timeout_s))
@@ -199,14 +250,6 @@ def update_task(
     subscribe_task(wire, order.task_id)
     wire.publish(LAUNCH.template, order)
     yield from filter(ours, task_changes(wire, order.task_id, timeout_s, answers=ours))
-
-
-def warn_of_denied_stream(wire: BrokerConnection, request: TaskRequest, warn: Notify) -> None:
-    """Warn if the site's ACL denies devices a topic of a task's stream."""
-    if request.stream is not None:
-        workloads = get_retained(wire, WORKLOADS_STATE, WorkloadsState)
-        if warning := denied_stream_warning(request, workloads):
-            warn(warning)
 
 
 def _topic_of_output(state: TaskState, wanted: str | None) -> str:
@@ -251,23 +294,16 @@ class Tasks:
             RoostError: If the manager rejects the request, or the ID is already used.
             WaitTimeoutError: If no manager responds.
         """
-        fields: RequestFields = {**request, "image": image, "task_id": task_id}
-        return self.submit(fields, lambda text: warnings.warn(text, stacklevel=5))
+        return self.submit({**request, "image": image, "task_id": task_id})
 
-    def submit(self, fields: RequestFields, tell: Notify) -> TaskState:
+    def submit(self, fields: RequestFields, tell: Notify | None = None) -> TaskState:
         """Launch a task from the fields of its request, and pass any warnings to `tell`."""
-        fields = {**fields, "task_id": fields.get("task_id") or generate_id("t")}
-        if isinstance(policy := fields.get("update"), Mapping):
-            fields = {**fields, "update": {"id": generate_id("u"), **policy}}
-        name = require_id("task", fields["task_id"])
-        check_image_reference(fields["image"])
-        task_request = build_request(TaskRequest, fields)
+        request = parse_task(fields)
         with self._connect() as wire:
-            warn_of_denied_stream(wire, task_request, tell)
-            earlier = None if task_request.update is None else get_task_state(wire, name)
-            if earlier is not None and not earlier.state.final:
-                return next(update_task(wire, task_request, RESPONSE_TIMEOUT_S))
-            return _launch(wire, name, LAUNCH.template, task_request, RESPONSE_TIMEOUT_S)
+            request, is_update = prepare_task(wire, request, tell)
+            if is_update:
+                return next(update_task(wire, request, RESPONSE_TIMEOUT_S))
+            return _launch(wire, request.task_id, LAUNCH.template, request, RESPONSE_TIMEOUT_S)
 
     def rerun(self, task_id: str, new_id: str | None = None) -> TaskState:
         """Rerun a task, regardless of who launched it, and return the new task's first state.

@@ -375,7 +375,8 @@ class SiteRound:
             policy["participants"] = trainers
         with self.roost.wire() as connection:
             cancel_closed_rounds(connection, self._upstream_env["ROUND_ID"])
-        self.roost.rounds.submit({**round_options_to_fields(policy), **more, "round_id": round_id})
+        fields = {**round_options_to_fields(policy), **more, "round_id": round_id}
+        self.roost.rounds.submit(fields, lambda _: None)  # Notes name devices; logs go upstream.
 
     def _trainers(self) -> list[str]:
         """Return the available devices that have the dataset, and sub-sites, which may have it."""

@@ -139,16 +139,6 @@ def proplet_owned_topics(proplet: str, workloads: WorkloadTopics) -> list[str]:
     return [topic.replace(USER, proplet) for topic in writable if USER in topic]
 
 
-def proplet_readable_topics(proplet: str, workloads: WorkloadTopics) -> list[str]:
-    """Return the topic filters that a proplet may read."""
-    return _for_user(_proplet_permissions(workloads), proplet).read
-
-
-def proplet_writable_topics(proplet: str, workloads: WorkloadTopics) -> list[str]:
-    """Return the topic filters that a proplet may publish on."""
-    return _for_user(_proplet_permissions(workloads), proplet).write
-
-
 def _topic_lines(rights: _Permissions, prefix: str) -> Iterator[str]:
     # Mosquitto checks deny rules first, regardless of their position.
     verbs = (("deny", rights.deny), ("read", rights.read), ("write", rights.write))

@@ -87,7 +87,7 @@ def apply_defaults(
             or with its devices' policies or budgets.
     """
     is_experiment = "experiment_id" in given
-    given = save_device_selector(_parse_sample_size(given)) if is_experiment else given
+    given = save_device_selector(parse_sample_size(given)) if is_experiment else given
     check_feature_conflicts(given, extra)
     check_test_device(wire, given.get("test_on"))
     check_reserve_devices(wire, given.get("reserve"))
@@ -121,7 +121,7 @@ def apply_defaults(
     return restore_device_selector(filled, given, guest) if is_experiment else filled
 
 
-def _parse_sample_size(given: RequestFields) -> RequestFields:
+def parse_sample_size(given: RequestFields) -> RequestFields:
     """Convert a `participants_per_round` such as `"50%"` to a fraction, and validate it.
 
     Raises:
@@ -138,8 +138,8 @@ def _parse_sample_size(given: RequestFields) -> RequestFields:
     if isinstance(share, Real) and 0 < float(share) < 1:
         return {**given, "participants_per_round": float(share)}
     raise UsageError(
-        "per_round (participants_per_round) must be a count such as 5, a fraction such as 0.2 or "
-        f"a percentage such as '20%', got {value!r}"
+        "--per-round (`per_round`, `participants_per_round`) must be a count such as 5, a fraction "
+        f"such as 0.2 or a percentage such as '20%', got {value!r}"
     )
 
 

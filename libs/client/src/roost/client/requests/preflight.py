@@ -2,18 +2,13 @@
 
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
+from roost.client.requests.idempotency import require_unused_id
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.queries import experiment_states
 from roost.protocol.round.messages import CoordinatorState, ExperimentStart, ExperimentStatus
 from roost.protocol.round.request_validation import find_experiment_error, find_policy_error
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES, built_in_strategy
-from roost.protocol.round.topics import (
-    COORDINATOR_STATE,
-    ROUND_COMPLETE,
-    ROUND_STATE,
-    model_name,
-    unquantized_topic,
-)
+from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 
@@ -41,10 +36,8 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
         problem = find_experiment_error(request, built_in_strategy)
         problem = problem or _conflicting_experiment(wire, request)
     else:
+        require_unused_id(wire, "round", request.round_id)
         problem = find_policy_error(request, request.round_id, built_in_strategy)
-        topics = (ROUND_STATE, ROUND_COMPLETE)
-        if wire.collect(*(topic.format(round_id=request.round_id) for topic in topics)):
-            problem = f"round {request.round_id} already exists: choose another id"
     if problem is not None:
         raise RoostError(problem)
 

@@ -5,16 +5,23 @@ from dataclasses import replace
 from typing import Any
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
 from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.trainable_models import check_guest_can_train
-from roost.client.models import find_version, publish_new_model, require_unused_name
+from roost.client.models import (
+    check_model_name,
+    find_version,
+    publish_new_model,
+    require_unused_name,
+)
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import check_test_device, default_image, select_trainers
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
+from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.device_queries import (
@@ -94,7 +101,7 @@ def publish_tabular_model(
 def prepare_tabular_request(
     survey: QueryContext, mount: str, given: dict[str, Any]
 ) -> dict[str, Any]:
-    """Fill in the dataset, model and participants of an experiment on tabular data.
+    """Fill in the dataset, model and participants of a training request on tabular data.
 
     If the model does not exist, build it from the devices' table schemas and publish it.
     A program brings its own model and data loader, so its request only gains the dataset name.
@@ -130,11 +137,15 @@ def prepare_tabular_request(
             if fitting is None
             else {**request, "participants": select_trainers(fitting, request)}
         )
+    check_model_name(name)
+    named = [require_id("proplet", device) for device in given.get("participants", ())]
+    if named and not set(named) & set(online_proplets(wire)):
+        raise UsageError(
+            f"cannot get the columns of {mount}: none of {format_names(named)} is online"
+        )
     test = given.get("test_on")
     check_test_device(wire, test)
-    trainers = given.get("participants") or select_trainers(
-        online_proplets(wire, draining=False), given
-    )
+    trainers = named or select_trainers(online_proplets(wire, draining=False), given)
     _, fitting = publish_tabular_model(
         survey,
         name,

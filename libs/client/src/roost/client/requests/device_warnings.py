@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-from roost.cli.output import CommandOutput
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.state.participant_failures import abbreviate_names
 from roost.client.state.queries import list_proplets
+from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart, UpdateType
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.sums import MIN_SUM_DEVICES
@@ -17,12 +17,12 @@ _MAX_NAMES_SHOWN: Final = 5
 
 
 def warn_offline_devices(
-    out: CommandOutput, connection: BrokerConnection, user_fields: Mapping[str, Any]
+    tell: Notify, connection: BrokerConnection, user_fields: Mapping[str, Any]
 ) -> None:
     """Warn about offline reserve devices, and offline devices that a fleet-wide request skips.
 
     Args:
-        out: The command's output.
+        tell: Receives the notes.
         connection: The broker connection.
         user_fields: The request fields that the user specified.
     """
@@ -38,12 +38,12 @@ def warn_offline_devices(
         if device.status is PresenceStatus.OFFLINE
     ]
     if spare := [name for name in offline if name in reserve]:
-        out.note(
+        tell(
             f"reserve devices offline: {abbreviate_names(spare, _MAX_NAMES_SHOWN)}. They are used "
             "only while online"
         )
     if invites_all and (away := [name for name in offline if name not in reserve]):
-        out.note(
+        tell(
             f"not invited because offline: {abbreviate_names(away, _MAX_NAMES_SHOWN)}. Name a "
             "device in --participants to wait for it, use --at-least to let devices join and "
             "leave an experiment, or remove it with `roost proplet revoke`"
@@ -51,26 +51,26 @@ def warn_offline_devices(
 
 
 def report_secure_sum_requirements(
-    out: CommandOutput, request: RoundStart | ExperimentStart, user_fields: Mapping[str, Any]
+    tell: Notify, request: RoundStart | ExperimentStart, user_fields: Mapping[str, Any]
 ) -> None:
     """Report how many devices must stay online if the request uses secure aggregation.
 
     Args:
-        out: The command's output.
+        tell: Receives the notes.
         request: The complete request.
         user_fields: The fields that the user specified, which may not include secure aggregation.
     """
     if request.update_type is not UpdateType.SUM:
         return
     if request.sum_of != user_fields.get("sum_of"):
-        out.note(
+        tell(
             f"the device owners require secure aggregation over at least {request.sum_of} devices "
             f"for this data, so the request uses --update-type sum --sum-of {request.sum_of}"
         )
     per_round = request.participants_per_round if isinstance(request, ExperimentStart) else None
     size = per_round or len(request.participants)
     if isinstance(request, ExperimentStart) and request.at_least and not per_round:
-        out.note(
+        tell(
             "secure aggregation: each update is masked, and most devices must stay online to "
             "unmask the sum"
         )
@@ -79,14 +79,14 @@ def report_secure_sum_requirements(
         return  # The request will be rejected.
     members = min(size, MAX_COMMITTEE_SIZE)
     committee = f"the {size} devices" if members == size else f"{members} randomly chosen devices"
-    out.note(
+    tell(
         f"secure aggregation: each update is masked, and {unmask_threshold(members)} of "
         f"{committee} must be online at the end to unmask the sum"
     )
     minimum = max(request.sum_of or MIN_SUM_DEVICES, unmask_threshold(size))
     tolerates_dropouts = request.at_least or request.on_timeout is OnTimeout.AGGREGATE
     if minimum < size <= request.k_of_n and not tolerates_dropouts:
-        out.note(
+        tell(
             f"all {size} devices must send an update; to continue without devices that drop out, "
             f"use --at-least {minimum}"
         )

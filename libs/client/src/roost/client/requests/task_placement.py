@@ -2,24 +2,18 @@
 
 from collections.abc import Iterable, Sequence
 
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import shorten_digests
-from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.entities import Proplet
 from roost.client.state.queries import can_run_image, list_proplets
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.script_names import SCRIPT
-from roost.protocol.task.topics import PRESENCE
 from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN = 10
-
-
-def known_devices(connection: BrokerConnection) -> list[Presence]:
-    """Return the presence of every known device, online or not, sorted by name."""
-    return list_retained(connection, PRESENCE, Presence)
 
 
 def devices_by_name(connection: BrokerConnection, named: Iterable[str]) -> dict[str, Proplet]:

@@ -8,8 +8,9 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
+from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import (
     ExperimentStart,
     ExperimentState,
@@ -17,10 +18,33 @@ from roost.protocol.round.messages import (
     RoundStart,
 )
 from roost.protocol.round.privacy import DP_SGD
-from roost.protocol.round.topics import MODEL, unquantized_topic
+from roost.protocol.round.topics import (
+    EXPERIMENT_STATE,
+    MODEL,
+    ROUND_COMPLETE,
+    ROUND_STATE,
+    unquantized_topic,
+)
 
 _UNINVITED = "(uninvited)"
 _MAX_VALUE_CHARS = 200
+
+
+def require_unused_id(wire: BrokerConnection, kind: str, name: str) -> None:
+    """Raise `RoostError` if a `round` or an `experiment` already has this id."""
+    topics = (ROUND_STATE, ROUND_COMPLETE) if kind == "round" else (EXPERIMENT_STATE,)
+    if wire.collect(*(topic.format(**{f"{kind}_id": name}) for topic in topics)):
+        raise RoostError(f"{kind} {name} already exists: choose another id")
+
+
+def check_repeated_request(
+    fields: Mapping[str, Any], earlier: RoundComplete | ExperimentState
+) -> None:
+    """Raise `RoostError` unless a request repeats the one that led to an earlier outcome."""
+    kind = "round" if isinstance(earlier, RoundComplete) else "experiment"
+    original = original_request_fields(earlier)
+    normalized = normalize_request(fields.get("data"), fields, original)
+    reject_conflicting_request(kind, fields[f"{kind}_id"], normalized, original)
 
 
 def original_request_fields(earlier: RoundComplete | ExperimentState) -> Mapping[str, object]:
@@ -81,7 +105,7 @@ def reject_conflicting_request(
         original: The fields of the original request.
 
     Raises:
-        CliError: If a given field differs. The message lists both values of each such field.
+        RoostError: If a given field differs. The message lists both values of each such field.
     """
     differs = {
         field: {"first": original[field], "now": value}
@@ -94,7 +118,7 @@ def reject_conflicting_request(
         f"{field} was {_format_value(values['first'])} and is now {_format_value(values['now'])}"
         for field, values in differs.items()
     )
-    raise CliError(
+    raise RoostError(
         f"{kind} {name} was already started by a different request: {changes}. Choose another "
         f"--id; `roost {kind} watch {name}` shows the outcome of the first one",
         differs=differs,

@@ -1,0 +1,123 @@
+"""The path from a user's options to a round or experiment request, shared by all front ends.
+
+`parse_request` needs no broker. `prepare_round` and `prepare_experiment` complete its result.
+"""
+
+from typing import Final, Literal
+
+from pydantic import ValidationError
+from roost.client.errors import UsageError
+from roost.client.ids import generate_id, require_id
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.defaults import (
+    RequestFields,
+    apply_defaults,
+    build_request,
+    parse_sample_size,
+    resolve_labels,
+    resolve_program,
+)
+from roost.client.requests.device_warnings import (
+    report_secure_sum_requirements,
+    warn_offline_devices,
+)
+from roost.client.requests.options import TrainingOptions
+from roost.client.requests.privacy_notices import log_notice
+from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.requests.validation import TrainingRequest
+from roost.client.state.service_faults import Notify
+from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
+from roost.protocol.round.feature_compatibility import Features
+from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
+from roost.protocol.task.cron import find_misleading_steps
+from roost.wire.message import summarize_validation_error
+
+DEFAULT_ROUNDS: Final = 10
+_TOPICS: Final = {
+    RoundStart: ROUND_START,
+    EvaluationStart: ROUND_EVALUATE,
+    ExperimentStart: EXPERIMENT_START,
+}
+
+
+def parse_request(kind: Literal["round", "experiment"], given: RequestFields) -> RequestFields:
+    """Give a request an id, and resolve its program, sample size and schedule.
+
+    Raises:
+        UsageError: If an option is invalid.
+    """
+    try:
+        TrainingOptions.model_validate(given)
+    except ValidationError as error:
+        raise UsageError(summarize_validation_error(error)) from None
+    name = require_id(kind, given.get(f"{kind}_id", generate_id(kind[0])))
+    fields = {**resolve_program(given), f"{kind}_id": name}
+    return fields if kind == "round" else save_device_selector(parse_sample_size(fields))
+
+
+def complete_fields(
+    wire: BrokerConnection,
+    given: RequestFields,
+    timeout_s: float,
+    tell: Notify | None,
+    extra: Features = frozenset(),
+) -> RequestFields:
+    """Select a request's devices, prepare the model for its dataset, and apply all defaults.
+
+    Args:
+        wire: The broker connection.
+        given: The result of `parse_request`.
+        timeout_s: How long to wait for the devices to describe their tables.
+        tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
+        extra: Features that the fields do not show, such as tuning.
+
+    Raises:
+        RoostError: If the request is invalid or bound to fail.
+    """
+    note = tell or log_notice
+    warn_offline_devices(note, wire, given)
+    fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
+    if (data := fields.pop("data", None)) is not None:
+        context = QueryContext(wire, timeout_s, note)
+        fields = prepare_tabular_request(context, data, resolve_labels(wire, fields))
+    return apply_defaults(wire, fields, model_is_checked=data is not None, tell=tell, extra=extra)
+
+
+def prepare_round(
+    wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
+) -> RoundStart:
+    """Build a round request, or with `measure_on` an evaluation request. See `complete_fields`."""
+    kind = EvaluationStart if "measure_on" in given else RoundStart
+    request = build_request(kind, complete_fields(wire, given, timeout_s, tell))
+    report_secure_sum_requirements(tell or log_notice, request, given)
+    return request
+
+
+def prepare_experiment(
+    wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
+) -> ExperimentStart:
+    """Build an experiment request. See `complete_fields`."""
+    request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, tell))
+    note = tell or log_notice
+    problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
+    for problem in filter(None, problems):
+        note(f"warning: {problem}")
+    report_secure_sum_requirements(note, request, given)
+    return request
+
+
+def find_accuracy_error(fields: RequestFields) -> str | None:
+    """Explain why the built-in guest cannot reach an accuracy target. Others may use any scale."""
+    accuracy = (fields.get("until") or {}).get("accuracy")
+    if accuracy is None or accuracy <= 1 or "task_wasm_image" in fields:
+        return None
+    return (
+        f"--until accuracy={accuracy:g}: accuracy cannot exceed 1; use accuracy="
+        f"{accuracy / 100:g} for {accuracy:g}%"
+    )
+
+
+def publish_request(wire: BrokerConnection, request: TrainingRequest) -> None:
+    """Send a prepared request to the coordinator."""
+    wire.publish(_TOPICS[type(request)].template, request)
