@@ -121,3 +121,8 @@ def test_redundant_options_are_hidden() -> None:
     params = {each.name: each for each in task.group.commands["run"].params}
     hidden = [name for name, each in params.items() if getattr(each, "hidden", False)]
     assert hidden == ["proplet", "labels"]
+
+
+def test_round_policy_field_without_a_type_hint_is_accepted_in_python() -> None:
+    options: Any = {"max_samples": 5}
+    assert round_options_to_fields(options) == options

@@ -62,10 +62,13 @@ def options_for_remaining_fields(
     for name, info in message_type.model_fields.items():
         if name not in exclude:
             description = info.description or ""
-            row = OptionSpec(
-                f"--{name.replace('_', '-')}", f"{description[:1].upper()}{description[1:]}."
-            )
+            row = OptionSpec(default_flag(name), f"{description[:1].upper()}{description[1:]}.")
             yield _build_option(name, row, info)
+
+
+def default_flag(field: str) -> str:
+    """Return the flag of a field that has no `OptionSpec`."""
+    return f"--{field.replace('_', '-')}"
 
 
 def _build_option(name: str, row: OptionSpec, info: FieldInfo | None) -> Option:

@@ -9,6 +9,7 @@ from roost.cli.errors import UsageError
 from roost.cli.message_field_options import (
     Option,
     OptionSpec,
+    default_flag,
     field_options,
     options_for_remaining_fields,
 )
@@ -274,10 +275,11 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         help="Restart from the model's first version, so that learning curves are comparable.",
     ),
 }
+_LISTED_FIELDS = {*_ROUND_OPTIONS, *FIELDS_WITHOUT_OPTION}
 # Options for commands that start rounds: one per policy field, plus `--file`.
 round_options = combine_options(
     *field_options(RoundPolicy, _ROUND_OPTIONS),
-    *options_for_remaining_fields(RoundPolicy, {*_ROUND_OPTIONS, *FIELDS_WITHOUT_OPTION}),
+    *options_for_remaining_fields(RoundPolicy, _LISTED_FIELDS),
     click.option(
         "--file",
         type=click.Path(path_type=Path),
@@ -299,5 +301,8 @@ TRAINING_SECTIONS = {
     "Compression and privacy": "--update-type --model-type --sum-of --epsilon",
     "Evaluation and early stopping": "--evaluate-every --test-on --until",
     "Scheduling": "--at --zone --within",
+    "Other round settings": " ".join(
+        default_flag(name) for name in RoundPolicy.model_fields if name not in _LISTED_FIELDS
+    ),
 }
 """The help headings for `round_options` and `experiment_options`."""
