@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from nacl.secret import SecretBox
 from roost.chassis.settings import BrokerSettings
-from roost.cli.images.resolver import docker_credentials_file
+from roost.client.image_resolver import docker_credentials_file
 from roost.client.mqtt.connection import BrokerConnection
 from roost.images.reference import parse
 from roost.images.signature import InvalidKeyError

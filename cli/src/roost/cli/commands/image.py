@@ -10,10 +10,10 @@ import click
 from roost.cli.commands import signing
 from roost.cli.errors import CliError, UsageError
 from roost.cli.images.precompile import compile_on_proplets
-from roost.cli.images.resolver import MAX_MB, ImageResolver, RegistryOptions, translate_image_errors
 from roost.cli.images.table_rows import COLUMNS, image_rows, tag_rows, wasm_module_row
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.table_rows import warn_if_truncated
+from roost.client.image_resolver import MAX_MB, RegistryOptions, translate_image_errors
 from roost.client.mqtt.connection import image_reference
 from roost.client.wasm_images import check_wasm_module, publish_image, store_image
 from roost.images.errors import ImageRejectedError
@@ -117,7 +117,7 @@ def pull(call: CommandContext, reach: RegistryOptions, image: str, output: Path 
     """Download IMAGE (oci://… or blob:…) and verify its digest."""
     name = image.partition("@")[0].rpartition("/")[2].replace(":", "-")
     target = output or Path(f"{name}.wasm")
-    with ImageResolver(call, reach).find(image) as resolved:
+    with signing.image_resolver(call, reach).find(image) as resolved:
         with resolved.file.open("rb") as content, open_output_file(target) as out:
             shutil.copyfileobj(content, out)
         if str(target) == "-":
@@ -159,7 +159,7 @@ def inspect(call: CommandContext, reach: RegistryOptions, image: str) -> None:
 
     IMAGE is oci://…, blob:… or a file.
     """
-    with ImageResolver(call, reach).find(image) as resolved:
+    with signing.image_resolver(call, reach).find(image) as resolved:
         row: dict[str, object] = {
             "image": resolved.reference,
             "sha256": resolved.content.sha256,

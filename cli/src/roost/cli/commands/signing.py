@@ -12,14 +12,14 @@ import click
 from roost.chassis.files import write_atomic
 from roost.cli import success_messages
 from roost.cli.errors import CliError, UsageError
-from roost.cli.images.resolver import (
+from roost.cli.options import CommandContext, with_broker_options, with_local_options
+from roost.client.image_resolver import (
     ImageResolver,
     RegistryOptions,
     ResolvedImage,
     blob_signatures,
     translate_image_errors,
 )
-from roost.cli.options import CommandContext, with_broker_options, with_local_options
 from roost.client.mqtt.connection import OPERATOR
 from roost.client.wasm_images import publish_signature_bundle, signature_bundle_path
 from roost.images.push import ACTIONS, push_signature
@@ -100,7 +100,7 @@ def _sign(call: CommandContext, reach: RegistryOptions, image: str, key: Path) -
         private = load_private_key(key, _ask_password)
     except InvalidKeyError as error:
         raise UsageError(str(error)) from error
-    with ImageResolver(call, reach).find(image, content=False) as resolved:
+    with image_resolver(call, reach).find(image, content=False) as resolved:
         if image.startswith(SCHEME):
             location = _sign_in_registry(resolved, private, reach)
         elif image.startswith("blob:"):
@@ -195,7 +195,7 @@ def _verify(
         trusted = load_keys(keys)
     except InvalidKeyError as error:
         raise UsageError(str(error)) from error
-    with ImageResolver(call, reach).find(image, content=False) as resolved:
+    with image_resolver(call, reach).find(image, content=False) as resolved:
         signed_by = find_signer(trusted, resolved.content, resolved.signatures)
     if signed_by is None:
         raise CliError(
@@ -206,3 +206,8 @@ def _verify(
         {"image": resolved.reference, "signed_by": str(signed_by.file)},
         success_messages.SIGNED(image=resolved.reference, key=signed_by.file),
     )
+
+
+def image_resolver(call: CommandContext, options: RegistryOptions) -> ImageResolver:
+    """Return a resolver that uses a command's broker and timeouts."""
+    return ImageResolver(call.connect, options, call.lookup_timeout_s, call.target_flags)

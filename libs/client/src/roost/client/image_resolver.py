@@ -3,16 +3,15 @@
 import json
 import os
 import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.transfer.blobs import file_sha256
 from roost.chassis.transfer.fetcher import RetainedFetcher
-from roost.cli.errors import CliError, UsageError
-from roost.cli.options import CommandContext
+from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.images.errors import ImageError, ImageRejectedError
 from roost.images.manifest import SIZE_LIMIT_HINT, Manifest
@@ -52,11 +51,11 @@ class ResolvedImage:
 
 @dataclass(frozen=True)
 class RegistryOptions:
-    """A command's registry options.
+    """The options for fetching images.
 
     Attributes:
-        timeout_s: The value of ``--timeout``.
-        plain_http: Whether to contact the command's registry without TLS.
+        timeout_s: The response timeout in seconds.
+        plain_http: Whether to contact the image's registry without TLS.
         auth: The credentials file, or None for Docker's.
         ca: CA certificates to trust in addition to the system's.
         max_bytes: The maximum size of an image to download, from any source.
@@ -89,15 +88,19 @@ class RegistryOptions:
 
 @dataclass(frozen=True)
 class ImageResolver:
-    """An image resolver for a command.
+    """A resolver of image references and paths.
 
     Attributes:
-        call: The command's context.
-        registry_options: The command's registry options.
+        connect: Opens a broker connection.
+        registry_options: The timeout, size limit and registry credentials.
+        lookup_timeout_s: How long to wait for a blob that the broker does not retain.
+        target_flags: The options that select this Roost in a suggested command.
     """
 
-    call: CommandContext
+    connect: Callable[[], AbstractContextManager[BrokerConnection]]
     registry_options: RegistryOptions
+    lookup_timeout_s: float
+    target_flags: str = ""
 
     @contextmanager
     def find(self, name: str, *, content: bool = True) -> Iterator[ResolvedImage]:
@@ -109,7 +112,7 @@ class ImageResolver:
 
         Raises:
             UsageError: If the name is not a valid image.
-            CliError: If the image cannot be fetched.
+            RoostError: If the image cannot be fetched.
         """
         with tempfile.TemporaryDirectory(prefix="roost-") as folder, translate_image_errors():
             target = Path(folder, "image.wasm")
@@ -134,19 +137,20 @@ class ImageResolver:
 
     def _from_broker(self, name: str, into: Path, *, content: bool) -> ResolvedImage:
         owner, sha256 = parse_blob_reference(name)
-        with self.call.connect() as connection:
+        timeout_s = self.registry_options.timeout_s
+        with self.connect() as connection:
             try:
                 is_retained = connection.retained(BLOB_MANIFEST.format(owner=owner, sha256=sha256))
-                within_s = self.call.timeout_s if is_retained else self.call.lookup_timeout_s
+                within_s = timeout_s if is_retained else self.lookup_timeout_s
                 fetcher = RetainedFetcher(connection.session)
                 manifest = fetcher.fetch_manifest(owner, sha256, within_s)
                 if content:
                     self._check_size(name, manifest.size)
-                    fetcher.fetch_blob(manifest, self.call.timeout_s, into)
+                    fetcher.fetch_blob(manifest, timeout_s, into)
             except (ChassisError, RejectedError) as error:
-                raise CliError(
+                raise RoostError(
                     f"{name} was not found on the broker; `roost image "
-                    f"list{self.call.target_flags}` shows the available images ({error})"
+                    f"list{self.target_flags}` shows the available images ({error})"
                 ) from error
             signatures = blob_signatures(connection, owner, sha256)
         return ResolvedImage(name, into, manifest.size, ImageDigests(sha256), signatures)
@@ -161,13 +165,13 @@ class ImageResolver:
 
 @contextmanager
 def translate_image_errors() -> Iterator[None]:
-    """Convert image errors to command errors."""
+    """Convert image errors to client errors."""
     try:
         yield
     except ImageRejectedError as error:
         raise UsageError(str(error)) from error
     except ImageError as error:
-        raise CliError(str(error)) from error
+        raise RoostError(str(error)) from error
 
 
 def _from_file(path: Path) -> ResolvedImage:
