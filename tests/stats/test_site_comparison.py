@@ -292,6 +292,19 @@ def test_km_that_chooses_its_range_gets_no_second_sum_of_times(unlabeled):
     assert "the magnitude of 'mass'" in " ".join(result.notes)
 
 
+@pytest.mark.parametrize(("by", "used"), [(None, "269"), ("outcome", "268")])
+def test_km_without_until_sums_only_the_times_of_its_curves(unlabeled, by, used):
+    result = unlabeled.km(DATA, time="mass", event="died", by=by, min_count=1)
+    assert published_sizes(unlabeled, "moments") == {used}
+    assert result.cohort.rows == 270
+
+
+def test_km_without_until_runs_if_an_owner_refuses_to_exclude_one_row(unlabeled, monkeypatch):
+    expected = unlabeled.km(DATA, time="mass", event="died").tables
+    monkeypatch.setattr(unlabeled, "settings", {"site-1": {"min_subset": 10, "analyses": ["km"]}})
+    assert unlabeled.km(DATA, time="mass", event="died").tables == expected
+
+
 @pytest.mark.parametrize(
     ("rows", "sizes", "note"),
     [({"all_rows": True}, {"269"}, "magnitude of"), ({"holdout": 0.3}, set(), "skipped for")],

@@ -218,6 +218,16 @@ class Study:
             self.note(f"{value!r} is not a known category of {column.name!r} (known: {known}).")
         return condition.to_query(column)
 
+    def filter_requiring(self, names: Sequence[str]) -> list[dict[str, Any]]:
+        """Return the guest's filter for the selected rows that have a value in all named columns.
+
+        Raises:
+            UsageError: If the filter would have too many conditions.
+        """
+        if sum(map(len, self._clauses)) + len(names) > MAX_CONDITIONS:
+            raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
+        return [*self._shared.get("where", ()), *({"column": n, "op": "present"} for n in names)]
+
     def sum(
         self,
         query: Mapping[str, Any],
@@ -229,7 +239,7 @@ class Study:
         """Run a query on the selected rows of all devices, and decode its total.
 
         Args:
-            query: The operation and its keys.
+            query: The operation and its keys. A `where` replaces the selection's.
             sections: The layout of one group's block.
             grouped: Whether to split the rows by the groups of `by`.
             model: The topic of the model version that the query evaluates.
@@ -418,10 +428,7 @@ class Study:
     ) -> Copy:
         """Run a comparison's query on the selection. Moments cover a model's rows and groups."""
         if query["op"] == "moments" and self.required:
-            if sum(map(len, self._clauses)) + len(self.required) > MAX_CONDITIONS:
-                raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
-            present = [{"column": name, "op": "present"} for name in self.required]
-            where = [*self._shared.get("where", ()), *present]
+            where = self.filter_requiring(self.required)
             return self._sum_tables({**query, "where": where}, sections, zeros_only=zeros_only)
         terms = self._model_terms if query["op"] == "moments" else []
         query = {**query, "complete": True} if terms else query
@@ -486,13 +493,14 @@ class Study:
     def _sum_selection(
         self, query: Mapping[str, Any], layout: Layout, model: str | None, *, grouped: bool
     ) -> list[Copy]:
-        query = {**query, **self._shared}
+        has_own_filter = "where" in query
+        query = {**self._shared, **query}
         if grouped:
             query["by"] = [self.by_axis]
         if self.options.per_device:
             query["devices"] = list(self.policies.devices)
         copies = self._run(query, layout, model)
-        if self.is_noisy:
+        if self.is_noisy or has_own_filter:
             return copies
         size = (_header_sum(copies, "people"), _header_sum(copies, "rows"))
         if self._size not in (None, size):

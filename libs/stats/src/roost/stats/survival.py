@@ -3,6 +3,7 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from roost.stats.errors import AnalysisRefusedError
 from roost.stats.fitting import note_repeated_rows
 from roost.stats.formulas import parse_event
 from roost.stats.inference import Array
-from roost.stats.moments import pooled_moments
+from roost.stats.moments import Moments, block_moments, pooled_moments, sum_moments
 from roost.stats.results import Result, Row
 from roost.stats.study import Block, Study, Total
 from roost.stats.totals import Cell, Section
@@ -187,10 +188,22 @@ def _count_followed(study: Study, time: str, event: Term, until: float) -> dict[
     }
 
 
+def _time_moments(study: Study, time: str) -> Moments:
+    """Return the moments of the curves' times, or of all selected ones if that filter fails."""
+    # An owner's `min_subset` refuses a filter that excludes only a few people.
+    with suppress(AnalysisRefusedError, UsageError):
+        where = study.filter_requiring([name for name in study.required if name != time])
+        total = sum_moments(study, [{"column": time}], grouped=False, where=where)
+        moments = Moments.combine([m for block in total.blocks for m in block_moments(block) if m])
+        if moments.rows:
+            return moments
+    return pooled_moments(study, [time])[0]
+
+
 def _choose_bins(study: Study, time: str, step: float | None, until: float | None) -> Bins:
     end = until
     if end is None:
-        (moments,) = pooled_moments(study, [time])
+        moments = _time_moments(study, time)
         study.known_moments[time] = (moments.rows, moments.mean, moments.spread)
         end = max(moments.mean + _SPREADS * moments.spread, 0.0) or 1.0
     step = step or round_step(end / _DEFAULT_BINS)
