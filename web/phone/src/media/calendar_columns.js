@@ -107,6 +107,25 @@ function hasBusinessDays(times) {
 }
 
 /**
+ * Return the positions that follow a night, weekend or holiday, as opposed to an outage.
+ * @param {number[]} times sorted, in days
+ * @param {number} tolerance how much longer than is usual after its weekday a break may be, apart from whole days
+ */
+export function findReopenings(times, tolerance) {
+  /** @type {{ n: number, night: number }[][]} */
+  const weekdays = [];
+  for (let n = 1; n < times.length; n++) {
+    const lastDay = Math.floor(times[n - 1]);
+    const days = Math.floor(times[n]) - lastDay;
+    if (days > 0 && days < 7) (weekdays[(lastDay - Math.floor(times[0])) % 7] ??= []).push({ n, night: times[n] - times[n - 1] - days });
+  }
+  return weekdays.flatMap((nights) => {
+    const usual = Float64Array.from(nights, ({ night }) => night).sort()[(nights.length - 1) >> 1];
+    return nights.filter(({ night }) => night <= usual + tolerance).map(({ n }) => n);
+  });
+}
+
+/**
  * Return a column of the combined times, or null if no combination tells the rows apart.
  * @param {SeriesColumn[]} columns
  * @param {string} time the time column, if there is one; it can only be extended

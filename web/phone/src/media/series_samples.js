@@ -1,6 +1,7 @@
 // Cuts a time series into a model's windows (specs/datasets.md, DATASET-030 to DATASET-033).
 
 import { checkStored, valueRange } from "../data/stored_checks.js";
+import { findReopenings } from "./calendar_columns.js";
 import { makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf, squeeze } from "./model_input.js";
 import { selectColumns } from "./series_columns.js";
@@ -55,13 +56,13 @@ export function windowStarts({ times, recordings, hasBusinessDays }, columns, sp
 function startsInRecording(times, order, columns, span, hasBusinessDays) {
   const steps = order.map((row, n) => (n === 0 ? NaN : times[row] - times[order[n - 1]]));
   const positive = Float64Array.from(steps.filter((step) => step > 0)).sort();
-  const maxStep = (MAX_STEP_FACTOR * (positive[(positive.length - 1) >> 1] + positive[positive.length >> 1])) / 2;
+  const usual = (positive[(positive.length - 1) >> 1] + positive[positive.length >> 1]) / 2;
+  const maxStep = MAX_STEP_FACTOR * usual * (1 + STEP_TOLERANCE);
+  const reopenings = new Set(hasBusinessDays ? findReopenings(order.map((row) => times[row]), maxStep - usual) : []);
   const starts = [];
   let run = 0;
   for (const [n, row] of order.entries()) {
-    const days = Math.floor(times[row]) - Math.floor(times[order[n - 1]]);
-    const followsClosure = hasBusinessDays && days > 0 && days < 7;
-    if (steps[n] > maxStep * (1 + STEP_TOLERANCE) && !followsClosure) run = 0;
+    if (steps[n] > maxStep && !reopenings.has(n)) run = 0;
     const isRepeated = span > 1 && (steps[n] === 0 || steps[n + 1] === 0);
     run = isRepeated || columns.some(({ values }) => Number.isNaN(values[row])) ? 0 : run + 1;
     if (run >= span) starts.push(n + 1 - span);

@@ -6,9 +6,10 @@ import datetime as dt
 import math
 import re
 from array import array
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
+from statistics import median_low
 from typing import Final
 
 from roost.datasets.recordings import Values
@@ -96,6 +97,23 @@ def has_business_days(times: Iterable[float]) -> bool:
     """Return whether times, in seconds, skip the same one or two days of every week."""
     days = {time // SECONDS_PER_DAY for time in times if not math.isnan(time)}
     return len(days) >= _MIN_BUSINESS_DAYS and len({day % 7 for day in days}) in (5, 6)
+
+
+def find_reopenings(times: Values, rows: range, tolerance: float) -> Iterator[int]:
+    """Yield the rows that follow a night, weekend or holiday, as opposed to an outage.
+
+    Apart from whole days, such a break is at most `tolerance` seconds longer than is usual after
+    its weekday.
+    """
+    weekdays: dict[float, dict[int, float]] = defaultdict(dict)
+    for row in rows[1:]:
+        last_day, closing = divmod(times[row - 1], SECONDS_PER_DAY)
+        day, opening = divmod(times[row], SECONDS_PER_DAY)
+        if last_day < day < last_day + 7:
+            weekdays[last_day % 7][row] = opening - closing
+    for nights in weekdays.values():
+        limit = median_low(nights.values()) + tolerance
+        yield from (row for row, night in nights.items() if night <= limit)
 
 
 def _regularity(times: Iterable[float]) -> float:

@@ -13,6 +13,7 @@ from itertools import filterfalse, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from roost.datasets.calendar_columns import find_reopenings
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape, squeeze
 from roost.datasets.previews import preview_window
@@ -227,13 +228,16 @@ def find_segments(series: Series, length: int, max_gap: float) -> list[range]:
         for row in series.breaks:
             steps[row - 1] = math.nan
         unusable |= _find_repeated_times(series, steps)
+        reopenings: set[int] = set()
         for start, end in pairwise((0, *series.breaks, len(series))):
             usual = statistics.median([step for step in steps[start:end] if step > 0] or [1])
             limit = max_gap * usual * (1 + 1e-9)
             gaps += [row for row, step in enumerate(steps[start:end], start + 1) if step > limit]
-        if any(map(series.follows_closure, gaps)):
+            if series.has_business_days:
+                reopenings.update(find_reopenings(series.times, range(start, end), limit - usual))
+        if reopenings.intersection(gaps):
             series.notes.append("the rows are business days, so windows span weekends and holidays")
-            gaps = [row for row in gaps if not series.follows_closure(row)]
+            gaps = [row for row in gaps if row not in reopenings]
         if gaps:
             series.notes.append(
                 f"gaps of more than {max_gap:g} times the usual step: {len(gaps)}, first after "

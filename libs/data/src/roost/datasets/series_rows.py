@@ -52,13 +52,6 @@ class Series:
     def __len__(self) -> int:
         return len(next(iter(self.columns.values())))
 
-    def follows_closure(self, row: int) -> bool:
-        """Return whether a row starts a business day, less than a week after the previous one."""
-        if self.times is None or not self.has_business_days:
-            return False
-        previous, day = (time // SECONDS_PER_DAY for time in self.times[row - 1 : row + 1])
-        return previous < day < previous + 7
-
     def format_time(self, row: int) -> str:
         """Return a row's time, or else its number, and its recording if there are several."""
         recording = f" in recording {bisect_right(self.breaks, row) + 1}" if self.breaks else ""
