@@ -153,9 +153,9 @@ class Fleet:
         self.roost.models.download(self.initial_model, name="initial")
         held = {device: [part] for device, part in zip(self.devices, case.parts, strict=True)}
         for device, parts in {**held, self.central: case.parts}.items():
-            self._import(device, parts, self.data_folder(device), "--proplet", device)
+            self._import(device, parts, self.data_folder(device), "--on", device)
         folder = state / self._scored_on
-        self._import(self._scored_on, [case.test], folder / "train", "--data", folder)
+        self._import(self._scored_on, [case.test], folder / "train", "--data-dir", folder)
 
     def _import(self, name, parts, folder, *destination):
         """Write samples as ordinary files, and import them into `folder`."""

@@ -37,7 +37,7 @@ def joined_phone(kind, state, folder):
     Args:
         kind: One of `KINDS`.
         state: The state folder of the running Roost.
-        folder: The phone's data, as `roost data import --proplet phone-1` wrote it.
+        folder: The phone's data, as `roost data import --on phone-1` wrote it.
     """
 
     def command(*words):

@@ -134,7 +134,7 @@ def start_cloud(servers):
     for node in ("1", "2"):
         ask = ["kafka", "ask", "--servers", servers, "--node", f"fog-{node}"]
         topics = ["--tasks", "global-model", "--answers", "model-weights"]
-        allow = ["program", "allow", "fog", "--proplet", f"proplet-{node}", "--network", "--stay"]
+        allow = ["program", "allow", "fog", "--on", f"proplet-{node}", "--network", "--stay"]
         command = [*roost, *allow, *state, "--", *roost, *ask, *topics]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return cloud

@@ -72,11 +72,11 @@ def main():
         if not variants.roost.models():
             for name, rows in tables.items():
                 file = write(args.state / f"{name.replace(' ', '-').lower()}.csv", rows)
-                to = ("--proplet", device[name], "--mount", "heart", "--replace")
+                to = ("--on", device[name], "--dataset", "heart", "--replace")
                 variants.command("data", "import", file, "--label", "disease", *to)
-            participants = ("--participants", ",".join(hospitals))
+            participants = ("--on", ",".join(hospitals))
             linear = ("--hidden", 0, "--name", "heart")
-            variants.command("model", "init", "--data", "heart", *participants, *linear)
+            variants.command("model", "init", "--dataset", "heart", *participants, *linear)
         request = {
             "model": "fl/models/heart_v0",
             "hyperparams": {

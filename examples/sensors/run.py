@@ -82,7 +82,7 @@ def use_case(args):
         metric="Recall at a 1% false positive rate",
         make_module=Net,
         init_options=["--example", example, "--shape", COLUMNS, "--loss", "mse"],
-        import_options=["--time", "none", "--holdout", 0],
+        import_options=["--time-column", "none", "--holdout", 0],
         parts=partition(train),
         test=np.concatenate([test, anomalous[:TEST_SIZE]]),
         write=write,

@@ -116,7 +116,7 @@ def test_import_for_a_proplet_on_windows_suggests_the_data_option(tmp_path: Path
     line = "data import fruit.csv --label kind --proplet proplet-1"
     ended = play("win32", SEVERAL, tmp_path, [line])
     assert ends(ended) == {line: 2}
-    assert "--data DIR" in ended.stderr
+    assert "--data-dir DIR" in ended.stderr
 
 
 def test_undetectable_time_zone_on_windows_requires_the_zone_option(tmp_path: Path) -> None:

@@ -20,5 +20,5 @@ def test_program_name_that_cannot_name_a_model_is_refused_before_it_runs(name):
 @pytest.mark.parametrize("sizes", [[4_400_000], [1_000_000] * 5])
 def test_oversized_inputs_are_refused_with_a_remedy(sizes):
     inputs = [{"name": f"in{index}", "base64": "A" * size} for index, size in enumerate(sizes)]
-    with pytest.raises(UsageError, match=r"about 3 MB of files.* --mount"):
+    with pytest.raises(UsageError, match=r"about 3 MB of files.* --dataset"):
         build_request(TaskRequest, {"task_id": "t", "image": "program:x", "inputs": inputs})

@@ -35,7 +35,7 @@ def test_allow_writes_a_valid_grant_and_is_idempotent(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
     """GUEST-041."""
-    args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    args = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     image = ["--image", f"blob:operator/{A}", "--topic", "out/+/p1", "--topic", 'say "hi"/#']
     first = roost(*args, *image, "--json")
     assert (first.code, first.json[0]["new"]) == (0, True)
@@ -51,7 +51,7 @@ def test_allow_writes_a_valid_grant_and_is_idempotent(
 
 def test_sum_of_restricts_output_to_secure_sums(roost: Roost, state: StateDir, place: Path) -> None:
     """A rule for arbitrary programs on the same mount is rejected (SUM-030)."""
-    args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    args = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     only = "leaves the device only in a secure sum of at least 5 devices"
     done = roost(*args, "--image", "program:count", "--sum-of", 5, "--numbers", 1)
     assert only in done.out
@@ -77,7 +77,7 @@ def test_unrestricted_rule_on_a_sum_only_mount_warns_with_a_fix(
 ) -> None:
     """SUM-030."""
     at = ["--state", state.root]
-    args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", *at]
+    args = ["data", "allow", "--on", "p1", "--dataset", "fruit", *at]
     for topic in ("a", "b"):
         five = ("--image", "program:count", "--sum-of", 5, "--topic", topic)
         assert "not restricted to secure sums" not in roost(*args, *five).err
@@ -105,7 +105,7 @@ def test_sum_only_rule_warns_about_an_existing_unrestricted_program(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
     """SUM-030."""
-    args = ["data", "allow", "--file", place, "--mount", "fruit", "--state", state.root]
+    args = ["data", "allow", "--file", place, "--dataset", "fruit", "--state", state.root]
     assert (
         "restricted to secure sums"
         not in roost(*args, "--image", "program:leak", "--topic", "out").err
@@ -119,7 +119,7 @@ def test_allow_preserves_comments_order_and_file_mode(
 ) -> None:
     place.write_text("# mine, all mine\n[[allow]]\nmount = 'x'\nimages = []\ntopics = []")
     place.chmod(0o640)
-    args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    args = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     assert roost(*args, "--image", guest_path(), "--image", "any").code == 0
     text = place.read_text()
     assert text.startswith("# mine, all mine\n[[allow]]\nmount = 'x'\n")
@@ -142,7 +142,7 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
     text = roost("data", "policy", "--file", place).out
     assert f"any, sha256:{A}" in text
     assert "a, b/#" in text
-    rows = roost("data", "policy", "--proplet", "p1", "--json", "--state", state.root).json
+    rows = roost("data", "policy", "--on", "p1", "--json", "--state", state.root).json
     assert [(row["mount"], row["images"], row["guarded"]) for row in rows] == [
         ("fruit", f"any, sha256:{A}", True), ("loft", "none", True)
     ]  # fmt: skip
@@ -151,13 +151,13 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
 @pytest.mark.parametrize(
     ("args", "said"),
     [
-        (["--mount", "fruit"], "exactly one of --proplet"),
-        (["--mount", "fruit", "--proplet", "p1", "--file", "f"], "--proplet and --file"),
-        (["--mount", "../fruit", "--proplet", "p1"], "invalid mount id"),
-        (["--mount", "fruit", "--proplet", "a/b"], "invalid proplet id"),
-        (["--mount", "fruit", "--proplet", "p1", "--topic", "a/#/b"], "is not an MQTT filter"),
-        (["--mount", "m", "--proplet", "p1", "--image", "oci://x/y:1"], "oci://x/y:1 can change"),
-        (["--mount", "m", "--proplet", "p1", "--image", "no.wasm"], "cannot read no.wasm"),
+        (["--dataset", "fruit"], "exactly one of --on"),
+        (["--dataset", "fruit", "--on", "p1", "--file", "f"], "--on and --file"),
+        (["--dataset", "../fruit", "--on", "p1"], "invalid mount id"),
+        (["--dataset", "fruit", "--on", "a/b"], "invalid proplet id"),
+        (["--dataset", "fruit", "--on", "p1", "--topic", "a/#/b"], "is not an MQTT filter"),
+        (["--dataset", "m", "--on", "p1", "--image", "oci://x/y:1"], "oci://x/y:1 can change"),
+        (["--dataset", "m", "--on", "p1", "--image", "no.wasm"], "cannot read no.wasm"),
     ],
 )
 def test_invalid_allow_options_fail_and_write_nothing(
@@ -172,7 +172,7 @@ def test_invalid_allow_options_fail_and_write_nothing(
 
 def test_non_utf8_topic_filter_is_rejected(roost: Roost, state: StateDir, place: Path) -> None:
     """GUEST-041."""
-    args = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    args = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     answer = roost(*args, "--topic", os.fsdecode(b"out/\xff"))
     assert (answer.code, "is not valid UTF-8" in answer.err) == (2, True), answer
     assert not place.exists()
@@ -183,8 +183,8 @@ def test_invalid_rules_file_is_reported_with_its_line_and_left_unchanged(
 ) -> None:
     """GUEST-041."""
     place.write_text("[[allow]]\nmount = 7\n")
-    for args in (["allow", "--mount", "fruit"], ["policy"]):
-        answer = roost("data", *args, "--proplet", "p1", "--state", state.root)
+    for args in (["allow", "--dataset", "fruit"], ["policy"]):
+        answer = roost("data", *args, "--on", "p1", "--state", state.root)
         assert answer.code == 2
         assert f"{place}:2: 'mount' is not a mount name; fix the file by hand" in answer.err
     assert place.read_text() == "[[allow]]\nmount = 7\n"
@@ -201,7 +201,7 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
     url = make_broker().url
     *_, released = released_guests()
     at = ["--state", state.root]
-    allow = ["data", "allow", *at, "--proplet", "p1", "--mount", "fruit"]
+    allow = ["data", "allow", *at, "--on", "p1", "--dataset", "fruit"]
     assert roost(*allow, "--image", released, "--topic", "out/+/p1").code == 0
 
     def found() -> list[str]:
@@ -209,7 +209,7 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
         return [each["found"] for each in told if each["what"] == "data of p1"]
 
     [said] = found()
-    cure = "roost data allow --proplet p1 --mount fruit --renew"
+    cure = "roost data allow --on p1 --dataset fruit --renew"
     assert f"`{cure}`" in said
     assert roost(*shlex.split(cure)[1:], *at).code == 0
     assert found() == []
@@ -224,7 +224,7 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
 )
 def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
     """The new guest gets exactly the earlier guest's terms, not another program's."""
-    allow = ["data", "allow", "--state", state.root, "--proplet", "p1", "--mount", "fruit"]
+    allow = ["data", "allow", "--state", state.root, "--on", "p1", "--dataset", "fruit"]
     assert roost(*allow, "--image", "program:other", "--topic", "other/#").code == 0
     refused = roost(*allow, "--renew")
     assert (refused.code, "nothing to renew" in refused.err) == (2, True)
@@ -257,7 +257,7 @@ def test_data_sent_lists_egress_records_sums_and_log_gaps(roost: Roost, state: S
     assert "lost power" in gap
     assert f" t2 of {A[:12]}…: part of a sum, 900 bytes" in second
     assert "parts/p1; masked for a sum planned with 5 devices; requester" in second
-    found = roost(*ask, "--proplet", "p1", "--since", "2020-01-01 00:00", "--json").json
+    found = roost(*ask, "--on", "p1", "--since", "2020-01-01 00:00", "--json").json
     assert [each["sum"] for each in found if "sum" in each] == ["s"]
     assert "t1" not in {each.get("task") for each in found}
 
@@ -266,7 +266,7 @@ def test_a_rule_without_topics_prints_the_command_that_permits_training(
     roost: Roost, state: StateDir, place: Path
 ) -> None:
     """The rule alone makes the device refuse every round."""
-    allow = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    allow = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
     [command] = re.findall(r"`roost (.*--topic.*)`", roost(*allow).err)
     assert roost(*shlex.split(command), "--state", state.root).code == 0
     guard = MountRules(read_grants("m", place.read_bytes())).guard(["fruit"]).admit(guest_digest())
@@ -280,6 +280,6 @@ def test_a_program_that_can_send_nothing_gets_a_warning(
     roost: Roost, place: Path, reports: bool
 ) -> None:
     """A program that only prints needs no topic."""
-    allow = ["data", "allow", "--file", place, "--mount", "fruit", "--image", "program:count"]
+    allow = ["data", "allow", "--file", place, "--dataset", "fruit", "--image", "program:count"]
     result = roost(*allow, *(["--reports"] if reports else []))
     assert ("--topic" in result.err) is not reports

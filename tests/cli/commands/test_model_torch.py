@@ -10,7 +10,7 @@ COMPLETE = ("--torch", "net.py:Net", "--example", "x.npy", "--loss", "mse")
     [
         (COMPLETE[:4], "--torch needs --example FILE.npy and --loss"),
         (("--ignore-index", "0"), "--ignore-index needs --torch"),
-        ((*COMPLETE, "--data", "train"), "omit --data"),
+        ((*COMPLETE, "--dataset", "train"), "omit --dataset"),
         ((*COMPLETE, "--type", "F16"), "omit --type"),
     ],
 )

@@ -78,7 +78,7 @@ def test_outcome_without_a_stored_request_is_compared_on_known_fields() -> None:
 
 @pytest.mark.parametrize("now", [{}, {"hyperparams": {"lr": 0.1}}])
 def test_repeating_the_same_data_option_is_not_a_conflict(now: dict[str, object]) -> None:
-    """`--data` is stored as a hyperparameter of the original request."""
+    """`--dataset` is stored as a hyperparameter of the original request."""
     first = original_request_fields(experiment(hyperparams={"dataset": "pumps", "lr": 0.1}))
     reject_conflicting_request("experiment", "e", normalize_request("pumps", now, first), first)
     reject_conflicting_request("experiment", "e", normalize_request(None, {}, first), first)

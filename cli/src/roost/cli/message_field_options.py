@@ -9,6 +9,7 @@ import click
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 from roost.cli.errors import UsageError
+from roost.cli.spellings import renamed_option
 from roost.wire.message import MAX_SAFE_INT
 
 Option: TypeAlias = Callable[[Any], Any]
@@ -22,7 +23,7 @@ class OptionSpec(NamedTuple):
     """The details of an option that cannot be derived from its message field.
 
     Attributes:
-        flag: The flag, optionally followed by a space and the metavar.
+        flag: The flag, any former flags after a `|`, and optionally a space and the metavar.
         help: The help text.
         default: The default to show in the help, if it differs from the field's.
         multiple: Whether the option can be repeated. This is mentioned in the help.
@@ -75,8 +76,8 @@ def _build_option(name: str, row: OptionSpec, info: FieldInfo | None) -> Option:
     flag, _, metavar = row.flag.partition(" ")
     default = info.default if info else None
     shown_default = f"{default:g}" if isinstance(default, float) else default
-    return click.option(
-        flag,
+    return renamed_option(
+        *flag.split("|"),
         name,
         type=_click_type(info) if info else None,
         metavar=metavar or _UNITS.get(name.rpartition("_")[2]),

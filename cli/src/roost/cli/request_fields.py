@@ -50,7 +50,7 @@ def merge_request_fields(file: Path | None, options: RequestFields) -> RequestFi
     """
     given = {name: value for name, value in options.items() if value not in (None, ())}
     if "labels" in given:
-        given["labels"] = parse_key_values("--label", given["labels"])
+        given["labels"] = parse_key_values("--on", given["labels"])
     if "hyperparams" in given:
         given["hyperparams"] = parse_json("--hyperparams", given["hyperparams"])
     for field in given.keys() & {"participants", "reserve"}:

@@ -12,6 +12,7 @@ import click
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.formatting.quantities import shorten_digests
 from roost.site.audit_report import (
@@ -59,13 +60,15 @@ class _Filters:
     "audit",
     cls=SectionedCommand,
     sections={
-        "Filters": "--user --data --device --outcome --search --since --until",
+        "Filters": "--user --dataset --on --outcome --search --since --until",
         "Output": "--all --csv",
     },
 )
 @click.option("--user", metavar="NAME", help="Only this user's requests, or `anonymous` ones.")
-@click.option("--data", metavar="MOUNT", help="Only requests that read this mount.")
-@click.option("--device", metavar="NAME", help="Only requests with a task on this device.")
+@renamed_option(
+    "--dataset", "--data", "data", metavar="NAME", help="Only requests that read this dataset."
+)
+@on_option("--device", help="Only requests with a task on this device.")
 @click.option("--outcome", type=click.Choice(OUTCOMES), help="Only requests with this outcome.")
 @click.option("--search", metavar="TEXT", help="Only requests that contain this text or id.")
 @click.option("--since", metavar="TIME", help="Start of the period, such as 7d or 2026-12-24.")

@@ -31,6 +31,7 @@ from roost.cli.device.policy_descriptions import (
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
 from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
@@ -100,14 +101,16 @@ def digits(
     "allow",
     cls=SectionedCommand,
     sections={
-        "Data": "--mount --proplet --file",
+        "Data": "--dataset --on --file",
         "Access": "--image --topic --reports --renew",
         "Secure aggregation": "--sum-of --numbers --partner",
         "Privacy budget": "--epsilon --delta",
     },
 )
-@click.option("--proplet", metavar="ID", help="Proplet that has the data.")
-@click.option("--mount", required=True, metavar="NAME", help="Name of the dataset.")
+@on_option("--proplet", help="Proplet that has the data.")
+@renamed_option(
+    "--dataset", "--mount", "mount", required=True, metavar="NAME", help="Name of the dataset."
+)
 @click.option(
     "--image",
     "images",
@@ -263,13 +266,13 @@ def _warn_if_no_topics(
     if any(grant.topics for grant in grants):
         return
     if digests == [f"sha256:{guest_digest()}"]:
-        owner = ("--proplet", proplet) if proplet else ("--file", str(rules_file))
+        owner = ("--on", proplet) if proplet else ("--file", str(rules_file))
         topics = ("fl/#", "outputs/sum-server/+", "blobs/#")
         options = [word for topic in topics for word in ("--topic", topic)]
         call.out.note(
             "warning: without --topic, this device refuses to train on the data. To let it send "
             "model updates and table summaries, run "
-            f"`{shlex.join(('roost', 'data', 'allow', *owner, '--mount', mount, *options))}`"
+            f"`{shlex.join(('roost', 'data', 'allow', *owner, '--dataset', mount, *options))}`"
         )
     elif not any(grant.reports for grant in grants):
         call.out.note(

@@ -11,6 +11,7 @@ import click
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import PrivacyBudgetLimit, privacy_budgets_by_mount
 from roost.proplet.core.privacy_ledger import PrivacyBudgetLedger, PrivacyLedgerEntry
@@ -46,26 +47,25 @@ class _BudgetedMount:
     "budget",
     cls=SectionedCommand,
     sections={
-        "Data": "--proplet --file --proplet-state --mount",
+        "Data": "--on --file --proplet-state --dataset",
         "Actions": "--tasks --resume --ledger --reset --yes",
     },
 )
-@click.option(
+@on_option(
     "--proplet",
-    metavar="ID",
     show_default="all local proplets, including this device if it has enrolled",
     help="Proplet that has the data.",
 )
-@click.option(
-    "--file", type=click.Path(path_type=Path), help="Data rules file, instead of --proplet."
-)
+@click.option("--file", type=click.Path(path_type=Path), help="Data rules file, instead of --on.")
 @click.option(
     "--proplet-state",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     show_default="state next to the data folder",
     help="With --file, the proplet's ROOST_STATE_DIR.",
 )
-@click.option("--mount", metavar="NAME", show_default="all", help="Name of the dataset.")
+@renamed_option(
+    "--dataset", "--mount", "mount", metavar="NAME", show_default="all", help="Name of the dataset."
+)
 @click.option("--tasks", is_flag=True, help="List the tasks charged to the budget.")
 @click.option(
     "--resume",
@@ -132,7 +132,7 @@ def _select_proplet_paths(
     """Return the rules file and state folder of each selected proplet, by name."""
     if file is not None:
         if proplet is not None:
-            raise UsageError("specify only one of --proplet and --file")
+            raise UsageError("specify only one of --on and --file")
         state = state or mount_rules.state_dir_of_rules_file(file)
         if not state.is_dir():
             raise UsageError(f"{state} does not exist; specify the folder with --proplet-state")
@@ -150,7 +150,7 @@ def _select_proplet_paths(
 def _require_one(mounts: Sequence[_BudgetedMount]) -> _BudgetedMount:
     if len(mounts) != 1:
         choices = ", ".join(map(str, mounts)) or "none has a budget"
-        raise UsageError(f"select one mount with --proplet and --mount: {choices}")
+        raise UsageError(f"select one mount with --on and --dataset: {choices}")
     return mounts[0]
 
 

@@ -6,12 +6,12 @@ import click
 from roost.cli.commands.data_sent import select_proplets
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option
 
 
 @click.command("fingerprint")
-@click.option(
+@on_option(
     "--proplet",
-    metavar="ID",
     show_default="all local proplets, including this device if it has enrolled",
     help="Show only this proplet's fingerprint.",
 )

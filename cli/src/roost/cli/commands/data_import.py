@@ -11,6 +11,7 @@ from roost.cli.commands import data_media
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.cli.tabular.import_report import report_import
 from roost.cli.tabular.parsing_options import (
     TABLE_FORMAT_SECTIONS,
@@ -46,8 +47,10 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
 @click.command(
     "import",
     cls=SectionedCommand,
+    example="fruit.csv --label kind --dataset fruit --on proplet-1",
+    common="--id --leave-out --model --data-dir --replace",
     sections={
-        "Destination": "--proplet --data --mount --replace",
+        "Destination": "--on --data-dir --dataset --replace",
         "Columns and rows": "--label --predict --id --missing-ids --leave-out --analysis-only "
         "--words --exact-words --keep-totals",
         **data_media.SECTIONS,
@@ -79,15 +82,24 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     metavar="COLUMN",
     help="Column to store for statistics, but not as a feature. Can be repeated.",
 )
-@click.option("--proplet", metavar="ID", help="Proplet that gets the data.")
-@click.option(
+@on_option("--proplet", help="Proplet that gets the data.")
+@renamed_option(
+    "--data-dir",
     "--data",
+    "data",
     type=click.Path(path_type=Path),
     metavar="DIR",
     show_default="this device's, if it has enrolled",
-    help="Data folder of an enrolled device, instead of --proplet.",
+    help="Data folder of an enrolled device, instead of --on.",
 )
-@click.option("--mount", default=MOUNT, help="Dataset name. Guests read it at /data/MOUNT.")
+@renamed_option(
+    "--dataset",
+    "--mount",
+    "mount",
+    default=MOUNT,
+    metavar="NAME",
+    help="Dataset name. Guests read it at /data/NAME.",
+)
 @replace_option
 @table_format_options
 @click.option(
@@ -147,13 +159,13 @@ def import_(  # noqa: PLR0913 - an option each
     ):
         data = device.data
     if (proplet is None) == (data is None):
-        raise UsageError("specify exactly one of --proplet and --data")
+        raise UsageError("specify exactly one of --on and --data-dir")
     require_id("mount", mount)
     if proplet is not None:
         require_id("proplet", proplet)
         if sys.platform == "win32":
             raise UsageError(
-                "`roost up` does not run proplets on Windows; specify a folder with --data DIR "
+                "`roost up` does not run proplets on Windows; specify a folder with --data-dir DIR "
                 "(`roost work` uses .roost/board/data)"
             )
     folder = (data or _find_data_folder(call, proplet or "")) / mount
@@ -222,5 +234,5 @@ def _describe_unknown_proplet(call: CommandContext, proplet: str) -> str:
         f"{call.state.root} has no proplet {proplet!r}"
         + (f", only {', '.join(known)}" if known else "")
         + "; `roost up` runs proplet-1, proplet-2 and so on. For an enrolled device, run this "
-        "command there, or specify its data folder with --data"
+        "command there, or specify its data folder with --data-dir"
     )

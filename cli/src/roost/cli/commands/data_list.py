@@ -9,6 +9,7 @@ import click
 from roost.cli.commands.data_media import describe_dataset
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.datasets.writer import DESCRIPTION_FILE
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.site.device import local_proplets
@@ -16,14 +17,14 @@ from roost.tables.folder import ANALYSIS, DESCRIPTION
 
 
 @click.command("list")
-@click.option(
-    "--proplet", metavar="ID", show_default="all proplets", help="Show the data of this proplet."
-)
-@click.option(
+@on_option("--proplet", show_default="all proplets", help="Show the data of this proplet.")
+@renamed_option(
+    "--data-dir",
     "--data",
+    "data",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     metavar="DIR",
-    help="Data folder to show, instead of --proplet.",
+    help="Data folder to show, instead of --on.",
 )
 @with_local_options
 def list_(call: CommandContext, proplet: str | None, data: Path | None) -> None:
@@ -33,7 +34,7 @@ def list_(call: CommandContext, proplet: str | None, data: Path | None) -> None:
         folders = {str(data): data}
     elif proplet is not None:
         if proplet not in folders:
-            raise UsageError(f"this machine has no proplet {proplet!r}; omit --proplet to see all")
+            raise UsageError(f"this machine has no proplet {proplet!r}; omit --on to see all")
         folders = {proplet: folders[proplet]}
     call.out.table(
         ("proplet", "mount", "kind", "contents"),

@@ -9,6 +9,7 @@ import click
 from click.core import ParameterSource
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
+from roost.cli.spellings import flag_of, renamed_option
 from roost.client.formatting.column_values import format_category_counts
 from roost.datasets import (
     ImportedDataset,
@@ -29,7 +30,7 @@ from roost.tables import ReadOptions
 SECTIONS: Final = {
     "Images, text and time series": "--model --kind --shape --window --text --tokenizer "
     "--vocabulary --pixel-range",
-    "Time series": "--time --source "
+    "Time series": "--time-column --source "
     "--columns --targets --horizon --stride --holdout --max-gap --fill",
 }
 _OPTIONS_BY_KIND: Final = {
@@ -80,8 +81,10 @@ window_options = combine_options(
         show_default="auto-detected",
         help="Column that identifies each row's sensor or recording, or none for one recording.",
     ),
-    click.option(
+    renamed_option(
+        "--time-column",
         "--time",
+        "time",
         metavar="COLUMN",
         show_default="auto-detected",
         help="Column to sort the rows by, or none to keep the file's order.",
@@ -186,10 +189,6 @@ def pop_options(arguments: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name in _NAMES if (value := arguments.pop(name, None)) is not None}
 
 
-def _flag(name: str) -> str:
-    return f"--{name.replace('_', '-')}"
-
-
 def _load_model(call: CommandContext, reference: str) -> ModelInput:
     """Read the description of a model in a file, or of a published model's latest version."""
     path = Path(reference).expanduser()
@@ -231,9 +230,9 @@ def _check_options(kind: str, given: Mapping[str, Any], paths: Sequence[Path]) -
     data = KINDS.get(kind, "a table")
     for name in given:
         if "model" in given and name in _SET_BY_MODEL:
-            raise UsageError(f"the model sets {_flag(name)}; omit it")
+            raise UsageError(f"the model sets {flag_of(name)}; omit it")
         if name not in ("kind", *_OPTIONS_BY_KIND[kind]) and (name != "model" or kind == "table"):
-            raise UsageError(f"{_flag(name)} does not apply to {data}; omit it, or set --kind")
+            raise UsageError(f"{flag_of(name)} does not apply to {data}; omit it, or set --kind")
     if kind != "text" and len(paths) > 1:
         source = "directory" if kind == "image" else "file"
         raise UsageError(f"importing {data} takes one {source}, got {len(paths)} paths")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.ids import require_id
 from roost.site.device import local_proplets
@@ -22,9 +23,8 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 
 @click.command("sent")
-@click.option(
+@on_option(
     "--proplet",
-    metavar="ID",
     show_default="all local proplets, including this device if it has enrolled",
     help="Show only what this proplet sent.",
 )

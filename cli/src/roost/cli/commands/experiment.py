@@ -69,6 +69,8 @@ def group() -> None:
 @group.command(
     "start",
     cls=SectionedCommand,
+    example="--dataset fruit --rounds 20 --until accuracy=0.95",
+    common="--model --program --on --hyperparams -k --round-time --detach",
     sections={**TRAINING_SECTIONS, "Experiment tracking": "--tensorboard --mlflow"},
 )
 @experiment_options

@@ -14,6 +14,7 @@ from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import OptionSpec, field_options, merge_nested_options
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_local_options
+from roost.cli.spellings import renamed_option
 from roost.client.wasm_images import check_wasm_module
 from roost.images.wasm_inspection import is_component
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, run_guest
@@ -40,7 +41,7 @@ def group() -> None:
     "run",
     cls=SectionedCommand,
     sections={
-        "Input and output": "--in --data --env --out --keep --checkpoint",
+        "Input and output": "--in --data-dir --env --out --keep --checkpoint",
         "Resource limits": "--memory-mb --wall-s --out-mb --stdout-mb",
     },
 )
@@ -53,7 +54,8 @@ def group() -> None:
     metavar="[NAME=]FILE",
     help="Give the program this file as /in/NAME. Can be repeated.",
 )
-@click.option(
+@renamed_option(
+    "--data-dir",
     "--data",
     "mounts",
     multiple=True,
@@ -177,13 +179,13 @@ def _stage_inputs(given: tuple[str, ...], folder: Path) -> Path | None:
 
 
 def _parse_mounts(given: tuple[str, ...]) -> dict[str, Path]:
-    """Parse `--data` values into folders by mount name, which defaults to the folder's name."""
+    """Parse `--data-dir` values into folders by mount name, which defaults to the folder's name."""
     mounts: dict[str, Path] = {}
     for text in given:
         name, equals, path = text.partition("=")
         folder = Path(path if equals else text)
         if not folder.is_dir():
-            raise UsageError(f"--data {text}: there is no folder {folder}")
+            raise UsageError(f"--data-dir {text}: there is no folder {folder}")
         mounts[name if equals else folder.resolve().name] = folder
     return mounts
 

@@ -12,6 +12,7 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import NOISY, format_evaluation, format_metrics
+from roost.cli.spellings import on_option, renamed_option
 from roost.cli.tabular.model_options import (
     DEFAULT_HIDDEN,
     parse_hidden,
@@ -78,10 +79,12 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
 @group.command(
     "init",
     cls=SectionedCommand,
+    example="--dataset fruit --hidden 16 --name fruit",
+    common="--arch --layers --table --label --torch --example",
     sections={
         "Model": "--name --arch --layers --type --hidden --seed",
         **model_torch.SECTION,
-        "From the devices' tables": "--data --participants --sum-of --min-category-rows",
+        "From the devices' tables": "--dataset --on --sum-of --min-category-rows",
         "From a sample table": "--table --label --predict --leave-out --id --analysis-only "
         "--words --exact-words",
         **TABLE_FORMAT_SECTIONS,
@@ -91,10 +94,11 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
 @click.option(
     "--layers", metavar="64,32,10", help="Layer sizes: inputs, each hidden layer, and outputs."
 )
-@click.option(
+@renamed_option(
+    "--dataset",
     "--data",
     "mount",
-    metavar="MOUNT",
+    metavar="NAME",
     help="Build the model from the devices' tables with this name, instead of --arch and --layers. "
     "Its inputs and outputs are the columns that all participants' tables share.",
 )
@@ -117,7 +121,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "--sum-of",
     type=click.IntRange(MIN_SUM_DEVICES, MAX_SUM_DEVICES),
     metavar="N",
-    help="With --data, collect means and standard deviations only through a secure sum over "
+    help="With --dataset, collect means and standard deviations only through a secure sum over "
     "at least N devices.",
 )
 @click.option(
@@ -125,20 +129,20 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     type=click.IntRange(min=1),
     metavar="N",
     show_default=str(MIN_CATEGORY_ROWS),
-    help="With --data, use only the categories that at least N rows of a device have. The names "
+    help="With --dataset, use only the categories that at least N rows of a device have. The names "
     "of rarer ones stay on the device.",
 )
-@click.option(
+@on_option(
     "--participants",
-    metavar="A,B,…",
+    "A,B,…",
     show_default="all online proplets",
-    help="With --data, the proplets whose tables to use.",
+    help="With --dataset, the proplets whose tables to use.",
 )
 @click.option(
     "--hidden",
     default=DEFAULT_HIDDEN,
     metavar="16,8",
-    help="With --data or --table, the size of each hidden layer, or 0 for none.",
+    help="With --dataset or --table, the size of each hidden layer, or 0 for none.",
 )
 @click.option("--seed", type=click.IntRange(min=0), default=0, help="Seed for the initial weights.")
 @click.option(
@@ -168,7 +172,7 @@ def init(  # noqa: PLR0913 - an option each
 ) -> int:
     """Create a model and publish it as version 0.
 
-    Define it with --arch and --layers, derive it from --data or --table, or convert a PyTorch
+    Define it with --arch and --layers, derive it from --dataset or --table, or convert a PyTorch
     module with --torch. An MLP is a safetensors file with Glorot-uniform weights. A linear model
     has two layers and is the JSON object {"w","b"}, initialized to zero.
     """
@@ -179,25 +183,25 @@ def init(  # noqa: PLR0913 - an option each
         return model_torch.init(call, name, seed, **conversion)
     if table is not None:
         if arch is not None or layers is not None or participants is not None:
-            raise UsageError("--table defines the model; omit --arch, --layers and --participants")
+            raise UsageError("--table defines the model; omit --arch, --layers and --on")
         model = model_from_sample(
             read_sample_columns(call, table, sample), parse_hidden(hidden), seed
         )
         with call.connect() as connection:
             version = publish_new_model(connection, name, model, call.timeout_s)
-        call.out.note(f"train it with `roost experiment start --data MOUNT --model {name}`")
+        call.out.note(f"train it with `roost experiment start --dataset NAME --model {name}`")
     elif mount is None:
         if arch is None or layers is None:
             raise UsageError(
-                "specify the model with --arch and --layers, or derive it from --data or a sample "
-                "--table"
+                "specify the model with --arch and --layers, or derive it from --dataset or a "
+                "sample --table"
             )
         model = create_model(arch, parse_layers(arch, layers), seed, kind)
         with call.connect() as connection:
             version = publish_initial_version(connection, name, model, call.timeout_s)
     else:
         if arch is not None or layers is not None:
-            raise UsageError("--data defines the model; omit --arch and --layers")
+            raise UsageError("--dataset defines the model; omit --arch and --layers")
         with call.connect() as connection:
             names = merge_request_fields(None, {"participants": participants}).get("participants")
             survey = QueryContext(connection, call.timeout_s, call.out.note)
@@ -231,13 +235,13 @@ def _check_sources(
     """
     if table is not None and mount is not None:
         raise UsageError(
-            f"--table does not query devices, so it cannot be combined with --data; use --name "
-            f"{mount} to train the model with `roost experiment start --data {mount}`"
+            f"--table does not query devices, so it cannot be combined with --dataset; use --name "
+            f"{mount} to train the model with `roost experiment start --dataset {mount}`"
         )
     if table is None and (given := [name for name, value in sample.items() if value]):
         raise UsageError(f"--{given[0].replace('_', '-')} needs --table FILE")
     if mount is None and (sum_of or min_category_rows):
-        raise UsageError("--sum-of and --min-category-rows need --data MOUNT")
+        raise UsageError("--sum-of and --min-category-rows need --dataset NAME")
     if sum_of and min_category_rows:
         raise UsageError("--min-category-rows cannot be combined with --sum-of; omit it")
 
@@ -356,6 +360,8 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
 @group.command(
     "predict",
     cls=SectionedCommand,
+    example="new.csv --name fruit -o predictions.csv",
+    common="--model --prompt",
     sections={**model_graph_predict.SECTIONS, **TABLE_FORMAT_SECTIONS},
 )
 @click.argument("paths", nargs=-1, metavar="PATH...", type=click.Path(path_type=Path))

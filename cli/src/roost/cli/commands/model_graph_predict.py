@@ -10,6 +10,7 @@ import numpy as np
 from roost.cli.commands import data_media
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
+from roost.cli.spellings import flag_of
 from roost.client.formatting.csv_output import write_rows
 from roost.client.formatting.text_table import to_json_line
 from roost.client.modeling import graph_inference
@@ -24,7 +25,7 @@ from roost.tables import ReadOptions
 
 SECTIONS: Final = {
     "Graph models": "--prompt --text --top",
-    "Time series": "--time --source --columns --targets --stride --max-gap --fill",
+    "Time series": "--time-column --source --columns --targets --stride --max-gap --fill",
 }
 
 options = combine_options(
@@ -91,7 +92,7 @@ def predict(
     else:
         raise UsageError("the model takes a time series; specify one table, without --text")
     if rest:
-        raise UsageError(f"--{min(rest).replace('_', '-')} does not apply to this input; omit it")
+        raise UsageError(f"{flag_of(min(rest))} does not apply to this input; omit it")
     for note in notes:
         call.out.note(note)
     return [{"input": str(name), **result} for name, result in zip(names, results, strict=True)]

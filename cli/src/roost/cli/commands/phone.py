@@ -234,7 +234,7 @@ def simulate(
 
     They are named phone-1, phone-2 and so on. They pair with the bridge and run guests as real
     phones do: one task at a time, and only while awake and ready. To give one data, run
-    `roost data import --proplet phone-1`.
+    `roost data import --on phone-1`.
     """
     from roost.ios_bridge.simulator.phone import SimulationSettings  # noqa: PLC0415
     from roost.simulation.phones import simulated_phone, wait_until_awake  # noqa: PLC0415

@@ -56,12 +56,12 @@ file_option = click.option(
     "--file",
     type=click.Path(path_type=Path),
     show_default="this device's, if it has enrolled",
-    help="Data rules file of an enrolled device, instead of --proplet.",
+    help="Data rules file of an enrolled device, instead of --on.",
 )
 
 
 def select_rules_file(call: CommandContext, proplet: str | None, file: Path | None) -> Path:
-    """Return the data rules file that `--proplet` or `--file` selects, or else this device's.
+    """Return the data rules file that `--on` or `--file` selects, or else this device's.
 
     Raises:
         UsageError: If the options select no file, or both are given.
@@ -73,7 +73,7 @@ def select_rules_file(call: CommandContext, proplet: str | None, file: Path | No
     ):
         return device.rules
     if (proplet is None) == (file is None):
-        raise UsageError("specify exactly one of --proplet and --file")
+        raise UsageError("specify exactly one of --on and --file")
     return file or local_proplets.get_local_proplet(call.state, proplet or "").rules
 
 
@@ -104,16 +104,16 @@ def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mo
     """Warn of exemptions from a mount's sum rule, partners or thresholds, and of missing data."""
     grants = mount_rules.read_rules(rules_file)
     min_devices = max((grant.sum_of or 0 for grant in grants if grant.mount == mount), default=0)
-    owner = ("--proplet", proplet) if proplet else ("--file", str(rules_file))
+    owner = ("--on", proplet) if proplet else ("--file", str(rules_file))
     for image in exempt_programs(grants, mount):
-        rule = ("--mount", mount, "--image", image, "--sum-of", str(min_devices))
+        rule = ("--dataset", mount, "--image", image, "--sum-of", str(min_devices))
         call.out.note(
             f"{describe_exemption(image, mount, proplet or 'this device')}. To restrict it too, "
             f"run `{shlex.join(('roost', 'data', 'allow', *owner, *rule))}`"
         )
     partners = {partner for grant in grants if grant.mount == mount for partner in grant.partners}
     for image in programs_without_partners(grants, mount):
-        rule = ("--mount", mount, "--image", image, "--partner", ",".join(sorted(partners)))
+        rule = ("--dataset", mount, "--image", image, "--partner", ",".join(sorted(partners)))
         call.out.note(
             f"{describe_partner_exemption(image, mount, proplet or 'this device')}. Remove its "
             f"entry, or run `{shlex.join(('roost', 'data', 'allow', *owner, *rule))}`"

@@ -18,6 +18,7 @@ from roost.cli.options import (
     parse_key_values,
     with_local_options,
 )
+from roost.cli.spellings import on_option
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
 from roost.site.device import allowed_programs, local_proplets
@@ -30,16 +31,15 @@ def group() -> None:
 
 
 _scope_options = combine_options(
-    click.option(
+    on_option(
         "--proplet",
-        metavar="ID",
         show_default="all proplets of `roost up`",
         help="Proplet that may run the program.",
     ),
     click.option(
         "--file",
         type=click.Path(path_type=Path),
-        help="Allowed-programs file (a device's ROOST_PROGRAMS), instead of --proplet.",
+        help="Allowed-programs file (a device's ROOST_PROGRAMS), instead of --on.",
     ),
 )
 _PATH_OPTIONS: dict[str, OptionSpec | Option] = {
@@ -56,7 +56,7 @@ _PATH_OPTIONS: dict[str, OptionSpec | Option] = {
 }
 _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     "mounts": OptionSpec(
-        "--mount NAME",
+        "--dataset|--mount NAME",
         "Dataset that the program reads in every task.",
         "those that a task names",
         multiple=True,
@@ -98,9 +98,9 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     cls=SectionedCommand,
     sections={
         "Execution": "--folder --env --user --script --stay",
-        "Sandbox": "--mount --read --write --overlay --gpu --device --network --no-sandbox",
+        "Sandbox": "--dataset --read --write --overlay --gpu --device --network --no-sandbox",
         "Resource limits": "--memory-mb --wall-s",
-        "Scope": "--proplet --file",
+        "Scope": "--on --file",
     },
 )
 @click.argument("name")
@@ -305,9 +305,9 @@ def forbid(call: CommandContext, name: str, proplet: str | None, file: Path | No
 def _select_programs_file(
     call: CommandContext, proplet: str | None, file: Path | None
 ) -> dict[Path, str] | None:
-    """Return {programs file: proplet} for `--proplet` or `--file`; None if neither is given."""
+    """Return {programs file: proplet} for `--on` or `--file`; None if neither is given."""
     if proplet is not None and file is not None:
-        raise UsageError("specify only one of --proplet and --file")
+        raise UsageError("specify only one of --on and --file")
     if proplet is not None:
         return {local_proplets.get_local_proplet(call.state, proplet).programs[0]: proplet}
     return None if file is None else {file.absolute(): "all"}

@@ -20,6 +20,7 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.platform_guards import is_linux, not_on_windows
+from roost.cli.spellings import renamed_option
 from roost.cli.table_rows import format_for_display
 from roost.client.errors import RoostError
 from roost.client.ids import require_id
@@ -116,7 +117,8 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
 @click.option(
     "--name", metavar="NAME", show_default="the next free board-N", help="ID of the new proplet."
 )
-@click.option(
+@renamed_option(
+    "--device-label",
     "--label",
     "labels",
     multiple=True,
@@ -225,7 +227,7 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
     call.out.result(
         {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
         f"This device is now the proplet {joined.name}, and can log in at {joined.broker}.\n"
-        f"Its data:        {roost} data import FILE.csv --label COLUMN --data {data}\n"
+        f"Its data:        {roost} data import FILE.csv --label COLUMN --data-dir {data}\n"
         f"Its programs:    {roost} program allow NAME --file {programs} -- COMMAND\n"
         f"Run it:          {run_command}\n"
         f"or as a service: {install_unit_command(device.unit)} && sudo systemctl enable --now "

@@ -53,7 +53,13 @@ def group() -> None:
     """Start, watch, list and verify single rounds."""
 
 
-@group.command("start", cls=SectionedCommand, sections=TRAINING_SECTIONS)
+@group.command(
+    "start",
+    cls=SectionedCommand,
+    example="--on proplet-1,proplet-2 -k 2",
+    common="--model --dataset --program --hyperparams --round-time --detach",
+    sections=TRAINING_SECTIONS,
+)
 @click.option(
     "--id", "round_id", show_default="generated", help="Round ID. Each ID can be used only once."
 )

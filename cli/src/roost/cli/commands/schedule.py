@@ -30,6 +30,7 @@ from roost.protocol.task.schedule import MissedRule, ScheduleState, SetSchedule
 _NON_TASK_OPTIONS = {
     "task_id",
     "detach",
+    "h",
     "as_json",
     "state",
     "team",
@@ -44,7 +45,13 @@ def group() -> None:
     """Run tasks on a cron schedule."""
 
 
-@group.command("add", cls=SectionedCommand, sections=TASK_SECTIONS)
+@group.command(
+    "add",
+    cls=SectionedCommand,
+    example="nightly '0 2 * * *' program:report --all",
+    common="--zone --on --in --out --dataset",
+    sections=TASK_SECTIONS,
+)
 @click.argument("name")
 @click.argument("cron")
 @click.option(

@@ -28,6 +28,7 @@ from roost.cli.device.policy_descriptions import (
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import on_option, renamed_option
 from roost.client.ids import require_id
 from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
@@ -45,16 +46,22 @@ _THRESHOLD: Final = click.IntRange(1, 1_000_000)
     "allow",
     cls=SectionedCommand,
     sections={
-        "Data": "--data --proplet --file --reset",
+        "Data": "--dataset --on --file --reset",
         "Disclosure control": "--analyses --columns --min-subset --min-cell --per-device",
         "Secure aggregation": "--partner --sum-of",
         "Privacy budget": "--epsilon --delta",
     },
 )
-@click.option(
-    "--data", "--mount", "mount", required=True, metavar="NAME", help="Name of the table."
+@renamed_option(
+    "--dataset",
+    "--data",
+    "--mount",
+    "mount",
+    required=True,
+    metavar="NAME",
+    help="Name of the table.",
 )
-@click.option("--proplet", metavar="ID", help="Proplet that has the table.")
+@on_option("--proplet", help="Proplet that has the table.")
 @file_option
 @click.option(
     "--analyses",

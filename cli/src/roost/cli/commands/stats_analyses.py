@@ -11,6 +11,7 @@ import click
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_broker_options
+from roost.cli.spellings import on_option, renamed_option
 
 if TYPE_CHECKING:
     from roost.stats.api import Stats
@@ -19,12 +20,24 @@ if TYPE_CHECKING:
 ANALYSES: Final[list[click.Command]] = []
 """The commands, in the order in which they are defined."""
 _SECTIONS: Final = {
-    "Cohort": "--data --where --by --devices --per-device",
+    "Cohort": "--dataset --where --by --on --per-device",
     "Public categories and bounds": "--levels --bounds --sample",
     "Disclosure control": "--min-count --epsilon --max-rows",
 }
+_EXAMPLES: Final = {
+    "km": "--dataset patients --time-column days --event died",
+    "cox": "'age + treatment' --dataset patients --time-column days --event died",
+    "roc": "--dataset patients --model risk",
+}
 _SHARED: Final = combine_options(
-    click.option("--data", required=True, metavar="MOUNT", help="Name of the imported table."),
+    renamed_option(
+        "--dataset",
+        "--data",
+        "data",
+        required=True,
+        metavar="NAME",
+        help="Name of the imported table.",
+    ),
     click.option(
         "--where",
         multiple=True,
@@ -32,9 +45,9 @@ _SHARED: Final = combine_options(
         help="Use only the rows that match, as in 'age >= 18 and sex == f'. Can be repeated.",
     ),
     click.option("--by", metavar="COLUMN", help="Analyse each category of this column."),
-    click.option(
+    on_option(
         "--devices",
-        metavar="IDS",
+        "A,B,…",
         show_default="all online devices with the table",
         help="Devices to include, comma-separated.",
     ),
@@ -88,7 +101,14 @@ _CONFIDENCE: Final = click.option(
     "--confidence", type=float, default=0.95, help="Confidence level of the intervals."
 )
 _SURVIVAL: Final = combine_options(
-    click.option("--time", required=True, metavar="COLUMN", help="Column of durations."),
+    renamed_option(
+        "--time-column",
+        "--time",
+        "time",
+        required=True,
+        metavar="COLUMN",
+        help="Column of durations.",
+    ),
     click.option(
         "--event",
         required=True,
@@ -124,7 +144,10 @@ def _analysis(run: Callable[..., Result]) -> Callable[..., Result]:
     own_options = vars(command).pop("__click_params__", [])
     decorated = _SHARED(with_broker_options(command))
     vars(decorated)["__click_params__"] += own_options
-    ANALYSES.append(click.command(cls=SectionedCommand, sections=_SECTIONS)(decorated))
+    short_help = {"example": _EXAMPLES.get(run.__name__, ""), "common": "--where --by --on --plot"}
+    ANALYSES.append(
+        click.command(None, SectionedCommand, sections=_SECTIONS, **short_help)(decorated)
+    )
     for option in ANALYSES[-1].params:
         if isinstance(option, click.Option) and "--timeout" in option.opts:
             option.default, option.help = 300.0, "Seconds that devices have for each secure sum."

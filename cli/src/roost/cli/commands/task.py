@@ -50,7 +50,7 @@ from roost.site.output_file import open_output_file
 _MAX_LISTED = 20
 TASK_SECTIONS = {
     "Placement": "--on --all --online --count --free-memory-mb --cores --gpu --priority",
-    "Input and output": "--env --in --out --mount --keep --sum-of",
+    "Input and output": "--env --in --out --dataset --keep --sum-of",
     "Streams": "--read --publish --share --json-lines",
     "Limits and retries": "--memory-mb --wall-s --deadline --retries",
     "Dependencies": "--after --run-if",
@@ -67,7 +67,13 @@ def group() -> None:
     """Run one-off tasks and long-running services on devices."""
 
 
-@group.command("run", cls=SectionedCommand, sections=TASK_SECTIONS)
+@group.command(
+    "run",
+    cls=SectionedCommand,
+    example="program:report --on room=attic --all",
+    common="--in --out --env --dataset --wall-s --restart --detach",
+    sections=TASK_SECTIONS,
+)
 @click.argument("image", required=False)
 @click.argument("args", nargs=-1)
 @request_options

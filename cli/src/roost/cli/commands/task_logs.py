@@ -12,7 +12,9 @@ from roost.protocol.task.runtimes import LOGS
 
 
 @click.argument("task_id", required=False)
-@click.option("--on", "places", metavar="NAME", multiple=True, help="Show only this device's logs.")
+@click.option(
+    "--on", "places", metavar="A,B,…", multiple=True, help="Show only these devices' logs."
+)
 @click.option(
     "--since",
     metavar="WHEN",
@@ -26,6 +28,7 @@ def logs(call: CommandContext, task_id: str | None, places: tuple[str, ...], sin
     Lines are sorted by time. Each device retains the last 32 MB, across restarts. Use
     `roost task follow` for live output.
     """
+    places = tuple(name.strip() for place in places for name in place.split(","))
     ago_s = seconds_ago(since, datetime.now().astimezone())
     with call.connect() as connection:
         known = devices_by_name(connection, places)

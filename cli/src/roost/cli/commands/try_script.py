@@ -33,6 +33,8 @@ _MAX_SEEDS = 100
 @click.command(
     "try",
     cls=ScriptCommand,
+    example="train.py --devices 4 --rounds 5",
+    common="--per-round --hyperparams --strategy --debug --output",
     sections={
         "Simulation": "--devices --per-round --workers --stay --seeds --python --output",
         "Training": "--rounds --hyperparams --strategy",

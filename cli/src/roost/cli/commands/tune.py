@@ -48,6 +48,8 @@ _TUNING = frozenset({Feature.TUNING})
 @click.command(
     "tune",
     cls=SectionedCommand,
+    example="--dataset fruit --vary lr=0.01,0.1 --rounds 10",
+    common="--seeds --model --program --on --devices",
     sections={
         "Search": "--vary --seeds --keep-all --picture",
         "Simulation": "--devices --workers --python",
@@ -136,7 +138,7 @@ def _simulate(
     """
     others = {
         "--broker": call.broker,
-        "--data": fields.get("data"),
+        "--dataset": fields.get("data"),
         "--program or --image": fields.get("program") or fields.get("task_wasm_image"),
         "--model": fields.get("model_uri"),
     }

@@ -14,6 +14,7 @@ from roost.cli.message_field_options import (
     options_for_remaining_fields,
 )
 from roost.cli.options import combine_options, parse_key_values
+from roost.cli.spellings import on_option, renamed_option
 from roost.client.requests.differential_privacy import MAX_EPSILON, MIN_EPSILON
 from roost.client.training_requests import DEFAULT_ROUNDS
 from roost.protocol.round.messages import (
@@ -30,7 +31,7 @@ from roost.protocol.round.messages import (
 FIELDS_WITHOUT_OPTION = {
     "strategy_settings": "set through --strategy",
     "max_samples": "protects a model from inflated sample counts, so it is not set per round",
-    "deadline_s": "follows from the model's size unless --time is given",
+    "deadline_s": "follows from the model's size unless --round-time is given",
 }
 
 
@@ -113,7 +114,7 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
         "Base model: a name (its latest version) or the topic of a specific version.",
         DEFAULT_MODEL_NAME,
     ),
-    "data": click.option(
+    "data": renamed_option(
         "--dataset",
         "--data",
         "data",
@@ -132,24 +133,24 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
         "Train with the program that devices allow under this name. The model has the same name, "
         "and the program creates it if it does not exist.",
     ),
-    "participants": OptionSpec(
-        "--participants A,B,…", "Proplets to invite, separated by commas.", "all online proplets"
-    ),
-    "labels": OptionSpec(
-        "--label K=V", "Invite the online proplets that have this label.", multiple=True
+    "participants": on_option(
+        "--participants",
+        "A,B,…|K=V",
+        show_default="all online proplets",
+        help="Invite these proplets, or the online ones that have this label. Can be repeated.",
     ),
     "hyperparams": OptionSpec("--hyperparams JSON", "Hyperparameters, such as '{\"lr\":0.05}'."),
     "k_of_n": OptionSpec(
         "-k", "Quorum: close the round after this many updates.", "all participants"
     ),
     "timeout_s": OptionSpec(
-        "--time",
+        "--round-time|--time",
         "Round timeout in seconds.",
         "300; longer for a model above 8 MB, and extended while its transfers advance",
     ),
     "work_s": work_option,
     "guest_s": OptionSpec(
-        "--guest-time", "Kill a guest after this many seconds.", "same as --time"
+        "--guest-time", "Kill a guest after this many seconds.", "same as --round-time"
     ),
     "on_timeout": OptionSpec("--on-timeout", "What to do if too few updates arrive in time."),
     "min_updates": OptionSpec(
@@ -184,7 +185,7 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
     "reserve_after_s": OptionSpec(
         "--reserve-after",
         "Invite the reserve if too few have responded after this many seconds.",
-        "half of --time",
+        "half of --round-time",
     ),
     "model_type": click.option(
         "--model-type",
@@ -217,8 +218,8 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
     "max_staleness": OptionSpec(
         "--late N",
         "Asynchronous aggregation (FedBuff): close a round after -k updates, and accept "
-        "stragglers' updates up to N rounds stale, down-weighted by staleness. --time then limits "
-        "how long a device may train.",
+        "stragglers' updates up to N rounds stale, down-weighted by staleness. --round-time then "
+        "limits how long a device may train.",
         "stragglers are dropped when a round closes",
     ),
     "until": click.option(
@@ -290,13 +291,11 @@ round_options = combine_options(
 experiment_options = combine_options(*field_options(ExperimentStart, _EXPERIMENT_OPTIONS))
 TRAINING_SECTIONS = {
     "Model and training": "--model --dataset --program --image --hyperparams --rounds --fresh",
-    "Client selection and sampling": (
-        "--participants --label --per-round --choose --idle --on-power"
-    ),
+    "Client selection and sampling": ("--on --per-round --choose --idle --on-power"),
     "Aggregation": "--strategy --on-worse",
     "Stragglers and timeouts": (
-        "-k --time --guest-time --on-timeout --min-updates --at-least --work --late --reserve "
-        "--reserve-after"
+        "-k --round-time --guest-time --on-timeout --min-updates --at-least --work --late "
+        "--reserve --reserve-after"
     ),
     "Compression and privacy": "--update-type --model-type --sum-of --epsilon",
     "Evaluation and early stopping": "--evaluate-every --test-on --until",

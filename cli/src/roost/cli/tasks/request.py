@@ -10,6 +10,7 @@ from roost.cli.errors import UsageError
 from roost.cli.message_field_options import Option, OptionSpec, field_options, merge_nested_options
 from roost.cli.options import combine_options, parse_key_values
 from roost.cli.request_fields import read_json
+from roost.cli.spellings import split_devices
 from roost.client.ids import generate_id, require_id
 from roost.client.requests.task_sums import secure_sum_output_for_stdout
 from roost.client.tasks import parse_task
@@ -127,8 +128,8 @@ _ROWS: dict[str, OptionSpec | Option] = {
         help='With --read: format lines as {"topic": …, "payload": …}.',
     ),
     "mounts": OptionSpec(
-        "--mount MOUNT[?]",
-        "Mount the proplet's data read-only at /data/MOUNT. A trailing ? makes it optional.",
+        "--dataset|--mount NAME[?]",
+        "Mount the proplet's data read-only at /data/NAME. A trailing ? makes it optional.",
         multiple=True,
     ),
     "limits__memory_mb": OptionSpec("--memory-mb", "Memory limit of the program, in MiB."),
@@ -248,11 +249,9 @@ def build_task_request(
 
 def _placement_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the request's placement fields. `--on` accepts both labels and names."""
-    places = options["places"]
-    labels = (*options["labels"], *(item for item in places if "=" in item))
-    # Accept comma-separated names here too, as `--participants` does.
-    listed = (item for place in places if "=" not in place for item in place.split(","))
-    names = [require_id("proplet", item.strip()) for item in listed]
+    listed, labels = split_devices(options["places"])
+    labels = (*options["labels"], *labels)
+    names = [require_id("proplet", name) for name in listed]
     several = options["count"] or options["proplets"]
     if options["count"] and options["proplets"]:
         raise UsageError("--count, --all and --online are mutually exclusive")

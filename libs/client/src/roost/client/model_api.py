@@ -220,7 +220,7 @@ class Models:
         sum_of: int | None = None,
         min_category_rows: int | None = None,
     ) -> ModelVersion:
-        """Publish version 0 of a model for the devices' tables, as `roost model init --data` does.
+        """Publish version 0 of a model for the devices' tables, like `roost model init --dataset`.
 
         The `roost.client` logger reports the devices and columns that are left out.
 

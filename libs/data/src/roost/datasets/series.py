@@ -259,7 +259,7 @@ def _find_repeated_times(series: Series, steps: Sequence[float]) -> set[int]:
     if len(rows) > _MAX_REPEATED * len(series):
         raise DatasetError(
             f"{finding}. If the table has several sensors, name their column with --source; if "
-            f"its rows are in order, use --time {NO_TIME}"
+            f"its rows are in order, use --time-column {NO_TIME}"
         )
     series.notes.append(f"{finding}. No window includes them")
     return rows

@@ -38,7 +38,7 @@ from roost.tables.parsing.dates import is_month
 from roost.tables.stored_checks import format_names
 
 NO_TIME: Final = "none"
-"""The value of `--time` that keeps the rows in file order."""
+"""The value of `--time-column` that keeps the rows in file order."""
 MAX_VALUES: Final = 100_000_000
 """The limit of a series in memory, where each value takes 8 bytes."""
 
@@ -167,9 +167,11 @@ def read_series(
         series.is_utc = form.columns[clock[0]].name in sink.with_offsets
     if clock:
         used = " and ".join(repr(form.name(at)) for at in clock)
-        notes += [] if time else [f"the time is in {used} (override with --time)"]
+        notes += [] if time else [f"the time is in {used} (override with --time-column)"]
     elif time is None:
-        notes.append("no time column was found, so rows stay in file order (override with --time)")
+        notes.append(
+            "no time column was found, so rows stay in file order (override with --time-column)"
+        )
     for name in order_rows(series, source):
         if not columns and len(series.columns) > 1:
             series.columns.pop(name, None)
@@ -300,7 +302,7 @@ def _set_times(series: Series, clock: Sequence[tuple[Column, array[float]]]) -> 
     if column.kind not in ("date", "time", "number"):
         raise DatasetError(
             f"cannot read column {column.name!r} as dates, times or numbers; fix it, or use "
-            f"--time {NO_TIME} if the rows are in order"
+            f"--time-column {NO_TIME} if the rows are in order"
         )
     days = parse_compact_dates(times) if column.kind == "number" else None
     times, has_dates = days or times, column.kind == "date" or bool(days)

@@ -139,7 +139,7 @@ def check_mounts(proplet: str, data: Path) -> Iterator[Finding]:
             f"proplet {proplet}",
             f"has a damaged file in its mount {file.parent.name}",
             "Copy it again, or import its table again: `roost data import FILE --label COLUMN "
-            f"--data {shlex.quote(str(data))} --mount {file.parent.name} --replace`",
+            f"--data-dir {shlex.quote(str(data))} --dataset {file.parent.name} --replace`",
             since=modified_at(file),
             why=f"{file} is truncated",
         )
@@ -168,7 +168,7 @@ def check_private_data(call: SiteContext) -> Iterator[Finding]:
         try:
             grants = mount_rules.grants_for_old_guests(call.state.mount_rules(proplet))
             for mount in dict.fromkeys(grant.mount for grant in grants):
-                command = f"roost data allow --proplet {proplet} --mount {mount} --renew"
+                command = f"roost data allow --on {proplet} --dataset {mount} --renew"
                 message = (
                     f"only an earlier training guest may read {mount!r}, so rounds there use it "
                     "and lack newer features"

@@ -194,7 +194,7 @@ class SiteRound:
         if name not in self.roost.models():
             raise RoostError(
                 f"this site has no model {name!r} to start from. On the upstream Roost, create one "
-                "with `roost experiment start --data NAME` (tabular data) or `roost model init`"
+                "with `roost experiment start --dataset NAME` (tabular data) or `roost model init`"
             )
         _, model = self._open(name, "latest")
         return Model(model.form, model.tensors, without_label(model.metadata))

@@ -218,7 +218,7 @@ class Stats:
             version = find_version(wire, name, which)
             schema = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata.get("schema")
         if schema is None:
-            raise UsageError(f"{name} is not a model for tables (`roost model init --data`)")
+            raise UsageError(f"{name} is not a model for tables (`roost model init --dataset`)")
         return Classifier(
             version.topic, schema_from_json(schema), is_private=version.privacy is not None
         )

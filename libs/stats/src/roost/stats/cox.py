@@ -26,7 +26,7 @@ def cox(
     if text.partition("~")[0].strip() and "~" in text:
         raise UsageError(
             f"a Cox formula has only a right side, such as 'age + sex', got {text!r}; name the "
-            "outcome with --time and --event"
+            "outcome with --time-column and --event"
         )
     factor = parse_event(event_text)
     formula = open_formula(study, text, time, factor.column)

@@ -231,7 +231,7 @@ class Policies:
     ) -> Iterator[str]:
         allow = f"`roost stats allow --data {self.mount}"
         if not presence.supports_secure_sums:
-            yield "it does not support secure sums; upgrade it, or leave it out with --devices"
+            yield "it does not support secure sums; upgrade it, or leave it out with --on"
         if presence.may_read(self.mount, self.image) is False:
             yield f"this release's statistics guest is not allowed; the owner can run {allow}`"
             return
@@ -271,9 +271,9 @@ def _check_requested(
     if unknown := [name for name in names if name not in known]:
         raise NotFound(f"unknown device {list_devices(unknown)}; run `roost proplet list`")
     if offline := [name for name in names if name in away]:
-        raise RoostError(f"offline or draining: {list_devices(offline)}; wait, or change --devices")
+        raise RoostError(f"offline or draining: {list_devices(offline)}; wait, or change --on")
     if lacking := [name for name in names if mount not in known[name].mounts]:
-        raise NotFound(f"no data {mount!r} on {list_devices(lacking)}; change --devices")
+        raise NotFound(f"no data {mount!r} on {list_devices(lacking)}; change --on")
 
 
 def _names(settings: Mapping[str, Any], key: str) -> list[str] | None:

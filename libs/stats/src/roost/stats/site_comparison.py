@@ -148,7 +148,8 @@ class SiteComparison:
         if policies.outdated:
             raise _SkippedError(
                 f"only an earlier statistics guest is allowed on {list_devices(policies.outdated)}"
-                f"; after upgrading, an owner can run `roost stats allow --data {policies.mount}`"
+                f"; after upgrading, an owner can run "
+                f"`roost stats allow --dataset {policies.mount}`"
             )
         if refusing := policies.refusing(analyses):
             raise _SkippedError(f"the policy of {refusing} does not allow {what}")

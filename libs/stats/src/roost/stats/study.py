@@ -454,7 +454,7 @@ class Study:
         if column.absent and on_every_device:
             devices = len(self.policies.devices)
             fix = self.spelling_hint(name) or (
-                "; select the devices that have it with --devices"
+                "; select the devices that have it with --on"
                 if devices - column.absent >= MIN_SUM_DEVICES
                 else "; too few others remain for a secure sum, so leave the column out"
             )

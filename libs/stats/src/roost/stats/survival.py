@@ -45,7 +45,7 @@ def check_time_column(study: Study, time: str) -> None:
         study.note(
             f"Warning: {time!r} holds calendar dates, not durations, so everyone counts as at risk "
             "since 1970-01-01. The owners must import the time since each person's start of "
-            "follow-up as a column for --time."
+            "follow-up as a column for --time-column."
         )
 
 

@@ -66,7 +66,7 @@ def require_schema(model: Model) -> Schema:
     if text is None:
         raise UsageError(
             "the model has no column schema: only tabular models have one "
-            "(`roost model init --data`)"
+            "(`roost model init --dataset`)"
         )
     return schema_from_json(text)
 

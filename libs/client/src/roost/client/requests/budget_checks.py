@@ -143,7 +143,7 @@ class PrivacyBudgetCheck:
             [f"{name}: {self.budgets[name].describe()}" for name in names], _MAX_NAMES_SHOWN
         )
         advice = (
-            "No epsilon fits: choose other devices with --participants (`participants`)"
+            "No epsilon fits: choose other devices with --on (`participants`)"
             if largest is None
             else f"The largest epsilon that fits is {largest:g}: use --epsilon {largest:g}"
         )

@@ -278,7 +278,7 @@ def select_trainers(online: list[str], order: RequestFields) -> list[str]:
     if online and not others and AMONG_FIELD not in order:
         raise UsageError(
             f"only the test device {test} is online: start other proplets, or list it in "
-            "--participants to train on its data as well"
+            "--on to train on its data as well"
         )
     return others
 
@@ -312,7 +312,7 @@ def fill_round_defaults(wire: BrokerConnection, given: RequestFields) -> Request
             but = " outside the reserve" if filled.get("reserve") else ""
             raise UsageError(
                 f"no proplet{but} is online and accepting tasks: start one, undo a drain, or list "
-                "proplets with --participants"
+                "proplets with --on"
             )
     if isinstance(filled["participants"], list):
         share, least = filled.get("participants_per_round"), filled.get("at_least")
@@ -415,7 +415,7 @@ def build_request(kind: type[AnyRequest], fields: RequestFields) -> AnyRequest:
             raise UsageError(
                 f"the task's inputs are too large ({error.detail}): a request holds about "
                 f"{kind.MAX_BYTES * 3 // 4_000_000} MB of files. Split the input across tasks, or "
-                "put it in a data folder on the device and pass that with --mount"
+                "put it in a data folder on the device and pass that with --dataset"
             ) from error
         raise UsageError(error.detail) from error
     if problem := find_nesting_error(getattr(request, "hyperparams", {})):

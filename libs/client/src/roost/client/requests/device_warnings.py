@@ -45,7 +45,7 @@ def warn_offline_devices(
     if invites_all and (away := [name for name in offline if name not in reserve]):
         tell(
             f"not invited because offline: {abbreviate_names(away, _MAX_NAMES_SHOWN)}. Name a "
-            "device in --participants to wait for it, use --at-least to let devices join and "
+            "device in --on to wait for it, use --at-least to let devices join and "
             "leave an experiment, or remove it with `roost proplet revoke`"
         )
 

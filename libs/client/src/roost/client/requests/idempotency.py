@@ -76,7 +76,7 @@ def _defaults(order: type[RoundStart | ExperimentStart]) -> Mapping[str, object]
 def normalize_request(
     mount: str | None, user_fields: Mapping[str, object], original: Mapping[str, object]
 ) -> Mapping[str, object]:
-    """Normalize a request that uses `--fresh` or `--data` for comparison with the original.
+    """Normalize a request that uses `--fresh` or `--dataset` for comparison with the original.
 
     The original records them as the model's first version and the `dataset` hyperparameter. If the
     user gave no other hyperparameters, the original's are assumed.

@@ -29,7 +29,7 @@ TrainingRequest = RoundStart | ExperimentStart
 _MAX_NAMES_SHOWN: Final = 5
 _SUM: Final = Feature.SECURE_AGGREGATION
 _COMPRESSION: Final = frozenset({Feature.QUANTIZED_UPDATES, Feature.TOP_K})
-_EXCLUDE: Final = "choose other devices with --participants (`participants`)"
+_EXCLUDE: Final = "choose other devices with --on (`participants`)"
 _EXCLUDE_RESERVE: Final = "choose other devices with --reserve (`reserve`)"
 _EXCLUDE_TEST: Final = "choose another device with --test-on (`test_on`), or omit that option"
 

@@ -114,7 +114,8 @@ def prepare_tabular_request(
     hyperparams = {"dataset": mount, **given.get("hyperparams", {})}
     if hyperparams["dataset"] != mount:
         raise UsageError(
-            f"--data is {mount!r}, but the hyperparams name the dataset {hyperparams['dataset']!r}"
+            f"--dataset is {mount!r}, but the hyperparams name the dataset "
+            f"{hyperparams['dataset']!r}"
         )
     if PROGRAM_SCHEME in given.get("task_wasm_image", ""):
         return {**given, "hyperparams": hyperparams}

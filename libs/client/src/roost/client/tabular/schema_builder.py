@@ -188,7 +188,7 @@ class SchemaBuilder:
         remedy = f"To include them, {self._use_sample}"
         if not self.protection.is_private:
             remedy = (
-                f"To include them, first run `roost model init --data {self.mount} --name NAME "
+                f"To include them, first run `roost model init --dataset {self.mount} --name NAME "
                 "--min-category-rows 1` (`min_category_rows` of `models.init_from_devices` or of "
                 "`POST /models`)"
             )

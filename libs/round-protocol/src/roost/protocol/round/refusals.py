@@ -70,7 +70,7 @@ AVERAGE_FAILED: Final = Refusal(334, "average_failed", "See the coordinator's lo
 OTHER_COLUMNS: Final = Refusal(
     335,
     "other_columns",
-    "Create the model with `roost model init --data`, so that columns are matched by name.",
+    "Create the model with `roost model init --dataset`, so that columns are matched by name.",
 )
 TOO_EARLY: Final = Refusal(336, "too_early", "No action needed: the update is requested again.")
 NOT_PRIVATE: Final = Refusal(

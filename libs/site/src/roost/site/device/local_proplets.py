@@ -88,7 +88,7 @@ def unused_data_folder_warning(state: StateDir, folder: Path) -> str | None:
         return None
     return (
         f"warning: no proplet found on this machine reads {folder}; {device.name} reads "
-        f"{device.data}. Repeat the command without --data to import there"
+        f"{device.data}. Repeat the command without --data-dir to import there"
     )
 
 

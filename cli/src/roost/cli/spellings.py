@@ -1,0 +1,67 @@
+"""Options that have one documented spelling, and still accept their released ones."""
+
+import copy
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Literal
+
+import click
+from roost.cli.options import combine_options
+
+
+class RenamedOption(click.Option):
+    """An option whose help and errors show only its first flag."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """Return the help entry of the current flag."""
+        current = copy.copy(self)
+        current.opts = self.opts[:1]
+        return click.Option.get_help_record(current, ctx)
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:  # noqa: ARG002 - an override
+        """Return the current flag, as errors quote it."""
+        return repr(self.opts[0])
+
+
+renamed_option = partial(click.option, cls=RenamedOption)
+
+
+def flag_of(parameter: str) -> str:
+    """Return the documented flag of one of the running command's parameters."""
+    params = click.get_current_context().command.params
+    return next(param.opts[0] for param in params if param.name == parameter)
+
+
+def split_devices(values: Iterable[str]) -> tuple[list[str], tuple[str, ...]]:
+    """Split the values of `--on` into names, which may be comma-separated, and `K=V` labels."""
+    names = [name.strip() for value in values if "=" not in value for name in value.split(",")]
+    return names, tuple(value for value in values if "=" in value)
+
+
+def on_option(
+    released_flag: str, takes: Literal["NAME", "A,B,…", "A,B,…|K=V"] = "NAME", **attributes: Any
+) -> Callable[[Any], Any]:
+    """Create `--on`, which selects devices, and the hidden option that it replaces.
+
+    The command receives the names, separated by commas, in the parameter of `released_flag`, and
+    any labels in `labels`.
+    """
+
+    def check(ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> None:
+        names, labels = split_devices(values)
+        if (labels and "=" not in takes) or (names[1:] and "," not in takes) or "" in names:
+            expected = "one device's name" if takes == "NAME" else "device names"
+            raise click.BadParameter(f"expected {expected}, got {' '.join(values)!r}")
+        ctx.meta[__name__] = {released_flag: ",".join(names), "--label": labels}
+
+    def merge(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+        selected = ctx.meta.get(__name__, {}).get(param.opts[0])
+        if selected and value:
+            raise click.UsageError(f"{param.opts[0]} is the former name of --on; use only --on")
+        return selected or value
+
+    attributes |= {"multiple": True, "is_eager": True, "expose_value": False, "callback": check}
+    hidden = partial(click.option, hidden=True, callback=merge, help="Same as --on.")
+    labels = [hidden("--label", "labels", multiple=True)] if "=" in takes else []
+    on = click.option("--on", metavar=takes, **attributes)
+    return combine_options(on, hidden(released_flag), *labels)
