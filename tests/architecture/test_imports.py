@@ -52,7 +52,7 @@ PLANTED = [
         "ios_bridge/simulator/ports.py",
         "import roost.ios_bridge.simulator.executor",
     ),
-    ("groups-cli", "cli/device/outdated_command.py", "import roost.cli.fleet.top_screen"),
+    ("groups-cli", "cli/device/outdated_command.py", "import roost.cli.top_screen"),
     ("members", "supervisor/background.py", "import roost.cli.output"),
     ("groups-client", "client/mqtt/reachability.py", "import roost.client.state.queries"),
     ("groups-tables", "tables/parsing/dates.py", "import roost.tables.files.layout_detection"),

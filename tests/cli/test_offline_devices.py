@@ -4,7 +4,7 @@ from datetime import datetime
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.fleet.top_screen import fleet_as_json, render_screen
+from roost.cli.top_screen import fleet_as_json, render_screen
 from roost.client.formatting.timestamps import format_local_time
 from roost.client.state.device_rows import (
     duplicate_name_warning,

@@ -3,9 +3,9 @@
 from typing import Any
 
 import pytest
-from roost.cli.fleet.top_screen import render_screen
 from roost.cli.rounds.progress import format_experiment, format_round_state
 from roost.cli.task_formatting import format_task_progress
+from roost.cli.top_screen import render_screen
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.time_left import TimeEstimate, estimate_time_left
 from roost.dashboard.core.overview import build_overview

@@ -21,8 +21,8 @@ from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 from roost.chassis.version import roost_version
 from roost.cli.errors import CliError
-from roost.cli.rounds.secure_sum_verification import verify_secure_sum
 from roost.doctor import models_and_backups
+from roost.doctor.secure_sum_verification import verify_secure_sum
 from roost.manager.core.migrations import MIGRATIONS as MANAGER_MIGRATIONS
 from roost.model_server.core.states import Version
 from roost.proplet.adapters.secure_sum.key_store import SumKeys

@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 from roost.chassis.mqtt.mdns_records import ServiceRecord
 from roost.chassis.storage.store import Store
-from roost.cli.fleet import rollout
 from roost.client.mqtt.connection import BrokerConnection
 from roost.doctor import broker as broker_checks
 from roost.manager.core.handle import ManagerCore
@@ -15,6 +14,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Resources
 from roost.protocol.task.release import UPDATE, Release
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import PRESENCE, STATE
+from roost.site.fleet import rollout
 
 from tests.manager.core.test_rolling_updates import wait
 from tests.manager.core.test_rollouts import CARD, NAMES, pass_canary, roll_out, run, world
@@ -78,7 +78,7 @@ def update(broker, roost, monkeypatch):
     monkeypatch.setattr(rollout, "_publish_release", lambda *_: Release(release="1", builds={}))
     monkeypatch.setattr(rollout, "_pin_current_releases", lambda _call, _wire, order: order)
     monkeypatch.setattr(rollout, "cancel_task", lambda *_: None)
-    monkeypatch.setattr(rollout, "follow_rolling_update", lambda *_, **__: 0)
+    monkeypatch.setattr("roost.cli.tasks.follow.follow_rolling_update", lambda *_, **__: 0)
     roost("image", "keygen", "mine")
     able = {
         "programs": (UPDATE,),

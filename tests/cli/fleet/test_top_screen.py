@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.fleet.top_screen import render_screen
 from roost.cli.table_rows import format_for_display, task_rows
+from roost.cli.top_screen import render_screen
 from roost.client.state.read_model import ReadModel
 from roost.protocol.round.messages import RoundState, RoundStatus
 from roost.protocol.round.topics import ROUND_STATE

@@ -6,8 +6,8 @@ import pytest
 from roost.cli.errors import CliError, UsageError
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import format_round_outcome
-from roost.cli.rounds.verification import _load_strategy
 from roost.coordinator.core import strategies
+from roost.doctor.round_verification import _load_strategy
 from roost.protocol.round.messages import RoundComplete, RoundStatus
 
 

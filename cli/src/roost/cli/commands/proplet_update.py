@@ -32,6 +32,8 @@ def update(
     devices upgrade when they reconnect, unless a later command names only other devices. Run this
     command on the broker's machine.
     """
-    from roost.cli.fleet.rollout import roll_out  # noqa: PLC0415 - not needed on devices
+    from roost.cli.tasks.follow import follow_rolling_update  # noqa: PLC0415 - not on devices
+    from roost.site.fleet.rollout import prepare_rollout  # noqa: PLC0415 - as above
 
-    return roll_out(call, names, key, folder, detach=detach)
+    with prepare_rollout(call, names, key, folder) as (connection, request):
+        return follow_rolling_update(call, connection, request, detach=detach)

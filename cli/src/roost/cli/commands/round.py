@@ -174,7 +174,7 @@ def verify(call: CommandContext, round_id: str) -> None:
     Run this command on the coordinator's machine, which stores the updates of the last few rounds.
     """
     require_id("round", round_id)
-    from roost.cli.rounds.verification import load_stored_updates, verify_round  # noqa: PLC0415 - not to start a round
+    from roost.doctor.round_verification import load_stored_updates, verify_round  # noqa: PLC0415 - not to start a round
 
     scratch = click.get_current_context().with_resource(TemporaryDirectory(prefix="roost-"))
     with call.connect() as connection:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import click
-from roost.cli.fleet.top_screen import TOPICS, fleet_as_json, render_screen
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.top_screen import TOPICS, fleet_as_json, render_screen
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.read_model import ReadModel
 

@@ -1,1 +1,1 @@
-"""Rounds and experiments: options, preflight checks, progress and verification."""
+"""Rounds and experiments: options, progress and summaries."""

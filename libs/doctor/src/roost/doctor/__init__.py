@@ -1,1 +1,1 @@
-"""The diagnostic checks of `roost doctor`, grouped into modules by subject."""
+"""The checks of `roost doctor`, one module per subject, and those of `roost round verify`."""

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from roost.chassis.core import migrations_of
 from roost.chassis.errors import CorruptStateError, StateTooNewError
 from roost.chassis.storage.store import Store
-from roost.cli.errors import CliError, UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.coordinator.adapters.aggregate_verification import (
@@ -40,7 +40,7 @@ def load_stored_updates(state: StateDir, round_id: str, scratch: Path) -> list[A
 
     Raises:
         UsageError: If the state folder has no coordinator.
-        CliError: If the round's updates are no longer stored.
+        RoostError: If the round's updates are no longer stored.
     """
     with state_file(state, "coordinator") as file:
         if file is None:
@@ -68,7 +68,7 @@ def _opened_copy(database: Path) -> Iterator[Store]:
                 copy, CoordinatorCore.kinds, CoordinatorCore.effects, migrations_of(CoordinatorCore)
             )
         except (CorruptStateError, StateTooNewError) as error:
-            raise CliError(str(error).replace(str(copy), str(database))) from error
+            raise RoostError(str(error).replace(str(copy), str(database))) from error
         with closing(store):
             yield store
 
@@ -87,7 +87,7 @@ def verify_round(
         of committee members who signed that set. Otherwise None.
 
     Raises:
-        CliError: If the models differ, or their inputs are no longer stored.
+        RoostError: If the models differ, or their inputs are no longer stored.
         NotFound: If the round's result, or a version that an update was based on, is deleted.
         WaitTimeoutError: If a model does not arrive in time.
     """
@@ -109,7 +109,7 @@ def verify_round(
         _check_aggregate(outcome, updates, models_dir, base_file, base.digest, download)
         if updates[0].participant != SECURE_TOTAL_ID:
             return None
-        from roost.cli.rounds.secure_sum_verification import verify_secure_sum  # noqa: PLC0415 - only for secure sums
+        from roost.doctor.secure_sum_verification import verify_secure_sum  # noqa: PLC0415 - only for secure sums
 
         return verify_secure_sum(state, outcome.round_id, updates[0].path, base_file)
 
@@ -122,7 +122,7 @@ def _check_aggregate(
     base_digest: str,
     download: Callable[[str], Path],
 ) -> None:
-    """Raise `CliError` unless the updates' aggregate is the round's published model."""
+    """Raise `RoostError` unless the updates' aggregate is the round's published model."""
     assert outcome.model_topic is not None
     strategy = _load_strategy(outcome) if outcome.strategy is not None else None
     late = {update.late.digest: update.late.model_uri for update in updates if update.late}
@@ -136,11 +136,11 @@ def _check_aggregate(
     except FileNotFoundError:
         raise _updates_deleted_error(outcome.round_id) from None
     except (RejectedError, StrategyError) as error:
-        raise CliError(f"cannot recompute round {outcome.round_id}: {error}") from error
+        raise RoostError(f"cannot recompute round {outcome.round_id}: {error}") from error
     if not made == actual == outcome.model_digest:
         file = f", or the file of strategy '{strategy.name}'," if strategy is not None else ""
         hint = f". An update{file} has been modified" if actual == outcome.model_digest else ""
-        raise CliError(
+        raise RoostError(
             f"{outcome.model_topic} does not match the aggregate of the coordinator's stored "
             f"updates. The aggregate has digest {made}, the published model {actual}, and the "
             f"round's outcome records {outcome.model_digest}{hint}",
@@ -153,21 +153,21 @@ def _load_strategy(outcome: RoundComplete) -> Strategy:
     """Load the round's aggregation strategy, which may be a custom one.
 
     Raises:
-        CliError: If the strategy is not available on this machine.
+        RoostError: If the strategy is not available on this machine.
     """
     if (folder := os.environ.get("ROOST_STRATEGIES")) is not None:
         add_strategy_directory(folder)
     try:
         return load(outcome.strategy, outcome.strategy_settings)
     except RejectedError as error:
-        raise CliError(
+        raise RoostError(
             f"cannot recompute round {outcome.round_id}: {error.detail}. For a custom strategy, "
             "set ROOST_STRATEGIES to its folder, as for the coordinator"
         ) from error
 
 
-def _updates_deleted_error(round_id: str) -> CliError:
-    return CliError(
+def _updates_deleted_error(round_id: str) -> RoostError:
+    return RoostError(
         f"the updates of round {round_id} are no longer stored: the coordinator keeps only the "
         "last few rounds (ROOST_KEEP_UPDATES), as far as they fit into ROOST_KEEP_MB"
     )

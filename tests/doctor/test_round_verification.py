@@ -6,8 +6,8 @@ import pytest
 from roost.chassis.core import Migration
 from roost.chassis.storage.store import Store
 from roost.cli.errors import CliError
-from roost.cli.rounds.verification import load_stored_updates
 from roost.coordinator.core.handle import CoordinatorCore
+from roost.doctor.round_verification import load_stored_updates
 from roost.site.state_dir import StateDir
 
 OLDER = Migration("Something was stored in another form.")

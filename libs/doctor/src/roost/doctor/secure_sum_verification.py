@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 from roost.chassis.core import migrations_of
 from roost.chassis.files import map_readonly
 from roost.chassis.storage.store import Store
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.protocol.round.model import encode_safetensors, is_json, parse_model
 from roost.protocol.round.secure_aggregation_total import read_total, total_to_deltas
 from roost.protocol.round.tensorfile import read_layout
@@ -41,7 +41,7 @@ def verify_secure_sum(
         The number of devices in the sum, and of committee members who signed that set.
 
     Raises:
-        CliError: If the masked inputs are no longer stored, too few members signed, or the sum
+        RoostError: If the masked inputs are no longer stored, too few members signed, or the sum
             cannot be recomputed or differs.
     """
     with TemporaryDirectory(prefix="roost-") as scratch:
@@ -59,7 +59,7 @@ def _verify(
     }
     agreed = masks.count_valid_signatures(plan, stored_sum.present, signatures)
     if agreed < plan.content.need:
-        raise CliError(
+        raise RoostError(
             f"only {agreed} committee members signed the set of devices in the sum of round "
             f"{round_id}; {plan.content.need} are required"
         )
@@ -72,12 +72,12 @@ def _verify(
         try:
             compute_total(build_add_effect(stored_sum, parts), folder / "parts", total_file)
         except (masks.UnmaskError, AdditionError) as error:
-            raise CliError(f"cannot recompute the sum of round {round_id}: {error}") from error
+            raise RoostError(f"cannot recompute the sum of round {round_id}: {error}") from error
         with map_readonly(total_file) as total:
             share = read_total(total).share
             is_same = _has_content(update_file, total_to_deltas(total, share, entries))
     if not is_same:
-        raise CliError(
+        raise RoostError(
             f"the update that the coordinator used in round {round_id} is not the sum of the "
             "masked inputs that devices submitted"
         )
@@ -93,7 +93,7 @@ def _load_stored_sum(
     state: StateDir, round_id: str, scratch: Path
 ) -> tuple[Sum, dict[int, Part], Path]:
     """Return a sum, its masked inputs, and the folder that contains their files."""
-    gone = CliError(
+    gone = RoostError(
         f"the masked inputs of round {round_id} are no longer stored: the sum server keeps only "
         "the last five sums, or fewer above 2 GB, for 7 days, and backups omit them. Run this on "
         "its machine, and specify its state folder with --state"

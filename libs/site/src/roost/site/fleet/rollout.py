@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from roost.cli.errors import UsageError
-from roost.cli.options import CommandContext
-from roost.cli.tasks.follow import follow_rolling_update
+from roost.client.errors import UsageError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection, await_state
 from roost.client.requests.task_placement import devices_by_name
@@ -30,6 +29,7 @@ from roost.protocol.task.rolling_update import UpdatePolicy, UpdateState
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import LAUNCH, STATE
+from roost.site.context import SiteContext
 from roost.site.signing.site_signatures import ca_key_path, load_key, sign_content
 from roost.wire.name_lists import abbreviate_names
 
@@ -44,15 +44,11 @@ _BATCH_SIZE = 10
 _MAX_NAMES_SHOWN = 50
 
 
-def roll_out(
-    call: CommandContext,
-    names: tuple[str, ...],
-    key: Path | None,
-    folder: Path | None,
-    *,
-    detach: bool,
-) -> int:
-    """Roll out this machine's Roost version to devices, and show the progress.
+@contextmanager
+def prepare_rollout(
+    call: SiteContext, names: tuple[str, ...], key: Path | None, folder: Path | None
+) -> Iterator[tuple[BrokerConnection, TaskRequest]]:
+    """Publish this machine's Roost version; yield a connection and the update request to send.
 
     The arguments are those of `roost proplet update`.
     """
@@ -69,7 +65,7 @@ def roll_out(
     ):  # The first connection may redeliver an earlier service's end.
         if not is_pinned:
             request = _pin_current_releases(call, connection, request)
-        return follow_rolling_update(call, connection, request, detach=detach)
+        yield connection, request
 
 
 def _signing_key(key: Path | None, broker: Path) -> EllipticCurvePrivateKey:
@@ -114,7 +110,7 @@ def _updatable_devices(connection: BrokerConnection, names: tuple[str, ...]) -> 
 
 
 def _warn_skipped(
-    call: CommandContext, connection: BrokerConnection, devices: Collection[str]
+    call: SiteContext, connection: BrokerConnection, devices: Collection[str]
 ) -> None:
     """List the devices that a fleet-wide upgrade skips, except phones and local proplets."""
     local = call.state.known_proplets()
@@ -131,9 +127,7 @@ def _warn_skipped(
         )
 
 
-def _publish_release(
-    call: CommandContext, connection: BrokerConnection, kinds: set[str]
-) -> Release:
+def _publish_release(call: SiteContext, connection: BrokerConnection, kinds: set[str]) -> Release:
     """Build the release and publish its packages, which `roost up` republishes after a restart."""
     from roost.site.fleet.release_builder import build_release  # noqa: PLC0415 - not for other commands
 
@@ -173,7 +167,7 @@ def _build_request(
 
 
 def _reuse_pinning_service(
-    call: CommandContext, connection: BrokerConnection, devices: Collection[str]
+    call: SiteContext, connection: BrokerConnection, devices: Collection[str]
 ) -> bool:
     """Return whether the service that pins Roost releases runs on exactly the given devices.
 
@@ -206,7 +200,7 @@ def _reuse_pinning_service(
 
 
 def _pin_current_releases(
-    call: CommandContext, connection: BrokerConnection, request: TaskRequest
+    call: SiteContext, connection: BrokerConnection, request: TaskRequest
 ) -> TaskRequest:
     """Start the service that pins each device to its current release; return the update request.
 

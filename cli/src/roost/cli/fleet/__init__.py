@@ -1,1 +1,0 @@
-"""Fleet operations: live status, draining and over-the-air upgrades."""
