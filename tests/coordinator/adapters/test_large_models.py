@@ -137,6 +137,7 @@ def test_peak_memory_is_smaller_than_a_single_tensor(
     late = StaleUpdateOrigin(1, "fl/models/m_v0", base) if kind == "stale" else None
     by = load(strategy, {})
     monkeypatch.setattr(aggregation, "BLOCK_SIZE", 32_768)
+    np.median([0.0])  # The first call imports numpy.ma, and compiling that takes about 8 MB.
     tracemalloc.start()
     try:
         update = spool(harness, path)
