@@ -14,6 +14,7 @@ from typing import Final
 from roost.ios_bridge.errors import PacketRejectedError
 from roost.protocol.phone import topics
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.mqtt_properties import varint
 
 MAX_PACKET: Final = 1_048_576
 CONNECT, PUBLISH, SUBSCRIBE, DISCONNECT = 1, 3, 8, 14
@@ -44,7 +45,7 @@ class Packet:
 
     def encode(self) -> bytes:
         """Serialize the packet."""
-        return bytes([self.kind << 4 | self.flags]) + _length(len(self.body)) + self.body
+        return bytes([self.kind << 4 | self.flags]) + varint(len(self.body)) + self.body
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,13 +290,3 @@ class PacketFilter:
 
 def _field(content: bytes) -> bytes:
     return len(content).to_bytes(2, "big") + content
-
-
-def _length(size: int) -> bytes:
-    """Encode a length as an MQTT variable byte integer (MQTT specification, section 1.5.5)."""
-    encoded = bytearray()
-    while True:
-        size, byte = size >> 7, size & 0x7F
-        encoded.append(byte | (0x80 if size else 0))
-        if not size:
-            return bytes(encoded)

@@ -30,6 +30,7 @@ from roost.protocol.round.metric_aggregation import mean_evaluation
 from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.topics import model_name
 from roost.protocol.round.update import NUM_SAMPLES
+from roost.wire.name_lists import abbreviate_names
 
 ACCURACY_DROP_THRESHOLD: Final = 0.3
 """The drop in accuracy (on a 0 to 1 scale) that counts as much worse. So does losing half of it."""
@@ -243,5 +244,4 @@ def non_finite_warning(context: RoundContext) -> str | None:
 
 def format_participants(participants: tuple[str, ...]) -> str:
     """List the first few participants, followed by the count of those omitted."""
-    more = len(participants) - _MAX_NAMES_SHOWN
-    return ", ".join(participants[:_MAX_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    return abbreviate_names(participants, _MAX_NAMES_SHOWN)
