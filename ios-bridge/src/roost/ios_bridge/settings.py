@@ -1,20 +1,14 @@
 """Settings of the bridge, read from the environment with the prefix ``ROOST_``."""
 
-import os
 from pathlib import Path
-from typing import Annotated, Any, Final, Self
+from typing import Final, Self
 from urllib.parse import urlsplit
 
-from pydantic import BeforeValidator, Field, SecretStr, model_validator
-from pydantic_settings import NoDecode
-from roost.chassis.settings import StatefulServiceSettings
+from pydantic import Field, SecretStr, model_validator
+from roost.chassis.settings import PathList, StatefulServiceSettings, format_url_host
 from roost.images.settings import RegistrySettings
 
 _WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104 - recognised, not bound
-
-
-def _paths(value: Any) -> Any:
-    return [part for part in value.split(os.pathsep) if part] if isinstance(value, str) else value
 
 
 class BridgeSettings(RegistrySettings, StatefulServiceSettings):
@@ -66,7 +60,7 @@ class BridgeSettings(RegistrySettings, StatefulServiceSettings):
         default=False,
         description="whether to accept battery readings from owntracks/<user>/<device>",
     )
-    file_images: Annotated[tuple[Path, ...], NoDecode, BeforeValidator(_paths)] = Field(
+    file_images: PathList = Field(
         default=(), description="directories from which file: images are allowed, separated by ':'"
     )
     files_max_mb: int = Field(
@@ -108,15 +102,11 @@ class BridgeSettings(RegistrySettings, StatefulServiceSettings):
     def trust_url(self, port: int) -> str:
         """Return the URL of the setup page for phones that do not trust the certificate yet."""
         host = urlsplit(self.url(0)).hostname or self.phone_host
-        return f"http://{_bracketed(host)}:{port}/trust"
+        return f"http://{format_url_host(host)}:{port}/trust"
 
     def url(self, port: int) -> str:
         """Return the base URL at which phones reach the bridge."""
         if self.phone_url is not None:
             return self.phone_url.rstrip("/")
         scheme = "http" if self.phone_cert_file is None else "https"
-        return f"{scheme}://{_bracketed(self.phone_host)}:{port}"
-
-
-def _bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host else host
+        return f"{scheme}://{format_url_host(self.phone_host)}:{port}"

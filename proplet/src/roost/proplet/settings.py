@@ -1,13 +1,12 @@
 """Settings of a proplet, read from the environment with the prefix ``ROOST_``."""
 
 import json
-import os
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 from pydantic import BeforeValidator, Field
 from pydantic_settings import NoDecode
-from roost.chassis.settings import ServiceSettings
+from roost.chassis.settings import PathList, ServiceSettings, split_paths
 from roost.images.settings import RegistrySettings
 from roost.proplet.cgroup import cpu_count
 from roost.protocol.task.presence import ImageSource
@@ -29,12 +28,8 @@ def _pairs(value: Any) -> Any:
     return {name.strip(): text.strip() for name, _, text in pairs}
 
 
-def _paths(value: Any) -> Any:
-    return [part for part in value.split(os.pathsep) if part] if isinstance(value, str) else value
-
-
 def _keys(value: Any) -> Any:
-    return () if value == NO_SITE_KEYS else _paths(value)
+    return () if value == NO_SITE_KEYS else split_paths(value)
 
 
 class PropletSettings(RegistrySettings, ServiceSettings):
@@ -58,7 +53,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         default=None,
         description="file of mount access rules; default: mounts.toml in the data directory",
     )
-    programs: Annotated[tuple[Path, ...], NoDecode, BeforeValidator(_paths)] = Field(
+    programs: PathList = Field(
         default=(),
         description="files that list the owner-approved programs, separated by ':'; the first "
         "definition of a program wins; default: programs.toml in the data directory",
@@ -87,7 +82,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     images_dir: Path | None = Field(
         default=None, description="image cache directory; default: images in the state directory"
     )
-    file_images: Annotated[tuple[Path, ...], NoDecode, BeforeValidator(_paths)] = Field(
+    file_images: PathList = Field(
         default=(), description="directories from which file: images are allowed, separated by ':'"
     )
     image_source: ImageSource = Field(
@@ -95,7 +90,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="source of oci:// images: 'registry', or 'broker' to fetch them through the "
         "manager on a device that can reach only the broker",
     )
-    image_keys: Annotated[tuple[Path, ...], NoDecode, BeforeValidator(_paths)] = Field(
+    image_keys: PathList = Field(
         default=(),
         description="public keys (PEM, as cosign.pub), separated by ':'; if set, every image must "
         "be "

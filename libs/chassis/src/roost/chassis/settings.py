@@ -1,17 +1,32 @@
 """Settings common to all services, read from ``ROOST_*`` environment variables."""
 
+import os
 from pathlib import Path
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, Field, SecretStr
-from pydantic_settings import BaseSettings, SettingsConfigDict
+from pydantic import AfterValidator, BeforeValidator, Field, SecretStr
+from pydantic_settings import BaseSettings, NoDecode, SettingsConfigDict
 from roost.wire.blob import MIN_PACKET_BYTES
 from roost.wire.requester import REQUESTER_PATTERN
 
 _SCHEMES = {"mqtt": 1883, "mqtts": 8883}
 AUTO = "auto"
 SITE_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$"
+
+
+def format_url_host(host: str) -> str:
+    """Format a host for a URL by putting an IPv6 address in brackets."""
+    return f"[{host}]" if ":" in host else host
+
+
+def split_paths(value: Any) -> Any:
+    """Split a string at the separator of ``PATH``. Return any other value unchanged."""
+    return [part for part in value.split(os.pathsep) if part] if isinstance(value, str) else value
+
+
+PathList = Annotated[tuple[Path, ...], NoDecode, BeforeValidator(split_paths)]
+"""A setting that lists paths, separated as in ``PATH``."""
 
 
 def split_broker_url(url: str) -> tuple[str, str, int]:

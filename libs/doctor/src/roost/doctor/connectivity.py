@@ -16,7 +16,7 @@ from roost.chassis.mqtt.macos_permission import permission_hint
 from roost.chassis.mqtt.mdns_records import BrokerNotFoundError
 from roost.chassis.mqtt.oneshot_publish import LoginRejected
 from roost.chassis.mqtt.tls import tls_context, wrong_clock_hint
-from roost.chassis.settings import BrokerSettings
+from roost.chassis.settings import BrokerSettings, format_url_host
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.doctor import packet_loss, success_messages
 from roost.doctor.device_health import SET_CLOCK_REMEDY
@@ -228,7 +228,7 @@ def _handshake_failed(device: EnrolledDevice, settings: BrokerSettings, error: O
 def _with_address(settings: BrokerSettings, address: tuple[str, int]) -> BrokerSettings:
     """Return the settings for the same broker at another address."""
     host, port = address
-    url = f"{'mqtts' if settings.tls else 'mqtt'}://{f'[{host}]' if ':' in host else host}:{port}"
+    url = f"{'mqtts' if settings.tls else 'mqtt'}://{format_url_host(host)}:{port}"
     return settings.model_copy(update={"broker": url})
 
 

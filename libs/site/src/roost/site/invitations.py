@@ -20,10 +20,10 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 from roost.chassis.one_time_tokens import digest, make_token
+from roost.chassis.settings import format_url_host
 from roost.client.errors import UsageError
 from roost.protocol.task.presence import ImageSource
 from roost.site.secret_files import write_private
-from roost.site.settings import format_url_host
 from roost.wire.ids import TOKEN_PATTERN
 
 _SCHEME = "roost-join://"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
-from roost.chassis.settings import SITE_PATTERN
+from roost.chassis.settings import SITE_PATTERN, format_url_host
 from roost.client.errors import RoostError, UsageError
 from roost.wire.message import summarize_validation_error
 
@@ -248,8 +248,3 @@ def local_connect_address(listen: str) -> str:
     if listen and listen not in WILDCARDS:
         return listen
     return "::1" if ":" in listen else "127.0.0.1"
-
-
-def format_url_host(host: str) -> str:
-    """Format a host for a URL by putting an IPv6 address in brackets."""
-    return f"[{host}]" if ":" in host else host

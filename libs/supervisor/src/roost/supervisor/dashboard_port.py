@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final
 
+from roost.chassis.settings import format_url_host
 from roost.client.errors import NoBroker, UsageError
 from roost.site.ports import find_port_owner
-from roost.site.settings import format_url_host, local_addresses, local_connect_address
+from roost.site.settings import local_addresses, local_connect_address
 from roost.site.state_dir import StateDir
 
 DASHBOARD: Final = "dashboard"

@@ -5,12 +5,13 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
+from roost.chassis.settings import format_url_host
 from roost.client.errors import NoBroker
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificates import CertificateAuthority, issue_certificate
 from roost.site.ports import find_port_owner, free_port
 from roost.site.secret_files import write_private_files
-from roost.site.settings import format_url_host, local_addresses
+from roost.site.settings import local_addresses
 
 BRIDGE = "ios-bridge"
 """The bridge's service name and broker user name."""

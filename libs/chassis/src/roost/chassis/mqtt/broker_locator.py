@@ -14,7 +14,7 @@ from roost.chassis.mqtt.ca_rotation import UntrustedCAError, fingerprints
 from roost.chassis.mqtt.fallback_addresses import known_addresses
 from roost.chassis.mqtt.mdns_records import BrokerNotFoundError, ServiceRecord, select_brokers
 from roost.chassis.mqtt.tls import wrong_clock_hint
-from roost.chassis.settings import BrokerSettings
+from roost.chassis.settings import BrokerSettings, format_url_host
 
 BROWSE_S: Final = 1.5
 OFF: Final = "off"
@@ -147,7 +147,7 @@ class BrokerLocator:
 
 
 def _format_address(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return f"{format_url_host(host)}:{port}"
 
 
 def discover_broker_url(settings: BrokerSettings, look: Browse = discover_services) -> str:
