@@ -37,11 +37,8 @@ class FileCache:
     def temporary(self) -> Iterator[Path]:
         """Yield a temporary path for a new file, and remove whatever is left there on exit."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        folder = Path(tempfile.mkdtemp(prefix=_TEMPORARY, dir=self.folder))
-        try:
-            yield folder / "file"
-        finally:
-            shutil.rmtree(folder)
+        with tempfile.TemporaryDirectory(prefix=_TEMPORARY, dir=self.folder) as folder:
+            yield Path(folder, "file")
 
     def add(self, path: Path) -> tuple[str, int]:
         """Move a file into the cache and return its digest and size."""

@@ -6,7 +6,6 @@ released when the process exits. Locked images are never evicted.
 
 import contextlib
 import os
-import shutil
 import sys
 import tempfile
 import weakref
@@ -159,11 +158,8 @@ class ImageCache:
     def temporary(self) -> Iterator[Path]:
         """Yield a temporary path. The file is deleted on exit unless it was renamed."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        folder = Path(tempfile.mkdtemp(prefix=_TEMP_PREFIX, dir=self.folder))
-        try:
-            yield folder / "image"
-        finally:
-            shutil.rmtree(folder)
+        with tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=self.folder) as folder:
+            yield Path(folder, "image")
 
     def sweep(self, *, shared: bool) -> None:
         """Remove files left by killed downloads; in a shared cache, only those over an hour old."""
