@@ -36,11 +36,12 @@ from roost.protocol.round.messages import (
     RoundStart,
 )
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
-from roost.protocol.round.update import UpdateHeader, encode_binary_update
+from roost.protocol.round.update import UpdateHeader
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.topics import CANCEL
 
 from benchmarks.strategies.run import Tensors, trained
+from tests.support.updates import encode_binary_update
 
 NAME: Final = "digits"
 

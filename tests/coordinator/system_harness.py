@@ -23,11 +23,13 @@ from roost.chassis.transfer.blobs import blob_messages, build_manifest, manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.protocol.round.messages import ModelIndex, RoundComplete, RoundStart, RoundState
 from roost.protocol.round.model import Model, encode_safetensors, parse_model
-from roost.protocol.round.update import UpdateHeader, encode_binary_update, encode_update
+from roost.protocol.round.update import UpdateHeader
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.wire.blob import INLINE_LIMIT, MANIFEST_CONTENT_TYPE
 from roost.wire.topic import matches
+
+from tests.support.updates import encode_binary_update, encode_update
 
 DEADLINE_S = 60.0
 READY = {"model_server": "fl/models/index", "coordinator": "fl/coordinator/state"}

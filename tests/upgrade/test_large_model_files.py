@@ -24,11 +24,11 @@ from roost.model_server.core.states import Version, served_manifest
 from roost.protocol.round.floats import BF16, round_to, to_floats
 from roost.protocol.round.model import encode_safetensors, parse_model
 from roost.protocol.round.model_label import ModelLabel, read_label
-from roost.protocol.round.update import pack_update
 
 from tests.coordinator.adapter_harness import AdapterHarness
 from tests.coordinator.adapters.test_large_models import HEADER, METRICS, cache, download, encode
 from tests.support.tensor_files import quantize_model
+from tests.support.updates import pack_update
 
 FOLDER = Path(__file__).parent / "large_model_files"
 RECORDED = sorted(FOLDER.glob("*.zip"))

@@ -18,11 +18,12 @@ from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.floats import BF16, round_to
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.model_label import ModelLabel
-from roost.protocol.round.update import UpdateHeader, pack_update, parse_update
+from roost.protocol.round.update import UpdateHeader, parse_update
 from roost.wire.refusal import RejectedError
 
 from tests.coordinator.adapter_harness import AdapterHarness
 from tests.support.tensor_files import update_metadata
+from tests.support.updates import pack_update
 
 HEADER = UpdateHeader(round_id="r", base_model_uri="fl/models/m_v0", num_samples=3)
 METRICS = {"loss": 0.5, "steps": 2.0}

@@ -17,11 +17,12 @@ from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.model import digest as digest_of
 from roost.protocol.round.tensorfile import make_header
-from roost.protocol.round.update import UpdateHeader, encode_binary_update, encode_update
+from roost.protocol.round.update import UpdateHeader
 from roost.train.model_files import write_update
 
 from tests.client_wasm.runner import Job, json_model, mount, random_layers, run, safetensors_model
 from tests.support.hypothesis_settings import examples
+from tests.support.updates import encode_binary_update, encode_update
 
 URI = "fl/models/global_model_v0"
 SHAPES = {"b": (), "w": (2, 3)}

@@ -13,14 +13,10 @@ from roost.protocol.round import update_envelope
 from roost.protocol.round.model import ModelFormat, encode_safetensors
 from roost.protocol.round.refusals import BAD_UPDATE, NOT_FINITE
 from roost.protocol.round.tensorfile import view
-from roost.protocol.round.update import (
-    UpdateHeader,
-    encode_binary_update,
-    encode_update,
-    non_finite_metrics,
-    parse_update,
-)
+from roost.protocol.round.update import UpdateHeader, non_finite_metrics, parse_update
 from roost.wire.refusal import MALFORMED, NEWER_VERSION, RejectedError
+
+from tests.support.updates import encode_binary_update, encode_update
 
 SKETCH = b"""{
   "round_id": "r-0001",

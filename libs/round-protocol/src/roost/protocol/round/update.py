@@ -16,7 +16,6 @@ from pydantic import Field, ValidationError
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation, ModelUri
 from roost.protocol.round.model import (
     ModelFormat,
-    Tensors,
     encode_safetensors,
     is_finite,
     is_json,
@@ -283,25 +282,6 @@ def _evaluation(content: object) -> Evaluation:
         name: number for name, number in _finite_metrics(content).items() if name != NUM_SAMPLES
     }
     return {**numbers, NUM_SAMPLES: samples}
-
-
-def encode_update(header: UpdateHeader, metrics: Metrics, tensors: Tensors) -> bytes:
-    """Serialize an update as JSON."""
-    content = {
-        **_header_fields(header, metrics),
-        "update": {n: a.tolist() for n, a in tensors.items()},
-    }
-    return json.dumps(content, separators=(",", ":")).encode()
-
-
-def encode_binary_update(header: UpdateHeader, metrics: Metrics, tensors: Tensors) -> bytes:
-    """Serialize an update as MessagePack, encoding its tensors as a safetensors file."""
-    return pack_update(header, metrics, encode_safetensors(tensors, {}))
-
-
-def pack_update(header: UpdateHeader, metrics: Metrics, file: Buffer) -> bytes:
-    """Serialize an update as MessagePack, embedding an existing safetensors file."""
-    return b"".join((packed_prefix(header, metrics, len(file)), file))
 
 
 def packed_prefix(header: UpdateHeader, metrics: Metrics, file_size: int) -> bytes:
