@@ -4,11 +4,11 @@ Channels are the topics. Each role has an operation per channel, named after its
 action: ``manager sends tasks/{task_id}/state``. Payloads refer to the JSON Schemas beside it.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from roost.chassis.version import VERSION
-from roost.site.topic_filters import template_fields
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN
 from roost.wire.message import Message
 from roost.wire.topic import Topic
@@ -81,7 +81,7 @@ def _channel(topic: Topic) -> dict[str, Any]:
     }
     parameters = {
         name: {"description": f"matches {patterns.get(name, _DERIVED)}"}
-        for name in template_fields(topic.template)
+        for name in re.findall(r"\{(\w+)\}", topic.template)
     }
     return {**channel, "parameters": parameters} if parameters else channel
 

@@ -13,11 +13,12 @@ from roost.protocol.round.feature_compatibility import (
     STRATEGIES,
     Feature,
     find_conflict,
-    find_conflict_between,
     request_features,
 )
 from roost.protocol.round.strategy_specs import strategy_features
 from roost.wire.refusal import RejectedError
+
+from specs.generate.compatibility import find_conflict_between
 
 F = Feature
 BINDING = Path(__file__).parents[3] / "workloads" / "federated-learning.toml"

@@ -26,19 +26,14 @@ from roost.client.deployment import Roost
 from roost.client.digits import Split, write_xy
 from roost.client.mqtt.connection import decode_received
 from roost.client.requests.defaults import default_image
-from roost.protocol.round.feature_compatibility import (
-    ALTERNATIVES,
-    Feature,
-    find_conflict,
-    find_conflict_between,
-    with_required_features,
-)
+from roost.protocol.round.feature_compatibility import Feature, find_conflict
 from roost.protocol.round.privacy import DpSgd
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import PRESENCE, STATE, WORKLOADS_STATE
 from roost.site.state_dir import StateDir
 
+from specs.generate.compatibility import ALTERNATIVES, find_conflict_between, with_required_features
 from tests.support import cli
 from tests.support.cli import start, up
 from tests.support.ports import free_port

@@ -8,11 +8,6 @@ _FIELD: Final = re.compile(r"\{(\w+)\}")
 ANY: Final = "+"
 
 
-def template_fields(template: str) -> list[str]:
-    """Return the names of a template's fields, in order."""
-    return _FIELD.findall(template)
-
-
 def template_to_filter(template: str, replace: Callable[[str], str]) -> str:
     """Convert a topic template to an MQTT filter.
 

@@ -64,9 +64,6 @@ STRATEGIES: Final[Mapping[Feature, tuple[str, ...]]] = {
 }
 """The built-in strategies other than FedAvg. The coordinator classifies custom ones itself."""
 
-ALTERNATIVES: Final = (frozenset(STRATEGIES), frozenset({_F.QUANTIZED_UPDATES, _F.TOP_K}))
-"""Values of one option, of which a request can have only one."""
-
 
 @dataclass(frozen=True, slots=True)
 class FeatureConflict:
@@ -160,23 +157,6 @@ REQUIREMENTS: Final[Mapping[Feature, Feature]] = {
 }
 """The feature that a request needs before a device with an owner's policy takes part."""
 
-NOTES: Final[Mapping[tuple[Feature, Feature], str]] = {
-    (_F.SECURE_AGGREGATION, _F.PHONE): "The phone must use the HTTPS page or the Swift package.",
-    (_F.SECURE_AGGREGATION, _F.TEST_SET): "The test device's metrics are not masked.",
-    (_F.SECURE_AGGREGATION, _F.RESTORE): "Devices refuse to repeat a round that ran after the "
-    "backup; start a new experiment.",
-    (_F.DP, _F.TEST_SET): "The test device adds no noise unless it also trains.",
-    (_F.DP, _F.SCRIPT): "The script must use PyTorch and `fl.private`.",
-    (_F.DP, _F.BUDGET): "All rounds, evaluation included, must fit into the remaining budget.",
-    (_F.DP, _F.SCHEDULE): "A failed round counts toward `--rounds`, so epsilon still holds.",
-    (_F.SCAFFOLD, _F.SCRIPT): "The script must read `scaffold` and implement it itself.",
-    (_F.WORK, _F.SITE): "A site ignores the step count and trains for its usual epochs.",
-    (_F.SCRIPT, _F.ALLOWLIST): "The owner must allow `program:NAME` for the mount.",
-    (_F.BUDGET, _F.RESTORE): "Requests are rejected until the owner runs "
-    "`roost data budget --resume`.",
-}
-"""Conditions and limits of pairs that can be combined."""
-
 
 def request_features(fields: Mapping[str, Any]) -> frozenset[Feature]:
     """Return the features that a round or an experiment uses.
@@ -211,14 +191,3 @@ def find_conflict(features: Features) -> FeatureConflict | None:
     """Return the first conflict among some features, or None if they all combine."""
     matching = (conflict for conflict in CONFLICTS if conflict.pair <= features)
     return next((conflict for conflict in matching if conflict.unless not in features), None)
-
-
-def with_required_features(features: Features) -> frozenset[Feature]:
-    """Return the features together with those that they require."""
-    return frozenset(features) | {REQUIREMENTS[name] for name in REQUIREMENTS.keys() & features}
-
-
-def find_conflict_between(first: Feature, second: Feature) -> FeatureConflict | None:
-    """Return the conflict between two features or their requirements, or None if they combine."""
-    pair = {first, second}
-    return find_conflict(pair) or find_conflict(with_required_features(pair))
