@@ -2,6 +2,7 @@
 
 import errno
 import itertools
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -138,7 +139,7 @@ def test_truncated_update_file_raises_os_error(tmp_path: Path) -> None:
     path = write(tmp_path, {"w": np.zeros(10, "<f4")})
     updates = tensor_files.UpdateBlockReader([path])
     path.write_bytes(path.read_bytes()[:-4])
-    with updates, pytest.raises(OSError, match="truncated before"):
+    with closing(updates), pytest.raises(OSError, match="truncated before"):
         next(updates.read(0, 0, 10))
 
 

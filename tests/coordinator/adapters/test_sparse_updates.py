@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +79,7 @@ def test_blocks_may_be_read_in_any_order(
     top = encode_top_k(zeros, changed, data.draw(st.sampled_from([0.001, 0.01, 0.9])), zeros)
     whole = changed["w"] - top.rest["w"]
     file = spooled(tmp_path_factory.mktemp("update"), top.sent, top.said)
-    with UpdateBlockReader([file]) as updates:
+    with closing(UpdateBlockReader([file])) as updates:
         for _ in range(data.draw(st.integers(1, 5))):
             start = data.draw(st.integers(0, size - 1))
             stop = data.draw(st.integers(start + 1, size))

@@ -105,9 +105,11 @@ class _BlockSource:
         stack: ExitStack,
     ) -> None:
         self._recipe, self._weights = recipe, weights
-        self.updates = stack.enter_context(UpdateBlockReader(paths, origin, late))
-        self._base = stack.enter_context(UpdateBlockReader([recipe.base] if recipe.base else []))
-        self._states = stack.enter_context(UpdateBlockReader(recipe.states))
+        self.updates = stack.enter_context(closing(UpdateBlockReader(paths, origin, late)))
+        self._base = stack.enter_context(
+            closing(UpdateBlockReader([recipe.base] if recipe.base else []))
+        )
+        self._states = stack.enter_context(closing(UpdateBlockReader(recipe.states)))
         metadata = [file_layout(path).metadata for path in recipe.states[:1]]
         self.rounds = 1 + sum(int(fields[_ROUNDS]) for fields in metadata)
         self._step = BLOCK_SIZE
@@ -203,12 +205,14 @@ def aggregate_updates(
             else f"the result of strategy '{strategy.name}'"
         )
         metadata = {**base.metadata, **({NON_TRAINABLE: encode_names(fixed)} if fixed else {})}
-        model = stack.enter_context(TensorWriter(into, entries, metadata, subject, padding))
+        model = stack.enter_context(
+            closing(TensorWriter(into, entries, metadata, subject, padding))
+        )
         wide = [replace(e, dtype=_STATE_DTYPES.get(e.dtype, e.dtype)) for e in entries]
         rounds = {_ROUNDS: str(pieces.rounds)}
         subject = f"the state of strategy '{strategy.name}'"
         states = [
-            stack.enter_context(TensorWriter(path, wide, rounds, subject))
+            stack.enter_context(closing(TensorWriter(path, wide, rounds, subject)))
             for path in recipe.next_states
         ]
         sha = hashlib.sha256()

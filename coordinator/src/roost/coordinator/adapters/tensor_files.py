@@ -7,8 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from io import FileIO
 from pathlib import Path
-from types import TracebackType
-from typing import Final, Self
+from typing import Final
 
 import numpy as np
 from roost.chassis.files import map_readonly
@@ -109,22 +108,13 @@ class UpdateBlockReader:
         """The non-trainable tensor names that each update declares, or None if it does not."""
         return (source.non_trainable for source in self._sources)
 
-    def __enter__(self) -> Self:
-        """Return the reader. Files are opened on first use."""
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def close(self) -> None:
         """Close all open files."""
         for handle in self._handles.values():
             handle.close()
         for reader in (self._base, *self._older.values()):
             if reader is not None:
-                reader.__exit__(kind, error, trace)
+                reader.close()
 
     def read(self, tensor: int, start: int, stop: int) -> Iterator[Array]:
         """Yield elements ``start`` to ``stop`` of a tensor from each update in turn.
@@ -265,16 +255,7 @@ class TensorWriter:
         self._file.write(header)
         self._writeback = Writeback(self._file)
 
-    def __enter__(self) -> Self:
-        """Return the writer, whose file is already open."""
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def close(self) -> None:
         """Close the file."""
         self._file.close()
 
