@@ -12,13 +12,9 @@ from roost.client.model_download import save_model, temporary_download
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import (
-    RequestFields,
-    apply_epsilon,
-    apply_time_budget,
-    build_request,
-)
+from roost.client.requests.defaults import RequestFields
 from roost.client.requests.initial_model_creation import create_initial_model
+from roost.client.training_requests import parse_request, prepare_experiment
 from roost.protocol.round.messages import Evaluation, ExperimentStart, ModelVersion
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import ROUND_S, SimulationConfig
@@ -86,9 +82,8 @@ class SimulationRun:
             )
         out.step("training …")
         timeout_s = simulation.round_s or max(ROUND_S, default_timeout_s(first.size))
-        fields = apply_time_budget(connection, {**fields, "timeout_s": timeout_s})
-        request = build_request(ExperimentStart, apply_epsilon(connection, fields, out.note))
-        return request, timeout_s
+        fields = parse_request("experiment", {**fields, "timeout_s": timeout_s})
+        return prepare_experiment(connection, fields, _FETCH_S, out.note), timeout_s
 
     def finish(self, topic: str) -> Evaluation:
         """Save the version at `topic`, and return its evaluation, or else its training metrics."""
