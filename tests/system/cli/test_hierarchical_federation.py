@@ -153,7 +153,7 @@ def test_upstream_and_site_options_require_each_other(state: StateDir, roost: Ru
 
 def test_doctor_reports_upstream_reachability(state: StateDir, roost: Run) -> None:
     at = ("--state", state.root)
-    assert "upstream" not in roost("doctor", *at).out
+    assert "upstream" not in roost("doctor", *at).out.replace(str(state.root.parent), "")
     url = f"mqtt://127.0.0.1:{(port := free_port())}"
     UpstreamLink(state).configure(url, "north")
     with socket.create_server(("127.0.0.1", port)):
