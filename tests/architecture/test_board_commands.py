@@ -6,6 +6,7 @@ import tomllib
 
 import pytest
 from packaging.requirements import Requirement
+from roost.cli.app import main
 
 from tests.support.uv import ROOT
 
@@ -71,3 +72,10 @@ def test_command_that_needs_an_omitted_service_names_the_full_package() -> None:
     result = subprocess.run(argv, capture_output=True, text=True, check=True)
     assert result.stdout.splitlines()[-1] == "failed: try"
     assert "needs the full roost package" in result.stderr
+
+
+def test_up_without_the_coordinator_names_the_fix_before_starting_anything(capsys, monkeypatch):
+    monkeypatch.setitem(sys.modules, "roost.coordinator", None)
+    monkeypatch.setattr("roost.cli.commands.up.LocalRoost", None)
+    assert main(["up"]) == 1
+    assert 'pip install "roost @ git+URL"' in capsys.readouterr().err

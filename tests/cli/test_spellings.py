@@ -93,3 +93,15 @@ def test_short_help_has_few_options_and_a_valid_example(roost, parse, name):
     assert len(every) > 20
     assert set(COMMANDS[name].command.common.split()) <= set(" ".join(shown).split())
     assert parse(name, short.partition(f"Example:\n  {name} ")[2] or "--no-example")
+
+
+@pytest.mark.parametrize(("typo", "hint"), [("--datset", "--dataset"), ("--particpants", "--help")])
+def test_misspelled_option_does_not_suggest_a_hidden_flag(roost, typo, hint):
+    message = roost("round", "start", typo).err
+    assert hint in message
+    assert not OLD_FLAG.search(message)
+
+
+def test_allowing_a_program_on_an_unknown_device_warns_even_without_local_proplets(roost):
+    result = roost("program", "allow", "p", "--on", "attic", "--", "true")
+    assert "has no proplet attic. For a remote device" in result.err

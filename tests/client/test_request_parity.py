@@ -224,8 +224,6 @@ def assert_same(outcomes, code, evidence):
         ("--sum-of 3 --strategy median", {"sum_of": 3, "strategy": "median"}, 1, "cannot"),
         ("""--dataset fruit --hyperparams '{"dataset": "train"}'""",
          {"data": "fruit", "hyperparams": {"dataset": "train"}}, 2, "name the dataset 'train'"),
-        ("--dataset fruit --model new --on away",
-         {"data": "fruit", "model": "new", "participants": ["away"]}, 2, "none of away is online"),
     ],
 )  # fmt: skip
 def test_training_request_has_the_same_outcome_everywhere(
@@ -356,3 +354,45 @@ def test_stream_gets_the_longest_deadline_only_from_the_read_flag(front_ends):
     command, sdk, rest = front_ends.task(flags, {"image": "program:p", **STREAM})
     assert sdk == rest != command
     assert command.published == [{**sdk.published[0], "deadline_s": MAX_DEADLINE_S}]
+
+
+@pytest.mark.parametrize("kind", ["task", "schedule"])
+@pytest.mark.parametrize(("flags", "fields"), [("", {}), ("--online", {"proplets": "online"})])
+def test_task_becomes_a_sum_only_in_the_command_if_a_device_accepts_it_unchanged(
+    front_ends, kind, flags, fields
+):
+    front_ends.retained.append(messages.presence("c", programs=("p",), mounts=("patients",)))
+    command, sdk, rest = getattr(front_ends, kind)(
+        f"program:p --dataset patients {flags}", {"image": "program:p", **PATIENTS, **fields}
+    )
+    assert "at least 3 devices" in (command.error or command.notes[0])
+    assert sdk == rest
+    assert sdk.code == 0
+    assert "sum-server" not in str(sdk.published)
+    assert "a, b would reject the task" in sdk.notes[0]
+
+
+@pytest.mark.parametrize(
+    ("options", "evidence"),
+    [
+        ({"labels": ()}, "'participants': ['a', 'b', 'c']"),
+        ({"fresh": 2}, "m_v0"),
+        ({"model_type": "i8"}, "ignoring model_type 'i8'"),
+    ],
+)
+def test_loosely_typed_option_is_accepted_by_the_sdk_but_not_by_rest(front_ends, options, evidence):
+    _, sdk, rest = front_ends.training("experiment", "", options)
+    assert (sdk.code, rest.code) == (0, 2)
+    assert evidence in f"{sdk.notes} {sdk.published}"
+
+
+@pytest.mark.parametrize("kind", ["round", "experiment"])
+def test_only_the_command_waits_for_the_columns_of_offline_devices(front_ends, kind, monkeypatch):
+    def time_out(*_args, **_options):
+        raise RoostError("no response")
+
+    monkeypatch.setattr("roost.client.tabular.model_builder.publish_tabular_model", time_out)
+    options = {"data": "fruit", "model": "new", "participants": ["away"]}
+    command, sdk, rest = front_ends.training(kind, "--dataset fruit --model new --on away", options)
+    assert command == Outcome(1, "no response")
+    assert sdk == rest == Outcome(2, "cannot get the columns of fruit: none of away is online")

@@ -19,7 +19,7 @@ import click
 from roost.chassis.import_gc import gc_paused_for_imports
 from roost.chassis.version import SERVER_PACKAGES, roost_version
 from roost.cli import platform_guards
-from roost.cli.command_suggestions import suggest_command
+from roost.cli.command_suggestions import drop_hidden_flags, suggest_command
 from roost.cli.errors import INTERRUPTED, OK, CliError, UsageError
 from roost.cli.output import CommandOutput
 
@@ -77,6 +77,11 @@ _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in se
 # Commands that run or maintain a complete Roost on this machine.
 _NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "user", "team", "backup", "restore", "store"}
 _LINUX_ONLY = {"doctor"}
+# The two packages share files, so removing or upgrading one breaks the other.
+_FULL_PACKAGE = (
+    "the full roost package instead of roost-board: run `pip uninstall roost roost-board`, then "
+    '`pip install "roost @ git+URL"` with the URL of the repository'
+)
 
 
 class _OutputClosed(Exception):  # noqa: N818 - not an error
@@ -223,12 +228,12 @@ def _as_cli_error(error: ModuleNotFoundError | OSError) -> CliError | None:
     if isinstance(error, OSError):
         return error.filename and CliError(f"{error.filename}: {error.strerror}")
     if error.name in SERVER_PACKAGES:
-        return CliError("this command needs the full roost package instead of roost-board")
+        return CliError(f"this command needs {_FULL_PACKAGE}")
     if error.name is None or error.name.startswith("roost."):
         return None
     return CliError(
         f"this command needs the Python package {error.name}, which is not installed; install "
-        "it, or install the full roost package instead of roost-board"
+        f"it, or install {_FULL_PACKAGE}"
     )
 
 
@@ -239,6 +244,7 @@ def _show_error(error: CliError, *, as_json: bool) -> int:
 
 
 def _show_usage(error: click.ClickException, *, as_json: bool) -> None:
+    error = drop_hidden_flags(error)
     if (suggestion := suggest_command(error)) is not None:
         error = click.UsageError(f"{error.message} {suggestion}", getattr(error, "ctx", None))
     if as_json:

@@ -1,4 +1,4 @@
-"""Suggestions for command names that users know from other tools."""
+"""Suggestions for misspelled options, and for command names that users know from other tools."""
 
 import re
 from contextlib import suppress
@@ -33,6 +33,17 @@ _TOP_LEVEL_HINTS = {
     "status": "`roost top`, or `roost doctor` to diagnose problems",
     "stop": "`roost task cancel` for a task, or Ctrl-C in the terminal that runs `roost up`",
 }
+
+
+def drop_hidden_flags(error: click.ClickException) -> click.ClickException:
+    """Limit the suggestions for an unknown option to the flags that `--help` shows."""
+    if isinstance(error, click.NoSuchOption) and error.ctx and error.possibilities:
+        records = (
+            param.get_help_record(error.ctx) for param in error.ctx.command.get_params(error.ctx)
+        )
+        shown = re.findall(r"--[\w-]+", " ".join(record[0] for record in records if record))
+        return click.NoSuchOption(error.option_name, possibilities=shown, ctx=error.ctx)
+    return error
 
 
 def suggest_command(error: click.ClickException) -> str | None:

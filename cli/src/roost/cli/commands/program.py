@@ -202,9 +202,10 @@ def _build_entry(
 def _warn_if_unknown_proplet(call: CommandContext, proplet: str) -> None:
     """Warn if a proplet is not known on this machine."""
     local_names = [known.name for known in local_proplets.find_local_proplets(call.state)]
-    if local_names and proplet not in local_names and not call.state.will_start_proplet(proplet):
+    if proplet not in local_names and not call.state.will_start_proplet(proplet):
+        others = f", only {', '.join(local_names)}" if local_names else ""
         call.out.note(
-            f"`roost up` here has no proplet {proplet}, only {', '.join(local_names)}. For a "
+            f"`roost up` here has no proplet {proplet}{others}. For a "
             "remote device, run this command there, or specify its ROOST_PROGRAMS with --file"
         )
 

@@ -88,7 +88,10 @@ def add(
     task = request.model_dump(mode="json", exclude_defaults=True)
     schedule = build_request(SetSchedule, {**fields, "task": task})
     with call.connect() as connection:
-        _show(call, set_schedule(connection, name, schedule, call.timeout_s, call.out.note))
+        state = set_schedule(
+            connection, name, schedule, call.timeout_s, call.out.note, prefer_sum=True
+        )
+    _show(call, state)
 
 
 add.params += [param for param in launch.params if param.name not in _NON_TASK_OPTIONS]

@@ -93,7 +93,7 @@ def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -
     request = build_task_request(file, options, call.state.broker)
     name, several = request.task_id, request.proplets is not None
     with call.connect() as connection:
-        request, is_update = prepare_task(connection, request, call.out.note)
+        request, is_update = prepare_task(connection, request, call.out.note, prefer_sum=True)
         if is_update:
             return follow_rolling_update(call, connection, request, detach=detach)
         detach = detach or request.is_service

@@ -1,6 +1,7 @@
 """`roost up`: run a complete Roost on this machine."""
 
 from collections.abc import Mapping
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -118,6 +119,7 @@ def up(call: CommandContext, **options: Any) -> int:
     devices can enroll: invite one with `roost proplet invite`. With --phones, phones can enroll:
     this command invites the first, and `roost phone invite` invites more.
     """
+    import_module("roost.coordinator")  # On roost-board, fail before any process starts.
     alerts = _alert_settings(
         COMMAND=options.pop("alert_command"),
         URL=options.pop("alert_url"),

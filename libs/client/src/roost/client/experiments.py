@@ -37,6 +37,7 @@ from roost.client.state.evaluations import metrics_by_version
 from roost.client.state.queries import collect_in_batches, experiment_states, model_index
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import experiment_changes, subscribe_experiment
+from roost.client.tabular.model_builder import require_online_table
 from roost.client.time_zone import local_time_zone
 from roost.client.training_requests import (
     DEFAULT_ROUNDS,
@@ -434,6 +435,7 @@ class Experiments:
         name = fields["experiment_id"]
         with self._connect() as wire:
             require_unused_id(wire, "experiment", name)
+            require_online_table(wire, fields)
             request = prepare_experiment(wire, fields, RESPONSE_TIMEOUT_S, tell)
             subscribe_experiment(wire, name)
             publish = lambda: publish_request(wire, request)  # noqa: E731

@@ -21,6 +21,7 @@ from roost.client.state.entities import Round
 from roost.client.state.queries import list_rounds
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
+from roost.client.tabular.model_builder import require_online_table
 from roost.client.training_requests import parse_request, prepare_round, publish_request
 from roost.protocol.round.messages import RoundComplete, RoundPolicy, RoundState, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE
@@ -198,6 +199,7 @@ class Rounds:
         name: str = fields["round_id"]
         with self._connect() as wire:
             require_unused_id(wire, "round", name)
+            require_online_table(wire, fields)
             request = prepare_round(wire, fields, RESPONSE_TIMEOUT_S, tell)
             subscribe_round(wire, name)
             publish = lambda: publish_request(wire, request)  # noqa: E731

@@ -54,8 +54,12 @@ def set_schedule(
     order: SetSchedule,
     timeout_s: float,
     tell: Notify | None = None,
+    *,
+    prefer_sum: bool = False,
 ) -> ScheduleState:
     """Create or update a schedule, and return its state. Warnings go to `tell`, or the log.
+
+    The task becomes a secure sum if all its devices require one, or with `prefer_sum` if any does.
 
     Raises:
         UsageError: If the task is invalid.
@@ -69,7 +73,7 @@ def set_schedule(
     task = tasks.parse_task({**order.task, "task_id": require_id("schedule", name)})
     tasks.warn_of_denied_topics(wire, task, tell)
     devices = list_retained(wire, PRESENCE, Presence)
-    task = task_sums.use_secure_sum_if_required(tell, devices, task)
+    task = task_sums.use_secure_sum_if_required(tell, devices, task, prefer_sum=prefer_sum)
     task_sums.require_enough_devices(task)
     fields = task.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
     order = order.model_copy(update={"task": fields})

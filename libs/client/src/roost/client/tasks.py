@@ -65,7 +65,7 @@ def parse_task(fields: RequestFields) -> TaskRequest:
 
 
 def prepare_task(
-    wire: BrokerConnection, request: TaskRequest, tell: Notify | None
+    wire: BrokerConnection, request: TaskRequest, tell: Notify | None, *, prefer_sum: bool = False
 ) -> tuple[TaskRequest, bool]:
     """Check a task against the site, and apply the device owners' requirements.
 
@@ -73,6 +73,7 @@ def prepare_task(
         wire: The broker connection.
         request: The result of `parse_task`.
         tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
+        prefer_sum: Use a secure sum if any device requires one, instead of only if all do.
 
     Returns:
         The request to send, and whether it updates a long-running task that has not ended.
@@ -90,7 +91,7 @@ def prepare_task(
             f"task {request.task_id} was launched before ({earlier.state}); {hint}choose another id"
         )
     note, devices = tell or log_notice, list_retained(wire, PRESENCE, Presence)
-    request = task_sums.use_secure_sum_if_required(note, devices, request)
+    request = task_sums.use_secure_sum_if_required(note, devices, request, prefer_sum=prefer_sum)
     task_sums.require_enough_devices(request)
     task_sums.require_partners(wire, devices, request)
     unknown = task_placement.unknown_devices_warning(devices, request)

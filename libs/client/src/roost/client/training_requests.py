@@ -47,8 +47,10 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     Raises:
         UsageError: If an option is invalid.
     """
+    # Released programs may pass any value for these options, and any empty value for `labels`.
+    unchecked = {"fresh": None, "model_type": None, "labels": given.get("labels") or None}
     try:
-        TrainingOptions.model_validate(given)
+        TrainingOptions.model_validate({**given, **unchecked})
     except ValidationError as error:
         raise UsageError(summarize_validation_error(error)) from None
     name = require_id(kind, given.get(f"{kind}_id", generate_id(kind[0])))
@@ -76,6 +78,8 @@ def complete_fields(
         RoostError: If the request is invalid or bound to fail.
     """
     note = tell or log_notice
+    if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
+        note(f"warning: ignoring model_type {model_type!r}; use 'F32' or 'I8'")
     warn_offline_devices(note, wire, given)
     fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
     if (data := fields.pop("data", None)) is not None:

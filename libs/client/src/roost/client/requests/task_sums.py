@@ -6,7 +6,8 @@ from typing import Any
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.partners import check_partners
-from roost.client.requests.task_placement import selected_devices
+from roost.client.requests.task_placement import format_names, selected_devices
+from roost.client.state.queries import can_run_image
 from roost.client.state.service_faults import Notify
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import TaskOutput, TaskRequest
@@ -32,25 +33,35 @@ def secure_sum_output_for_stdout(
 
 
 def use_secure_sum_if_required(
-    tell: Notify, presences: Iterable[Presence], request: TaskRequest
+    tell: Notify, presences: Iterable[Presence], request: TaskRequest, *, prefer_sum: bool = True
 ) -> TaskRequest:
     """Turn a request into a secure sum if the device owners require one for its mounts.
 
     A request that cannot become a sum is returned unchanged; the devices reject it with a reason.
+    Without `prefer_sum`, so is a request that at least one device accepts as it is.
     """
-    minimums = (
-        device.min_sum_size(mount.removesuffix("?"), request.image)
+    minimums = {
+        device.proplet_id: max(
+            device.min_sum_size(mount.removesuffix("?"), request.image) for mount in request.mounts
+        )
         for device in selected_devices(presences, request)
-        if device.has_mounts(request.mounts)
-        for mount in request.mounts
-    )
-    needed = max(minimums, default=0)
+        if request.mounts and device.has_mounts(request.mounts)
+        if prefer_sum or can_run_image(device, request.image)
+    }
+    needed = max(minimums.values(), default=0)
     if not needed or request.is_service or request.stream is not None:
         return request
     printed = TaskOutput.model_validate(secure_sum_output_for_stdout(request.task_id, needed))
     output, *more = request.outputs or (printed,)
     requested = output.sum.at_least if request.outputs and output.sum is not None else 0
     if more or "{proplet}" in output.topic or requested >= needed:
+        return request
+    rejecting = sorted(name for name, minimum in minimums.items() if minimum > requested)
+    if not prefer_sum and len(rejecting) < len(minimums):
+        tell(
+            f"warning: {format_names(rejecting)} would reject the task, because the data may leave "
+            f'only in a secure sum; to request one, give its output "sum": {{"at_least": {needed}}}'
+        )
         return request
     tell(
         f"the device owners require a secure sum over at least {needed} devices for the data in "

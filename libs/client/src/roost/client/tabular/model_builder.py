@@ -140,10 +140,6 @@ def prepare_tabular_request(
         )
     check_model_name(name)
     named = [require_id("proplet", device) for device in given.get("participants", ())]
-    if named and not set(named) & set(online_proplets(wire)):
-        raise UsageError(
-            f"cannot get the columns of {mount}: none of {format_names(named)} is online"
-        )
     test = given.get("test_on")
     check_test_device(wire, test)
     trainers = named or select_trainers(online_proplets(wire, draining=False), given)
@@ -158,6 +154,21 @@ def prepare_tabular_request(
         protection=PrivacyProtection.of(request),
     )
     return {**request, "participants": fitting}
+
+
+def require_online_table(wire: BrokerConnection, given: dict[str, Any]) -> None:
+    """Raise `UsageError` if building a request's model would wait for offline devices."""
+    mount, named = given.get("data"), given.get("participants")
+    if not (mount and named) or PROGRAM_SCHEME in given.get("task_wasm_image", ""):
+        return
+    name, index = given.get("model_uri", mount), model_index(wire)
+    if "/" in name or (index is not None and name in index.models):
+        return
+    check_model_name(name)
+    if {require_id("proplet", device) for device in named}.isdisjoint(online_proplets(wire)):
+        raise UsageError(
+            f"cannot get the columns of {mount}: none of {format_names(named)} is online"
+        )
 
 
 def _find_compatible_devices(
