@@ -77,5 +77,5 @@ def test_per_round_may_be_a_percentage(wire: BrokerConnection) -> None:
 
     assert [quorum(value) for value in ("50%", "100%", 0.5, 2)] == [1, 2, 1, 2]
     for invalid in ("half", "0%", "101%", "2", 1.5, True, 0, -1):
-        with pytest.raises(UsageError, match=rf"^per_round .* got {invalid!r}$"):
+        with pytest.raises(UsageError, match=rf"^--per-round \(`per_round`.* got {invalid!r}$"):
             quorum(invalid)
