@@ -1,4 +1,4 @@
-"""The CPU time or memory that each replacement of library code saves."""
+"""The CPU time or memory that each override of paho saves."""
 
 import random
 import statistics
@@ -28,15 +28,13 @@ from roost.chassis.transfer.server import BlobServer
 from roost.wire.blob import Manifest
 
 from benchmarks.large.cases import row
-from benchmarks.overrides.state_copies import measure_manager
 from benchmarks.scale.run import DEADLINE_S, stage
 
 METHOD = (
     "The cost with each override of paho's private methods, against the same client without that "
     "override. A sender and a receiver share one process and use Mosquitto without TLS; the "
     "broker's CPU time is excluded. Each row is the pair with the median ratio among alternating "
-    "runs, on the workload that the override targets. The last row is the manager's CPU time in a "
-    "real round, estimated by timing a random choice of the two functions at each call."
+    "runs, on the workload that the override targets."
 )
 MAX_RATIO = 0.95
 CPU_PAIRS, MEMORY_PAIRS = 31, 5
@@ -78,7 +76,7 @@ def measure() -> list[dict[str, Any]]:
             value, baseline = compare(partial(meter, runs[workload]), owner, attributes, count)
             without = "without it", baseline
             rows.append(row(f"{name}; {workload}", value, unit, without, max_ratio=MAX_RATIO))
-    return [*rows, measure_manager(MAX_RATIO)]
+    return rows
 
 
 def cpu_ms(run: Callable[[], None]) -> float:

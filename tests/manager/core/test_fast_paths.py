@@ -1,10 +1,10 @@
 """The shortcuts for large launches give the same results as the work that they skip."""
 
 import json
+from dataclasses import replace
 from itertools import product
 
 import pytest
-from roost.chassis.frozen import replace
 from roost.chassis.storage.serialization import CheckedState, Serializer
 from roost.manager.core.bindings import string_templates
 from roost.manager.core.bindings.launch_expansion import expand_launch_message, read_launch_message

@@ -1,6 +1,7 @@
 """The core's entry point, which dispatches each event to rounds, experiments and rollbacks."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.core import (
@@ -13,7 +14,6 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import SetTimer, note
-from roost.chassis.frozen import replace
 from roost.coordinator.core import ancestry
 from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate

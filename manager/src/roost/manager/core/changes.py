@@ -2,12 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Container
+from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
 from roost.chassis.effects import ClearTimer
-from roost.chassis.frozen import replace
 from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement import capacity, task_queues
 from roost.manager.core.placement.proplet import BrokerLink, Proplet

@@ -6,11 +6,11 @@ participants happen once per round or at bounded intervals.
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
 from roost.chassis.effects import Effect
-from roost.chassis.frozen import replace
 from roost.coordinator.core.effects import FetchUpdate
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,

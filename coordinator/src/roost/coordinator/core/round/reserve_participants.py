@@ -5,10 +5,10 @@ a new id and a single proplet. The resulting update counts like a stale update w
 """
 
 import hashlib
+from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, note
-from roost.chassis.frozen import replace
 from roost.coordinator.core.participants import TRAINING, participant_key
 from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.round import device_speeds

@@ -7,11 +7,11 @@ entry actions. Time comes only from events, and every wait has a timer.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
 from roost.chassis.core import Connected, Event, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer
-from roost.chassis.frozen import replace
 from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import DropSpools, FetchTotal
 from roost.coordinator.core.errors import IllegalTransitionError

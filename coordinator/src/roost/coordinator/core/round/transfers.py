@@ -4,11 +4,10 @@ Progress is not stored. The time that it has added is, so a restart does not sho
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import SetTimer
-from roost.chassis.frozen import replace
 from roost.coordinator.core.participants import participant_key
 from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.messages import RoundStart

@@ -2,12 +2,11 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from pydantic import ValidationError
-from roost.chassis.frozen import replace
 from roost.manager.core.bindings.model import LaunchRule, Node, TemplateObject, TemplateScalar
 from roost.manager.core.bindings.string_templates import (
     Template,

@@ -1,12 +1,12 @@
 """Task placement, and the handling of proplet reports, heartbeats and lease expiry."""
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import chain, islice
 from typing import Final
 
 from roost.chassis.effects import SetTimer, note
-from roost.chassis.frozen import replace
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch import (
     group_selection,

@@ -6,12 +6,11 @@ The same happens after each reconnect, since the broker may have lost them. Prop
 duplicate requests.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.core import Published
 from roost.chassis.effects import SetTimer
-from roost.chassis.frozen import replace
 from roost.manager.core.changes import START_TIMER, ManagerChanges
 from roost.manager.core.states import PACE, PENDING_START, SINGLETON_ID, TASK
 from roost.manager.core.task.model import PropletAssigned, StartResendDue, Task

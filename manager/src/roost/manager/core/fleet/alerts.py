@@ -1,8 +1,8 @@
 """Alerts for devices that stay offline, report a fault or recover."""
 
+from dataclasses import replace
 from typing import Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import Alert
 from roost.manager.core.states import KNOWN_PROPLET, LINK, SINGLETON_ID, KnownProplet

@@ -1,6 +1,7 @@
 """Status messages for the tasks of an offline proplet, whose last report may be weeks old."""
 
-from roost.chassis.frozen import replace
+from dataclasses import replace
+
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.legacy_messages import is_marked_offline
 from roost.manager.core.placement.proplet import Proplet

@@ -4,10 +4,10 @@ A retained presence has neither the time nor the cause of a status change, and i
 broker's disk. The manager therefore stores these records until an operator revokes the proplet.
 """
 
+from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
-from roost.chassis.frozen import replace
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.placement.proplet import (

@@ -1,11 +1,11 @@
 """Request handling: launch, cancel, resend, discard, rerun and reload."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from difflib import get_close_matches
 from hashlib import sha256
 
 from roost.chassis.effects import Publish, note
-from roost.chassis.frozen import replace
 from roost.manager.core.authorization import check_may_manage, check_may_run
 from roost.manager.core.bindings.launch_expansion import expand_launch_message, read_launch_message
 from roost.manager.core.bindings.model import LaunchRule

@@ -4,9 +4,9 @@ None of this state is persisted.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import replace
 from typing import Final, Protocol
 
-from roost.chassis.frozen import replace
 from roost.manager.core.placement import ranking
 from roost.manager.core.placement.proplet import Proplet
 from roost.manager.core.placement.wait_reasons import task_requirements

@@ -6,11 +6,10 @@ start requests are repeated, but not to select it for an unpinned task.
 """
 
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from typing import Any, Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.placement.node_pressure import NodePressure
 from roost.manager.core.task.transitions import LEASE_S
 from roost.protocol.task import protocol_versions

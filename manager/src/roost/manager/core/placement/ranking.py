@@ -5,10 +5,9 @@ hardware, strain and load, not on the size of the fleet. None of this state is p
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, Protocol
 
-from roost.chassis.frozen import replace
 from roost.manager.core.placement.proplet import Proplet
 from roost.manager.core.states import RANK, RANKED
 

@@ -7,10 +7,9 @@ of this state is persisted.
 
 import heapq
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.placement.capacity import PlacementStore
 from roost.manager.core.placement.wait_reasons import task_requirements
 from roost.manager.core.states import QUEUE, QUEUED, TICKET

@@ -1,10 +1,10 @@
 """The effects of task transitions: requests to the proplet, retained state and timers."""
 
+from dataclasses import replace
 from math import ceil
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, Effect, Note, Publish, SetTimer, note
-from roost.chassis.frozen import replace
 from roost.manager.core.task.model import AttemptReported, Task, TaskEvent, TransitionTrigger
 from roost.manager.core.task.transitions import TransitionResult, apply_event, is_current_attempt
 from roost.protocol.task.cron import format_time

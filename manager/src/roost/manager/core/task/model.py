@@ -8,11 +8,10 @@ proplet accepts it, and only reports for that attempt count. If the proplet no l
 a new attempt starts after a grace period. The deadline ends a task in any state.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.task.group import (
     PROPLET_FIELD,
     GroupExpanded,

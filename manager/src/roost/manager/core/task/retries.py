@@ -1,8 +1,8 @@
 """Retry policy: which failures are transient, and when and where a task is retried."""
 
+from dataclasses import replace
 from typing import Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.task.guest_fallback import may_try_another_guest
 from roost.manager.core.task.model import AttemptReported, Task
 from roost.protocol.task.reason_codes import MessageCode

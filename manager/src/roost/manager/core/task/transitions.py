@@ -5,10 +5,9 @@ current attempt. A trigger without a row in the table changes nothing.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from roost.chassis.frozen import replace
 from roost.manager.core.task import group
 from roost.manager.core.task.group import GroupExpanded, MemberEnded, TooFewPropletsMatched
 from roost.manager.core.task.guest_fallback import is_refused_before_start
