@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 from roost.cli import app
-from roost.cli.errors import CliError, NoBroker, UsageError, WaitTimeoutError
 from roost.cli.output import CommandOutput
+from roost.client.errors import NoBroker, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import require_id
 from roost.client_wasm import guest_path
 
@@ -175,7 +175,7 @@ def test_doctor_reports_invalid_broker_settings_and_continues(
 @pytest.mark.parametrize(
     ("raised", "code"),
     [
-        (CliError("x"), 1),
+        (RoostError("x"), 1),
         (UsageError("x"), 2),
         (NoBroker("x"), 3),
         (WaitTimeoutError("x"), 4),
@@ -195,7 +195,7 @@ def test_exception_type_determines_the_exit_code(
     monkeypatch.setattr("roost.doctor.host_checks.check_installation", fail)
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.FileIO(1, "w", closefd=False)))
     assert app.main(["doctor"]) == code
-    assert ("error: x" in capfd.readouterr().err) == isinstance(raised, CliError)
+    assert ("error: x" in capfd.readouterr().err) == isinstance(raised, RoostError)
 
 
 @pytest.mark.parametrize("text", ["r-1", "a", "A.b_c-d", "e:0001", "x" * 64])

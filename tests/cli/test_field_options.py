@@ -7,7 +7,6 @@ import pytest
 from pydantic import Field
 from roost.cli.commands import experiment, task
 from roost.cli.commands import round as rounds
-from roost.cli.errors import UsageError
 from roost.cli.message_field_options import (
     OptionSpec,
     field_options,
@@ -16,6 +15,7 @@ from roost.cli.message_field_options import (
 )
 from roost.cli.options import combine_options
 from roost.cli.rounds.options import FIELDS_WITHOUT_OPTION
+from roost.client.errors import UsageError
 from roost.client.rounds import Policy, round_options_to_fields
 from roost.protocol.round.messages import OnTimeout, RoundPolicy
 from roost.protocol.task.request import TaskRequest

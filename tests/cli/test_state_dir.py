@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.site.state_dir import StateDir
 from roost.supervisor.local_roost import LocalRoost

@@ -6,8 +6,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.errors import UsageError
 from roost.cli.simulation import demo
+from roost.client.errors import UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.state_dir import StateDir

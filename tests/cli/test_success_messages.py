@@ -19,12 +19,12 @@ import pytest
 from roost.chassis.log_level import LogLevelController
 from roost.chassis.metrics import Metrics
 from roost.cli import success_messages
-from roost.cli.errors import NoBroker
 from roost.cli.options import CommandContext
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_experiment, format_round_outcome
 from roost.cli.task_formatting import format_update_status
 from roost.cli.tasks.follow import follow_task_group
+from roost.client.errors import NoBroker
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client_wasm import GuestDamagedError
 from roost.doctor import broker, host_checks, programs_and_mounts, service_health

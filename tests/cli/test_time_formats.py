@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 
 import pytest
-from roost.cli.errors import UsageError
 from roost.cli.time_parsing import seconds_ago
+from roost.client.errors import UsageError
 
 NOW = datetime(2026, 12, 24, 6, 0, tzinfo=UTC)
 

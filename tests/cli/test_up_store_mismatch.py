@@ -4,7 +4,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.site.state_dir import StateDir
 from roost.supervisor.local_roost import LocalRoost
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError, WaitTimeoutError
 from roost.cli.options import CommandContext
 from roost.cli.output import CommandOutput
 from roost.cli.wait_with_progress import wait_for_task
+from roost.client.errors import RoostError, WaitTimeoutError
 from roost.client.rounds import watch_existing
 from roost.client.state.watch import experiment_changes
 from roost.protocol.round.messages import (
@@ -123,7 +123,7 @@ def test_watcher_ignores_a_rejected_duplicate_request() -> None:
 
 
 def test_requester_gets_the_rejection_even_if_the_id_is_running() -> None:
-    with pytest.raises(CliError, match="another order"):
+    with pytest.raises(RoostError, match="another order"):
         end_of(Inbox(RUNS, refused("e-1"), ENDS), order=lambda: None)
 
 

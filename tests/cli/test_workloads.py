@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from roost.cli.app import main
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.doctor import service_health
 from roost.protocol.task.workloads import BindingState, WorkloadsState

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.client.models import delegate_versioning_to_coordinator, roll_back
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import (
@@ -86,7 +86,7 @@ def test_rollback_ignores_a_version_created_by_a_concurrent_round() -> None:
 def test_rejected_rollback_raises_immediately_with_the_reason() -> None:
     state = CoordinatorState(refusals={UNKNOWN_LINEAGE.name: 1}, last_refusal=FOREIGN)
     wire = wire_to(CoordinatorState(), [told(state)])
-    with pytest.raises(CliError, match="made elsewhere") as refused:
+    with pytest.raises(RoostError, match="made elsewhere") as refused:
         roll_back(wire, version(1, "r-0"), "m", 5.0)
     assert refused.value.details == {"code": UNKNOWN_LINEAGE.code}
 
@@ -99,7 +99,7 @@ def test_adoption_ignores_an_earlier_rejection() -> None:
     wire = wire_to(before, [told(before.model_copy(update={"unadopted": ()}))])
     assert delegate_versioning_to_coordinator(wire, version(2, "r-1"), "m", 5.0)
     again = before.model_copy(update={"refusals": {UNKNOWN_VERSION.name: 2}})
-    with pytest.raises(CliError, match="cannot be adopted"):
+    with pytest.raises(RoostError, match="cannot be adopted"):
         delegate_versioning_to_coordinator(
             wire_to(before, [told(again)]), version(1, "r-0"), "m", 5.0
         )

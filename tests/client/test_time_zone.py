@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from roost.cli.errors import UsageError
 from roost.client import time_zone
+from roost.client.errors import UsageError
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.core import Migration
 from roost.chassis.storage.store import Store
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.doctor.round_verification import load_stored_updates
 from roost.site.state_dir import StateDir
@@ -27,11 +27,11 @@ def test_state_at_the_current_migration_version_is_readable(
     """Regression: the first migration would have made every state appear too new."""
     monkeypatch.setattr(CoordinatorCore, "migrations", (OLDER,), raising=False)
     written(state, OLDER)
-    with pytest.raises(CliError, match="updates of round r are no longer stored"):
+    with pytest.raises(RoostError, match="updates of round r are no longer stored"):
         load_stored_updates(state, "r", state.root)
 
 
 def test_newer_state_is_rejected_with_the_original_file_path(state: StateDir) -> None:
     file = written(state, OLDER)
-    with pytest.raises(CliError, match=f"^{file} was written by a newer Roost"):
+    with pytest.raises(RoostError, match=f"^{file} was written by a newer Roost"):
         load_stored_updates(state, "r", state.root)

@@ -13,11 +13,11 @@ from typing import cast
 import numpy as np
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError, UsageError
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.simulation.script_runner import _RoundReporter
 from roost.cli.wait_with_progress import ExperimentReporter
+from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.runtimes.program.overlay_filesystem import unsupported_overlays
 from roost.proplet.runtimes.program.run_as_user import login_name
@@ -189,7 +189,7 @@ def test_warning_is_not_reported_as_the_failure_cause(failed: str | None, says: 
     teller = _RoundReporter(
         lines, wire, cast("SimulationConfig", trial), WarningReporter(CommandOutput(), wire)
     )
-    with pytest.raises(CliError, match=says) as e:
+    with pytest.raises(RoostError, match=says) as e:
         teller.on_round(complete)
     assert "UserWarning" not in str(e.value)
 

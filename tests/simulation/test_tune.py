@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import numpy as np
 import pytest
 from roost.cli import chart
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.client.state.accuracy_trend import SIGNIFICANT_GAIN, is_significantly_better
 from roost.simulation.tuning.ranking import (
     Trial,

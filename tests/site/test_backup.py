@@ -20,7 +20,7 @@ from pydantic import TypeAdapter
 from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 from roost.chassis.version import roost_version
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.doctor import models_and_backups
 from roost.doctor.secure_sum_verification import verify_secure_sum
 from roost.manager.core.migrations import MIGRATIONS as MANAGER_MIGRATIONS
@@ -428,7 +428,7 @@ def test_unrestorable_backup_does_not_replace_earlier_backups(tmp_path: Path) ->
     """UPKEEP-008."""
     earlier = tmp_path / "roost-20261201-000000.backup"
     earlier.write_bytes(b"")
-    with pytest.raises(CliError, match="earlier ones were kept"):
+    with pytest.raises(RoostError, match="earlier ones were kept"):
         rotation.add_backup(
             tmp_path, 1, datetime(2026, 12, 2, tzinfo=UTC), lambda into: into.write_text("x")
         )
@@ -593,7 +593,7 @@ def test_masked_inputs_are_backed_up_only_for_unfinished_sums(
     assert roost("restore", "b.tar", "--state", "new").code == 0
     assert files(folder / "parts") == set(Phase)
     assert files(tmp_path / "new/sum-server/parts") == set(Phase) - {Phase.ENDED}
-    with pytest.raises(CliError, match=r"no longer stored.*backups omit them"):
+    with pytest.raises(RoostError, match=r"no longer stored.*backups omit them"):
         verify_secure_sum(StateDir.at(tmp_path / "new"), "ended", tmp_path / "u", tmp_path / "m")
 
 

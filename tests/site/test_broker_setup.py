@@ -15,7 +15,7 @@ from unittest.mock import DEFAULT, patch
 import pytest
 from roost.chassis.mqtt import discovery
 from roost.cli import app
-from roost.cli.errors import CliError, UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.site import certificates, join_server, settings
 from roost.site.acl import SERVICES
 from roost.site.broker_folder import BrokerFolder
@@ -366,7 +366,7 @@ def test_damaged_users_file_is_reported(text: str, tmp_path: Path) -> None:
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     folder.paths.users.write_text(text)
-    with pytest.raises(CliError, match="damaged"):
+    with pytest.raises(RoostError, match="damaged"):
         folder.users()
 
 
@@ -375,7 +375,7 @@ def test_damaged_site_file_error_suggests_setup(text: str, tmp_path: Path) -> No
     folder = BrokerFolder(tmp_path)
     folder.setup(make_site(tmp_path), NOW)
     folder.paths.site.write_text(text)
-    with pytest.raises(CliError, match="roost broker setup"):
+    with pytest.raises(RoostError, match="roost broker setup"):
         folder.site()
 
 

@@ -7,7 +7,7 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.site import mosquitto_process
 from roost.site.broker_folder import BrokerFolder
 
@@ -53,7 +53,7 @@ def test_reload_times_out_without_signaling_an_unready_broker(
     monkeypatch.setattr(mosquitto_process, "_STARTUP_TIMEOUT_S", 0.0)
     with subprocess.Popen(["sleep", "60"]) as broker:
         monkeypatch.setattr(mosquitto_process, "running_pid", lambda _paths: broker.pid)
-        with pytest.raises(CliError, match=f"kill -HUP {broker.pid}"):
+        with pytest.raises(RoostError, match=f"kill -HUP {broker.pid}"):
             folder.reload()
         assert broker.poll() is None
         broker.kill()

@@ -17,7 +17,7 @@ from roost.chassis.mqtt import ca_rotation
 from roost.chassis.mqtt.ca_rotation import CAWatcher, UntrustedCAError, parse_certificates, renew_ca
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.site import certificates, mdns, settings
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificate_renewal import ROTATE_CA_BEFORE, renew_server_certificate, rotate_ca

@@ -20,7 +20,7 @@ from pydantic import SecretStr
 from roost.chassis.mqtt import tls
 from roost.chassis.mqtt.tls import diagnose_tls_failure
 from roost.chassis.settings import BrokerSettings
-from roost.cli.errors import NoBroker
+from roost.client.errors import NoBroker
 from roost.site import certificates, device_enrollment
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificates import CertificateAuthority, create_ca, issue_certificate

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
-from roost.cli.errors import CliError, NoBroker, UsageError
+from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.protocol.task.presence import ImageSource
 from roost.site import certificates, device_admin
 from roost.site.broker_folder import BrokerFolder
@@ -208,7 +208,7 @@ def test_only_one_concurrent_redemption_succeeds(folder: BrokerFolder, serve: Se
     def attempt(_number: int) -> bool:
         try:
             redeem_invitation(line, new_password(), authority)
-        except CliError:
+        except RoostError:
             return False
         return True
 
@@ -255,7 +255,7 @@ def test_pending_invitation_is_revoked_by_name(folder: BrokerFolder) -> None:
     with pytest.raises(EnrollmentError):
         redeem_invitation_token(folder, JoinRequest(token=line.token, password=new_password()), NOW)
     for name in ("attic", "operator", "manager"):
-        with pytest.raises(CliError, match="unknown proplet"):
+        with pytest.raises(RoostError, match="unknown proplet"):
             device_admin.revoke(folder, name)
 
 
@@ -276,7 +276,7 @@ def test_token_is_not_sent_if_the_ca_fingerprint_differs(
     other = BrokerFolder(tmp_path / "other")
     other.setup(folder.site(), NOW)
     serve(other)
-    with pytest.raises(CliError, match="no secrets were sent"):
+    with pytest.raises(RoostError, match="no secrets were sent"):
         fetch_ca_certificate(line)
 
 
@@ -285,7 +285,7 @@ def test_ca_rotation_invalidates_pending_invitations(folder: BrokerFolder, serve
     serve(folder)
     line = invited(folder)
     rotate_ca(folder.paths, folder.site(), NOW)
-    with pytest.raises(CliError, match="since been renewed"):
+    with pytest.raises(RoostError, match="since been renewed"):
         fetch_ca_certificate(line)
     assert fetch_ca_certificate(invited(folder)) == folder.paths.ca_file.read_bytes()
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.settings import BrokerSettings
 from roost.cli import app
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.site import certificates
 from roost.site.broker_folder import BrokerFolder
 from roost.site.device_enrollment import DeviceFolder, fetch_ca_certificate, redeem_invitation

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.site import join_server
 from roost.site.broker_folder import BrokerFolder
 from roost.site.device_enrollment import fetch_ca_certificate, redeem_invitation
@@ -174,6 +174,6 @@ def test_damaged_folder_gives_an_internal_error_without_details(
     serve(folder)
     line = invited(folder)
     folder.paths.users.write_text("{")
-    with pytest.raises(CliError, match="internal error on the broker's machine") as caught:
+    with pytest.raises(RoostError, match="internal error on the broker's machine") as caught:
         redeem_invitation(line, new_password(), fetch_ca_certificate(line))
     assert "users.json" not in str(caught.value)

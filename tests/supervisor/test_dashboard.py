@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 import pytest
-from roost.cli.errors import NoBroker, UsageError
+from roost.client.errors import NoBroker, UsageError
 from roost.site.state_dir import StateDir
 from roost.supervisor.dashboard_port import open_dashboard_port
 from safetensors.numpy import load

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
-from roost.cli.errors import NoBroker
+from roost.client.errors import NoBroker
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.ios_bridge.settings import BridgeSettings
 from roost.site.broker_folder import BrokerFolder

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.cli.errors import UsageError
 from roost.client import digits
 from roost.client.digits import Split, load_digits, partition_non_iid, split_off_test
+from roost.client.errors import UsageError
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from roost.cli.app import main
 from roost.cli.commands import kafka
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext
 from roost.cli.output import CommandOutput
+from roost.client.errors import RoostError
 from roost.site.state_dir import StateDir
 from roost.streaming.record_log import LogRejectedError, LogUnavailableError
 
@@ -30,7 +30,7 @@ def test_unavailable_kafka_is_retried_but_a_rejection_is_fatal(
     def job() -> None:
         raise next(ends)
 
-    with pytest.raises(CliError, match="Invalid topic"):
+    with pytest.raises(RoostError, match="Invalid topic"):
         kafka._run_forever(
             CommandContext(CommandOutput(as_json=False), StateDir.at(str(tmp_path))), There(), job
         )

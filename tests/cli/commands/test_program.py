@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from roost.cli.app import main
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.manager.binding_layers import BindingLayers

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.cli.errors import WaitTimeoutError
+from roost.client.errors import WaitTimeoutError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask

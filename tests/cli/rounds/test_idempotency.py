@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.client.requests.idempotency import (
     normalize_request,
     original_request_fields,
@@ -55,7 +55,7 @@ def test_repeated_identical_request_is_accepted(given: dict[str, object]) -> Non
 def test_conflicting_request_is_rejected_with_the_differing_fields(
     given: dict[str, object], said: str
 ) -> None:
-    with pytest.raises(CliError, match="started by a different request") as refused:
+    with pytest.raises(RoostError, match="started by a different request") as refused:
         reject_conflicting_request(
             "round", "r", given, original_request_fields(complete(order=ORDER))
         )
@@ -67,12 +67,12 @@ def test_outcome_without_a_stored_request_is_compared_on_known_fields() -> None:
     """An older coordinator reports only the base model and the participants."""
     known = original_request_fields(complete(verdicts={"a": "accepted", "(uninvited)": "3"}))
     reject_conflicting_request("round", "r", {"participants": ["a"], "k_of_n": 5}, known)
-    with pytest.raises(CliError, match="participants"):
+    with pytest.raises(RoostError, match="participants"):
         reject_conflicting_request("round", "r", {"participants": ["b"]}, known)
     state = ExperimentState(
         experiment_id="e", state=ExperimentStatus.STOPPED, rounds=5, rounds_completed=1
     )
-    with pytest.raises(CliError, match="rounds was 5 and is now 6"):
+    with pytest.raises(RoostError, match="rounds was 5 and is now 6"):
         reject_conflicting_request("experiment", "e", {"rounds": 6}, original_request_fields(state))
 
 
@@ -82,7 +82,7 @@ def test_repeating_the_same_data_option_is_not_a_conflict(now: dict[str, object]
     first = original_request_fields(experiment(hyperparams={"dataset": "pumps", "lr": 0.1}))
     reject_conflicting_request("experiment", "e", normalize_request("pumps", now, first), first)
     reject_conflicting_request("experiment", "e", normalize_request(None, {}, first), first)
-    with pytest.raises(CliError, match=r'now \{"dataset":"fruit","lr":0\.1\}'):
+    with pytest.raises(RoostError, match=r'now \{"dataset":"fruit","lr":0\.1\}'):
         reject_conflicting_request("experiment", "e", normalize_request("fruit", now, first), first)
 
 
@@ -103,7 +103,7 @@ def test_values_resolved_from_the_same_request_are_not_a_conflict(
         experiment(participants_per_round=2, participants=["a", "b", "c"], **model)
     )
     reject_conflicting_request("experiment", "e", given, first)
-    with pytest.raises(CliError, match="started by a different request"):
+    with pytest.raises(RoostError, match="started by a different request"):
         reject_conflicting_request("experiment", "e", other, first)
 
 
@@ -113,7 +113,7 @@ def test_fresh_conflicts_unless_the_original_started_at_version_0() -> None:
         for given in ({"fresh": True}, {"fresh": True, "model_uri": "pumps"}):
             again = normalize_request(None, given, first)
             if version:
-                with pytest.raises(CliError, match="is now fl/models/pumps_v0"):
+                with pytest.raises(RoostError, match="is now fl/models/pumps_v0"):
                     reject_conflicting_request("experiment", "e", again, first)
             else:
                 reject_conflicting_request("experiment", "e", again, first)
@@ -126,7 +126,7 @@ def experiment(**order: object) -> ExperimentState:
 
 
 def test_long_value_is_truncated_in_the_conflict_message() -> None:
-    with pytest.raises(CliError) as refused:
+    with pytest.raises(RoostError) as refused:
         reject_conflicting_request(
             "round",
             "r",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from io import StringIO
 
 import pytest
-from roost.cli.errors import UsageError
 from roost.cli.output import CommandOutput
+from roost.client.errors import UsageError
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.device_warnings import report_secure_sum_requirements
 from roost.client.requests.secure_aggregation import (

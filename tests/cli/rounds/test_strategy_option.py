@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import pytest
-from roost.cli.errors import CliError, UsageError
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import format_round_outcome
+from roost.client.errors import RoostError, UsageError
 from roost.coordinator.core import strategies
 from roost.doctor.round_verification import _load_strategy
 from roost.protocol.round.messages import RoundComplete, RoundStatus
@@ -46,11 +46,11 @@ def test_verifying_with_an_unknown_strategy_suggests_roost_strategies(
 ) -> None:
     monkeypatch.setattr(strategies, "__path__", [*strategies.__path__])
     outcome = RoundComplete(round_id="r", outcome=RoundStatus.COMPLETED, strategy="verified")
-    with pytest.raises(CliError, match=r"unknown strategy 'verified'.* set ROOST_STRATEGIES"):
+    with pytest.raises(RoostError, match=r"unknown strategy 'verified'.* set ROOST_STRATEGIES"):
         _load_strategy(outcome)
     monkeypatch.setenv("ROOST_STRATEGIES", str(tmp_path / "misspelt"))
     with pytest.raises(
-        CliError, match=r"available: fedadagrad, .*/misspelt contains no strategies"
+        RoostError, match=r"available: fedadagrad, .*/misspelt contains no strategies"
     ):
         _load_strategy(outcome)
     own = "from roost.coordinator.core.strategies.median import Median as M\nclass Own(M): pass\n"

@@ -10,10 +10,10 @@ from typing import Any
 import click
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError, UsageError
 from roost.cli.output import CommandOutput
 from roost.cli.tasks.follow import first_long_error_in_full, follow_task_group
 from roost.cli.tasks.request import build_task_request, request_options
+from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.text_table import MAX_MESSAGE_LENGTH
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import Tally, TaskState, TaskStatus
@@ -172,7 +172,7 @@ def test_detached_launch_returns_after_the_first_state() -> None:
 
 def test_rejected_launch_raises_instead_of_waiting() -> None:
     state = WorkloadsState(last_refusal="launch_task (202): 't': no")
-    with pytest.raises(CliError, match="launch_task"):
+    with pytest.raises(RoostError, match="launch_task"):
         follow([ReceivedMessage("workloads/state", state.encode())])
 
 

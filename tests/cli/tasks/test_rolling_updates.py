@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import UsageError
 from roost.cli.output import CommandOutput
 from roost.cli.task_formatting import format_rolling_update_note
 from roost.cli.tasks.follow import follow_rolling_update
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.client.tasks import Tasks
 from roost.protocol.task.request import Restart
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus

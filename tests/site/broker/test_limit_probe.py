@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
-from roost.cli.errors import NoBroker
+from roost.client.errors import NoBroker
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
 from roost.site.broker import feature_probe, limit_probe
 from roost.site.broker import missing_features as missing

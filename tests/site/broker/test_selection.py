@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.cli.errors import NoBroker, UsageError
+from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.broker import BrokerLaunchPlan, parse_broker_url, plan_broker

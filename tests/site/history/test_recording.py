@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError, UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import ModelIndex, ModelLine, RoundComplete, RoundStatus
 from roost.protocol.task.presence import Telemetry
@@ -108,7 +108,7 @@ def test_unsupported_url_or_non_database_file_is_rejected(tmp_path: Path) -> Non
     with pytest.raises(UsageError, match="specify a file for SQLite"), open_database("mysql://x/y"):
         pass
     (tmp_path / "text").write_text("no database" * 100)
-    with pytest.raises(CliError, match="not a database"), open_database(str(tmp_path / "text")):
+    with pytest.raises(RoostError, match="not a database"), open_database(str(tmp_path / "text")):
         pass
 
 
@@ -131,7 +131,7 @@ def test_unsupported_url_or_non_database_file_is_rejected(tmp_path: Path) -> Non
 )
 def test_errors_never_contain_the_password(url, expected, driver, roost):
     place = f"127.0.0.1:{free_port()}"
-    with pytest.raises(CliError, match=expected.format(place=place)) as caught:  # noqa: SIM117
+    with pytest.raises(RoostError, match=expected.format(place=place)) as caught:  # noqa: SIM117
         with open_database(url.format(place=place)):
             pass
     assert "hunter" not in str(caught.value)
@@ -160,7 +160,7 @@ def test_each_sslmode_has_its_libpq_meaning(server, driver, monkeypatch):
         f"{by_name}?sslmode=verify-full",
         f"{by_name}?sslmode=require&sslrootcert={server.other_certificate}",
     ):
-        with pytest.raises(CliError, match="certificate"):
+        with pytest.raises(RoostError, match="certificate"):
             uses_tls(url)
     monkeypatch.setenv("SSL_CERT_FILE", str(server.certificate))
     assert uses_tls(f"{by_name}?sslmode=verify-full"), "the system's CAs are the default"
@@ -171,7 +171,7 @@ def test_each_sslmode_has_its_libpq_meaning(server, driver, monkeypatch):
 @pytest.mark.system
 def test_password_can_come_from_the_environment(server, driver, monkeypatch, tmp_path):
     url = server.new_database().replace(f":{PASSWORD}@", "@")
-    with pytest.raises(CliError, match="password"):
+    with pytest.raises(RoostError, match="password"):
         uses_tls(url)
     if driver == "psycopg":
         (tmp_path / ".pgpass").touch(0o600)
@@ -192,7 +192,7 @@ def test_existing_tables_need_no_create_privilege(server, driver):
     url = admin.replace("//postgres:", f"//{role}:")
 
     def suggested_grant() -> str:
-        with pytest.raises(CliError) as caught, open_database(url):
+        with pytest.raises(RoostError) as caught, open_database(url):
             pass
         return str(caught.value).split("`")[1]
 

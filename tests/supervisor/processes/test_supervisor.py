@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.cli.errors import NoBroker
+from roost.client.errors import NoBroker
 from roost.supervisor.processes.child_process import ChildProcess, ProcessSpec, restart_delay
 from roost.supervisor.processes.log_sink import LogSink
 from roost.supervisor.processes.supervisor import Supervisor

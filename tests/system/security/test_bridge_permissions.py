@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 from roost.manager.core.control_topics import CONTROL_LEVELS
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
 from roost.site.broker_folder import BrokerFolder

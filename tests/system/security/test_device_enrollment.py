@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 import segno
 from roost.cli import app
-from roost.cli.errors import NoBroker
+from roost.client.errors import NoBroker
 from roost.client.ids import SITE_PROGRAM
 from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
 from roost.site.broker_folder import BrokerFolder

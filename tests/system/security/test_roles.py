@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
 from roost.site.broker.feature_probe import find_missing_features
 from roost.site.users import Role
@@ -100,11 +100,11 @@ def test_operator_can_probe_broker_features_and_viewer_gets_a_role_error(
     monkeypatch.setenv("ROOST_BROKER", shared.site.url)
     monkeypatch.setenv("ROOST_USERNAME", "eye")
     monkeypatch.setenv("ROOST_PASSWORD", shared.passwords["eye"])
-    with pytest.raises(CliError, match="Only operators can send requests"):
+    with pytest.raises(RoostError, match="Only operators can send requests"):
         find_missing_features(broker_settings())
     with BrokerConnection.connect(shared.site.url) as connection:
         for topic in ("stats/start", "stats/score"):
-            with pytest.raises(CliError, match="Statistics need the analyst role"):
+            with pytest.raises(RoostError, match="Statistics need the analyst role"):
                 connection.publish(topic, b"{}")
 
 

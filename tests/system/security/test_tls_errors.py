@@ -15,7 +15,7 @@ from roost.chassis.errors import TLSConfigError
 from roost.chassis.mqtt.session import Session
 from roost.chassis.mqtt.tls import diagnose_no_response, diagnose_tls_failure, tls_context
 from roost.chassis.settings import BrokerSettings
-from roost.cli.errors import NoBroker, UsageError
+from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.certificates import create_ca, issue_certificate
 

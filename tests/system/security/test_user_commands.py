@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from pydantic import SecretStr
 from roost.chassis.settings import BrokerSettings
-from roost.cli.errors import CliError
+from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
 
 from tests.support.secured_broker import Client, SecuredBroker
@@ -35,7 +35,7 @@ def test_viewer_can_list_but_not_send_requests(shared: SecuredBroker, connect: C
     with BrokerConnection.connect_as(settings(shared, "eye")) as wire:
         found = wire.collect("proplets/+/presence", "fl/rounds/+/state")
         assert [each.topic for each in found] == ["proplets/p1/presence"]
-        with pytest.raises(CliError, match="Not authorized: eye may not publish fl/rounds/start"):
+        with pytest.raises(RoostError, match="Not authorized: eye may not publish fl/rounds/start"):
             wire.publish("fl/rounds/start", b"{}")
     device.publish("proplets/p1/presence", b"", retain=True)
 
@@ -44,7 +44,7 @@ def test_listing_with_device_credentials_names_the_required_roles(shared: Secure
     """BROKER-004."""
     with (
         BrokerConnection.connect_as(settings(shared, "p1")) as wire,
-        pytest.raises(CliError, match="only operators and viewers can list"),
+        pytest.raises(RoostError, match="only operators and viewers can list"),
     ):
         wire.collect("proplets/+/presence")
 

@@ -20,8 +20,8 @@ from roost.chassis.import_gc import gc_paused_for_imports
 from roost.chassis.version import SERVER_PACKAGES, roost_version
 from roost.cli import platform_guards
 from roost.cli.command_suggestions import drop_hidden_flags, suggest_command
-from roost.cli.errors import INTERRUPTED, OK, CliError, UsageError
 from roost.cli.output import CommandOutput
+from roost.client.errors import RoostError, UsageError
 
 # The commands under each heading of `roost --help`, as name: (module, attribute, summary).
 _SECTIONS = {
@@ -76,6 +76,7 @@ _SECTIONS = {
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 # Commands that run or maintain a complete Roost on this machine.
 _NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "user", "team", "backup", "restore", "store"}
+_OK, _INTERRUPTED = 0, 130
 _LINUX_ONLY = {"doctor"}
 # The two packages share files, so removing or upgrading one breaks the other.
 _FULL_PACKAGE = (
@@ -166,7 +167,7 @@ def main(argv: Sequence[str] | None = None, **extra: Any) -> int:
         # Windows encodes pipes and files in its code page, which lacks most characters.
         sys.stdout.reconfigure(errors="backslashreplace")
     code = _run(args, extra)
-    if code not in (OK, INTERRUPTED) or args[:2] == ["data", "allow"]:  # A rule names a guest.
+    if code not in (_OK, _INTERRUPTED) or args[:2] == ["data", "allow"]:  # A rule names a guest.
         _note_outdated_command(args)
     return code
 
@@ -185,22 +186,22 @@ def _run(args: list[str], extra: dict[str, Any]) -> int:
     try:
         with _unwind_on_sigterm():
             code = cli.main(args=args, prog_name="roost", standalone_mode=False, **extra)
-    except CliError as error:
+    except RoostError as error:
         return _show_error(error, as_json="--json" in args)
     except click.ClickException as error:
         _show_usage(error, as_json="--json" in args)
         return UsageError.exit_code
     except (KeyboardInterrupt, click.Abort):
-        return INTERRUPTED
+        return _INTERRUPTED
     except _OutputClosed:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return OK
+        return _OK
     except (ModuleNotFoundError, OSError) as error:
         cli_error = _as_cli_error(error)
         if cli_error is None:
             raise
         return _show_error(cli_error, as_json="--json" in args)
-    return code if isinstance(code, int) else OK
+    return code if isinstance(code, int) else _OK
 
 
 @contextmanager
@@ -223,21 +224,21 @@ def _unwind_on_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, previous_handler)
 
 
-def _as_cli_error(error: ModuleNotFoundError | OSError) -> CliError | None:
-    """Convert an error that the user can fix to a `CliError`; return None for a bug in Roost."""
+def _as_cli_error(error: ModuleNotFoundError | OSError) -> RoostError | None:
+    """Convert an error that the user can fix to a `RoostError`; return None for a bug in Roost."""
     if isinstance(error, OSError):
-        return error.filename and CliError(f"{error.filename}: {error.strerror}")
+        return error.filename and RoostError(f"{error.filename}: {error.strerror}")
     if error.name in SERVER_PACKAGES:
-        return CliError(f"this command needs {_FULL_PACKAGE}")
+        return RoostError(f"this command needs {_FULL_PACKAGE}")
     if error.name is None or error.name.startswith("roost."):
         return None
-    return CliError(
+    return RoostError(
         f"this command needs the Python package {error.name}, which is not installed; install "
         f"it, or install {_FULL_PACKAGE}"
     )
 
 
-def _show_error(error: CliError, *, as_json: bool) -> int:
+def _show_error(error: RoostError, *, as_json: bool) -> int:
     details = {"exit_code": error.exit_code, **error.details}
     CommandOutput(as_json=as_json).error(str(error), **details)
     return error.exit_code

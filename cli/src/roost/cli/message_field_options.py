@@ -8,8 +8,8 @@ from typing import Annotated, Any, NamedTuple, TypeAlias, get_args, get_origin
 import click
 from pydantic import BaseModel
 from pydantic.fields import FieldInfo
-from roost.cli.errors import UsageError
 from roost.cli.spellings import renamed_option
+from roost.client.errors import UsageError
 from roost.wire.message import MAX_SAFE_INT
 
 Option: TypeAlias = Callable[[Any], Any]

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
-from roost.cli.errors import CliError, UsageError, WaitTimeoutError
 from roost.cli.output import CommandOutput
+from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
 from roost.site.context import SiteContext
 from roost.site.state_dir import StateDir
@@ -59,7 +59,7 @@ class CommandContext(SiteContext):
             name: The object's id.
 
         Raises:
-            CliError: Instead of `WaitTimeoutError`, unless `--timeout` was given.
+            RoostError: Instead of `WaitTimeoutError`, unless `--timeout` was given.
         """
         connection.catch_up()  # Wait for retained messages, however high the latency.
         try:
@@ -67,7 +67,7 @@ class CommandContext(SiteContext):
         except WaitTimeoutError as error:
             if self.timeout_is_explicit:
                 raise
-            raise CliError(
+            raise RoostError(
                 f"unknown {kind} {name!r}; run `roost {kind} list{self.target_flags}` to see what "
                 "exists, or use --timeout to wait for one that starts later"
             ) from error

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 
 _ALTERNATIVES = {"win32": "in WSL, in a container or on another machine"}
 _DEFAULT_ALTERNATIVE = "in a container or on another machine"

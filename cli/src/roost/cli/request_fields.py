@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from roost.cli.errors import UsageError
 from roost.cli.options import parse_key_values
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy

@@ -4,7 +4,7 @@ import re
 from datetime import datetime, timedelta
 from typing import Final
 
-from roost.cli.errors import UsageError
+from roost.client.errors import UsageError
 
 _UNITS: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _AGO: Final = re.compile(r"([0-9]+) ?(s|m|h|d|w)[a-z]*( ago)?")

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from roost.cli.errors import CliError
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import (
     RoundReporter,
@@ -13,6 +12,7 @@ from roost.cli.rounds.progress import (
 )
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
 from roost.cli.task_formatting import format_task_progress
+from roost.client.errors import RoostError
 from roost.client.formatting.transfers import format_transfer
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.participant_failures import failed_participants
@@ -65,7 +65,7 @@ def wait_for_round(
 
     Raises:
         WaitTimeoutError: If no state arrives in time.
-        CliError: If the coordinator rejects the request.
+        RoostError: If the coordinator rejects the request.
     """
     reporter = RoundReporter(out)
     last: RoundComplete | RoundState | None = None
@@ -147,12 +147,12 @@ class ExperimentReporter:
         """The topic of the experiment's final model.
 
         Raises:
-            CliError: If the experiment ended before its last round.
+            RoostError: If the experiment ended before its last round.
         """
         end = self._last_state
         assert end is not None
         if end.state is not ExperimentStatus.COMPLETED or end.model_topic is None:
-            raise CliError(f"the experiment ended early: {end.message or end.state}")
+            raise RoostError(f"the experiment ended early: {end.message or end.state}")
         return end.model_topic
 
     def report_round(
@@ -217,7 +217,7 @@ def wait_for_task(
 
     Raises:
         WaitTimeoutError: If no state arrives in time.
-        CliError: If the manager rejects the request.
+        RoostError: If the manager rejects the request.
     """
     reported: str | None = None
     last: TaskState | None = None

@@ -9,11 +9,11 @@ from datetime import datetime
 from typing import Final
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
 from roost.cli.time_parsing import seconds_ago
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import shorten_digests
 from roost.site.audit_report import (
     OUTCOMES,

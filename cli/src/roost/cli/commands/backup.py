@@ -10,8 +10,8 @@ import click
 from roost.chassis.logs import configure, get_logger, log_format_from_env
 from roost.chassis.version import roost_version
 from roost.cli import success_messages
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.client.errors import RoostError, UsageError
 from roost.site.backup import model_integrity, rotation
 from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_archive
 from roost.site.backup.restore import restore_backup
@@ -90,7 +90,7 @@ def backup(
         time.sleep(wait.total_seconds())
         try:
             _add_to_series(call, file, keep, with_data=with_data)
-        except (CliError, OSError) as error:
+        except (RoostError, OSError) as error:
             get_logger().error("backup.failed", why=str(error), again_in_s=_RETRY_S)
             time.sleep(_RETRY_S)
         else:
@@ -180,8 +180,8 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
         target = "the database" if blob_url is None else "the given stores"
         try:
             call.out.note(move_site(call.state, store_url, blob_url)[1])
-        except CliError as error:
-            raise CliError(
+        except RoostError as error:
+            raise RoostError(
                 f"the backup was restored to {root}, but not to {target}: {error}. To finish, "
                 f"run `roost store move {options}{call.state.option}`"
             ) from error

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import click
 from roost.cli.commands import user
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import (
     CommandContext,
@@ -15,6 +14,7 @@ from roost.cli.options import (
     broker_hosts_option,
     with_local_options,
 )
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
 from roost.site import mdns
 from roost.site.broker_folder import BrokerFolder

@@ -3,8 +3,8 @@
 import sys
 
 import click
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.mqtt.retained_cleanup import clear_retained
 from roost.site.broker.retained_topics import (
@@ -32,7 +32,7 @@ def clean(call: CommandContext, *, yes: bool, force: bool) -> int:
     with call.connect() as connection:
         online = find_online_clients(connection)
         if online and not force:
-            raise CliError(
+            raise RoostError(
                 f"these services are online at {call.broker} and would publish their topics again: "
                 f"{', '.join(online)}. Stop them first, or use --force",
                 online=online,
@@ -48,7 +48,9 @@ def clean(call: CommandContext, *, yes: bool, force: bool) -> int:
     )
     if remaining:
         first = ", ".join(message.topic for message in remaining[:_MAX_TOPICS_SHOWN])
-        raise CliError(f"{len(remaining)} topics reappeared, such as {first}; stop their publisher")
+        raise RoostError(
+            f"{len(remaining)} topics reappeared, such as {first}; stop their publisher"
+        )
     return 0
 
 

@@ -28,11 +28,11 @@ from roost.cli.device.policy_descriptions import (
     describe_partners,
     describe_sum_rule,
 )
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
 from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
 from roost.proplet.core.data_grants import ANY, privacy_budgets_by_mount

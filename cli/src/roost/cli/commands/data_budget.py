@@ -8,10 +8,10 @@ from datetime import datetime
 from pathlib import Path
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
+from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import PrivacyBudgetLimit, privacy_budgets_by_mount
 from roost.proplet.core.privacy_ledger import PrivacyBudgetLedger, PrivacyLedgerEntry

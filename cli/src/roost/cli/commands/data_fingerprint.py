@@ -4,9 +4,9 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.data_sent import select_proplets
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option
+from roost.client.errors import UsageError
 
 
 @click.command("fingerprint")

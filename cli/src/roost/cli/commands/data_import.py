@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 from roost.cli.commands import data_media
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.spellings import on_option, renamed_option
@@ -20,6 +19,7 @@ from roost.cli.tabular.parsing_options import (
     table_format_options,
 )
 from roost.client.demo import MOUNT
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.site.device import local_proplets
 from roost.site.state_dir import is_numbered_proplet

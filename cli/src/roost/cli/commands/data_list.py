@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.data_media import describe_dataset
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
+from roost.client.errors import UsageError
 from roost.datasets.writer import DESCRIPTION_FILE
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.site.device import local_proplets

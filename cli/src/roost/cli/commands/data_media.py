@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import click
 from click.core import ParameterSource
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import flag_of, renamed_option
+from roost.client.errors import UsageError
 from roost.client.formatting.column_values import format_category_counts
 from roost.datasets import (
     ImportedDataset,

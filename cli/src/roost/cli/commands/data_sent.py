@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option
 from roost.cli.time_parsing import seconds_ago
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.site.device import local_proplets
 from roost.wire.requester import SHARED_NAMES

@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict
 
 import click
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.errors import RoostError, UsageError
 from roost.client.state.energy import (
     DEFAULT_WATTS,
     Energy,
@@ -56,7 +56,7 @@ def energy(call: CommandContext, name: str | None, by: str | None, watts: float)
             task for task in task_states(connection) if name is None or task_belongs_to(task, name)
         ]
     if name is not None and not tasks:
-        raise CliError(
+        raise RoostError(
             f"no tasks found for {name!r} (tasks are retained for a week); run `roost energy --by "
             f"experiment{call.target_flags}` to see what exists"
         )

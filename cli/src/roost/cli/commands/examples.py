@@ -4,8 +4,8 @@ import shutil
 from pathlib import Path
 
 import click
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_local_options
+from roost.client.errors import RoostError
 
 _PACKAGED_DIR = Path(__file__).resolve().parents[1] / "examples"
 _CHECKOUT_DIR = Path(__file__).resolve().parents[5] / "examples"
@@ -23,7 +23,7 @@ def examples(call: CommandContext, folder: Path) -> None:
         (path for path in (_PACKAGED_DIR, _CHECKOUT_DIR) if (path / "word-count").is_dir()), None
     )
     if source is None:
-        raise CliError("this installation has no examples: they come with the package `roost`")
+        raise RoostError("this installation has no examples: they come with the package `roost`")
     copied = 0
     for file in sorted(source.rglob("*")):
         target = folder / file.relative_to(source)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import CliError, UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
@@ -27,6 +26,7 @@ from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
 from roost.client.curve_export import export_to_mlflow, export_to_tensorboard, write_csv
+from roost.client.errors import RoostError, UsageError
 from roost.client.experiments import (
     CurveRow,
     Experiment,
@@ -243,7 +243,7 @@ def _load_curve(call: CommandContext, experiment: Experiment) -> Sequence[CurveR
     """Return an experiment's learning curve, with a note if some rounds are no longer retained.
 
     Raises:
-        CliError: If the curve is empty.
+        RoostError: If the curve is empty.
     """
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
@@ -251,7 +251,7 @@ def _load_curve(call: CommandContext, experiment: Experiment) -> Sequence[CurveR
     notes = [str(warning.message) for warning in caught]
     if not rows:
         name = experiment.experiment_id
-        raise CliError("; ".join(notes) or f"no round of experiment {name} has finished yet")
+        raise RoostError("; ".join(notes) or f"no round of experiment {name} has finished yet")
     for note in notes:
         call.out.note(note)
     return rows

@@ -10,11 +10,11 @@ from pathlib import Path
 import click
 from pydantic import ValidationError
 from roost.cli import success_messages
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import OptionSpec, field_options, merge_nested_options
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_local_options
 from roost.cli.spellings import renamed_option
+from roost.client.errors import UsageError
 from roost.client.wasm_images import check_wasm_module
 from roost.images.wasm_inspection import is_component
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, run_guest

@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 from roost.cli.commands import signing
-from roost.cli.errors import CliError, UsageError
 from roost.cli.images.precompile import compile_on_proplets
 from roost.cli.images.table_rows import COLUMNS, image_rows, tag_rows, wasm_module_row
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.table_rows import warn_if_truncated
+from roost.client.errors import RoostError, UsageError
 from roost.client.image_resolver import MAX_MB, RegistryOptions, translate_image_errors
 from roost.client.mqtt.connection import image_reference
 from roost.client.wasm_images import check_wasm_module, publish_image, store_image
@@ -170,7 +170,7 @@ def inspect(call: CommandContext, reach: RegistryOptions, image: str) -> None:
         try:
             row |= wasm_module_row(read_module(resolved.file.read_bytes()))
         except ImageRejectedError as error:
-            raise CliError(f"{image}: {error}") from error
+            raise RoostError(f"{image}: {error}") from error
     if not image.startswith(SCHEME):
         del row["manifest"]
     call.out.result(row, "\n".join(_format_field(name, value) for name, value in row.items()))

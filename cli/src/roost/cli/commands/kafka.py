@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 import click
 from roost.cli import success_messages
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import (
     CommandContext,
     combine_options,
@@ -19,6 +18,7 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.platform_guards import linux_only
+from roost.client.errors import RoostError, UsageError
 
 if TYPE_CHECKING:
     from roost.streaming.kafka import Kafka
@@ -68,7 +68,7 @@ def _run_forever(call: CommandContext, log: Kafka, job: Callable[[], None]) -> N
     """Run a job forever. Once Kafka has been reached, retry through outages of any length.
 
     Raises:
-        CliError: If Kafka is unreachable at the start, or rejects the job's requests.
+        RoostError: If Kafka is unreachable at the start, or rejects the job's requests.
     """
     from roost.streaming.record_log import LogRejectedError, LogUnavailableError  # noqa: PLC0415
 
@@ -83,7 +83,7 @@ def _run_forever(call: CommandContext, log: Kafka, job: Callable[[], None]) -> N
                 call.out.note(f"{error}; retrying")
             time.sleep(_RETRY_S)
     except LogUnavailableError as error:
-        raise CliError(str(error)) from error
+        raise RoostError(str(error)) from error
 
 
 @group.command("ask")
@@ -119,7 +119,7 @@ def ask(
         try:
             delegate_task(log, task, node, (tasks, answers))
         except (RemoteTaskError, LogUnavailableError) as error:
-            raise CliError(str(error)) from error
+            raise RoostError(str(error)) from error
 
 
 @group.command("work")
@@ -200,4 +200,4 @@ def copy(
     try:
         _run_forever(call, log, lambda: forward_messages(broker, log, name, filters, topic))
     except (BrokerRejectedError, OSError) as error:
-        raise CliError(str(error)) from error
+        raise RoostError(str(error)) from error

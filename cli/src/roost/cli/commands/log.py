@@ -3,8 +3,8 @@
 import re
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import await_state
 from roost.site.service_registry import service_names, singleton_services

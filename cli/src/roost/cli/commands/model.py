@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 from roost.cli.commands import model_graph_predict, model_storage, model_torch
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
@@ -27,6 +26,7 @@ from roost.cli.tabular.parsing_options import (
 )
 from roost.client.checkpoints.attachments import has_archive, has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
+from roost.client.errors import UsageError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_api import push_model
 from roost.client.model_download import resumable_download, save_model, temporary_download

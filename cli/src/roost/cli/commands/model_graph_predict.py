@@ -8,9 +8,9 @@ from typing import Any, BinaryIO, Final
 import click
 import numpy as np
 from roost.cli.commands import data_media
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import flag_of
+from roost.client.errors import UsageError
 from roost.client.formatting.csv_output import write_rows
 from roost.client.formatting.text_table import to_json_line
 from roost.client.modeling import graph_inference

@@ -4,8 +4,8 @@ import sys
 
 import click
 from roost.cli.commands.log import parse_duration
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.errors import UsageError
 from roost.client.model_storage import delete_model, retain_version
 from roost.client.models import find_version
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME

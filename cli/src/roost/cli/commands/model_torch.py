@@ -6,9 +6,9 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 from roost.cli.commands.data_media import parse_names, parse_shape, pixel_range_option
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.tabular.parsing_options import build_parse_options
+from roost.client.errors import UsageError
 from roost.client.modeling.torch_graph.converted import LOSSES
 from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import publish_new_model, require_unused_name

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-from roost.cli.errors import CliError, UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.platform_guards import not_on_windows
+from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 
 if TYPE_CHECKING:
@@ -111,13 +111,13 @@ def _require_writable(path: Path) -> None:
     """Check that a file can be written, without leaving a new one behind.
 
     Raises:
-        CliError: If the file cannot be written.
+        RoostError: If the file cannot be written.
     """
     existed = path.exists()
     try:
         path.open("ab").close()
     except OSError as error:
-        raise CliError(f"cannot write the QR code to {path}: {error.strerror}") from error
+        raise RoostError(f"cannot write the QR code to {path}: {error.strerror}") from error
     if not existed:
         path.unlink()
 
@@ -164,7 +164,7 @@ def revoke(call: CommandContext, device: str) -> None:
     with call.connect() as connection:
         before = get_phones_state(connection)
         if device not in phone_ids(before):
-            raise CliError(
+            raise RoostError(
                 f"unknown phone {device}; run `roost phone list{call.target_flags}` to see all"
             )
         was_phone = any(phone.device == device for phone in before.phones)

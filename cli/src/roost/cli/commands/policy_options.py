@@ -15,8 +15,8 @@ from roost.cli.device.policy_descriptions import (
     programs_without_partners,
     replaced_thresholds,
 )
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext
+from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import (
     MAX_DELTA,

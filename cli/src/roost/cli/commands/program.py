@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 from roost.cli import platform_guards
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
 from roost.cli.options import (
@@ -19,6 +18,7 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.spellings import on_option
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
 from roost.site.device import allowed_programs, local_proplets

@@ -12,7 +12,6 @@ from pathlib import Path
 import click
 from roost.cli.commands.proplet_leave import leave_
 from roost.cli.commands.proplet_update import update
-from roost.cli.errors import UsageError
 from roost.cli.options import (
     CommandContext,
     broker_folder_option,
@@ -22,7 +21,7 @@ from roost.cli.options import (
 from roost.cli.platform_guards import is_linux, not_on_windows
 from roost.cli.spellings import renamed_option
 from roost.cli.table_rows import format_for_display
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.client.state.device_rows import (
     duplicate_name_warning,

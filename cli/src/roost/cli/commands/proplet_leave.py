@@ -9,9 +9,8 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.site.device_enrollment import DeviceFolder, unenroll
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
 

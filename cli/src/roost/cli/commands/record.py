@@ -5,9 +5,8 @@ from datetime import UTC, datetime
 
 import click
 from roost.chassis.received_message import ReceivedMessage
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_broker_options
-from roost.client.errors import NoBroker
+from roost.client.errors import NoBroker, RoostError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.history.database import open_database
 from roost.site.history.schema import TOPICS, Row, message_to_rows
@@ -62,7 +61,7 @@ def record(call: CommandContext, database: str, telemetry_s: int, *, once: bool)
                         for row in message_to_rows(message, now)
                         if wanted(row)
                     )
-        except (CliError, NoBroker) as error:
+        except (RoostError, NoBroker) as error:
             if once or not has_connected:  # Most likely a mistake in the arguments.
                 raise
             call.out.note(f"{error}; retrying in {_RETRY_S:g} s")

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 from roost.cli import success_messages
-from roost.cli.errors import CliError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.platform_guards import not_on_windows
@@ -20,6 +19,7 @@ from roost.cli.rounds.progress import (
 )
 from roost.cli.table_rows import round_rows, warn_if_truncated
 from roost.cli.wait_with_progress import wait_for_round
+from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
@@ -138,7 +138,7 @@ def show(call: CommandContext, round_id: str) -> None:
         state = get_retained(connection, ROUND_STATE, RoundState, round_id=round_id)
         complete = _get_outcome(connection, round_id)
         if state is None and complete is None:
-            raise CliError(_unknown_round_message(connection, round_id))
+            raise RoostError(_unknown_round_message(connection, round_id))
         if state is not None:
             awaited = () if state.state.final else state.missing
             tasks = get_task_states(
@@ -181,7 +181,7 @@ def verify(call: CommandContext, round_id: str) -> None:
         outcome = _get_outcome(connection, round_id)
         if outcome is None or outcome.model_topic is None:
             reason = "it is unknown" if outcome is None else f"it {outcome.outcome}"
-            raise CliError(f"round {round_id} produced no model: {reason}")
+            raise RoostError(f"round {round_id} produced no model: {reason}")
         updates = load_stored_updates(call.state, round_id, Path(scratch))
         summed = verify_round(connection, outcome, updates, call.timeout_s, call.state)
     rows = [

@@ -5,12 +5,12 @@ from typing import Any
 
 import click
 from roost.cli.commands.task import TASK_SECTIONS, launch
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.table_rows import format_for_display
 from roost.cli.tasks.follow import follow_task, format_task
 from roost.cli.tasks.request import DEPENDENCY_PARAMS, build_task_request
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.requests.defaults import build_request
 from roost.client.schedules import (

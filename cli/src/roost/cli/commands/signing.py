@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from roost.chassis.files import write_atomic
 from roost.cli import success_messages
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_broker_options, with_local_options
+from roost.client.errors import RoostError, UsageError
 from roost.client.image_resolver import (
     ImageResolver,
     RegistryOptions,
@@ -78,7 +78,7 @@ def _keygen(call: CommandContext, name: str) -> None:
         write_private_files({public: public_pem, key: private_pem})
         public.chmod(0o644)
     except OSError as error:
-        raise CliError(f"cannot write {key}: {error.strerror}") from error
+        raise RoostError(f"cannot write {key}: {error.strerror}") from error
     call.out.result(
         {"key": str(key), "public": str(public)},
         f"keep the signing key {key} safe, and give {public} to proplets as ROOST_IMAGE_KEYS",
@@ -198,7 +198,7 @@ def _verify(
     with image_resolver(call, reach).find(image, content=False) as resolved:
         signed_by = find_signer(trusted, resolved.content, resolved.signatures)
     if signed_by is None:
-        raise CliError(
+        raise RoostError(
             f"{resolved.reference}: none of its {len(resolved.signatures)} signatures is by "
             f"{' or '.join(map(str, keys))}; sign it: roost image sign --key KEY {image}"
         )

@@ -25,10 +25,10 @@ from roost.cli.device.policy_descriptions import (
     describe_sum_rule,
     is_statistics_grant,
 )
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_broker_options
 from roost.cli.spellings import on_option, renamed_option
+from roost.client.errors import UsageError
 
 if TYPE_CHECKING:
     from roost.stats.api import Stats

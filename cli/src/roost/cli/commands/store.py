@@ -1,8 +1,8 @@
 """`roost store`: move a site's state between SQLite and PostgreSQL, and its files to S3."""
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.client.errors import UsageError
 from roost.site.store_move import move_site
 
 

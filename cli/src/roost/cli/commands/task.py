@@ -8,7 +8,6 @@ from typing import Any
 import click
 from roost.cli.commands.task_logs import logs
 from roost.cli.commands.task_replay import replay
-from roost.cli.errors import CliError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.table_rows import format_for_display, newest_tasks, task_rows, warn_if_truncated
@@ -25,6 +24,7 @@ from roost.cli.tasks.follow import (
 from roost.cli.tasks.request import build_task_request, request_options
 from roost.cli.tasks.secure_sums import follow_sum_task
 from roost.cli.wait_with_progress import wait_for_task
+from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.device_rows import Row
@@ -200,7 +200,7 @@ def show(call: CommandContext, task_id: str) -> None:
         if rows and not call.out.as_json:
             show_retained_output(call, connection, task_id)
     if state is None:
-        raise CliError(f"unknown task {task_id}; run `roost task list` to see what exists")
+        raise RoostError(f"unknown task {task_id}; run `roost task list` to see what exists")
     if rows and not call.out.as_json:
         subtasks = [row for row in rows if row["group"] == task_id]
         columns = ("proplet", "state", "since", "seconds", "reason", "message")
@@ -249,7 +249,7 @@ def restart(call: CommandContext, task_id: str) -> None:
     with call.connect() as connection:
         states = [task for task in task_states(connection) if task_id in (task.task_id, task.group)]
         if states and not any(task.service for task in states):
-            raise CliError(
+            raise RoostError(
                 f"task {task_id} is not a service that has run; use `roost task rerun {task_id}` "
                 "to run it again as a new task"
             )

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 import click
-from roost.cli.errors import CliError, UsageError
 from roost.cli.options import CommandContext, with_local_options
+from roost.client.errors import RoostError, UsageError
 from roost.proplet.errors import PropletError
 from roost.proplet.runtimes.program.failed_tasks import (
     FAILED_DIR,
@@ -48,7 +48,7 @@ def replay(call: CommandContext, task_id: str | None, folder: Path | None) -> in
         env_file = folder.absolute() / "task.env"
         command = replayed.export(folder.absolute(), env_file)
     except PropletError as error:
-        raise CliError(f"cannot replay {task.task_id}: {error}") from error
+        raise RoostError(f"cannot replay {task.task_id}: {error}") from error
     call.out.result(
         {"command": list(command.argv), "folder": command.folder, "env_file": str(env_file)},
         f"Run `{shlex.join(command.argv)}` in {command.folder} with the variables in {env_file}. "
@@ -61,7 +61,7 @@ def _find_task(call: CommandContext, task_id: str | None) -> tuple[LocalProplet,
     """Return a failed task of this machine's proplets, by default the latest.
 
     Raises:
-        CliError: If there is none.
+        RoostError: If there is none.
     """
     proplets = find_local_proplets(call.state)
     stored = [
@@ -75,10 +75,10 @@ def _find_task(call: CommandContext, task_id: str | None) -> tuple[LocalProplet,
             return proplet, task
     if stored:
         names = ", ".join(task.task_id for _, task in stored[:10])
-        raise CliError(f"no failed task {task_id!r} is stored on this machine; stored: {names}")
+        raise RoostError(f"no failed task {task_id!r} is stored on this machine; stored: {names}")
     for proplet in proplets:
         _require_state_owner(proplet)
-    raise CliError(
+    raise RoostError(
         f"no failed task is stored on this machine. Each device stores its last {MAX_TASKS} failed "
         "programs for a week, but no Wasm guests. Run this on the device as its proplet's user; if "
         "it enrolled with --dir DIR, run it in DIR"

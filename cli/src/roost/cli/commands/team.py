@@ -1,8 +1,8 @@
 """`roost team`: multi-tenancy, with several Roosts on one broker and separate topics for each."""
 
 import click
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_local_options
+from roost.client.errors import RoostError
 from roost.site import team_admin
 from roost.site.acl import OPERATOR
 from roost.site.broker_folder import BrokerFolder
@@ -79,7 +79,7 @@ def remove(call: CommandContext, name: str) -> None:
     """
     site, state = _broker_folder(call), _site_state(call).team(validate_team_name(name))
     if pid := state.running_pid():
-        raise CliError(f"team {name} is running; stop it first with Ctrl-C or `kill {pid}`")
+        raise RoostError(f"team {name} is running; stop it first with Ctrl-C or `kill {pid}`")
     team_admin.remove_team(site, name)
     call.out.result(
         {"removed": name, "state": str(state.root)},

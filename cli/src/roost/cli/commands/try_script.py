@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, slow_option, with_local_options
 from roost.cli.request_fields import parse_json
 from roost.cli.rounds.options import (
@@ -19,6 +18,7 @@ from roost.cli.rounds.tracking import TrackingTargets, tracking_options
 from roost.cli.simulation.options import simulation_options
 from roost.cli.simulation.script_options import NOTES, ScriptCommand
 from roost.cli.simulation.script_runner import debug_simulation, run_simulation
+from roost.client.errors import UsageError
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig
 from roost.simulation.debugging import DebugSession

@@ -11,12 +11,12 @@ from typing import Any
 
 import click
 from roost.cli import chart
-from roost.cli.errors import CliError, UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.simulation.options import simulation_options
+from roost.client.errors import RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.requests.defaults import RequestFields, select_trainers
 from roost.client.requests.validation import check_feature_conflicts
@@ -195,7 +195,7 @@ def _report_results(
     call.out.table(list(dict.fromkeys(name for row in rows for name in row)), rows, empty="")
     best = ranking[0]
     if best.stop_reason is not None:
-        raise CliError("no hyperparameter setting ran to completion")
+        raise RoostError("no hyperparameter setting ran to completion")
     curves = {
         format_trial_setting(t.setting): [sorted(c.items()) for c in t.curves if c] for t in ranking
     }

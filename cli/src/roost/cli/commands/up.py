@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, broker_hosts_option, slow_option, with_local_options
+from roost.client.errors import UsageError
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import click
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, broker_folder_option, with_local_options
+from roost.client.errors import RoostError
 from roost.site.acl import OPERATOR
 from roost.site.broker_folder import BrokerFolder
 from roost.site.dashboard_users import register_dashboard
@@ -97,7 +97,7 @@ def revoke(call: CommandContext, name: str, folder: Path | None) -> None:
     broker = BrokerFolder(folder or call.state.broker)
     account = broker.current_users().by_name.get(name)
     if account is None or account.role in (Role.SERVICE, Role.BRIDGE):
-        raise CliError(f"no such user: {name}; run `roost broker show` to list users")
+        raise RoostError(f"no such user: {name}; run `roost broker show` to list users")
     broker.remove_user(name)
     call.out.result({"removed": name}, f"removed user {name}")
     if (member := broker.membership) is not None:

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import (
     CommandContext,
     no_sandbox_option,
@@ -16,6 +15,7 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.output import CommandOutput
+from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import broker_settings

@@ -6,8 +6,8 @@ from typing import TypedDict
 
 import click
 from roost.chassis.transfer.blobs import file_sha256
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext, with_broker_options, with_local_options
+from roost.client.errors import RoostError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import await_state, get_retained
 from roost.client.state.device_rows import Row
@@ -134,7 +134,7 @@ def list_(call: CommandContext) -> None:
     with call.connect() as connection:
         state = get_retained(connection, WORKLOADS_STATE, WorkloadsState)
     if state is None:
-        raise CliError(
+        raise RoostError(
             "no manager has published its bindings yet; `roost doctor` shows whether one is running"
         )
     _show_folders(call, state)
@@ -174,7 +174,7 @@ def reload(call: CommandContext) -> int:
         )
     _show_folders(call, state)
     if state.refused:
-        raise CliError(
+        raise RoostError(
             f"the manager rejected the new bindings and keeps the old ones: {state.refused}"
         )
     if broker.exists:

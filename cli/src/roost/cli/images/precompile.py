@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from roost.cli.errors import CliError
 from roost.cli.options import CommandContext
+from roost.client.errors import RoostError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import list_retained
 from roost.client.state.queries import can_run_image
@@ -21,7 +21,7 @@ def compile_on_proplets(call: CommandContext, image: str, *, is_component: bool)
     """Have every online proplet that can run an image compile it, and wait for all of them.
 
     Raises:
-        CliError: If a proplet could not.
+        RoostError: If a proplet could not.
     """
     with call.connect() as connection:
         proplets = tuple(
@@ -55,7 +55,7 @@ def compile_on_proplets(call: CommandContext, image: str, *, is_component: bool)
     for name, state in sorted(failed.items()):
         call.out.note(f"{name}: {state.message or state.state}")
     if failed or not latest:
-        raise CliError(
+        raise RoostError(
             f"the image was pushed, but not compiled everywhere: `roost task show {task_id}`"
         )
     call.out.note(f"compiled on {len(latest)} of {len(proplets)} proplets")

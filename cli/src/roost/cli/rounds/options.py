@@ -5,7 +5,6 @@ from typing import Any
 
 import click
 from pydantic import TypeAdapter, ValidationError
-from roost.cli.errors import UsageError
 from roost.cli.message_field_options import (
     Option,
     OptionSpec,
@@ -15,6 +14,7 @@ from roost.cli.message_field_options import (
 )
 from roost.cli.options import combine_options, parse_key_values
 from roost.cli.spellings import on_option, renamed_option
+from roost.client.errors import UsageError
 from roost.client.requests.differential_privacy import MAX_EPSILON, MIN_EPSILON
 from roost.client.training_requests import DEFAULT_ROUNDS
 from roost.protocol.round.messages import (

@@ -7,13 +7,13 @@ from itertools import chain
 from typing import Any
 
 import numpy as np
-from roost.cli.errors import CliError, UsageError
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_round_outcome
 from roost.cli.simulation.demo_progress import DemoProgress
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.demo import HYPERPARAMS, LAYERS, SEED
 from roost.client.digits import Split
+from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.quantities import format_percent
 from roost.client.ids import generate_id
 from roost.client.modeling.architectures import accuracy
@@ -77,7 +77,7 @@ def run_demo(
         0 if the final model reached the target accuracy, otherwise 1.
 
     Raises:
-        CliError: If any step fails.
+        RoostError: If any step fails.
     """
     if (pid := state.running_pid()) is not None:
         raise UsageError(
@@ -245,7 +245,7 @@ def _train(
     """Follow the experiment, printing a line per round; return the final accuracy and model topic.
 
     Raises:
-        CliError: If a round or the experiment fails.
+        RoostError: If a round or the experiment fails.
     """
     seen = set(range(demo.done + 1))
     reporter = ExperimentReporter(out, demo.rounds, proplets)
@@ -264,7 +264,7 @@ def _train(
             continue
         seen.add(number)
         if complete.model_topic is None:
-            raise CliError(format_round_outcome(complete))
+            raise RoostError(format_round_outcome(complete))
         progress.save(demo.experiment_id, number)
         reporter.report_round(
             complete, {"accuracy": _test_accuracy(connection, complete.model_topic, test)}

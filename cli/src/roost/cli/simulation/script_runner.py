@@ -3,7 +3,6 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from roost.cli.errors import CliError
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_metrics_percent, format_round_outcome
 from roost.cli.rounds.script_warnings import WarningReporter
@@ -38,7 +37,7 @@ def run_simulation(
         The final model's evaluation, or the last training metrics if the script evaluates nothing.
 
     Raises:
-        CliError: If any step fails. The message includes the script's own error.
+        RoostError: If any step fails. The message includes the script's own error.
     """
     with start_simulation(out, site, simulation) as run:
         url = run.connection.url
@@ -55,7 +54,7 @@ def debug_simulation(
     If the simulation fails earlier, the task that failed is run instead.
 
     Raises:
-        CliError: If the simulation fails for another reason than the script.
+        RoostError: If the simulation fails for another reason than the script.
     """
     with start_simulation(out, site, simulation, session) as run:
         try:
@@ -108,7 +107,7 @@ class _RoundReporter:
         """Handle a finished round, and report any results that are now complete.
 
         Raises:
-            CliError: If the round failed, for example because of an error in the script.
+            RoostError: If the round failed, for example because of an error in the script.
         """
         measured, pending = complete.base_evaluation, self._pending
         if pending is not None:
@@ -122,7 +121,7 @@ class _RoundReporter:
         self._evaluates |= bool(measured)  # A round's devices may all lack held-out samples.
         self._pending = complete if self._evaluates and complete.model_topic is not None else None
         if complete.model_topic is None:
-            raise CliError(self._explain_failure(complete))
+            raise RoostError(self._explain_failure(complete))
         if self._pending is None:
             self._report(complete, {})
 

@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.tabular.parsing_options import (
     build_parse_options,
     convert_table_errors,
     table_format_options,
 )
+from roost.client.errors import UsageError
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.tabular.model_builder import HIDDEN_SIZES
 from roost.tables import PublicColumns, read_sample

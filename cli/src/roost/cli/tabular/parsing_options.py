@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.options import combine_options
+from roost.client.errors import UsageError
 from roost.tables import BOUND_POLICIES, SEPARATORS, AmbiguousTableError, ReadOptions, TableError
 
 table_format_options = combine_options(

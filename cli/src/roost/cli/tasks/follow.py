@@ -70,7 +70,7 @@ def follow_task_group(
 
     Raises:
         WaitTimeoutError: If no state arrives in time.
-        CliError: If the manager rejects the request.
+        RoostError: If the manager rejects the request.
     """
     if accepted_only:
         first_state = next(task_group_changes(connection, task_id, answer_s, tell=call.out.note))
@@ -91,7 +91,7 @@ def wait_for_task_group(
 
     Raises:
         WaitTimeoutError: If no state arrives in time.
-        CliError: If the manager rejects the request.
+        RoostError: If the manager rejects the request.
     """
     members: dict[str, TaskState] = {}
     group: TaskState | None = None
@@ -244,7 +244,7 @@ def follow_rolling_update(
 
     Raises:
         WaitTimeoutError: If no manager responds.
-        CliError: If the manager rejects the request.
+        RoostError: If the manager rejects the request.
     """
     name = request.task_id
     with call.hint_on_interrupt(f"task show {name}", f"task cancel {name}"):

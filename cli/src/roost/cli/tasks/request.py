@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.errors import UsageError
 from roost.cli.message_field_options import Option, OptionSpec, field_options, merge_nested_options
 from roost.cli.options import combine_options, parse_key_values
 from roost.cli.request_fields import read_json
 from roost.cli.spellings import split_devices
+from roost.client.errors import UsageError
 from roost.client.ids import generate_id, require_id
 from roost.client.requests.task_sums import secure_sum_output_for_stdout
 from roost.client.tasks import parse_task

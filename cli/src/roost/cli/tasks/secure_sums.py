@@ -30,7 +30,7 @@ def follow_sum_task(
 
     Raises:
         WaitTimeoutError: If the task's state or the total does not arrive in time.
-        CliError: If the manager rejects the request.
+        RoostError: If the manager rejects the request.
     """
     name = request.task_id
     with call.hint_on_interrupt(f"task watch {name}", f"task cancel {name}"):
