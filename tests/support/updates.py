@@ -1,10 +1,12 @@
 """Encoders that build a whole update in memory, as a device would send it."""
 
 import json
+from typing import Any
 
+import msgpack
 from roost.protocol.round.model import Tensors, encode_safetensors
 from roost.protocol.round.tensorfile import Buffer
-from roost.protocol.round.update import Metrics, UpdateHeader, _header_fields, packed_prefix
+from roost.protocol.round.update import Metrics, UpdateHeader
 
 
 def encode_update(header: UpdateHeader, metrics: Metrics, tensors: Tensors) -> bytes:
@@ -24,3 +26,21 @@ def encode_binary_update(header: UpdateHeader, metrics: Metrics, tensors: Tensor
 def pack_update(header: UpdateHeader, metrics: Metrics, file: Buffer) -> bytes:
     """Serialize an update as MessagePack, embedding an existing safetensors file."""
     return b"".join((packed_prefix(header, metrics, len(file)), file))
+
+
+def packed_prefix(header: UpdateHeader, metrics: Metrics, file_size: int) -> bytes:
+    """Return the part of a MessagePack update that precedes a safetensors file below 4 GiB."""
+    packed: bytes = msgpack.packb({**_header_fields(header, metrics), "update": None})
+    return packed[:-1] + b"\xc6" + file_size.to_bytes(4, "big")  # Replace nil with bin 32.
+
+
+def _header_fields(header: UpdateHeader, metrics: Metrics) -> dict[str, Any]:
+    columns = {"columns": header.columns} if header.columns else {}
+    return {
+        **columns,
+        **({"base_digest": header.base_digest} if header.base_digest else {}),
+        "round_id": header.round_id,
+        "base_model_uri": header.base_model_uri,
+        "num_samples": header.num_samples,
+        "metrics": dict(metrics),
+    }

@@ -98,6 +98,13 @@ _TIMEOUT = click.option(
     metavar="S",
     help="Response timeout in seconds. It does not limit how long a task or round runs.",
 )
+device_folder_option = click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    show_default="/var/lib/roost for root, else .roost/board",
+    help="Folder for this device's settings, state and data.",
+)
 # Options for commands that run on the broker's machine.
 broker_folder_option = click.option(
     "--folder",

@@ -15,6 +15,7 @@ from roost.cli.commands.proplet_update import update
 from roost.cli.options import (
     CommandContext,
     broker_folder_option,
+    device_folder_option,
     with_broker_options,
     with_local_options,
 )
@@ -181,13 +182,7 @@ def invite(
 
 @group.command("join")
 @click.argument("line")
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    show_default="/var/lib/roost for root, else .roost/board",
-    help="Folder for the proplet's settings, state and data.",
-)
+@device_folder_option
 @click.option("--run", is_flag=True, help="Start the proplet now, and run it until Ctrl-C.")
 @with_local_options
 def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) -> None:

@@ -9,7 +9,7 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 import click
-from roost.cli.options import CommandContext, with_local_options
+from roost.cli.options import CommandContext, device_folder_option, with_local_options
 from roost.client.errors import RoostError, UsageError
 from roost.site.device_enrollment import DeviceFolder, unenroll
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
@@ -18,13 +18,7 @@ _BIN_DIR = Path("/usr/local/bin")
 _PACKAGING_TOOLS = frozenset({"pip", "setuptools", "wheel", "uv"})
 
 
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    show_default="/var/lib/roost for root, else .roost/board",
-    help="Folder with the proplet's settings, state and data.",
-)
+@device_folder_option
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @with_local_options
 def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:

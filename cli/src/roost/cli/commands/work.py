@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 from roost.cli.options import (
     CommandContext,
+    device_folder_option,
     no_sandbox_option,
     parse_key_values,
     with_local_options,
@@ -68,13 +69,7 @@ _COMMAND_FILE = "work.toml"
     metavar="K=V",
     help="Override a proplet setting, such as slots=2. Can be repeated.",
 )
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    show_default="/var/lib/roost for root, else .roost/board",
-    help="Folder for this computer's settings, state and data.",
-)
+@device_folder_option
 @with_local_options
 def work(  # noqa: PLR0913 - one for each option
     call: CommandContext,

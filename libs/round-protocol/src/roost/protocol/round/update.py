@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
-import msgpack
 from pydantic import Field, ValidationError
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation, ModelUri
 from roost.protocol.round.model import (
@@ -282,21 +281,3 @@ def _evaluation(content: object) -> Evaluation:
         name: number for name, number in _finite_metrics(content).items() if name != NUM_SAMPLES
     }
     return {**numbers, NUM_SAMPLES: samples}
-
-
-def packed_prefix(header: UpdateHeader, metrics: Metrics, file_size: int) -> bytes:
-    """Return the part of a MessagePack update that precedes a safetensors file below 4 GiB."""
-    packed: bytes = msgpack.packb({**_header_fields(header, metrics), "update": None})
-    return packed[:-1] + b"\xc6" + file_size.to_bytes(4, "big")  # Replace nil with bin 32.
-
-
-def _header_fields(header: UpdateHeader, metrics: Metrics) -> dict[str, Any]:
-    columns = {"columns": header.columns} if header.columns else {}
-    return {
-        **columns,
-        **({"base_digest": header.base_digest} if header.base_digest else {}),
-        "round_id": header.round_id,
-        "base_model_uri": header.base_model_uri,
-        "num_samples": header.num_samples,
-        "metrics": dict(metrics),
-    }
