@@ -2,7 +2,9 @@
 
 import csv
 import io
+import re
 import sys
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -13,7 +15,7 @@ from roost.tables import TableError, import_table
 from roost.tables.files import fast_parsers
 from roost.tables.files.fast_decimals import read_decimals
 from roost.tables.files.layout_detection import Layout
-from roost.tables.files.row_source import RowSource
+from roost.tables.files.row_source import RowSource, StrayQuotesError
 
 #: Numbers, what some programs take for one, what stands for no value, and what csv treats apart.
 CELLS = st.one_of(
@@ -51,6 +53,7 @@ def tables(draw: st.DrawFn) -> str:
 @example('a,k\n1,2\n3,"4\n5"\n6,7\n')
 @example("a,k\n1,2\n\n3,4,,\n")
 @example('a;k\n"1,234";0\n0.0;1\n')
+@example('a,k\n",0\n",1\n2,0\n')
 def test_row_splitting_matches_the_csv_module(text: str) -> None:
     """Blank rows and empty cells beyond the last column are left out."""
     header = text.splitlines()[0]
@@ -65,12 +68,23 @@ def test_row_splitting_matches_the_csv_module(text: str) -> None:
     is_whole = all(len(row) >= width and not any(row[width:]) for row in full)
     with TemporaryDirectory() as folder:
         (Path(folder) / "t.csv").write_text(text, encoding="utf-8", newline="")
-        blocks = RowSource(Path(folder) / "t.csv", "utf-8").iter_row_blocks(layout)
-        if not is_whole:
-            with pytest.raises(TableError, match=r"line \d+"):
-                list(blocks)
+        source = RowSource(Path(folder) / "t.csv", "utf-8")
+        try:
+            blocks = list(source.iter_row_blocks(layout))
+        except StrayQuotesError:  # The importer then reads one row per line.
+            lines = [line for line in text.splitlines()[1:] if line]
+            assert len(full) < len(lines)
+            assert all(line.count(separator) == width - 1 for line in lines)
+            literal = source.iter_row_blocks(replace(layout, literal_quotes=True))
+            assert sum(len(block[0]) for block in literal) == len(lines)
             return
-        found = [list(row) for block in blocks for row in zip(*block, strict=True)]
+        except TableError as error:
+            blocks, message = None, str(error)
+    assert (blocks is not None) == is_whole
+    if blocks is None:
+        assert re.search(r"line \d+", message)
+        return
+    found = [list(row) for block in blocks for row in zip(*block, strict=True)]
     assert found == [row[:width] for row in full]
 
 
