@@ -18,7 +18,9 @@ _SETTINGS = pytest.StashKey[Settings]()
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         marks = {mark.name for mark in item.iter_markers()}
-        if marks & {"slow", "thorough"} and "timeout" not in marks:
+        # The first user of the graph engine compiles it, and on a new machine its C library too.
+        may_compile = "engine" in getattr(item, "fixturenames", ())
+        if (may_compile or marks & {"slow", "thorough"}) and "timeout" not in marks:
             item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
 
 
