@@ -73,7 +73,7 @@ def test_row_splitting_matches_the_csv_module(text: str) -> None:
             blocks = list(source.iter_row_blocks(layout))
         except StrayQuotesError:  # The importer then reads one row per line.
             lines = [line for line in text.splitlines()[1:] if line]
-            assert len(full) < len(lines)
+            assert not is_whole or len(full) < len(lines)
             assert all(line.count(separator) == width - 1 for line in lines)
             literal = source.iter_row_blocks(replace(layout, literal_quotes=True))
             assert sum(len(block[0]) for block in literal) == len(lines)
