@@ -65,7 +65,7 @@ RETAINED = (
 
 @dataclass
 class Outcome:
-    """What a request led to. `code` is the exit code, or its equivalent."""
+    """The outcome of a request. `code` is the exit code, or its equivalent."""
 
     code: int = 0
     error: str | None = None
