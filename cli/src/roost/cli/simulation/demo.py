@@ -21,9 +21,7 @@ from roost.client.models import create_model, find_version, publish_initial_vers
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.time_budget import round_timeout_s
-from roost.client.rounds import RESPONSE_TIMEOUT_S
 from roost.client.state.queries import experiment_states, model_index
-from roost.client.training_requests import prepare_experiment
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     ExperimentStart,
@@ -220,17 +218,17 @@ def _resume_or_plan(
     if name in {state.experiment_id for state in known}:
         name = generate_id(name)
     progress.save(name, 0)
-    fields = {
-        "experiment_id": name,
-        "rounds": rounds,
-        "model_uri": base.topic,
-        "task_wasm_image": ready["image"],
-        "participants": list(ready["proplets"]),
-        "hyperparams": dict(HYPERPARAMS),
-        "timeout_s": _ROUND_S if work_s is None else round_timeout_s(work_s),
-        "work_s": work_s,
-    }
-    request = prepare_experiment(connection, fields, RESPONSE_TIMEOUT_S, out.note)
+    request = ExperimentStart(
+        experiment_id=name,
+        rounds=rounds,
+        model_uri=base.topic,
+        task_wasm_image=ready["image"],
+        participants=tuple(ready["proplets"]),
+        hyperparams=dict(HYPERPARAMS),
+        k_of_n=len(ready["proplets"]),
+        timeout_s=_ROUND_S if work_s is None else round_timeout_s(work_s),
+        work_s=work_s,
+    )
     return _DemoExperiment(name, rounds, 0, request)
 
 
