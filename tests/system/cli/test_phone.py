@@ -237,7 +237,7 @@ def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
             "the list does not say that it is paired",
         )
         assert roost("phone", "invite", "another", *at).code == 0
-        os.kill(pid_of(up.process.pid, "cli.readiness"), signal.SIGKILL)
+        os.kill(pid_of(up.process.pid, "supervisor.readiness"), signal.SIGKILL)
         known = up.next("phones")
         assert (known["url"], known["known"]) == (found["url"], 1)
         assert roost("phone", "revoke", "iphone-1", *at).code == 0
