@@ -15,7 +15,7 @@ from tests.support.cli import Roost
 
 
 @pytest.mark.parametrize(
-    ("words", "cure"),
+    ("words", "fix"),
     [
         ("task run disk-use", "write program:disk-use"),
         ("task run disk/use.wasm", "run `roost image push disk/use.wasm` first"),
@@ -28,10 +28,10 @@ from tests.support.cli import Roost
     ],
 )
 def test_common_mistake_is_rejected_with_the_correct_command(
-    words: str, cure: str, roost: Roost
+    words: str, fix: str, roost: Roost
 ) -> None:
     answer = roost(*words.split(), "--broker", "mqtt://127.0.0.1:1")
-    assert (answer.code, cure in answer.err) == (2, True), answer
+    assert (answer.code, fix in answer.err) == (2, True), answer
 
 
 def test_accuracy_target_above_1_is_rejected_with_a_suggestion(roost: Roost) -> None:

@@ -59,17 +59,17 @@ def test_oversized_payload_is_rejected_before_parsing() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "cure"),
+    ("fields", "fix"),
     [
         ({"task_id": "my task"}, "use 1 to 64 letters, digits"),
         ({"proplet": "attic/1"}, "use 1 to 64 letters, digits"),
         ({"stream": {"topics": ["a"], "to": "alarms/#"}}, "name one topic, without + and #"),
     ],
 )
-def test_common_mistakes_get_plain_language_errors(fields: dict[str, object], cure: str) -> None:
+def test_common_mistakes_get_plain_language_errors(fields: dict[str, object], fix: str) -> None:
     """Regression: the error showed a regular expression."""
     order = {"task_id": "t", "image": "program:x", **fields}
-    with pytest.raises(RejectedError, match=re.escape(cure)):
+    with pytest.raises(RejectedError, match=re.escape(fix)):
         TaskRequest.decode(json.dumps(order).encode())
 
 

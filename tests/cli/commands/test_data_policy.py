@@ -94,9 +94,9 @@ def test_unrestricted_rule_on_a_sum_only_mount_warns_with_a_fix(
     assert warned in shown.err
     assert "program output" not in shown.err
     assert "program:count" in shown.err
-    cure = re.search("`roost (data allow .*)`", opened.err)
-    assert cure is not None
-    closed = roost(*shlex.split(cure[1]), *at)
+    fix = re.search("`roost (data allow .*)`", opened.err)
+    assert fix is not None
+    closed = roost(*shlex.split(fix[1]), *at)
     assert (closed.code, "not restricted to secure sums" in closed.err) == (0, False)
     assert "program output leaves the device only" in roost("data", "policy", *at).err
 
@@ -209,9 +209,9 @@ def test_doctor_suggests_renew_if_only_an_older_training_guest_is_allowed(
         return [each["found"] for each in told if each["what"] == "data of p1"]
 
     [said] = found()
-    cure = "roost data allow --on p1 --dataset fruit --renew"
-    assert f"`{cure}`" in said
-    assert roost(*shlex.split(cure)[1:], *at).code == 0
+    fix = "roost data allow --on p1 --dataset fruit --renew"
+    assert f"`{fix}`" in said
+    assert roost(*shlex.split(fix)[1:], *at).code == 0
     assert found() == []
     assert [guest_digest() in grant.images for grant in read_grants("m", place.read_bytes())] == [
         False,

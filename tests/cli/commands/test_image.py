@@ -306,7 +306,7 @@ def test_removed_image_is_listed_with_the_original_wording(
 def test_cosign_3_signature_is_verified_and_listed(
     roost: Callable[..., CommandResult], tmp_path: Path, app: Path
 ) -> None:
-    """The signature artifact gets no row of its own (IMAGE-035)."""
+    """The signature artifact gets no separate row (IMAGE-035)."""
     roost("image", "keygen", "ours")
     with docker_registry(tmp_path / "registry") as host:
         image = roost("image", "push", app, f"oci://{host}/app:v1").out.strip()

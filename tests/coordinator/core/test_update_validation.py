@@ -39,7 +39,7 @@ def test_invalid_update_is_rejected_with_its_reason(fault: dict[str, Any], reaso
 
 
 def test_update_with_reordered_columns_is_rejected() -> None:
-    """The first update fixes the order; different column names are accepted (UPDATE-011)."""
+    """The first update fixes column order; different names are accepted (UPDATE-011)."""
     world = World()
     world.open(k=3)
     world.happen_update(replace(world.arrival("a"), columns="weight, redness"))

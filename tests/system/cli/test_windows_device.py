@@ -275,7 +275,7 @@ def test_missing_sandbox_requires_the_no_sandbox_flag(
 
 
 @pytest.mark.parametrize(
-    ("words", "cure"),
+    ("words", "fix"),
     [
         ((), "roost work INVITATION"),
         (("--broker", "mqtt://127.0.0.1"), "--node NAME"),
@@ -288,8 +288,8 @@ def test_missing_sandbox_requires_the_no_sandbox_flag(
     ],
 )
 def test_invalid_arguments_suggest_a_fix_and_write_nothing(
-    roost: Roost, words: tuple[str, ...], cure: str
+    roost: Roost, words: tuple[str, ...], fix: str
 ) -> None:
     ended = roost("work", "--dir", "here", *words)
-    assert (ended.code, cure in ended.err) == (2, True), ended
+    assert (ended.code, fix in ended.err) == (2, True), ended
     assert not Path("here").exists()
