@@ -1,0 +1,1 @@
+"""Packing a project folder, and delivering it to devices for approval."""

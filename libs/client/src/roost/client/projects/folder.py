@@ -1,0 +1,134 @@
+"""Reading a project folder: its files, entry point and settings. Nothing is run or resolved."""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from pydantic import BaseModel, ConfigDict, ValidationError
+from roost.chassis.toml import InvalidTomlError, read_toml
+from roost.client.errors import UsageError
+from roost.client.projects.selection import select_files
+from roost.wire.ids import Id
+from roost.wire.message import summarize_validation_error
+from roost.wire.name_lists import abbreviate_names
+
+_IMPORTS_TRAIN: Final = re.compile(
+    rb"(^|;|\xef\xbb\xbf)[ \t]*(import [^#\n]*\broost\.train\b|from roost\.train\b"
+    rb"|from roost import [^#\n]*\btrain\b)",
+    re.MULTILINE,
+)
+_IMPORT: Final = re.compile(rb"^[ \t]*(?:import|from) ([^#\n]*)", re.MULTILINE)
+_NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
+_MAX_NAMES_SHOWN: Final = 20
+
+
+class ProjectSettings(BaseModel):
+    """The optional `[tool.roost]` table of pyproject.toml."""
+
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+    entry: str | None = None
+    include: tuple[str, ...] = ()
+    datasets: tuple[Id, ...] = ()
+    network: bool = False
+    gpu: bool = False
+
+
+@dataclass(frozen=True)
+class ProjectFolder:
+    """The part of a folder that devices receive.
+
+    Attributes:
+        path: The folder's absolute path.
+        name: The project's name, which is also a valid model name.
+        files: The content of the selected files, by relative POSIX path.
+        left_out: The reason for each path that is not selected.
+        entry: The relative path of the script to run.
+        is_training: Whether the project imports `roost.train`.
+        settings: Its `[tool.roost]` table.
+        pyproject: All of its pyproject.toml; empty if it has none.
+    """
+
+    path: Path
+    name: str
+    files: Mapping[str, bytes]
+    left_out: Mapping[str, str]
+    entry: str
+    is_training: bool
+    settings: ProjectSettings
+    pyproject: Mapping[str, Any]
+
+    def describe(self) -> Iterator[str]:
+        """Yield lines that list the packed files, and the others grouped by reason."""
+        yield f"packed: {', '.join(self.files)}"
+        for reason in sorted(set(self.left_out.values())):
+            paths = [path for path, cause in self.left_out.items() if cause == reason]
+            hint = "; to send one, add it to `include` in [tool.roost]" if reason == "data" else ""
+            yield f"left out ({reason}): {abbreviate_names(paths, _MAX_NAMES_SHOWN)}{hint}"
+
+
+def read_project(folder: Path) -> ProjectFolder:
+    """Select a project's files and find its entry point.
+
+    Raises:
+        UsageError: If the folder is not a project, is too large, or has no obvious entry point.
+    """
+    path = folder.expanduser().resolve()
+    if not path.is_dir():
+        raise UsageError(f"{folder} is not a folder; specify the project's folder")
+    config = path / "pyproject.toml"
+    if not config.is_file() and not (path / "requirements.txt").is_file():
+        raise UsageError(
+            f"{folder} is not a project: add a pyproject.toml or a requirements.txt, which may be "
+            "empty"
+        )
+    try:
+        pyproject = read_toml(config.read_bytes())[0] if config.is_file() else {}
+        if not all(isinstance(pyproject.get(key, {}), dict) for key in ("project", "tool")):
+            raise UsageError(f"{config}: `project` and `tool` must be tables")
+        settings = ProjectSettings.model_validate(pyproject.get("tool", {}).get("roost", {}))
+        files, left_out = select_files(path, settings.include)
+    except InvalidTomlError as error:
+        raise UsageError(f"{config}:{error.line}: {error.text}") from None
+    except ValidationError as error:
+        raise UsageError(f"{config}: [tool.roost]: {summarize_validation_error(error)}") from None
+    except (OSError, ValueError) as error:
+        raise UsageError(f"cannot pack {folder}: {error}") from None
+    sources = {name: content for name, content in files.items() if name.endswith(".py")}
+    trainers = [name for name, content in sources.items() if _IMPORTS_TRAIN.search(content)]
+    entry = Path(settings.entry).as_posix() if settings.entry else _find_entry(sources, trainers)
+    if entry not in sources:
+        reason = f"is left out ({left_out[entry]})" if entry in left_out else "is not a script here"
+        raise UsageError(f"{config}: the entry point {entry!r} {reason}")
+    title = str(pyproject.get("project", {}).get("name") or path.name)
+    name = re.sub(r"[^A-Za-z0-9]+", "-", title).strip("-")[:32] or "project"
+    return ProjectFolder(path, name, files, left_out, entry, bool(trainers), settings, pyproject)
+
+
+def _find_entry(sources: Mapping[str, bytes], trainers: list[str]) -> str:
+    """Return the only plausible script among those that no other script imports."""
+    scripts = [name for name in sources if not _NO_ENTRY.fullmatch(name)]
+    imported: set[str] = set()
+    for name in scripts:
+        lines = b" ".join(_IMPORT.findall(sources[name])).decode(errors="replace")
+        lines = re.sub(r"\broost(\.| import )train\b", "", lines)
+        imported |= set(re.findall(r"\w+", lines)) - {Path(name).stem}
+    roots = [name for name in scripts if Path(name).stem not in imported]
+    usual = ("main.py", "__main__.py", "train.py")
+    training_roots = [name for name in roots if name in trainers]
+    candidates = (
+        training_roots
+        or [name for name in roots if name in usual]
+        or [name for name in scripts if name in usual]
+        or [name for name in scripts if name in roots or name in trainers]
+    )
+    for choice in (candidates, [name for name in candidates if name in usual]):
+        if len(choice) == 1:
+            return choice[0]
+    names = abbreviate_names(candidates or scripts, _MAX_NAMES_SHOWN) or "no Python scripts"
+    raise UsageError(
+        f'cannot choose the entry point of the project ({names}): set entry = "FILE.py" under '
+        "[tool.roost] in pyproject.toml"
+    )
