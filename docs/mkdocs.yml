@@ -186,6 +186,7 @@ nav:
       - repository/specs/images.md
       - repository/specs/object-storage.md
       - repository/specs/programs.md
+      - repository/specs/provenance.md
       - repository/specs/ready-devices.md
       - repository/specs/standby.md
       - repository/specs/storage.md

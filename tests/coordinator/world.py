@@ -46,6 +46,7 @@ from roost.protocol.round.messages import (
     RoundState,
     RoundStatus,
 )
+from roost.protocol.round.provenance import ModelCode
 from roost.protocol.task.state import TaskStatus
 
 BASE = "fl/models/global_model_v0"
@@ -149,6 +150,7 @@ class World:
                 "metrics": dict(effect.metrics),
                 "parent": effect.parent,
                 "privacy": effect.privacy,
+                "code": ModelCode.from_label(effect.code),
             }
             self.versions.append(entry.model_copy(update=said))
             if effect.parent_evaluation:

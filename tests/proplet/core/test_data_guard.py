@@ -352,3 +352,10 @@ def test_a_refused_topic_names_the_option_that_allows_it(topic: str) -> None:
     guard = MountRules((allow("attic", A, topics=("out",)),)).guard(["attic"])
     with pytest.raises(DataRefusedError, match="repeat `roost data allow` with a `--topic`"):
         guard.check([topic])
+
+
+@pytest.mark.parametrize("reports", [False, True])
+def test_request_cannot_enable_reports_that_the_owner_forbids(reports: bool) -> None:
+    """CODE-004."""
+    guard = DataGuard({"attic": (DataAccessGrant("attic", frozenset({A}), (), reports=reports),)})
+    assert guard.environment({"ROOST_REPORTS": "1"}, "p1") == {"ROOST_REPORTS": str(int(reports))}

@@ -2,6 +2,7 @@
 
 from roost.cli import success_messages
 from roost.client.state.time_left import estimate_time_left
+from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.warnings import WARNINGS
@@ -10,14 +11,15 @@ from roost.protocol.task.warnings import WARNINGS
 def format_task_progress(state: TaskState) -> str:
     """Format a task's progress on one line."""
     where = f" on {state.proplet}" if state.proplet else ""
-    progress = f", {format_task_progress_values(state)}" if state.progress else ""
+    values = format_task_progress_values(state) if state.progress else ""
+    progress = f", {values}" if values else ""
     return f"task {state.task_id}: {state.state}{where}{progress}"
 
 
 def format_task_progress_values(state: TaskState) -> str:
     """Format a task's remaining time and the named values that it last reported."""
     progress = (state.progress or {}).items()
-    values = [f"{name} {value}" for name, value in progress if name != WARNINGS]
+    values = [f"{name} {value}" for name, value in progress if name not in (WARNINGS, PROVENANCE)]
     left = estimate_time_left(
         state
     )  # Shown first, because terminals and tables truncate long lines.

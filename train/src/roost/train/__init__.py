@@ -28,6 +28,7 @@ from roost.train.label_statistics import class_shares
 from roost.train.model_loading import load
 from roost.train.people import split_by_person
 from roost.train.progress_output import ProgressStdout
+from roost.train.project_sources import PROJECT_SOURCES
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
 from roost.train.tracebacks import print_script_traceback
@@ -75,6 +76,8 @@ elif _trainer.is_in_task:
     _printing.capture_warnings()
     sys.stdout = _printing
     atexit.register(_printing.finish)
+    if not _is_launcher and "ROOST_FORK_SERVER" not in os.environ:
+        PROJECT_SOURCES.track_running_script(TaskSource(os.environ).first())
 
 round = _trainer.round  # noqa: A001 - called as fl.round
 rounds = _trainer.rounds

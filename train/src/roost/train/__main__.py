@@ -22,6 +22,8 @@ from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
 from roost.train.progress_output import ProgressStdout, TrackedStderr
 from roost.train.project_imports import ScriptProject
+from roost.train.project_sources import MAIN, PROJECT_SOURCES
+from roost.train.restart import RESTARTED_VARIABLE, ProcessStart
 from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.seeds import seed_all, seed_of
 from roost.train.task_setup import begin_task
@@ -42,24 +44,39 @@ def main() -> None:
     script = Path(sys.argv[1])
     source = _read(script)
     sys.argv = sys.argv[1:]
-    sys.path[0] = str(script.resolve().parent)
+    restarted_module = os.environ.pop(RESTARTED_VARIABLE, None)
+    if not restarted_module:
+        sys.path[0] = str(script.resolve().parent)
     project = ScriptProject(script.resolve().parent)
     if os.environ.get(_FORK_SERVER_VARIABLE):
         _serve_simulation(script, source, project)
-    _check_joins(script, source, project)
     tasks = TaskSource(os.environ)
     is_simulated = os.environ.pop(_FORK_SERVER_VARIABLE, None) is not None
-    if is_simulated or not tasks.stays_loaded or (tasks.has_tasks and tasks.first().is_cost_query):
-        _run_as_main(script, source, shards=calls_shard(script, source, project))
+    if tasks.has_tasks and not (is_simulated or tasks.is_debugged):
+        start = ProcessStart.capture(is_launched=True, module=restarted_module or "")
+        PROJECT_SOURCES.track(script, start)
+    is_single = is_simulated or restarted_module is not None or not tasks.stays_loaded
+    if is_single or (tasks.has_tasks and tasks.first().is_cost_query):
+        _run_task(script, project, (restarted_module or "").rpartition(".")[0])
         return
     ahead = _preload(script, source, project)
     # Keep this open while the script runs, since the script may request further tasks itself.
     control = NextTaskSocket(int(os.environ["ROOST_CONTROL"]))
     imports = _fork_for_each_task(control, project, ahead=ahead)
-    source = _read(script)  # it may have been edited since the last task
-    _check_joins(script, source, project)
-    _run_as_main(script, source, shards=calls_shard(script, source, project))
+    _run_task(script, project)
     _exit_fast(imports)
+
+
+def _run_task(script: Path, project: ScriptProject, package: str = "") -> None:
+    """Run the version of the script that the current task's experiment uses."""
+    if PROJECT_SOURCES.script:
+        PROJECT_SOURCES.begin(TaskSource(os.environ).first())
+        source = PROJECT_SOURCES.load(MAIN, PROJECT_SOURCES.script, str(script))
+    else:
+        source = _read(script)
+    if not package:  # The analysis cannot follow a script's relative imports.
+        _check_joins(script, source, project)
+    _run_as_main(script, source, shards=calls_shard(script, source, project), package=package)
 
 
 def _preload(script: Path, source: bytes, project: ScriptProject) -> bool:
@@ -150,14 +167,14 @@ def _exit_like_child(code: int) -> None:
     os._exit(code)
 
 
-def _run_as_main(script: Path, source: bytes, *, shards: bool) -> None:
+def _run_as_main(script: Path, source: bytes, *, shards: bool, package: str = "") -> None:
     """Run the script as ``__main__``, with tracebacks that start in the script.
 
     If it ``shards`` its data, all simulated devices start with the seed of the first, so that they
     partition the same split. Other scripts may generate their data from the device's own seed.
     """
     module = ModuleType("__main__")
-    module.__file__ = str(script)
+    module.__file__, module.__package__ = str(script), package or None
     sys.modules["__main__"] = module
 
     tasks = TaskSource(os.environ)

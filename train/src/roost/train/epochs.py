@@ -28,6 +28,7 @@ class Checkpoint:
         states: Returns all state that an epoch changes, by name, except global random generators.
         about: A value that distinguishes this loop from others in the same task.
         clock: Returns the current time in seconds.
+        is_read_only: Whether another rank saves the checkpoint, and this one only resumes from it.
     """
 
     task: Task
@@ -35,6 +36,7 @@ class Checkpoint:
     states: Callable[[], Mapping[str, StateAccessors]]
     about: object
     clock: Callable[[], float] = time.monotonic
+    is_read_only: bool = False
     _due_at: float = field(init=False)
 
     def __post_init__(self) -> None:
@@ -57,7 +59,7 @@ class Checkpoint:
 
     def save_if_due(self, done: int) -> None:
         """Save the state after ``done`` epochs if due; on failure, warn and stop checkpointing."""
-        if self.clock() < self._due_at:
+        if self.is_read_only or self.clock() < self._due_at:
             return
         try:
             if self._run_digest is not None:

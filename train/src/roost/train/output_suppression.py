@@ -34,7 +34,11 @@ class OutputSuppressor:
     def report(self, event: Mapping[str, Any]) -> None:
         """Write a progress event to the real stdout. It must reveal nothing about the data."""
         if _OUT in self._real:
-            os.write(self._real[_OUT], json.dumps(event).encode() + b"\n")
+            self.report_always(event)
+
+    def report_always(self, event: Mapping[str, Any]) -> None:
+        """Write a progress event like `report`, even if output is not being suppressed."""
+        os.write(self._real.get(_OUT, _OUT), json.dumps(event).encode() + b"\n")
 
     def _restore(self, stream: int) -> None:
         if stream in self._real:

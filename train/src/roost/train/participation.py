@@ -19,8 +19,10 @@ from roost.train.hugging_face import ADAPTER_CONFIG
 from roost.train.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.model import Model
 from roost.train.model_files import open_model, read_metadata, write_model, write_update
+from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
+from roost.train.provenance import PROVENANCE, report_provenance
 from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
 from roost.train.repeat_detection import RepeatDetector
 from roost.train.reseed_detection import warn_if_reseeded
@@ -250,6 +252,7 @@ class Participation:
             **({"base_digest": self._base_digest} if self._base_digest else {}),
             _NUM_SAMPLES: self._samples,
             **({} if self._task.privacy is None else {DP_SGD: True}),
+            **self._report_code(),
         }
         steps = self._task.steps
         steps.check_taken(is_summed=self._uses_secure_aggregation)
@@ -264,6 +267,14 @@ class Participation:
         else:
             self._write_update(header, metrics, scaled, self._base.stored_non_trainable(fixed))
         self._local_tensors.write(own)
+
+    def _report_code(self) -> dict[str, Any]:
+        """Return the update's provenance field. A secure sum has none, so report it as progress."""
+        is_confidential = self._uses_secure_aggregation or self._task.privacy is not None
+        provenance = report_provenance(self._task, is_confidential=is_confidential)
+        if provenance and self._uses_secure_aggregation:
+            OUTPUT_SUPPRESSOR.report_always({PROVENANCE: provenance})
+        return {PROVENANCE: provenance} if provenance else {}
 
     @property
     def _update_type(self) -> str:

@@ -11,6 +11,7 @@ from importlib.metadata import PackageNotFoundError, distribution, packages_dist
 from pathlib import Path
 
 from roost.train.project_imports import ScriptProject, imported_modules
+from roost.train.project_sources import PROJECT_SOURCES
 
 INTEGRATION_HINT = (
     "add `import roost.train as fl`, and wrap the training code in "
@@ -64,7 +65,7 @@ def _scan_files(
                 elif file not in seen and file.suffix == ".py":
                     seen.add(file)
                     parent_package = name if file.stem == "__init__" else name.rpartition(".")[0]
-                    pending.append((file, file.read_bytes(), parent_package))
+                    pending.append((file, PROJECT_SOURCES.peek(file), parent_package))
         yield
 
 

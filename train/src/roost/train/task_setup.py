@@ -9,6 +9,7 @@ from roost.train.errors import UsageError
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.privacy import not_private_message, write_cost
 from roost.train.project_imports import ScriptProject
+from roost.train.ranks import has_several_ranks
 from roost.train.script_analysis import may_join_round
 from roost.train.tasks import Task, TaskSource
 
@@ -18,6 +19,10 @@ _TOP_K_MESSAGE = (
 )
 _STEPS_MESSAGE = (
     "cannot combine differential privacy with time-based work; leave out --work (`steps`)"
+)
+_RANKS_MESSAGE = (
+    "cannot combine differential privacy with several ranks, since each would sample rows and "
+    "spend the budget separately; allow the program without torchrun"
 )
 _INITIAL_MODEL_MESSAGE = (
     "a script's initial model may depend on private data; publish one that does not with `roost "
@@ -54,6 +59,8 @@ def _check_private(task: Task) -> None:
         raise UsageError(_TOP_K_MESSAGE)
     if task.is_cost_query and task.env.get("STEPS"):
         raise UsageError(_STEPS_MESSAGE)
+    if has_several_ranks(os.environ):
+        raise UsageError(_RANKS_MESSAGE)
     script = Path(sys.argv[0])
     folder = script.resolve().parent
     if script.suffix == ".py" and script.is_file() and str(folder) in sys.path:

@@ -21,6 +21,7 @@ from roost.train.ancestry import Ancestry
 from roost.train.errors import TrainError, UsageError
 from roost.train.model_files import read_metadata
 from roost.train.privacy import DP_SGD, DpSgdSettings
+from roost.train.ranks import is_under_torchrun
 from roost.train.seeds import seed_of
 from roost.train.steps import StepBudget
 
@@ -170,8 +171,14 @@ class TaskSource:
 
     @property
     def stays_loaded(self) -> bool:
-        """Whether this process can receive further tasks."""
-        return "ROOST_CONTROL" in self.environ
+        """Whether this process can receive further tasks. `torchrun` does not pass the socket."""
+        return "ROOST_CONTROL" in self.environ and not is_under_torchrun(self.environ)
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables that describe the task that `next` returned."""
+        paths = {"data": "", "checkpoint": "", **self._paths}
+        return {f"ROOST_{name.upper()}": path for name, path in paths.items()}
 
     def first(self) -> Task:
         """Return the task that this process was started for."""
@@ -210,9 +217,8 @@ class TaskSource:
         Raises:
             TrainError: If it fails.
         """
-        stale = ("ROOST_CONTROL", "ROOST_DATA", "ROOST_CHECKPOINT")
-        env = {name: value for name, value in self.environ.items() if name not in stale}
-        env |= {f"ROOST_{name.upper()}": path for name, path in self._paths.items()}
+        env = {name: value for name, value in self.environ.items() if name != "ROOST_CONTROL"}
+        env |= self.variables
         command = [sys.executable, *sys.orig_argv[1:]]
         if code := subprocess.call(command, cwd=self._start_folder, env=env):  # noqa: S603 - itself
             raise TrainError(

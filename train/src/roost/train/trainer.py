@@ -34,7 +34,9 @@ from roost.train.partitioning import (
 )
 from roost.train.private_round import PrivateLoader, PrivateParticipation
 from roost.train.progress_output import reset_progress, warn
+from roost.train.project_sources import PROJECT_SOURCES
 from roost.train.pytrees import is_tree
+from roost.train.ranks import is_primary_rank
 from roost.train.reference_check import is_unreferenced
 from roost.train.scikit import (
     check_warm_start,
@@ -136,6 +138,7 @@ class Trainer:
     ) -> None:
         self._environ = environ
         self._on_task = on_task
+        self._is_primary = is_primary_rank(environ)
         self._tasks = TaskSource(environ)
         self._task: Task | None = None
         self._participation: Participation | None = None
@@ -335,6 +338,7 @@ class Trainer:
             task.checkpoint / f"loop-{loop}",
             lambda: {"model": round_.state(), **builtin, **named},
             (about, round_.samples),
+            is_read_only=not self._is_primary,
         )
 
     def steps(self, otherwise: int) -> int:
@@ -352,7 +356,7 @@ class Trainer:
 
         Each call is shown as progress. The last value of each metric is submitted with the update.
         """
-        if self._participation is None:
+        if self._participation is None or not self._is_primary:
             return
         values = {name: as_number(value) for name, value in metrics.items()}
         self._participation.metrics.update(values)
@@ -453,6 +457,8 @@ class Trainer:
         multiprocessing = sys.modules.get("multiprocessing")
         if multiprocessing and multiprocessing.parent_process() and self._task is None:
             return  # a spawned worker imports the script, but the round is not its job
+        if not self._is_primary:
+            return
         failed = getattr(sys, "last_value", None) is not None
         if self._tasks.has_tasks and not self._submitted and not failed:
             OUTPUT_SUPPRESSOR.restore_stderr()
@@ -486,6 +492,7 @@ class Trainer:
         if self._task is not None:
             if not previous.wants_initial_model:  # its warnings are shown with the first round
                 reset_progress()
+            PROJECT_SOURCES.begin(self._task, self._tasks.variables)
             self._on_task(self._task)
         return self._task
 
@@ -499,7 +506,7 @@ class Trainer:
             fresh = initial.saved if initial.is_overwritten else participation.shared_views()
             if fresh is None:
                 self._tasks.run_in_new_process()
-            else:
+            elif self._is_primary:
                 participation.submit_initial_model(fresh)
             return None
         if not initial.is_overwritten and self._tasks.stays_loaded:
@@ -516,7 +523,8 @@ class Trainer:
             participation.evaluate_base(self._evaluate)
         if not task.is_evaluation:
             return participation
-        _print({"event": "evaluated", **participation.submit_evaluation()})
+        if self._is_primary:
+            _print({"event": "evaluated", **participation.submit_evaluation()})
         return None
 
     def begin(self, model: object, join: Callable[[Task], Participation | None]) -> None:
@@ -555,7 +563,7 @@ class Trainer:
         if present is None:
             return
         present.end()
-        if trained:
+        if trained and self._is_primary:
             self.settings.check_algorithm_settings_read()
             present.submit_update()
             self._submitted, self._last = True, present

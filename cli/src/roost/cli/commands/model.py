@@ -279,8 +279,9 @@ def list_(call: CommandContext) -> None:
     rows = _rows(index)
     tested = ["test set"] if any(row["test"] for row in rows) else []
     private = ["epsilon"] if any("epsilon" in row for row in rows) else []
+    code = ["code"] if any("code" in row for row in rows) else []
     call.out.table(
-        (*_COLUMNS, "measured", *tested, "while training", *private),
+        (*_COLUMNS, *code, "measured", *tested, "while training", *private),
         rows if call.out.as_json else [_format_row(row) for row in rows],
         empty="no models yet; create one with `roost model init --arch mlp --layers 64,32,10`",
     )
@@ -519,6 +520,8 @@ def _rows(index: ModelIndex) -> list[Row]:
             "test": v.test,
             "topic": v.topic,
             "digest": v.digest,
+            **({"code": v.code.short_digests} if v.code else {}),
+            **({"provenance": v.code.model_dump(mode="json")} if v.code else {}),
             **({"epsilon": v.privacy.epsilon} if v.privacy else {}),
             **({"noisy": True} if v.evaluation and line.has_noisy_evaluation(v) else {}),
         }
@@ -536,6 +539,7 @@ def _format_row(row: Row) -> Row:
     assert isinstance(test, dict)
     return {
         **row,
+        "code": row.get("code", ""),
         "latest": "*" if row["latest"] else "",
         "best": "*" if row["best"] else "",
         "measured": format_evaluation(evaluation) + (NOISY if row.get("noisy") else ""),

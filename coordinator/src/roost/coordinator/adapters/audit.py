@@ -95,6 +95,8 @@ def _request_entries(
 
 
 def _detail(state: Round | Experiment) -> str:
-    """Return the version that a round produced, or why a round or an experiment ended."""
+    """Return the version that a round produced and its code, or why it or an experiment ended."""
     result = (state.reason or state.model_topic) if isinstance(state, Round) else None
+    if isinstance(state, Round) and state.publication and state.publication.code:
+        result = f"{result} (code {state.publication.code.describe()})"
     return sanitize_text(": ".join(filter(None, (result, state.message))))

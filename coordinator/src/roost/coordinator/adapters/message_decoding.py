@@ -44,6 +44,7 @@ from roost.protocol.round.messages import (
     RoundStart,
 )
 from roost.protocol.round.model_fit import DeviceLimits, binding_limits
+from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_SOURCE
 from roost.protocol.round.topics import (
     EXPERIMENT_START,
@@ -58,6 +59,7 @@ from roost.protocol.round.topics import (
     ROUND_UPDATE,
 )
 from roost.protocol.round.update import is_private, non_finite_metrics, parse_evaluation
+from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.report import FailureReason
@@ -385,6 +387,7 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         run_time_s=_run_time_s(state),
         awaits_confirmation=state.state is TaskStatus.QUEUED
         and state.message_code == MessageCode.AWAITING_CONFIRMATION,
+        provenance=Provenance.parse((state.progress or {}).get(PROVENANCE)),
     )
     return TaskStateChanged(at, launch.key, participant, task)
 

@@ -164,6 +164,7 @@ def _label(effect: PublishModel) -> ModelLabel:
         parent_evaluation=effect.parent_evaluation,
         dp_spent=effect.privacy,
         roost_ancestry=effect.ancestry,
+        roost_code=effect.code,
     )
 
 

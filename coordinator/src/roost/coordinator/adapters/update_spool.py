@@ -66,6 +66,7 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         not_finite=update.not_finite,
         is_private=update.is_private,
         base_digest=update.base_digest,
+        provenance=update.provenance,
     )
 
 

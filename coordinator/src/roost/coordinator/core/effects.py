@@ -134,6 +134,7 @@ class PublishModel:
     privacy: Spent | None = None
     on_demand: bool = False
     ancestry: str | None = None
+    code: str | None = None
 
     lane = "publish"  # Versions must arrive in order.
     ahead = True  # The model server creates one version, however often the model is sent.

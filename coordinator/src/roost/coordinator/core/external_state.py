@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from roost.protocol.round.model_fit import DeviceLimits
+from roost.protocol.round.provenance import Provenance
 from roost.protocol.task.state import TaskStatus
 
 # Reason names come from outside and may be published thousands of times, so cap their length.
@@ -87,6 +88,7 @@ class TaskInfo:
         at: When this state was received, in epoch seconds.
         run_time_s: Its run time in seconds by then, or None if it has not run or was interrupted.
         awaits_confirmation: Whether the manager holds it back until the round is accepted.
+        provenance: The code that it ran, if it reported that as progress.
     """
 
     task_id: str
@@ -97,6 +99,7 @@ class TaskInfo:
     at: float = 0.0
     run_time_s: float | None = None
     awaits_confirmation: bool = False
+    provenance: Provenance | None = None
 
     @property
     def name(self) -> str:

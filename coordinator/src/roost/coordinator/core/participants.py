@@ -12,6 +12,7 @@ from typing import Final
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
+from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, NOT_FINITE, TOO_EARLY
 
 # These names come from earlier releases, whose stored states must still be found.
@@ -45,6 +46,7 @@ class ReceivedUpdate:
         not_finite: The names of the sender's metrics that were NaN or infinite.
         is_private: Whether the sender reports that it added the requested noise.
         base_digest: The digest of the model that the sender loaded; None if it reports none.
+        provenance: The code that the sender ran; None if it reports none.
     """
 
     sender: str
@@ -65,6 +67,7 @@ class ReceivedUpdate:
     is_private: bool = False
     beyond_bf16: tuple[str, ...] = ()
     base_digest: str | None = None
+    provenance: Provenance | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +105,7 @@ class AcceptedUpdate:
     late: StaleUpdateOrigin | None = None
     size: int = 0
     not_finite: tuple[str, ...] = ()
+    provenance: Provenance | None = None
 
     @property
     def base_evaluation(self) -> Evaluation:

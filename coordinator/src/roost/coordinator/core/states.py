@@ -23,6 +23,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
+from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model, total_time_s
 from roost.wire.requester import Requester
 
@@ -186,6 +187,7 @@ class ModelPublication:
         parent_evaluation: The evaluation metrics of the parent version.
         privacy: The privacy spend to include in its label.
         ancestry: Its training history, or None if an earlier release stored it.
+        code: The code that trained it, or None if no device reported any.
     """
 
     publish_id: str
@@ -199,6 +201,7 @@ class ModelPublication:
     parent_evaluation: Evaluation = field(default_factory=dict)
     privacy: Spent | None = None
     ancestry: Ancestry | None = None
+    code: ModelCode | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -105,7 +105,8 @@ def describe_version(site: ReadModel, name: str, number: int) -> VersionDetails 
         quality=_quality(version, line),
         epsilon=spent_epsilon(version.privacy),
         promise=version.privacy and explain_epsilon(version.privacy.epsilon, unit),
-        made=_origin_text(origins[number]),
+        made=_origin_text(origins[number])
+        + (f" Code: {version.code.describe()}." if version.code else ""),
         round_id=outcome and outcome.round_id,
         experiment_id=origins[number].experiment,
         devices=tuple(devices[:MAX_DEVICES_LISTED]),

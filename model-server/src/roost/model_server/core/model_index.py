@@ -105,6 +105,7 @@ def _entry(version: Version) -> ModelVersion:
         architecture=version.architecture,
         privacy=version.privacy,
         parameters=version.parameters,
+        code=version.code,
     )
 
 
@@ -122,4 +123,5 @@ def _version_from_entry(name: str, entry: ModelVersion) -> Version:
         released=True,
         privacy=entry.privacy,
         parameters=entry.parameters,
+        code=entry.code,
     )

@@ -5,6 +5,7 @@ from typing import Final, TypeAlias
 from roost.model_server.core.events import ModelSubmitted
 from roost.model_server.core.states import Version
 from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.refusals import (
     BAD_MODEL,
     VERSION_GAP,
@@ -90,6 +91,7 @@ def build_version(event: ModelSubmitted) -> Version:
         architecture=label.architecture,
         file=event.file,
         privacy=label.dp_spent,
+        code=ModelCode.from_label(label.roost_code),
         parameters=event.parameters,
         blake3=event.blake3,
         is_legacy=False,

@@ -12,6 +12,7 @@ from roost.protocol.round.messages import (
     RefusedPublish,
 )
 from roost.protocol.round.privacy import Spent
+from roost.protocol.round.provenance import ModelCode
 from roost.wire.blob import Manifest
 
 OWNER: Final = "model-server"
@@ -47,6 +48,7 @@ class Version:
         is_legacy: Whether it was stored by a release that retained all chunks and had no disk
             limit. Such a version is never evicted to save space.
         parameters: The number of parameters of a large safetensors model, if known.
+        code: The code that trained it, from its label.
     """
 
     name: str
@@ -72,6 +74,7 @@ class Version:
     quantized: Manifest | None = None
     is_legacy: bool = True
     parameters: int | None = None
+    code: ModelCode | None = None
 
     @property
     def manifest(self) -> Manifest:

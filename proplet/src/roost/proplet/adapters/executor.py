@@ -54,16 +54,17 @@ from roost.proplet.errors import (
     TaskStoppedError,
 )
 from roost.proplet.guest import Stopper
-from roost.proplet.guest.output_capture import StdioPipes
+from roost.proplet.guest.output_capture import OnProgress, StdioPipes
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest, RuntimeRegistry
 from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.health import Health, HealthCheck
 from roost.protocol.task.outcome import AttemptOutcome
+from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
-from roost.protocol.task.runtimes import COMPILE_ONLY
+from roost.protocol.task.runtimes import COMPILE_ONLY, PROGRAM_SCHEME
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -464,7 +465,7 @@ class Executor:
             self._progress(effect, progress)
 
         throttle = _Throttle(self.clock, send_progress)
-        on_progress = None if ready.guard.withholds_details else throttle.offer
+        on_progress = _permitted_progress(ready, throttle.offer)
         run, stream = ready.run, effect.spec.stream
         resumed = has_checkpoint(run.checkpoint)
         with ExitStack() as stack:
@@ -578,6 +579,19 @@ class _Ready:
     left_s: float
     kills: int
     charged: threading.Event = field(default_factory=threading.Event)
+
+
+def _permitted_progress(ready: _Ready, send: OnProgress) -> OnProgress | None:
+    """Return a callback that sends the progress that may leave the device; None if none may."""
+    if not ready.guard.withholds_details:
+        return send
+
+    def send_provenance(progress: dict[str, Any]) -> None:
+        if progress.keys() == {PROVENANCE}:
+            send(progress)
+
+    is_approved = ready.runnable.identity.startswith(PROGRAM_SCHEME)
+    return send_provenance if is_approved and ready.guard.allows_reports else None
 
 
 @dataclass(slots=True)

@@ -13,7 +13,12 @@ from roost.proplet.core.data_grants import (
 )
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.outcome import AttemptOutcome
-from roost.protocol.task.owner_policy import ID_VARIABLE, POLICY_VARIABLE, MountPolicy
+from roost.protocol.task.owner_policy import (
+    ID_VARIABLE,
+    POLICY_VARIABLE,
+    REPORTS_VARIABLE,
+    MountPolicy,
+)
 from roost.protocol.task.privacy_budgets import COST_MODE_VARIABLE
 from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.request import TaskSpec
@@ -130,6 +135,8 @@ class DataGuard:
         """Return a program's environment, in which no request sets the variables it trusts."""
         reserved = {POLICY_VARIABLE, *([COST_MODE_VARIABLE] if self.mounts else [])}
         env = {name: value for name, value in requested.items() if name not in reserved}
+        if not self.allows_reports:
+            env[REPORTS_VARIABLE] = "0"
         if (policy := self._policy) is None:
             return env
         return {**env, POLICY_VARIABLE: policy, ID_VARIABLE: proplet_id}
@@ -191,8 +198,12 @@ class DataGuard:
     @property
     def withholds_details(self) -> bool:
         """Whether the task's logs, progress and error details must stay on the device."""
-        may_report = all(any(grant.reports for grant in grants) for grants in self.mounts.values())
-        return self.summed or not may_report
+        return self.summed or not self.allows_reports
+
+    @property
+    def allows_reports(self) -> bool:
+        """Whether the owner's rules allow more than the task's results to leave the device."""
+        return all(any(grant.reports for grant in grants) for grants in self.mounts.values())
 
     def redact(self, outcome: AttemptOutcome) -> AttemptOutcome:
         """Redact an outcome as required for a task that may have read a guarded mount."""

@@ -95,6 +95,7 @@ def _rollback(changes: StateChanges, rollback_id: str, name: str, old: ModelVers
             publication,
             privacy=privacy_spend.rollback_spend(changes, old),
             ancestry=ancestry.ancestry_of(changes, old.topic, old.version),
+            code=old.code,
         ),
     )
 

@@ -123,6 +123,7 @@ def _publish_effect(
         publication.privacy,
         on_demand,
         publication.ancestry.encode() if publication.ancestry and publication.binary else None,
+        publication.code.to_label() if publication.code else None,
     )
 
 

@@ -33,6 +33,7 @@ from roost.coordinator.core.model import versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
 from roost.coordinator.core.round import dropouts, reserve_participants, transfers
+from roost.coordinator.core.round.code_agreement import code_reports
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import (
     GRACE_S,
@@ -67,6 +68,7 @@ from roost.coordinator.core.round.update_validation import (
 from roost.coordinator.core.secure_aggregation import store_outcome, store_total
 from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.refusals import DUPLICATE
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.topics import SUM_DISCARD
@@ -278,6 +280,7 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
         parent_evaluation=base_evaluation(context),
         privacy=round_.privacy,
         ancestry=_new_ancestry(context, round_.base.version),
+        code=ModelCode.combine(code_reports(context)),
     )
     findings = {"resumed": event.resumed, "non_trainable": event.non_trainable}
     context.update_round(publication=publication, **findings)

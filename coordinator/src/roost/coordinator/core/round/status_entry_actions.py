@@ -19,6 +19,7 @@ from roost.coordinator.core.round import (
     secure_aggregation_limits,
     transfers,
 )
+from roost.coordinator.core.round.code_agreement import code_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
@@ -114,6 +115,7 @@ def _completed(context: RoundContext) -> None:
     decline = find_degradation(context)
     warnings = [
         decline.message if decline else None,
+        *code_warnings(context, publication.code),
         unchanged_parameters_warning(context),
         non_finite_warning(context),
     ]

@@ -110,6 +110,7 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
         late,
         arrival.size,
         arrival.not_finite,
+        arrival.provenance,
     )
     context.update_participant(arrival.sender, accepted=accepted)
     context.emit(

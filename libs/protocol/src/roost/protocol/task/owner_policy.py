@@ -9,6 +9,10 @@ from roost.wire.message import AnyJson, MessagePart
 
 POLICY_VARIABLE: Final = "ROOST_POLICY"
 """Environment variable with the owner's settings for a program: a JSON list of objects."""
+REPORTS_VARIABLE: Final = "ROOST_REPORTS"
+"""Environment variable that is "0" if the owner allows only results to leave the device."""
+PROVENANCE: Final = "provenance"
+"""The progress field in which a program describes its own code (CODE-003)."""
 ID_VARIABLE: Final = "PROPLET_ID"
 """Environment variable with the device's id, the only one that may differ between partners."""
 REFUSED_EXIT_CODE: Final = 77

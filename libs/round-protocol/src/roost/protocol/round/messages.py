@@ -8,6 +8,7 @@ from typing import Annotated, Final, Self, TypeAlias
 
 from pydantic import Field, StringConstraints
 from roost.protocol.round.privacy import Mechanisms, Spent
+from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
@@ -459,6 +460,9 @@ class ModelVersion(MessagePart):
     privacy: Spent | None = Field(default=None, description=_PRIVACY_DESCRIPTION)
     parameters: Count | None = Field(
         default=None, description="number of parameters of a large safetensors model, if known"
+    )
+    code: ModelCode | None = Field(
+        default=None, description="the code that trained it, if its devices reported any"
     )
 
     @property

@@ -55,6 +55,9 @@ class ModelLabel(MessagePart):
     roost_ancestry: str | None = Field(
         default=None, description="JSON text of the rounds and updates that it was trained with"
     )
+    roost_code: str | None = Field(
+        default=None, description="JSON text of the code digests and libraries that trained it"
+    )
 
 
 _FIELDS: Final = frozenset(ModelLabel.model_fields)

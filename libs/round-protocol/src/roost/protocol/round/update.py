@@ -22,6 +22,7 @@ from roost.protocol.round.model import (
     tensors_from_json,
 )
 from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_MODEL, BAD_UPDATE
 from roost.protocol.round.sparse_updates import check_sparse, sparse_tensors
 from roost.protocol.round.tensorfile import (
@@ -36,6 +37,7 @@ from roost.protocol.round.tensorfile import (
     view,
 )
 from roost.protocol.round.update_envelope import UPDATE_FIELDS, is_safetensors, unpack
+from roost.protocol.task.owner_policy import PROVENANCE
 from roost.wire.ids import DerivedId, Sha256
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
@@ -92,6 +94,7 @@ class Update:
         is_private: Whether the update claims to have been trained with the requested DP noise.
         magnitudes: The largest absolute value of each dense tensor, by name.
         base_digest: The digest of the model that the sender loaded; None if it reports none.
+        provenance: The code that the sender ran; None if it reports none.
     """
 
     round_id: str
@@ -107,6 +110,7 @@ class Update:
     is_private: bool = False
     magnitudes: Mapping[str, float] = field(default_factory=dict)
     base_digest: str | None = None
+    provenance: Provenance | None = None
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
@@ -149,6 +153,7 @@ def parse_update(payload: bytes | memoryview) -> Update:
         content.get(DP_SGD) is True,
         magnitudes,
         header.base_digest,
+        Provenance.parse(content.get(PROVENANCE)),
     )
 
 

@@ -1,0 +1,123 @@
+"""The code that produced an update or a model version (rules CODE-001 ff.)."""
+
+from collections.abc import Mapping
+from typing import Annotated, Final, Self
+
+from pydantic import Field, StringConstraints, ValidationError
+from roost.wire.ids import Id, Sha256
+from roost.wire.message import Count, MessagePart
+
+MAX_LIBRARIES: Final = 16
+MAX_VARIANTS: Final = 8
+"""The maximum number of digests, and of versions of one library, that a model version records."""
+MAX_NAMED_DEVICES: Final = 3
+_SHOWN_DIGITS: Final = 12
+
+_Label = Annotated[str, StringConstraints(pattern=r"^[A-Za-z0-9_.+!-]{1,40}$")]
+
+
+class CodeDigests(MessagePart):
+    """The digests that identify training code. Both are absent if a device reported none."""
+
+    sources: Sha256 | None = Field(default=None, description="digest of the loaded Python sources")
+    project: Sha256 | None = Field(
+        default=None, description="digest of the delivered project that the owner approved"
+    )
+
+    @property
+    def short_digest(self) -> str:
+        """The start of the project's digest, or else of the sources' digest."""
+        return (self.project or self.sources or "unreported")[:_SHOWN_DIGITS]
+
+
+class Provenance(CodeDigests):
+    """The code that one device reports having run."""
+
+    libraries: dict[_Label, _Label] = Field(default_factory=dict, max_length=MAX_LIBRARIES)
+
+    @classmethod
+    def parse(cls, content: object) -> Self | None:
+        """Validate a device's report. Return None if it is missing or invalid."""
+        try:
+            report = cls.model_validate(content) if content else None
+        except ValidationError:
+            return None
+        return report if report and (report.sources or report.project) else None
+
+
+class CodeVariant(CodeDigests):
+    """One variant of the training code, and the devices that ran it."""
+
+    devices: tuple[Id, ...] = Field(
+        max_length=MAX_NAMED_DEVICES, description="the first devices that ran it"
+    )
+    count: Count = Field(description="number of devices that ran it")
+
+    @property
+    def device_list(self) -> str:
+        """The named devices, followed by the number of others."""
+        others = self.count - len(self.devices)
+        return ", ".join(self.devices) + (f" and {others} more" if others else "")
+
+
+class ModelCode(MessagePart):
+    """The code of the devices whose updates produced a model version."""
+
+    variants: tuple[CodeVariant, ...] = Field(
+        min_length=1, max_length=MAX_VARIANTS, description="the most common variants first"
+    )
+    libraries: dict[_Label, Annotated[tuple[_Label, ...], Field(max_length=MAX_VARIANTS)]] = Field(
+        default_factory=dict, max_length=MAX_LIBRARIES, description="the versions of each library"
+    )
+
+    @classmethod
+    def combine(cls, reports: Mapping[str, Provenance | None]) -> Self | None:
+        """Summarize the reports of a round's devices. Return None if no device sent one."""
+        if not any(reports.values()):
+            return None
+        devices: dict[tuple[str | None, str | None], list[str]] = {}
+        versions: dict[str, set[str]] = {}
+        for device, report in reports.items():
+            digests = (report.sources, report.project) if report else (None, None)
+            devices.setdefault(digests, []).append(device)
+            for library, version in report.libraries.items() if report else ():
+                versions.setdefault(library, set()).add(version)
+        most_common = sorted(devices.items(), key=lambda item: -len(item[1]))[:MAX_VARIANTS]
+        return cls(
+            variants=tuple(
+                CodeVariant(
+                    sources=sources,
+                    project=project,
+                    devices=tuple(names[:MAX_NAMED_DEVICES]),
+                    count=len(names),
+                )
+                for (sources, project), names in most_common
+            ),
+            libraries={
+                library: tuple(sorted(versions[library])[:MAX_VARIANTS])
+                for library in list(versions)[:MAX_LIBRARIES]
+            },
+        )
+
+    @classmethod
+    def from_label(cls, text: str | None) -> Self | None:
+        """Parse the ``roost_code`` of a model's label. Return None if it is missing or invalid."""
+        try:
+            return cls.model_validate_json(text) if text else None
+        except ValidationError:
+            return None
+
+    def to_label(self) -> str:
+        """Return the ``roost_code`` of a model's label."""
+        return self.model_dump_json(exclude_none=True)
+
+    @property
+    def short_digests(self) -> str:
+        """The abbreviated digests of all variants."""
+        return ", ".join(dict.fromkeys(variant.short_digest for variant in self.variants))
+
+    def describe(self) -> str:
+        """Describe which devices ran which code, and the library versions."""
+        variants = [f"{code.short_digest} on {code.device_list}" for code in self.variants]
+        libraries = [f"{name} {'/'.join(versions)}" for name, versions in self.libraries.items()]
+        return "; ".join(filter(None, (*variants, ", ".join(libraries))))

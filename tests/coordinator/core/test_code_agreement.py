@@ -1,0 +1,86 @@
+"""Versions record the code that trained them, and rounds warn if it differs."""
+
+from dataclasses import replace
+
+import pytest
+from roost.coordinator.core.events import RollbackRequested
+from roost.protocol.round.messages import Rollback
+from roost.protocol.round.provenance import ModelCode, Provenance
+
+from tests.coordinator.core.test_experiments import lively
+
+A, B, C = (letter * 64 for letter in "abc")
+
+
+def code(sources=A, project=None, **libraries):
+    return Provenance(sources=sources, project=project, libraries=libraries)
+
+
+def train(world, round_id, *reports):
+    """Complete a round with one report per device, and return its warnings."""
+    world.see("c")
+    uri = world.versions[-1].topic
+    world.order(round_id, "abc"[: len(reports)], len(reports), model_uri=uri)
+    for device, report in zip("abc", reports, strict=False):
+        update = world.arrival(device, round_id)
+        world.happen_update(replace(update, base_model_uri=uri, provenance=report))
+    return world.outcome(round_id).message
+
+
+def test_version_records_the_code_and_a_rollback_restores_it():
+    """CODE-005."""
+    world = lively()
+    assert train(world, "e:0001", code(torch="2.9.0+cpu"), code(torch="2.9.1")) is None
+    assert train(world, "f:0001", code(B), code(B)) is None
+    assert train(world, "g:0001", None, None) is None
+    world.happen(RollbackRequested(world.now, Rollback(version=1)))
+    digests = [version.code and version.code.short_digests for version in world.versions]
+    assert digests == [None, A[:12], B[:12], None, A[:12]]
+    assert world.versions[4].code.describe() == f"{A[:12]} on a, b; torch 2.9.0+cpu/2.9.1"
+
+
+@pytest.mark.parametrize(
+    ("usual", "other"), [(code(), code(B)), (code(A, C), code(B, C)), (code(C, A), code(None, B))]
+)
+def test_different_code_is_reported_in_every_round(usual, other):
+    """CODE-006."""
+    world = lively()
+    for round_id in ("e:0001", "e:0002"):
+        warning = train(world, round_id, other, usual, usual)
+        assert f"different code ({A[:12]} on b, c; {B[:12]} on a)" in warning
+
+
+def test_withheld_sources_of_the_same_project_are_no_difference():
+    assert train(lively(), "r", code(A, C), code(None, C)) is None
+
+
+def test_sampled_device_with_other_code_is_reported():
+    """With one device per round, no single round sees the difference."""
+    world = lively()
+    train(world, "e:0001", code())
+    assert f"({B[:12]} on a) than the previous one ({A[:12]})" in train(world, "e:0002", code(B))
+
+
+def test_libraries_and_missing_reports_are_reported_once_per_experiment():
+    world, reports = lively(), (code(torch="2.9.0"), code(torch="2.10.0"), None)
+    warning = train(world, "e:0001", *reports)
+    assert "torch 2.9.0 (a) and 2.10.0 (b)" in warning
+    assert "the code on c cannot be compared" in warning
+    assert train(world, "e:0002", *reports) is None
+    assert train(world, "f:0001", *reports) == warning
+
+
+def test_record_is_bounded_for_any_number_of_variants():
+    reports = {f"d{n}": code(f"{n // 5:064x}", x=str(n), **{f"l{n}": "1"}) for n in range(1000)}
+    record = ModelCode.combine(reports)
+    assert len(record.to_label()) < 2000
+    assert record.variants[0].device_list == "d0, d1, d2 and 2 more"
+
+
+@pytest.mark.parametrize(
+    "content", ["x", {"sources": "x"}, {"other": 1}, {"sources": A, "libraries": {"a": "\x1b[2J"}}]
+)
+def test_invalid_report_is_ignored(content):
+    """CODE-001."""
+    assert Provenance.parse(content) is None
+    assert ModelCode.from_label(str(content)) is None
