@@ -29,7 +29,7 @@ apt_install() {
     apt-get install -y -qq --no-install-recommends "${missing[@]}" </dev/null >"$SCRATCH/apt.log" ||
         { tail -n 40 "$SCRATCH/apt.log" && exit 1; }
     for package in "${missing[@]}"; do
-        service "$package" stop >/dev/null 2>&1 || true
+        service "${package%-openssl}" stop >/dev/null 2>&1 || true
     done
 }
 
@@ -47,8 +47,8 @@ install_test_dependencies() {
     need_micromamba
     setup_python
     apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
-        iproute2 libc6-dev mosquitto mosquitto-clients pgbouncer postgresql procps prometheus \
-        systemd webkit2gtk-driver xvfb zbar-tools
+        iproute2 libc6-dev mosquitto mosquitto-clients nginx pgbouncer postgresql procps \
+        prometheus squid-openssl systemd webkit2gtk-driver xvfb zbar-tools
     target frameworks --quiet
     target servers seaweedfs kubernetes-helm
     if ! has_recent_node; then

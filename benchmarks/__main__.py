@@ -23,7 +23,14 @@ import psutil
 from benchmarks import report
 from benchmarks.large.cases import Options
 
-LARGE = ("large-speed", "large-memory", "large-link", "large-checkpoints", "large-sizes")
+LARGE = (
+    "large-speed",
+    "large-memory",
+    "large-link",
+    "large-proxy",
+    "large-checkpoints",
+    "large-sizes",
+)
 TOPICS = (
     "rounds",
     *LARGE,

@@ -118,6 +118,7 @@ nav:
       - Operations:
           - guides/operations/running.md
           - guides/operations/deployment.md
+          - guides/operations/public-url.md
           - guides/operations/cloud-vm.md
           - guides/operations/kubernetes.md
           - guides/operations/broker.md
@@ -175,6 +176,7 @@ nav:
       - repository/specs/checkpoints.md
       - repository/specs/private-sums.md
       - repository/specs/joining.md
+      - repository/specs/public-url.md
       - repository/specs/api.md
       - repository/specs/audit.md
       - repository/specs/boards.md

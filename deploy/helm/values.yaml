@@ -54,9 +54,25 @@ listenAddress: 0.0.0.0
 # Additional workload bindings, by file name. The name of a built-in file replaces that file.
 workloads: {}
 
-# Exposes the dashboard and the enrollment server.
+# One HTTPS port for enrollment, devices and the dashboard.
+ingress:
+  # The public host name, such as fleet.example. Default: no Ingress.
+  host: ""
+  className: ""
+  # The Secret with its certificate. Default: the controller's certificate.
+  tlsSecret: ""
+  # The controller must allow WebSockets, large request bodies and slow responses.
+  annotations: {}
+  # The plain HTTP port on which the pods serve the Ingress.
+  port: 8880
+
+# Exposes the enrollment server to devices that do not use the Ingress.
 service:
   type: ClusterIP
+  # ClientIP or None. Default: None for a LoadBalancer, as AWS requires, and otherwise ClientIP.
+  sessionAffinity: ""
+  # Whether a NodePort or LoadBalancer exposes the plain HTTP dashboard along with enrollment.
+  exposeDashboard: false
   annotations: {}
 
 serviceAccount:

@@ -64,3 +64,14 @@ def test_tokens_are_created_once_with_owner_only_permissions(tmp_path: Path) -> 
     assert tokens.viewer != tokens.operator
     assert len(tokens.operator) == 43
     assert {file.stat().st_mode & 0o777 for file in tmp_path.iterdir()} == {0o600}
+
+
+def test_a_browser_logs_in_behind_a_tls_proxy_that_replaces_the_host_header() -> None:
+    harness, login = DashboardHarness(tokens=TOKENS), {"token": TOKENS.viewer}
+    origin = {"Origin": "https://roost.example"}
+    assert harness.call("GET", "/", headers=origin).status_code == 200
+    own, sibling = ({**origin, "Sec-Fetch-Site": site} for site in ("same-origin", "same-site"))
+    response = harness.call("POST", "/api/v1/session", json=login, headers=own)
+    assert "; Secure" in response.headers["set-cookie"]
+    assert harness.call("POST", "/api/v1/session", json=login, headers=sibling).status_code == 403
+    assert DashboardHarness().call("GET", "/api/v1/now", headers=own).status_code == 403

@@ -45,6 +45,25 @@ def test_the_service_exposes_enrollment_two_ports_above_the_broker(tmp_path):
     assert {port["name"]: port["port"] for port in ports} == {"http": 8080, "enrollment": 9885}
 
 
+def test_a_load_balancer_has_no_affinity_and_no_plain_http(tmp_path):
+    service = render(tmp_path, "--set=service.type=LoadBalancer")["Service", "lab-roost"]["spec"]
+    assert service["sessionAffinity"] == "None"
+    assert [port["name"] for port in service["ports"]] == ["enrollment"]
+
+
+def test_the_ingress_leads_to_the_public_port(tmp_path):
+    objects = render(tmp_path, "--set=ingress.host=fleet.example,ingress.tlsSecret=fleet-tls")
+    ingress = objects["Ingress", "lab-roost"]["spec"]
+    assert ingress["tls"] == [{"hosts": ["fleet.example"], "secretName": "fleet-tls"}]
+    backend = ingress["rules"][0]["http"]["paths"][0]["backend"]["service"]
+    ports = objects["Service", backend["name"]]["spec"]["ports"]
+    (target,) = (port["targetPort"] for port in ports if port["name"] == backend["port"]["name"])
+    (server,) = objects["StatefulSet", "lab-roost"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": target, "containerPort": 8880} in server["ports"]
+    assert "--public-url=https://fleet.example" in server["args"]
+    assert "--public-listen=http://0.0.0.0:8880" in server["args"]
+
+
 def test_standbys_add_replicas_and_a_disruption_budget(tmp_path):
     for standbys in (0, 2):
         objects = render(tmp_path, f"--set=standbys={standbys}")
@@ -63,6 +82,7 @@ def test_standbys_add_replicas_and_a_disruption_budget(tmp_path):
         ("s3.accessKeyId=", "set both"),
         ("broker.url=mqtts://roost.example", "does not match"),
         ("broker.url=mqtt://roost.example:1883", "enrollment needs mqtts://"),
+        ("ingress.host=a.example,broker.enrollment=false", "needs broker.enrollment"),
         ("broker.username=me", "set broker.enrollment=false"),
         ("dashboard.corsOrigins={*}", "corsOrigins"),
     ],

@@ -99,6 +99,13 @@ class Host(Namespace):
         self.ip("address", "flush", "dev", "eth0")
         self.ip("address", "add", f"{address}/24", "dev", "eth0")
 
+    def limit_bandwidth(self, mbit_s: float) -> None:
+        """Limit the host's cable in each direction."""
+        limit = ("root", "tbf", "rate", f"{mbit_s}mbit", "burst", "256kb", "latency", "50ms")
+        for namespace, interface in ((self, "eth0"), (self._switch, self._port)):
+            argv = namespace.argv(find_program("tc"), "qdisc", "replace", "dev", interface, *limit)
+            subprocess.run(argv, check=True, timeout=DEADLINE_S)
+
     def cut_off(self) -> None:
         """Drop all packets silently. The host's link stays up, and no connection is reset."""
         self._switch.ip("link", "set", self._port, "nomaster")

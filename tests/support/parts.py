@@ -18,6 +18,7 @@ CI_PARTS = ("unit", "properties", "integration", "system", "docs")
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
 _RELEASE_PATHS = {
     "failover": ("system/failover/", "system/test_standby_", "system/docs/test_cloud_vm_guide.py"),
+    "proxies": ("system/proxies/",),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),
     "deploy": ("deploy/",),
     "examples": ("examples/", "streaming/", "system/docs/"),

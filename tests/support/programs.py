@@ -14,8 +14,10 @@ _DEBIAN_PACKAGES = {
     "erl": "ejabberd",
     "haproxy": "haproxy",
     "ip": "iproute2",
+    "nginx": "nginx",
     "pgbouncer": "pgbouncer",
     "promtool": "prometheus",
+    "squid": "squid-openssl",
 }
 
 

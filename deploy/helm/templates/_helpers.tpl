@@ -33,6 +33,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- fail "with broker.enrollment, Roost creates the broker's users and CA; to use your own, set broker.enrollment=false" }}
 {{- end }}
 {{- end }}
+{{- if and .Values.ingress.host (not .Values.broker.enrollment) }}
+{{- fail "ingress.host needs broker.enrollment: the public URL forwards only to brokers that Roost configures" }}
+{{- end }}
 {{- if ne (empty .Values.s3.accessKeyId) (empty .Values.s3.secretAccessKey) }}
 {{- fail "set both s3.accessKeyId and s3.secretAccessKey, or neither" }}
 {{- end }}

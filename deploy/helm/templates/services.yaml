@@ -8,11 +8,28 @@ spec:
   type: {{ .Values.service.type }}
   selector: {{- include "roost.selector" . | nindent 4 }}
   # Every pod serves both ports, but a browser's event stream resumes only on the same pod.
+  sessionAffinity: {{ .Values.service.sessionAffinity | default (ternary "None" "ClientIP" (eq .Values.service.type "LoadBalancer")) }}
+  ports:
+    {{- if or (eq .Values.service.type "ClusterIP") .Values.service.exposeDashboard (not .Values.broker.enrollment) }}
+    - {name: http, port: {{ .Values.dashboard.port }}, targetPort: http}
+    {{- end }}
+    {{- if .Values.broker.enrollment }}
+    - {name: enrollment, port: {{ include "roost.enrollmentPort" . }}, targetPort: enrollment}
+    {{- end }}
+---
+# The plain HTTP ports, which stay inside the cluster.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "roost.name" . }}-web
+  labels: {{- include "roost.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "roost.selector" . | nindent 4 }}
   sessionAffinity: ClientIP
   ports:
     - {name: http, port: {{ .Values.dashboard.port }}, targetPort: http}
-    {{- if .Values.broker.enrollment }}
-    - {name: enrollment, port: {{ include "roost.enrollmentPort" . }}, targetPort: enrollment}
+    {{- if .Values.ingress.host }}
+    - {name: public, port: {{ .Values.ingress.port }}, targetPort: public}
     {{- end }}
 ---
 apiVersion: v1

@@ -61,6 +61,11 @@ spec:
             {{- if .Values.broker.enrollment }}
             - {{ print "--listen=" .Values.listenAddress | quote }}
             {{- end }}
+            {{- if .Values.ingress.host }}
+            - {{ print "--public-url=https://" .Values.ingress.host | quote }}
+            {{- $address := .Values.listenAddress }}
+            - {{ printf (ternary "--public-listen=http://[%s]:%v" "--public-listen=http://%s:%v" (contains ":" $address)) $address .Values.ingress.port | quote }}
+            {{- end }}
             - --dashboard-port={{ .Values.dashboard.port }}
             - --proplets=0
             {{- range .Values.extraArgs }}
@@ -99,6 +104,9 @@ spec:
             - {name: http, containerPort: {{ .Values.dashboard.port }}}
             {{- if .Values.broker.enrollment }}
             - {name: enrollment, containerPort: {{ include "roost.enrollmentPort" . }}}
+            {{- end }}
+            {{- if .Values.ingress.host }}
+            - {name: public, containerPort: {{ .Values.ingress.port }}}
             {{- end }}
             # `roost up` numbers the services' ports in this order. The fifth is the phone bridge's.
             {{- range $service, $offset := dict "manager" 0 "coordinator" 1 "model-server" 2 "dashboard" 3 "sum-server" 5 }}

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import paho.mqtt.client as paho
 import pytest
@@ -101,8 +101,18 @@ def verifies_a_name_other_than_the_address(kind: type[paho.Client]) -> bool:
     return options["server_hostname"] == "site"
 
 
+def connects_directly_although_paho_finds_a_proxy() -> bool:
+    client = Client(CallbackAPIVersion.VERSION2)
+    client._get_proxy = Mock(return_value={"proxy_addr": "127.0.0.1"})
+    with socket.create_server(("127.0.0.1", 0)) as server, patch.object(paho, "socks") as socks:
+        client.connect_async(*server.getsockname())
+        client._create_socket().close()
+    return not socks.create_connection.called
+
+
 WORKAROUNDS: Final[dict[tuple[type, str], Callable[[], bool]]] = {
     (Client, "_handle_publish"): delivers_a_topic_that_is_not_utf8,
+    (Client, "_create_socket_connection"): connects_directly_although_paho_finds_a_proxy,
     (Client, "_handle_connack"): limits_messages_in_flight_after_connecting,
     (Client, "_send_publish"): publishes_nothing_before_the_brokers_limits_arrive,
     (Client, "_update_inflight"): drops_a_message_that_expired_in_the_queue,

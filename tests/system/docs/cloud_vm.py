@@ -70,6 +70,8 @@ class CloudVm(Machine):
         unit = read_file(self.path(UNIT))
         user = str(unit.one("User"))
         as_user = ["setpriv", "--reuid", user, "--regid", user, "--init-groups", "--reset-env"]
+        capability = str(unit.one("AmbientCapabilities")).removeprefix("CAP_").lower()
+        as_user += [f"--inh-caps=+{capability}", f"--ambient-caps=+{capability}"]
         settings = [f"{name}={value}" for name, value in unit.environment.items()]
         command = shlex.join([*as_user, "env", f"PATH={_PATH}", *settings, *unit.command])
         self.start(f"cd {unit.one('WorkingDirectory') or '/'}; exec {command}")

@@ -103,7 +103,7 @@ def public_ports(vm: CloudVm) -> set[int]:
 
 
 def dashboard_status(vm: CloudVm) -> int:
-    """Return the status of an API request without a token, as an SSH tunnel or proxy sends it."""
+    """Return the status of an API request without a token on the loopback port."""
     connection = http.client.HTTPConnection("127.0.0.1", 8080, timeout=DEADLINE_S)
     with vm.host.entered(), closing(connection):
         connection.request("GET", "/api/v1/now")
@@ -128,10 +128,10 @@ def test_a_site_is_set_up_and_then_recovered_on_a_new_vm(cloud: Cloud) -> None:
     first.run(BLOCKS["start"])
     cloud.boot(first)
     in_firewall = set(map(int, re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)))
-    assert public_ports(first) == in_firewall - {22}
+    assert public_ports(first) == in_firewall - {22} | {8883, 8884, 8885}
     assert dashboard_status(first) == HTTPStatus.OK
 
-    invitation = re.search(rf"roost-join://{NAME}:8885/[^']+", first.run(BLOCKS["invite"]))
+    invitation = re.search(rf"roost-join://[^']+\?via=https://{NAME}", first.run(BLOCKS["invite"]))
     assert invitation is not None
     device = cloud.add_device("attic", "10.0.0.31")
     device.run(f"roost proplet join '{invitation[0]}' --dir proplet")
@@ -146,10 +146,13 @@ def test_a_site_is_set_up_and_then_recovered_on_a_new_vm(cloud: Cloud) -> None:
 
     second = cloud.add_vm("second", "10.0.0.12")
     shutil.copy(max(backups.glob("roost-*")), second.home / "site.backup")
-    (publish_dashboard,) = re.findall(r"add `(Environment=.+?)` to the unit", PAGE)
-    unit = BLOCKS["unit"].replace("[Service]", f"[Service]\n{publish_dashboard}")
-    second.path(UNIT).write_text(unit)
     second.run(BLOCKS["restore"])
     cloud.boot(second)
     check_device_runs_tasks(cloud, second)
-    assert dashboard_status(second) == HTTPStatus.UNAUTHORIZED
+    peers = [line.split()[-1] for line in device.run("ss -Htn state established").splitlines()]
+    assert set(peers) == {"10.0.0.12:443"}
+    curl = f"curl -so /dev/null -w %{{http_code}} --cacert proplet/ca.pem https://{NAME}/api/v1/now"
+    assert device.run(curl) == "401"
+    (token_file,) = re.findall(r"`(/\S+/operator-token)`", PAGE)
+    token = second.path(token_file).read_text().strip()
+    assert device.run(f"{curl} -H 'Authorization: Bearer {token}'") == "200"

@@ -53,7 +53,7 @@ class Machine:
         lines = "\n".join([*map(shlex.join, setup), script])
         return self.host.argv("unshare", "--uts", "sh", "-ec", lines)
 
-    def run(self, script: str) -> str:
+    def run(self, script: str, timeout_s: float = DEADLINE_S) -> str:
         """Run a script that must succeed, and return its standard output."""
         result = subprocess.run(
             self._argv(script),
@@ -61,7 +61,7 @@ class Machine:
             capture_output=True,
             text=True,
             check=False,
-            timeout=DEADLINE_S,
+            timeout=timeout_s,
         )
         assert result.returncode == 0, f"{self.name}: {script}\n{result.stdout}{result.stderr}"
         return result.stdout

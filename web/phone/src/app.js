@@ -256,7 +256,8 @@ export class App {
 
   show() {
     this.view.show(this.viewState());
-    if (this.credentials !== null) showShortcut(shortcutFields(this.credentials, location.origin));
+    const bridgeUrl = new URL(".", location.href).href.slice(0, -1);
+    if (this.credentials !== null) showShortcut(shortcutFields(this.credentials, bridgeUrl));
   }
 
   /** @returns {ViewState} */

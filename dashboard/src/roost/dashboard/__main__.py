@@ -1,6 +1,7 @@
 """``python -m roost.dashboard``: the dashboard as one process, configured by the environment."""
 
 import sys
+from functools import partial
 from typing import Final
 
 from roost.chassis.import_gc import gc_paused_for_imports
@@ -21,7 +22,9 @@ with gc_paused_for_imports():
         WebServer,
         allowed_hosts,
         is_loopback,
+        open_public_socket,
         open_socket,
+        restrict_to_socket,
     )
     from roost.dashboard.adapters.live_read_model import LiveReadModel
     from roost.dashboard.adapters.local_storage import LocalStorage
@@ -45,26 +48,29 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     )
     watch.sharing.scratch = settings.state_dir  # In a container, /tmp is held in memory.
     is_open = is_loopback(listening)
-    needs_tokens = not is_open or settings.cors_origins
-    web = create_app(
+    public = open_public_socket(settings)
+    needs_tokens = not is_open or settings.cors_origins or public
+    build_app = partial(
+        create_app,
         watch,
-        allowed_hosts(listening) if is_open else None,
-        AccessTokens.load_or_create(settings.state_dir) if needs_tokens else None,
-        settings.dashboard_site,
-        LocalStorage(
+        access_tokens=AccessTokens.load_or_create(settings.state_dir) if needs_tokens else None,
+        site=settings.dashboard_site,
+        machine=LocalStorage(
             settings.dashboard_devices, settings.dashboard_images or settings.state_dir / "images"
         ),
         users_file=(settings.dashboard_site or settings.state_dir) / "users.json",
         cors_origins=settings.cors_origins,
-        is_open=is_open,
     )
+    web = build_app(allowed_hosts(listening) if is_open else None, is_open=is_open)
+    if is_open and public is not None:
+        web = restrict_to_socket(web, listening, otherwise=build_app(None))
     return ServiceComponents(
         core=NoOpCore(),
         decode=lambda _received, _at: None,
         subscriptions=(),
         workers=1,
         background=(
-            WebServer(web, listening, watch.wait_for_retained),
+            WebServer(web, listening, watch.wait_for_retained, public),
             PeriodicTask(_SWEEP_INTERVAL_S, "sweeper", watch.resync_retained),
             PeriodicTask(_CONNECTION_CHECK_S, "connection", watch.check_connection),
         ),

@@ -53,6 +53,12 @@ class DashboardSettings(ServiceSettings):
         description="file descriptor of an inherited listening socket, used instead of the "
         "host and port",
     )
+    dashboard_public_socket: int | None = Field(
+        default=None,
+        ge=3,
+        description="file descriptor of a second inherited socket, on which tokens are always "
+        "required; `roost up --public-url` sets it",
+    )
 
     @field_validator("dashboard_cors_origins")
     @classmethod

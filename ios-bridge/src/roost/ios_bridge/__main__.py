@@ -145,7 +145,7 @@ def create_ca_setup(
     Raises:
         ChassisError: If the CA certificate cannot be read or the address cannot be bound.
     """
-    if settings.phone_ca_file is None:
+    if settings.phone_ca_file is None or not settings.phone_trust_step:
         return None, []
     try:
         trust = CaInstallPages.from_pem_file(settings.phone_ca_file, url)

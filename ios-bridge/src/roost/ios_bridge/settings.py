@@ -50,6 +50,11 @@ class BridgeSettings(RegistrySettings, StatefulServiceSettings):
         le=65535,
         description="plain HTTP port for the /trust page; 0 picks a free port",
     )
+    phone_trust_step: bool = Field(
+        default=True,
+        description="whether invitations ask phones to install the CA; false if the URL for "
+        "phones has a publicly trusted certificate",
+    )
     phone_username: str | None = Field(
         default=None, description="broker user name that all phones share"
     )

@@ -32,8 +32,8 @@ export class MqttConnection {
   constructor(credentials, connectionId, { onReady, onOrder, onCommitteeRequest, onEnd, onTakenOver }) {
     this.base = `${credentials.prefix}ios/${credentials.device}`;
     this.onEnd = onEnd;
-    const scheme = location.protocol === "https:" ? "wss" : "ws";
-    const client = (this.client = mqtt.connect(`${scheme}://${location.host}/mqtt`, {
+    const url = new URL("mqtt", location.href).href.replace(/^http/, "ws");
+    const client = (this.client = mqtt.connect(url, {
       protocolVersion: 5,
       clean: true,
       clientId: credentials.device,

@@ -7,13 +7,13 @@ import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } fro
 const TIMEOUT_MS = 30_000;
 
 /**
- * @param {string} path
+ * @param {string} path Relative to the page, which a site's public URL serves at /phone/.
  * @param {RequestInit & { timeoutMs?: number }} options
  */
 export async function request(path, { timeoutMs = TIMEOUT_MS, ...options }) {
   let response;
   try {
-    response = await fetch(path, {
+    response = await fetch(`.${path}`, {
       ...options,
       credentials: "omit", // otherwise a 401 makes the browser prompt for a password
       signal: AbortSignal.timeout(timeoutMs),

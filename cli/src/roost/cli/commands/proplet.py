@@ -6,6 +6,7 @@ import shlex
 import sys
 import time
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -137,6 +138,12 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
     default=ImageSource.BROKER.value,
     help="Where the device gets oci:// images: through the broker, or directly from the registry.",
 )
+@click.option(
+    "--direct",
+    is_flag=True,
+    help="Use the broker's own ports instead of the site's public URL, which older versions of "
+    "Roost do not support.",
+)
 @click.option("--no-qr", is_flag=True, help="Do not print the QR code.")
 @broker_folder_option
 @with_local_options
@@ -148,6 +155,7 @@ def invite(
     images: str,
     folder: Path | None,
     *,
+    direct: bool,
     no_qr: bool,
 ) -> None:
     """Invite a device, and print its enrollment command and QR code.
@@ -163,6 +171,8 @@ def invite(
     pairs = device_admin.parse_labels(labels)
     valid, source = timedelta(minutes=minutes), ImageSource(images)
     invitation, chosen = device_admin.invite(broker, name, pairs, now, valid, source)
+    if direct:
+        invitation = replace(invitation, public_url="")
     command = f"python3 bootstrap.py join '{invitation}'"
     call.out.result(
         {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
@@ -220,7 +230,8 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
     run_command = f"set -a; . {file}; {python} -m roost.proplet"
     call.out.result(
         {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
-        f"This device is now the proplet {joined.name}, and can log in at {joined.broker}.\n"
+        f"This device is now the proplet {joined.name}, and can log in at "
+        f"{invitation.public_url or joined.broker}.\n"
         f"Its data:        {roost} data import FILE.csv --label COLUMN --data-dir {data}\n"
         f"Its programs:    {roost} program allow NAME --file {programs} -- COMMAND\n"
         f"Run it:          {run_command}\n"

@@ -11,6 +11,7 @@ from roost.cli.options import CommandContext, broker_hosts_option, slow_option, 
 from roost.client.errors import UsageError
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
+from roost.supervisor.public_port import parse_public_options
 
 
 @click.command(
@@ -19,6 +20,7 @@ from roost.supervisor.processes.open_file_limit import raise_open_file_limit
     sections={
         "Local devices": "--proplets --slow",
         "Broker and network": "--broker --port --listen --host --phones --dashboard-port",
+        "One HTTPS port": "--public-url --public-listen --public-cert --public-key",
         "Workloads": "--workloads --no-builtin-workloads",
         "Hierarchical federation": "--upstream --site",
         "Backups and alerts": "--backups --alert-command --alert-url --alert-after",
@@ -62,6 +64,31 @@ from roost.supervisor.processes.open_file_limit import raise_open_file_limit
     "8883. Use 127.0.0.1 to try enrollment on one machine.",
 )
 @broker_hosts_option
+@click.option(
+    "--public-url",
+    metavar="https://HOST[:PORT]",
+    help="Serve enrollment, devices, phones and the dashboard at this one URL, which devices can "
+    "reach through an HTTP proxy. Requires --listen.",
+)
+@click.option(
+    "--public-listen",
+    metavar="URL",
+    show_default="HTTPS, at the address of --listen and the port of --public-url",
+    help="Local address for the public URL. Behind a reverse proxy, use http://127.0.0.1:8880.",
+)
+@click.option(
+    "--public-cert",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    show_default="issued by the site's CA",
+    help="TLS certificate chain for the public URL. It is reloaded when it changes.",
+)
+@click.option(
+    "--public-key",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Private key of --public-cert.",
+)
 @click.option(
     "--phones",
     is_flag=True,
@@ -128,7 +155,11 @@ def up(call: CommandContext, **options: Any) -> int:
     if call.state.site is not None:
         _reject_site_options(options)
         options["proplets"] = options["proplets"] or 0
-    plan = LocalRoost.plan(call.state, **options, alerts=alerts)
+    public = parse_public_options(
+        *(options.pop(f"public_{name}") for name in ("url", "listen", "cert", "key")),
+        site=options["listen"],
+    )
+    plan = LocalRoost.plan(call.state, **options, alerts=alerts, public=public)
     raise_open_file_limit()
     return plan.run(call.out)
 
@@ -136,7 +167,8 @@ def up(call: CommandContext, **options: Any) -> int:
 def _reject_site_options(options: Mapping[str, Any]) -> None:
     """Raise `UsageError` for options that apply only to the site, not to a team."""
     values = {**options, "host": options["hosts"], "broker": options["broker"] != "auto"}
-    for name in ("listen", "host", "port", "broker", "phones", "upstream", "backups"):
+    values["public-url"] = options["public_url"]
+    for name in ("listen", "host", "public-url", "port", "broker", "phones", "upstream", "backups"):
         if values[name]:
             raise UsageError(f"--{name} applies to the whole site and cannot be used with --team")
 

@@ -183,7 +183,7 @@ def _enroll(out: CommandOutput, device: DeviceFolder, invitation: InvitationUrl)
             out.note(f"{name} is already enrolled; ignoring the invitation")
             return
         out.note(f"{name} was rejected by the broker; enrolling again")
-    enroll(device, invitation)
+    enroll(device, invitation, stores_proxy=False)  # A laptop moves between networks.
     if not has_service:  # Otherwise `roost program allow` would suggest restarting it.
         device.unit.unlink(missing_ok=True)
 

@@ -9,7 +9,7 @@ import uvicorn
 from roost.chassis.http_server import ServerThread, listen
 from roost.dashboard.adapters.same_origin import LOOPBACK_HOSTS
 from roost.dashboard.settings import DashboardSettings
-from starlette.types import ASGIApp
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 _SHUTDOWN_TIMEOUT_S: Final = 1
 _JOIN_MARGIN_S: Final = 1.0
@@ -29,6 +29,25 @@ def open_socket(settings: DashboardSettings) -> socket.socket:
     return listen("browsers", host, port, "ROOST_DASHBOARD_PORT")
 
 
+def open_public_socket(settings: DashboardSettings) -> socket.socket | None:
+    """Return the inherited socket for requests to the site's public URL, if there is one."""
+    if settings.dashboard_public_socket is None:
+        return None
+    public = socket.socket(fileno=settings.dashboard_public_socket)
+    public.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return public
+
+
+def restrict_to_socket(app: ASGIApp, listening: socket.socket, *, otherwise: ASGIApp) -> ASGIApp:
+    """Serve `app` only on one socket. Nothing that a client sends affects the choice."""
+    address = listening.getsockname()[:2]
+
+    async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:
+        await (app if scope.get("server") == address else otherwise)(scope, receive, send)
+
+    return dispatch
+
+
 def is_loopback(listening: socket.socket) -> bool:
     """Return whether a socket is bound to a loopback address."""
     return ip_address(listening.getsockname()[0].partition("%")[0]).is_loopback
@@ -45,21 +64,27 @@ def allowed_hosts(listening: socket.socket) -> set[str]:
 
 
 class _Server(uvicorn.Server):
-    def __init__(self, config: uvicorn.Config, prepare: Callable[[], object]) -> None:
+    def __init__(
+        self, config: uvicorn.Config, prepare: Callable[[], object], others: list[socket.socket]
+    ) -> None:
         super().__init__(config)
-        self._prepare = prepare
+        self._prepare, self._others = prepare, others
 
     def run(self, sockets: list[socket.socket] | None = None) -> None:
         self._prepare()
         if not self.should_exit:
-            super().run(sockets)
+            super().run([*(sockets or ()), *self._others])
 
 
 class WebServer(ServerThread):
     """A thread that serves an ASGI application."""
 
     def __init__(
-        self, application: ASGIApp, listening: socket.socket, prepare: Callable[[], object]
+        self,
+        application: ASGIApp,
+        listening: socket.socket,
+        prepare: Callable[[], object],
+        public: socket.socket | None = None,
     ) -> None:
         """Create the server without starting it.
 
@@ -67,6 +92,7 @@ class WebServer(ServerThread):
             application: The application to serve.
             listening: The listening socket. Connections queue on it until the server is ready.
             prepare: Blocks until the application can respond correctly.
+            public: A second listening socket, or None.
         """
         config = uvicorn.Config(
             application,
@@ -78,4 +104,5 @@ class WebServer(ServerThread):
             proxy_headers=False,
             timeout_graceful_shutdown=_SHUTDOWN_TIMEOUT_S,
         )
-        super().__init__(_Server(config, prepare), listening, _SHUTDOWN_TIMEOUT_S + _JOIN_MARGIN_S)
+        server = _Server(config, prepare, [public] if public else [])
+        super().__init__(server, listening, _SHUTDOWN_TIMEOUT_S + _JOIN_MARGIN_S)

@@ -58,6 +58,9 @@ class SameOriginMiddleware:
             return HTTPStatus.FORBIDDEN, detail
         origin = headers.get("origin")
         is_same_origin = origin is None or origin.partition("://")[2].lower() == host
+        if self._names is None:  # A reverse proxy may have replaced the Host header.
+            site = headers.get("sec-fetch-site")
+            is_same_origin |= site == "same-origin" if site else not _is_api_or_write(scope)
         if not is_same_origin or (
             headers.get("sec-fetch-site") == "cross-site" and _is_api_or_write(scope)
         ):

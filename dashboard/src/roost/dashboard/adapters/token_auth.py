@@ -192,7 +192,8 @@ def _log_in(
     credentials: Credentials = request.app.state.credentials
     caller = credentials.by_token(session.token.strip())
     if caller is not None:
-        is_secure = request.url.scheme == "https"
+        origin = request.headers.get("origin", "")  # Behind a TLS proxy, the scheme here is http.
+        is_secure = request.url.scheme == "https" or origin.startswith("https://")
         response.set_cookie(
             COOKIE,
             caller.cookie,

@@ -184,7 +184,7 @@ class BridgeConnection:
             transport="websockets",
             reconnect_on_failure=False,
         )
-        client.ws_set_options(path="/mqtt")
+        client.ws_set_options(path=f"{urlsplit(self._credentials.url).path}/mqtt")
         client.username_pw_set(credentials.device, credentials.secret)
         if urlsplit(credentials.url).scheme == "https":
             client.tls_set_context(_tls_context(credentials.ca_file))

@@ -31,6 +31,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.mqtt.ca_rotation import CAWatcher
 from roost.chassis.mqtt.oneshot_publish import publish_once
 from roost.chassis.mqtt.session import SESSION_EXPIRY_S, Session
+from roost.chassis.network.connector import flush_tunnels
 from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles
 from roost.chassis.objects.file_storage import create_file_storage
 from roost.chassis.objects.index import KINDS
@@ -335,6 +336,7 @@ class _Process:
                 self._run(runner, wiring.background)
         except Exception as error:  # noqa: BLE001 - as in ``serve``
             return self._end(_log_failure(self._settings, error))
+        flush_tunnels()
         self._log.info("service.stopped")
         code = self._exit_code()
         if sys.platform != "win32" and self._next and not code:

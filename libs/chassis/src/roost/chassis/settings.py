@@ -1,12 +1,14 @@
 """Settings common to all services, read from ``ROOST_*`` environment variables."""
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal
 from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, BeforeValidator, Field, SecretStr
 from pydantic_settings import BaseSettings, NoDecode, SettingsConfigDict
+from roost.chassis.network.route import TunnelRoute, normalize_public_url
 from roost.wire.blob import MIN_PACKET_BYTES
 from roost.wire.requester import REQUESTER_PATTERN
 
@@ -59,6 +61,10 @@ def _check_broker(url: str) -> str:
     return url
 
 
+def _check_tunnel_url(url: str | None) -> str | None:
+    return normalize_public_url(url) if url else None
+
+
 def _check_prefix(prefix: str) -> str:
     if any(char in prefix for char in "+#\0") or prefix.startswith(("/", "$")):
         raise ValueError("a topic prefix must not contain +, # or NUL, or start with / or $")
@@ -74,6 +80,11 @@ class BrokerSettings(BaseSettings):
         default="mqtt://127.0.0.1:1883",
         description="broker URL: mqtt://host:port, mqtts://host:port for TLS, or `auto` to "
         "discover it on the local network",
+    )
+    tunnel_url: Annotated[str | None, AfterValidator(_check_tunnel_url)] = Field(
+        default=None,
+        description="the site's public URL, https://host[:port], through which to reach an "
+        "mqtts:// broker, using HTTPS_PROXY and NO_PROXY; default: connect directly",
     )
     site: Annotated[str, Field(pattern=SITE_PATTERN)] | None = Field(
         default=None,
@@ -141,6 +152,16 @@ class BrokerSettings(BaseSettings):
     def tls(self) -> bool:
         """Whether the connection uses TLS. A discovered broker always does."""
         return self.uses_discovery or urlsplit(self.broker).scheme == "mqtts"
+
+    @property
+    def tunnel(self) -> TunnelRoute | None:
+        """The route through the public URL, or None to connect directly. Only TLS is tunneled."""
+        if self.tunnel_url is None or not self.tls or self.uses_discovery:
+            return None
+        return TunnelRoute(self.tunnel_url, self._proxy_environment())
+
+    def _proxy_environment(self) -> Mapping[str, str]:
+        return os.environ
 
     @property
     def uses_discovery(self) -> bool:

@@ -9,6 +9,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from roost.chassis.mqtt.mdns_records import BROKER, ServiceRecord
+from roost.chassis.network.connector import open_connection
+from roost.chassis.network.errors import TunnelError
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.broker_discovery import is_port_open
@@ -250,7 +252,14 @@ def check_upstream(call: SiteContext) -> Iterator[Finding]:
     if location is None:
         return
     name, url = location
-    if is_reachable(url, _REMOTE_TIMEOUT_S):
+    if (tunnel := UpstreamLink(call.state).find_tunnel()) is not None:
+        try:
+            open_connection(parse_broker_url(url)[1:], _REMOTE_TIMEOUT_S, tunnel).close()
+        except TunnelError as error:
+            yield Finding("upstream", WARNING, str(error))
+        else:
+            yield passed_finding("upstream", success_messages.UPSTREAM, url=tunnel.url, name=name)
+    elif is_reachable(url, _REMOTE_TIMEOUT_S):
         yield passed_finding("upstream", success_messages.UPSTREAM, url=url, name=name)
     else:
         yield Finding(

@@ -16,12 +16,16 @@ from roost.chassis.mqtt.macos_permission import permission_hint
 from roost.chassis.mqtt.mdns_records import BrokerNotFoundError
 from roost.chassis.mqtt.oneshot_publish import LoginRejected
 from roost.chassis.mqtt.tls import tls_context, wrong_clock_hint
+from roost.chassis.network.connector import open_connection
+from roost.chassis.network.errors import TunnelError
+from roost.chassis.network.route import TunnelRoute, proxy_variables
 from roost.chassis.settings import BrokerSettings, format_url_host
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.doctor import packet_loss, success_messages
 from roost.doctor.device_health import SET_CLOCK_REMEDY
 from roost.doctor.enrolled_device import EnrolledDevice
 from roost.doctor.finding import (
+    WARNING,
     ConnectivityFinding,
     Finding,
     fault_finding,
@@ -72,6 +76,9 @@ def check_connectivity(device: EnrolledDevice) -> Iterator[Finding]:
             device.subject, cause, remedy, since=modified_at(device.board.settings), why=why
         )
         return
+    if settings.tunnel is not None:
+        yield from _check_tunnel(device, settings, settings.tunnel)
+        return
     address = _find_reachable_address(settings)
     if isinstance(address, OSError):
         loss = None
@@ -98,6 +105,26 @@ def check_connectivity(device: EnrolledDevice) -> Iterator[Finding]:
         )
 
 
+def _check_tunnel(
+    device: EnrolledDevice, settings: BrokerSettings, tunnel: TunnelRoute
+) -> Iterator[Finding]:
+    """Check the path through the proxy and the site's public URL."""
+    address = settings.host, settings.port
+    finding = _check_certificate(device, settings, address, is_lossy=False)
+    finding = finding or _check_login(device, settings, address, is_lossy=False)
+    if finding is not None:
+        yield ConnectivityFinding.from_finding(finding)
+        return
+    proxy = tunnel.find_proxy()
+    place = f"{tunnel.url} through {proxy}" if proxy else tunnel.url
+    yield passed_finding("broker", success_messages.DEVICE_BROKER, place=place)
+    if proxy and "HTTPS_PROXY" not in proxy_variables(device.settings):
+        remedy = f"To run it as a service, add HTTPS_PROXY to {device.board.settings}"
+        yield fault_finding(
+            device.subject, "has its proxy only in this shell", remedy, level=WARNING
+        )
+
+
 def _find_reachable_address(settings: BrokerSettings) -> tuple[str, int] | OSError:
     """Return the first broker address that accepts a connection, or else the connection error."""
     configured = [] if settings.uses_discovery else [(settings.host, settings.port)]
@@ -107,7 +134,7 @@ def _find_reachable_address(settings: BrokerSettings) -> tuple[str, int] | OSErr
         if time.monotonic() > deadline:  # An unreachable DNS server makes each attempt slow.
             break
         try:
-            socket.create_connection(address, timeout=_CONNECT_TIMEOUT_S).close()
+            open_connection(address, _CONNECT_TIMEOUT_S).close()
         except OSError as error:
             errors.append(error)
         else:
@@ -116,9 +143,7 @@ def _find_reachable_address(settings: BrokerSettings) -> tuple[str, int] | OSErr
         try:
             advertised = BrokerSettings(broker=discover_broker_url(settings))
             # An advertisement may pass a firewall that drops the broker's port.
-            socket.create_connection(
-                (advertised.host, advertised.port), timeout=_CONNECT_TIMEOUT_S
-            ).close()
+            open_connection((advertised.host, advertised.port), _CONNECT_TIMEOUT_S).close()
         except BrokerNotFoundError as error:
             errors.append(OSError(str(error)))
         except OSError as error:
@@ -136,6 +161,14 @@ def _find_reachable_address(settings: BrokerSettings) -> tuple[str, int] | OSErr
 def _explain_unreachable(
     device: EnrolledDevice, settings: BrokerSettings, error: OSError
 ) -> Finding:
+    if isinstance(error, TunnelError):
+        return fault_finding(
+            device.subject,
+            "cannot reach its site's public URL",
+            f"{error.remedy}. The device's settings are in {device.board.settings}",
+            since=device.disconnected_at,
+            why=error.why,
+        )
     if isinstance(error, _AdvertisedUnreachableError):
         settings, error = error.broker, error.error
     where, join_port = (
@@ -183,7 +216,7 @@ def _check_certificate(
     plain = None
     try:
         context = tls_context(settings)
-        with socket.create_connection(address, timeout=_CONNECT_TIMEOUT_S) as plain:
+        with open_connection(address, _CONNECT_TIMEOUT_S, settings.tunnel) as plain:
             context.wrap_socket(plain, server_hostname=settings.server_name).close()
     except TLSConfigError as error:
         since = modified_at(settings.ca_file or device.board.ca_file)
@@ -193,7 +226,9 @@ def _check_certificate(
         )
     except ssl.SSLCertVerificationError as error:
         if _EXPIRED in error.verify_message:
-            return _explain_expired(device, _certificate_expiry(address), datetime.now(UTC))
+            return _explain_expired(
+                device, _certificate_expiry(address, settings.tunnel), datetime.now(UTC)
+            )
         return fault_finding(
             device.subject,
             "does not trust its broker",
@@ -304,10 +339,16 @@ def _reenroll_remedy(device: EnrolledDevice) -> str:
     )
 
 
-def _certificate_expiry(address: tuple[str, int]) -> datetime | None:
+def _certificate_expiry(address: tuple[str, int], tunnel: TunnelRoute | None) -> datetime | None:
     """Return the expiry time of the certificate served at an address, or None if unreachable."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        pem = ssl.get_server_certificate(address, timeout=_CONNECT_TIMEOUT_S)
+        with (
+            open_connection(address, _CONNECT_TIMEOUT_S, tunnel) as plain,
+            context.wrap_socket(plain, server_hostname=address[0]) as connection,
+        ):
+            pem = ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")
     except OSError:
         return None
     return certificates.valid_until(pem.encode())

@@ -1,11 +1,11 @@
 """Packet loss between a device and its broker: probed on the device, reported to the server."""
 
-import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from roost.chassis.mqtt.packet_loss import count_segments
+from roost.chassis.network.connector import open_connection
 from roost.doctor.finding import WARNING, Finding, fault_finding
 from roost.protocol.task.presence import Telemetry
 
@@ -19,7 +19,7 @@ def probe_packet_loss(device: str, address: tuple[str, int], timeout_s: float) -
     def retransmissions(_attempt: int) -> int | None:
         """Return None for a timeout. A refusal is an answer, so nothing was lost."""
         try:
-            with socket.create_connection(address, timeout=timeout_s) as connection:
+            with open_connection(address, timeout_s) as connection:
                 segments = count_segments(connection)
         except OSError as error:
             return None if isinstance(error, TimeoutError) else 0

@@ -21,6 +21,7 @@ from datetime import datetime
 from pathlib import Path
 
 from roost.chassis.audit import ANONYMOUS, BINDING_FILE
+from roost.chassis.network.route import TUNNEL_VARIABLE
 from roost.client.errors import RoostError, UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError
@@ -280,6 +281,13 @@ class BrokerFolder:
         self.reload()
         return True
 
+    def set_public_url(self, url: str) -> None:
+        """Store the URL that new invitations and users connect through; empty for none."""
+        if self.site().public_url != url:
+            with self.locked():
+                stored = SiteSettings.parse(self.paths.site.read_text())
+                write_private(self.paths.site, replace(stored, public_url=url).dump())
+
     def add_user(self, name: str, role: Role, password: str) -> None:
         """Add a broker user.
 
@@ -341,14 +349,13 @@ class BrokerFolder:
     def write_user_environment(self, name: str, role: Role, password: str) -> Path:
         """Write the environment file of a user that `add_user` added, and return its path."""
         site = self.site()
-        if role not in REQUESTERS:
-            return self.write_environment(
-                "people", name, self.environment(name, password, site.url)
-            )
-        settings = self.environment(name, password, site.operator_url)
-        return self.write_environment(
-            "people", name, {**settings, REQUESTER_VARIABLE: f"{role}/{name}"}
-        )
+        url = site.operator_url if role in REQUESTERS else site.url
+        settings = self.environment(name, password, url)
+        if role in REQUESTERS:
+            settings[REQUESTER_VARIABLE] = f"{role}/{name}"
+        if site.public_url:
+            settings[TUNNEL_VARIABLE] = site.public_url
+        return self.write_environment("people", name, settings)
 
     def read_environment(self, kind: str, name: str) -> dict[str, str]:
         """Read a user's environment file."""

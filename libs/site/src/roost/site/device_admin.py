@@ -60,7 +60,7 @@ def invite(
         token = invitations.create(Invitation(name, now + valid, dict(labels), images), now)
     site = folder.site()
     fingerprint = certificates.fingerprint(folder.paths.ca_file.read_bytes())
-    return InvitationUrl(site.hosts[0], site.join_port, token, fingerprint), name
+    return InvitationUrl(site.hosts[0], site.join_port, token, fingerprint, site.public_url), name
 
 
 def is_join_server_running(site: SiteSettings) -> bool:

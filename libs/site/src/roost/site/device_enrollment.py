@@ -21,6 +21,9 @@ from urllib.parse import urlsplit
 from pydantic import ValidationError
 from roost.chassis.mqtt.macos_permission import permission_hint
 from roost.chassis.mqtt.tls import new_context
+from roost.chassis.network.connector import open_connection
+from roost.chassis.network.errors import TunnelError
+from roost.chassis.network.route import TUNNEL_VARIABLE, TunnelRoute, proxy_variables
 from roost.chassis.one_time_tokens import digest
 from roost.client.errors import NoBroker, RoostError
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
@@ -117,7 +120,11 @@ class DeviceFolder:
         return password
 
     def save_enrollment(
-        self, joined: JoinResponse, password: str, authority: bytes
+        self,
+        joined: JoinResponse,
+        password: str,
+        authority: bytes,
+        route: Mapping[str, str] | None = None,
     ) -> dict[str, str]:
         """Store the enrollment's settings, CA certificate and unit, and return the settings."""
         make_private_folder(self.root)
@@ -130,6 +137,7 @@ class DeviceFolder:
             "ROOST_STATE_DIR": str(self.state),
             "ROOST_DATA_DIR": str(self.root / "data"),
             "ROOST_IDLE_S": str(_IDLE_S),
+            **(route or {}),
         }
         if joined.site:
             settings["ROOST_SITE"] = joined.site
@@ -204,10 +212,23 @@ WantedBy=multi-user.target
 """
 
 
-def enroll(device: DeviceFolder, invitation: InvitationUrl) -> tuple[JoinResponse, dict[str, str]]:
+def _route_settings(invitation: InvitationUrl, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with which a service, which has no shell, reaches the public URL."""
+    if not invitation.public_url:
+        return {}
+    settings = {TUNNEL_VARIABLE: invitation.public_url, **proxy_variables(environment)}
+    if "HTTPS_PROXY" in settings and (bundle := environment.get("SSL_CERT_FILE")):
+        settings["SSL_CERT_FILE"] = str(Path(bundle).absolute())  # for package installation
+    return {name: " ".join(value.splitlines()) for name, value in settings.items()}
+
+
+def enroll(
+    device: DeviceFolder, invitation: InvitationUrl, *, stores_proxy: bool = True
+) -> tuple[JoinResponse, dict[str, str]]:
     """Redeem an invitation, store the credentials and log in once.
 
-    It is safe to retry if a response was lost.
+    It is safe to retry if a response was lost. With `stores_proxy`, a device that enrolls through
+    a public URL also stores this process's proxy settings.
 
     Returns:
         The server's response and the proplet's settings.
@@ -225,7 +246,8 @@ def enroll(device: DeviceFolder, invitation: InvitationUrl) -> tuple[JoinRespons
         trust = TrustAnchors(parse_ca_keys(authority), 0)
         if reason := find_certificate_error(joined.name, key, joined.card, trust):
             raise RoostError(f"the site's key certificate for this device is invalid: {reason}")
-    settings = device.save_enrollment(joined, password, authority)
+    route = _route_settings(invitation, os.environ if stores_proxy else {})
+    settings = device.save_enrollment(joined, password, authority, route)
     if joined.card is not None:
         device.sum_keys.store_certificate(joined.card)
     log_in(settings)
@@ -300,12 +322,13 @@ def unenroll(settings: Mapping[str, str], authority: bytes) -> None:
         RoostError: If the site rejects the request. The message comes from the server.
     """
     host = urlsplit(settings["ROOST_BROKER"]).hostname or ""
-    line = InvitationUrl(host, int(settings.get("ROOST_JOIN_PORT", "0")), "", b"")
+    port = int(settings.get("ROOST_JOIN_PORT", "0"))
+    line = InvitationUrl(host, port, "", b"", settings.get(TUNNEL_VARIABLE, ""))
     context = new_context(int(settings.get("ROOST_LEAST_TIME", "0")))
     context.load_verify_locations(cadata=authority.decode("ascii"))
     request = LeaveRequest(name=settings["ROOST_PROPLET_ID"], password=settings["ROOST_PASSWORD"])
     status, body = _https_request(
-        line, context, "POST", LEAVE_PATH, request.model_dump_json().encode()
+        line, context, "POST", LEAVE_PATH, request.model_dump_json().encode(), stored=settings
     )
     if status != _OK:
         raise RoostError(ErrorResponse.model_validate_json(body).error)
@@ -326,19 +349,29 @@ def _https_request(
     method: str,
     path: str,
     body: bytes | None = None,
+    *,
+    stored: Mapping[str, str] | None = None,
 ) -> tuple[int, bytes]:
-    """Send one HTTPS request and return the response's status and body."""
+    """Send one HTTPS request and return its status and body. A `stored` proxy has priority."""
+    url, environment = invitation.public_url, {**os.environ, **(stored or {})}
+    tunnel = TunnelRoute(url, environment) if url else None
     connection = http.client.HTTPSConnection(
         invitation.host, invitation.port, timeout=_TIMEOUT_S, context=trust
     )
     try:
+        with open_connection((invitation.host, invitation.port), _TIMEOUT_S, tunnel) as plain:
+            connection.sock = trust.wrap_socket(plain, server_hostname=invitation.host)
         connection.request(method, path, body)
         response = connection.getresponse()
         return response.status, response.read(_MAX_RESPONSE_BYTES)
+    except TunnelError as error:
+        raise NoBroker(str(error)) from error
     except (OSError, http.client.HTTPException) as error:
         advice = permission_hint(error) or (
             "Is `roost up --listen` running there, and does the firewall allow this device?"
         )
+        if tunnel is None and "HTTPS_PROXY" in proxy_variables(environment):
+            advice += " HTTPS_PROXY applies only to invitations from `roost up --public-url`."
         raise NoBroker(
             f"request to {invitation.host}:{invitation.port} failed: {error}. {advice}"
         ) from error

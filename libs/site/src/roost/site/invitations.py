@@ -6,7 +6,7 @@ the device can retry with both, but the token alone is no longer of use to a thi
 
 The invitation URL is `roost-join://HOST:PORT/TOKEN.FINGERPRINT`, where the fingerprint is the
 SHA-256 of the CA certificate. The device's first connection is therefore as secure as the channel
-that delivered the URL.
+that delivered the URL. A site with a public URL appends `?via=PUBLIC_URL`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from datetime import datetime
 from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
+from roost.chassis.network.route import normalize_public_url
 from roost.chassis.one_time_tokens import digest, make_token
 from roost.chassis.settings import format_url_host
 from roost.client.errors import UsageError
@@ -30,6 +31,7 @@ _SCHEME = "roost-join://"
 _URL = re.compile(
     r"roost-join://(?P<host>\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+):(?P<port>[0-9]{1,5})"
     rf"/(?P<token>{TOKEN_PATTERN})\.(?P<fingerprint>[A-Za-z0-9_-]{{43}})"
+    r"(?:\?via=(?P<via>\S+))?"
 )
 
 
@@ -66,16 +68,19 @@ class InvitationUrl:
         port: The join server's HTTPS port.
         token: The secret.
         fingerprint: The SHA-256 of the CA certificate.
+        public_url: The URL through which to reach the site, or empty to connect directly.
     """
 
     host: str
     port: int
     token: str
     fingerprint: bytes
+    public_url: str = ""
 
     def __str__(self) -> str:
         address = f"{format_url_host(self.host)}:{self.port}"
-        return f"{_SCHEME}{address}/{self.token}.{_base64(self.fingerprint)}"
+        via = f"?via={self.public_url}" if self.public_url else ""
+        return f"{_SCHEME}{address}/{self.token}.{_base64(self.fingerprint)}{via}"
 
     @classmethod
     def parse(cls, text: str) -> InvitationUrl:
@@ -91,7 +96,13 @@ class InvitationUrl:
                 f"printed, starting with {_SCHEME}"
             )
         fingerprint = base64.urlsafe_b64decode(match["fingerprint"] + "=")
-        return cls(match["host"].strip("[]"), int(match["port"]), match["token"], fingerprint)
+        try:
+            via = normalize_public_url(match["via"]) if match["via"] else ""
+        except ValueError as error:
+            raise UsageError(
+                f"the URL after ?via= in this invitation is invalid: {error}"
+            ) from None
+        return cls(match["host"].strip("[]"), int(match["port"]), match["token"], fingerprint, via)
 
 
 @dataclass(frozen=True)

@@ -1,18 +1,29 @@
 """Check that a broker accepts a user's credentials."""
 
+import os
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from pydantic import SecretStr
+from pydantic import Field, SecretStr
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.oneshot_publish import publish_once
 from roost.chassis.mqtt.session import SESSION_EXPIRY_S
+from roost.chassis.network.route import TUNNEL_VARIABLE
 from roost.chassis.settings import BrokerSettings
 from roost.client.errors import NoBroker
 
 _TIMEOUT_S = 10.0
 _PAUSE_S = 0.1
+
+
+class _StoredSettings(BrokerSettings):
+    """Broker settings from an environment file, whose proxy overrides this process's."""
+
+    stored_environment: Mapping[str, str] = Field(repr=False, exclude=True)
+
+    def _proxy_environment(self) -> Mapping[str, str]:
+        return {**os.environ, **self.stored_environment}
 
 
 def log_in(
@@ -48,7 +59,9 @@ def broker_settings_from_env(settings: Mapping[str, str]) -> BrokerSettings:
         KeyError: If a required setting is missing.
         ValueError: If a setting is invalid.
     """
-    return BrokerSettings(
+    return _StoredSettings(
+        stored_environment=settings,
+        tunnel_url=settings.get(TUNNEL_VARIABLE),
         broker=settings["ROOST_BROKER"],
         username=settings["ROOST_USERNAME"],
         password=SecretStr(settings["ROOST_PASSWORD"]),

@@ -8,6 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from roost.chassis.network.connector import open_connection
 from roost.client.errors import RoostError
 from roost.site.paths import SitePaths
 from roost.site.settings import SiteSettings, local_connect_address
@@ -63,7 +64,7 @@ def wait_for_reload(site: SiteSettings) -> None:
     if site.loopback_port is not None:
         address = "127.0.0.1", site.loopback_port
     # If the broker is unreachable, the caller sends the signal anyway.
-    with suppress(OSError), socket.create_connection(address, _RELOAD_TIMEOUT_S) as connection:
+    with suppress(OSError), open_connection(address, _RELOAD_TIMEOUT_S) as connection:
         connection.shutdown(socket.SHUT_WR)
         connection.recv(1)
 

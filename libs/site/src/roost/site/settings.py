@@ -41,6 +41,7 @@ class SiteSettings:
             on the local network, so that devices can find the site at any address.
         chosen_hosts: Whether the hosts were set with ``--host`` and so are never updated.
         builtin_workloads: The directory of the bindings that `workloads` extends, or empty.
+        public_url: The HTTPS URL through which all ports can be reached, or empty.
     """
 
     listen: str
@@ -56,6 +57,7 @@ class SiteSettings:
     name: str = ""
     chosen_hosts: bool = False
     builtin_workloads: str = ""
+    public_url: str = ""
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -36,31 +36,45 @@ class DashboardListener:
     Attributes:
         listening: The listening socket.
         url: The URL for browsers on this machine.
+        public: A second socket for the gateway, on which tokens are always required, or None.
     """
 
     listening: socket.socket
     url: str
+    public: socket.socket | None = None
+
+    @property
+    def descriptors(self) -> tuple[int, ...]:
+        """The file descriptors that the dashboard inherits."""
+        return tuple(sock.fileno() for sock in (self.listening, self.public) if sock is not None)
 
     @property
     def settings(self) -> dict[str, str]:
         """The environment variables that pass the socket to the dashboard."""
         port = self.listening.getsockname()[1]  # Overrides the environment, which may be `off`.
-        return {"ROOST_DASHBOARD_SOCKET": str(self.listening.fileno()), _PORT_VARIABLE: str(port)}
+        names = ("ROOST_DASHBOARD_SOCKET", "ROOST_DASHBOARD_PUBLIC_SOCKET")
+        sockets = dict(zip(names, map(str, self.descriptors), strict=False))
+        return {**sockets, _PORT_VARIABLE: str(port)}
 
-    def access_hints(self, state: StateDir) -> list[str]:
+    def access_hints(self, state: StateDir, public_url: str | None = None) -> list[str]:
         """Return lines that give the dashboard's URL and explain access from other machines."""
         host, port = self.listening.getsockname()[:2]
         local_line = f"Dashboard: {self.url}"
         address = ip_address(host.partition("%")[0])
-        if address.is_loopback:
+        if address.is_loopback and public_url is None:
             return [local_line]
         others = local_addresses(host)[:1] if address.is_unspecified else ()
+        urls = (
+            [public_url]
+            if public_url
+            else [f"http://{format_url_host(other)}:{port}" for other in others]
+        )
         operator, viewer = (
             state.service(DASHBOARD) / f"{role}-token" for role in ("operator", "viewer")
         )
         return [
             local_line,
-            *(f"From other machines: http://{format_url_host(other)}:{port}" for other in others),
+            *(f"From other machines: {url}" for url in urls),
             (
                 f"It asks for a token: use {operator} for full access, or {viewer} for read-only "
                 "access."
@@ -77,12 +91,15 @@ def dashboard_folder_env(state: StateDir, proplets: Sequence[str]) -> dict[str, 
     }
 
 
-def open_dashboard_port(port_option: str | None = None) -> DashboardListener | None:
+def open_dashboard_port(
+    port_option: str | None = None, *, is_public: bool = False
+) -> DashboardListener | None:
     """Open the dashboard's port, or return None if the dashboard is disabled.
 
     Args:
         port_option: A port number or `off`. Defaults to ROOST_DASHBOARD_PORT, then to the first
             free port from 8080.
+        is_public: Whether to open a second socket for the gateway.
 
     Raises:
         UsageError: If the value is neither a port nor `off`.
@@ -107,7 +124,8 @@ def open_dashboard_port(port_option: str | None = None) -> DashboardListener | N
             f"use a free port, or set it to {OFF}"
         )
     local_host = format_url_host(local_connect_address(host))
-    return DashboardListener(listener, f"http://{local_host}:{listener.getsockname()[1]}")
+    public = socket.create_server(("127.0.0.1", 0)) if is_public else None
+    return DashboardListener(listener, f"http://{local_host}:{listener.getsockname()[1]}", public)
 
 
 def _open(host: str, port: int) -> socket.socket | None:

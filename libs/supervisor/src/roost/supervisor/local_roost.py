@@ -46,6 +46,7 @@ from roost.supervisor.processes.child_process import ProcessSpec
 from roost.supervisor.processes.forked_process import preload_modules
 from roost.supervisor.processes.log_sink import LogSink
 from roost.supervisor.processes.supervisor import Supervisor
+from roost.supervisor.public_port import PublicPort, configure_gateway, gateway_program
 from roost.supervisor.remote_access import (
     RemoteAccessSetup,
     enable_remote_access,
@@ -90,6 +91,7 @@ class LocalRoost:
         forked: Whether to fork services from this process, which starts them faster.
         slow: The simulated slowdown factor of the last proplet, or None.
         alerts: The manager's settings for alerts about offline devices.
+        public: The options of the public URL, or None if the site has none.
     """
 
     state: StateDir
@@ -107,6 +109,7 @@ class LocalRoost:
     forked: bool = False
     slow: float | None = None
     alerts: Mapping[str, str] = field(default_factory=dict)
+    public: PublicPort | None = None
 
     @classmethod
     def plan(
@@ -200,7 +203,9 @@ class LocalRoost:
         ports = last.phone_ports if last is not None else {}
         bridge = self._bridge_settings(ports, secured=hosted is not None)
         ports = {**ports, **bridge_ports(bridge or {})}
-        door = open_dashboard_port(self.dashboard_port)
+        door = open_dashboard_port(self.dashboard_port, is_public=self.public is not None)
+        if hosted is not None and self.state.site is None:
+            hosted = self._add_gateway(out, hosted, door, bridge)
         self.state.images.mkdir(exist_ok=True)
         self.state.write_instance(
             LocalInstance(
@@ -236,12 +241,35 @@ class LocalRoost:
             extra_programs.append(_daily_backups(self.state, self.backups))
         return self._supervise(out, plan, hosted, extra_programs, bridge, door, shared)
 
+    def _add_gateway(
+        self,
+        out: Reporter,
+        hosted: RemoteAccessSetup,
+        dashboard: DashboardListener | None,
+        bridge: Mapping[str, str] | None,
+    ) -> RemoteAccessSetup:
+        """Store the site's public URL and add its gateway, or report that the URL was dropped."""
+        folder, public = BrokerFolder(self.state.broker), self.public
+        if public is None:
+            if url := folder.site().public_url:
+                out.note(f"devices can no longer connect through {url}: add --public-url {url}")
+            folder.set_public_url("")
+            return hosted
+        address = dashboard.public.getsockname() if dashboard and dashboard.public else None
+        gateway = gateway_program(public, configure_gateway(public, folder, address, bridge))
+        folder.set_public_url(public.url)
+        return replace(
+            hosted,
+            description=f"{hosted.description}\n{public.description}",
+            programs=[*hosted.programs, replace(gateway, withheld=_storage_secrets())],
+        )
+
     def _bridge_settings(self, ports: Mapping[str, int], *, secured: bool) -> dict[str, str] | None:
         """Return the phone bridge's settings, with HTTPS if `secured`; None if it is disabled."""
         if not self.phones:
             return None
         folder = BrokerFolder(self.state.broker) if secured else None
-        return bridge_settings(self.hosts, folder, datetime.now(UTC), ports)
+        return bridge_settings(self.hosts, folder, datetime.now(UTC), ports, self.public)
 
     def _remote_access(self, plan: BrokerLaunchPlan) -> RemoteAccessSetup | None:
         """Set up the broker for remote devices or a team, or return None for loopback only."""
@@ -313,7 +341,8 @@ class LocalRoost:
                 )
                 return
             url = None if listener is None else listener.url
-            page = [] if listener is None else listener.access_hints(self.state)
+            public_url = self.public.url if self.public else None
+            page = [] if listener is None else listener.access_hints(self.state, public_url)
             lines = [format_startup_message(report, plan.url, self.state), *page]
             if shared is None or hosted is None:  # Mosquitto's clients would need credentials.
                 lines += format_next_steps(plan, report, self.state)
@@ -380,7 +409,7 @@ def build_process_specs(
         dashboard = factory.service(
             DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings
         )
-        result.append(replace(dashboard, inherits=(listener.listening.fileno(),)))
+        result.append(replace(dashboard, inherits=listener.descriptors))
     for number, name in enumerate(proplets, start=1):
         env = _proplet_settings(state, name, number, len(proplets))
         proplet = factory.service(name, "roost.proplet", state.proplet(name) / "state", env)

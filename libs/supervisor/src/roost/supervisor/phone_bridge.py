@@ -9,9 +9,11 @@ from roost.chassis.settings import format_url_host
 from roost.client.errors import NoBroker
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificates import CertificateAuthority, issue_certificate
+from roost.site.gateway.config import PHONE_PATH
 from roost.site.ports import find_port_owner, free_port
 from roost.site.secret_files import write_private_files
 from roost.site.settings import local_addresses
+from roost.supervisor.public_port import PublicPort
 
 BRIDGE = "ios-bridge"
 """The bridge's service name and broker user name."""
@@ -29,6 +31,7 @@ def bridge_settings(
     folder: BrokerFolder | None,
     now: datetime,
     last: Mapping[str, int] = MappingProxyType({}),
+    public: PublicPort | None = None,
 ) -> dict[str, str]:
     """Return the phone bridge's settings. Environment variables take precedence.
 
@@ -37,11 +40,14 @@ def bridge_settings(
         folder: The broker's folder, whose CA enables HTTPS, or None for plain HTTP.
         now: The current time, for the certificate's validity period.
         last: The previous ports by setting, which paired phones still use.
+        public: The site's public URL, through which new phones pair, or None.
 
     Raises:
         NoBroker: If a port is in use.
     """
     tls = {} if folder is None else _tls_settings(folder, now)
+    if public is not None and public.has_own_certificate:
+        tls["ROOST_PHONE_TRUST_STEP"] = "false"
     if folder is not None:
         site = folder.site()
         listen, hosts = site.listen, site.hosts
@@ -55,7 +61,7 @@ def bridge_settings(
         settings[name] = str(_choose_port(name, first, last.get(name), set(settings.values())))
     settings |= {name: os.environ[name] for name in tls if name in os.environ}
     scheme = "https" if "ROOST_PHONE_CERT_FILE" in {**os.environ, **settings} else "http"
-    address = bridge_url(scheme, settings, hosts)
+    address = public.url + PHONE_PATH if public else bridge_url(scheme, settings, hosts)
     return {"ROOST_PHONE_URL": os.environ.get("ROOST_PHONE_URL", address), **settings}
 
 

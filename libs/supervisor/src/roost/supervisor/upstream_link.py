@@ -9,11 +9,13 @@ are stored in the state folder, so the next `roost up` reconnects; `--upstream o
     upstream/state/               tasks in progress
 """
 
+import os
 import shlex
 import sys
 from pathlib import Path
 
 from roost.chassis.files import write_atomic
+from roost.chassis.network.route import TUNNEL_VARIABLE, TunnelRoute
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM, require_id
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
@@ -88,6 +90,12 @@ class UpstreamLink:
         """Return this site's upstream name and the upstream broker's URL, or None if not linked."""
         settings = self._settings()
         return (settings["ROOST_PROPLET_ID"], settings["ROOST_BROKER"]) if settings else None
+
+    def find_tunnel(self) -> TunnelRoute | None:
+        """Return the route to the upstream's public URL, or None if the link is direct."""
+        settings = self._settings()
+        url = settings.get(TUNNEL_VARIABLE)
+        return TunnelRoute(url, {**os.environ, **settings}) if url else None
 
     def _settings(self) -> dict[str, str]:
         if not self._device_dir.settings.exists():

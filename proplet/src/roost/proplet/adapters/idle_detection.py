@@ -92,6 +92,7 @@ class IdleWatcher:
         config = {
             "host": peer[0],
             "port": peer[1],
+            "tunnel_url": settings.tunnel_url if settings.tunnel else None,
             "server_name": settings.server_name,
             "ca_file": str(settings.ca_file) if settings.tls else None,
             "client_id": prefix + settings.proplet_id,

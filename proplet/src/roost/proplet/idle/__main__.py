@@ -15,6 +15,8 @@ import paho.mqtt.client as paho
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from roost.chassis.network.connector import flush_tunnels, open_connection
+from roost.chassis.network.route import TunnelRoute
 from roost.proplet.host_stats import read_host_stats
 
 assert sys.platform == "linux"
@@ -33,7 +35,9 @@ class IdleClient(paho.Client):
 
     def _create_socket_connection(self) -> socket.socket:
         config = self.config
-        sock = socket.create_connection((config["host"], config["port"]), timeout=_CONNECT_S)
+        url = config.get("tunnel_url")  # An earlier release's handover file lacks it.
+        tunnel = TunnelRoute(url, os.environ) if url else None
+        sock = open_connection((config["host"], config["port"]), _CONNECT_S, tunnel)
         self._host = config["server_name"]
         return sock
 
@@ -143,6 +147,7 @@ def main() -> None:
         client.disconnect()
     if resume:
         signal.pthread_sigmask(signal.SIG_BLOCK, EXIT_SIGNALS)
+        flush_tunnels()
         os.execv(sys.executable, [sys.executable, "-m", "roost.proplet"])  # noqa: S606 - no shell
 
 

@@ -14,6 +14,8 @@ from roost.chassis.mqtt.ca_rotation import UntrustedCAError, fingerprints
 from roost.chassis.mqtt.fallback_addresses import known_addresses
 from roost.chassis.mqtt.mdns_records import BrokerNotFoundError, ServiceRecord, select_brokers
 from roost.chassis.mqtt.tls import wrong_clock_hint
+from roost.chassis.network.connector import open_connection
+from roost.chassis.network.errors import TunnelError
 from roost.chassis.settings import BrokerSettings, format_url_host
 
 BROWSE_S: Final = 1.5
@@ -76,6 +78,7 @@ class BrokerLocator:
         self._places = list(self._home)
         self._is_home_distrusted = False
         self._said: str | None = None
+        self._tunnel_failure: str | None = None
         self._log = get_logger()
         self.server_name = settings.server_name
 
@@ -86,14 +89,18 @@ class BrokerLocator:
             OSError: If the connection fails.
             BrokerNotFoundError: If there is no address to try.
         """
-        if not self._places:
+        tunnel = self._settings.tunnel
+        if tunnel is not None:  # The public URL is the only route, so nothing is discovered.
+            self._places = self._home[:1]
+        elif not self._places:
             self._places = self._find()
         address = self._places[0]
         try:
-            sock = socket.create_connection(address, timeout=timeout_s)
+            sock = open_connection(address, timeout_s, tunnel)
         except OSError as error:
             self.discard_address(error)
             raise
+        self._tunnel_failure = None
         self.server_name = self._settings.site or address[0]
         return sock
 
@@ -102,6 +109,9 @@ class BrokerLocator:
         address = self._places.pop(0)
         if [address] == self._home[:1]:
             self._is_home_distrusted = isinstance(error, ssl.SSLCertVerificationError)
+        if isinstance(error, TunnelError) and str(error) != self._tunnel_failure:
+            self._tunnel_failure = str(error)
+            self._log.error("broker.not_found", why=str(error))
         if isinstance(error, ssl.SSLCertVerificationError):
             self._log_once(
                 "broker.distrusted",

@@ -9,7 +9,6 @@ expires, so the device can connect whichever certificate the broker presents.
 import hashlib
 import http.client
 import random
-import socket
 import ssl
 import threading
 from collections.abc import Callable
@@ -21,6 +20,7 @@ from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.fallback_addresses import known_addresses, store_addresses
 from roost.chassis.mqtt.tls import add_trusted_cas, new_context, tls_context
+from roost.chassis.network.connector import open_connection
 from roost.chassis.settings import BrokerSettings
 
 CA_PATH: Final = "/v1/ca.pem"
@@ -199,7 +199,7 @@ def _verify_new_cas(settings: BrokerSettings, host: str, authorities: list[bytes
 
 
 def _connect(settings: BrokerSettings, host: str, context: ssl.SSLContext) -> ssl.SSLSocket:
-    plain = socket.create_connection((host, settings.join_port), timeout=_TIMEOUT_S)
+    plain = open_connection((host, settings.join_port), _TIMEOUT_S, settings.tunnel)
     try:
         return context.wrap_socket(plain, server_hostname=settings.server_name)
     except OSError:

@@ -15,6 +15,7 @@ from roost.chassis.mqtt.broker_locator import BrokerLocator
 from roost.chassis.mqtt.packets import ExpiringProperties, publish_properties, read_publish
 from roost.chassis.mqtt.socket_io import BufferedClient
 from roost.chassis.mqtt.tls import tls_context
+from roost.chassis.network.connector import open_connection
 from roost.chassis.settings import BrokerSettings
 
 RECEIVE_MAXIMUM: Final = 128
@@ -150,6 +151,10 @@ class Client(BufferedClient):
                     free_slots -= 1
         return expired
 
+    def _create_socket_connection(self) -> socket.socket:
+        """Connect directly. paho would use a proxy from the environment if PySocks is installed."""
+        return open_connection((self.host, self.port), self.connect_timeout)
+
     def _send_publish(self, *packet: Any, **more: Any) -> MQTTErrorCode:
         """Hold back messages until the broker has accepted the connection and sent its limits."""
         if not self.is_connected():
@@ -202,7 +207,7 @@ def make_client(
     Raises:
         TLSConfigError: If a certificate or key file cannot be used.
     """
-    client_class = DiscoveringClient if settings.address_may_change else Client
+    client_class = DiscoveringClient if settings.address_may_change or settings.tunnel else Client
     client = client_class(
         CallbackAPIVersion.VERSION2,
         client_id=settings.topic_prefix + client_id,

@@ -1,9 +1,10 @@
 """Recognizes a missing Local Network permission on macOS 15 and later."""
 
 import errno
-import socket
 import sys
 from typing import Final
+
+from roost.chassis.network.connector import open_connection
 
 _PROBE_S: Final = 1.0
 _HINT: Final = (
@@ -23,7 +24,7 @@ def probe_permission(host: str, port: int) -> str | None:
     """Retry a failed connection on macOS; return advice if Local Network access may be denied."""
     if sys.platform == "darwin":
         try:
-            socket.create_connection((host, port), timeout=_PROBE_S).close()
+            open_connection((host, port), _PROBE_S).close()
         except OSError as error:
             return permission_hint(error)
     return None

@@ -169,7 +169,9 @@ class Session(SessionBase):
 
     @property
     def peer(self) -> tuple[str, int] | None:
-        """The broker's actual address and port, or None while disconnected."""
+        """The broker's address and port (as configured, in a tunnel); None while disconnected."""
+        if self.connected and self._settings.tunnel is not None:
+            return self._settings.host, self._settings.port
         sock = self._client.socket() if self.connected else None
         try:
             address = sock.getpeername() if isinstance(sock, socket.socket) else None
@@ -274,7 +276,8 @@ class Session(SessionBase):
     def _on_connect_fail(self, _client: paho.Client, _userdata: Any) -> None:
         self._silence.cancel()
         self._log.debug("broker.unreachable", host=self._settings.host, port=self._settings.port)
-        if self._blocked is None and not self._settings.uses_discovery:
+        is_direct = not self._settings.uses_discovery and self._settings.tunnel is None
+        if self._blocked is None and is_direct:
             self._blocked = probe_permission(self._settings.host, self._settings.port)
             if self._blocked is not None:
                 self._log.error("broker.blocked", why=self._blocked)

@@ -6,7 +6,6 @@ wrong. OpenSSL's date checks are then disabled, and this module rejects certific
 before ``least_time``.
 """
 
-import socket
 import ssl
 import time
 import weakref
@@ -15,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.errors import TLSConfigError
+from roost.chassis.network.connector import open_connection
 from roost.chassis.settings import BrokerSettings
 
 _PROBE_S: Final = 5.0
@@ -136,7 +136,7 @@ def diagnose_tls_failure(settings: BrokerSettings) -> str | None:
         return None
     context, address = tls_context(settings), (settings.host, settings.port)
     try:
-        plain = socket.create_connection(address, timeout=_PROBE_S)
+        plain = open_connection(address, _PROBE_S, settings.tunnel)
     except OSError:
         return None
     try:
@@ -163,7 +163,7 @@ def diagnose_no_response(settings: BrokerSettings) -> str:
 def _speaks_tls(host: str, port: int) -> bool:
     try:
         with (
-            socket.create_connection((host, port), timeout=_PROBE_S) as plain,
+            open_connection((host, port), _PROBE_S) as plain,
             new_context(0).wrap_socket(plain, server_hostname=host),
         ):
             return True

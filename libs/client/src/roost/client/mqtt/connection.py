@@ -36,6 +36,8 @@ from roost.chassis.mqtt.macos_permission import probe_permission
 from roost.chassis.mqtt.session import Session
 from roost.chassis.mqtt.stale_retained import StaleRetainedFilter
 from roost.chassis.mqtt.tls import diagnose_no_response, diagnose_tls_failure
+from roost.chassis.network.connector import open_connection
+from roost.chassis.network.errors import TunnelError
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
@@ -173,7 +175,12 @@ class BrokerConnection:
         """
         if not structlog.is_configured():  # A notebook may have configured logging itself.
             silence_logs()
-        if not is_port_open(settings.host, settings.port, timeout_s=3):
+        if settings.tunnel is not None:
+            try:
+                open_connection((settings.host, settings.port), 3, settings.tunnel).close()
+            except TunnelError as error:
+                raise NoBroker(str(error)) from error
+        elif not is_port_open(settings.host, settings.port, timeout_s=3):
             advice = probe_permission(settings.host, settings.port) or (
                 "is Roost running? Start it with "
                 "`roost up`, or specify its broker (--broker URL, in Python connect(URL))"

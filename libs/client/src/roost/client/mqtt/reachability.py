@@ -1,14 +1,13 @@
 """Checking whether a broker is reachable, and reporting that it is not."""
 
-import socket
-
+from roost.chassis.network.connector import open_connection
 from roost.client.errors import NoBroker
 
 
 def is_port_open(host: str, port: int, timeout_s: float = 0.5) -> bool:
     """Return whether a host accepts TCP connections on a port."""
     try:
-        with socket.create_connection((host, port), timeout=timeout_s):
+        with open_connection((host, port), timeout_s):
             return True
     except OSError:
         return False

@@ -34,6 +34,7 @@ DEVICE_DEPENDENCIES: Final = (
     "pydantic-settings",
     "structlog",
     "wasmtime",
+    "wsproto",
     "zeroconf",
 )
 """A device's third-party dependencies. A test compares them with `deploy/board/pyproject.toml`."""
