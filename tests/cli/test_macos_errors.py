@@ -30,7 +30,7 @@ def is_mac(request, monkeypatch):
 
 
 def test_enrollment_names_the_local_network_permission(is_mac):
-    invitation = Mock(host="127.0.0.1", port=free_port())
+    invitation = Mock(public_url="", host="127.0.0.1", port=free_port())
     with pytest.raises(NoBroker) as caught:
         device_enrollment._https_request(
             invitation, ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "GET", "/"

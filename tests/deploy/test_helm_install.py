@@ -5,18 +5,24 @@ No kubelet runs; `pod.py` says what stands in for it.
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from roost.site.certificates import create_ca, issue_certificate
 
 from tests.support.enrolled_devices import answer, command, proplet
+from tests.support.environment import minimal_environment
 from tests.support.ports import free_port
 from tests.support.postgresql import postgresql
+from tests.support.programs import require_program
+from tests.support.proxied_network import BLOCKS
 from tests.support.seaweedfs import s3_bucket
 
 from . import images
@@ -96,6 +102,26 @@ def broker_host(folder, store_url, address):
             process.terminate()
 
 
+@contextmanager
+def ingress_controller(folder, pod_port):
+    """Run nginx in front of both pods, and yield its URL."""
+    now, address = datetime.now(UTC), f"127.0.0.1:{free_port()}"
+    pem, config = folder / "ingress.pem", folder / "nginx.conf"
+    pem.write_bytes(b"".join(issue_certificate(create_ca("public", now), ["127.0.0.1"], now)))
+    server = BLOCKS["nginx"].replace("443", address).replace("127.0.0.1:8880", "pods")
+    server = re.sub(r"/etc/nginx/\w+\.pem", str(pem), server)
+    pods = f"server {ADDRESSES[0]}:{pod_port} max_fails=0; server {ADDRESSES[1]}:{pod_port} backup;"
+    config.write_text(
+        f"daemon off; master_process off; pid {folder}/nginx.pid; error_log stderr; events {{}}\n"
+        f"http {{ access_log off; upstream pods {{ {pods} }} {server} }}"
+    )
+    with subprocess.Popen([require_program("nginx"), "-e", "stderr", "-c", config]) as process:
+        try:
+            yield f"https://{address}"
+        finally:
+            process.terminate()
+
+
 def metrics(pod, service):
     families = text_string_to_metric_families(pod.get(service, "/metrics").text)
     samples = (sample for family in families for sample in family.samples)
@@ -125,10 +151,13 @@ def run_round(pod, *options):
     return json.loads(output.splitlines()[-1])
 
 
-def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_path):
+@pytest.mark.parametrize("host", ["", "fleet.example"], ids=["direct", "ingress"])
+def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_path, host):
     store_url, site = postgresql.new_store_url(), ADDRESSES[0]
     broker = {"url": f"mqtts://{site}:{free_port(2)}"}
-    start_pod = install("roost", {"postgresql": {"url": store_url}, "broker": broker})
+    ingress = {"host": host, "port": free_port()}
+    values = {"postgresql": {"url": store_url}, "broker": broker, "ingress": ingress}
+    start_pod = install("public-roost" if host else "roost", values)
     with ExitStack() as stack:
         first = start_pod(site)
         stack.enter_context(broker_host(tmp_path / "broker", store_url, site))
@@ -140,9 +169,15 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
 
         invited = second.exec("roost", "proplet", "invite", "--name=attic", "--json").stdout
         invitation, device = json.loads(invited.splitlines()[0])["line"], tmp_path / "attic"
+        if host:
+            assert invitation.endswith(f"?via=https://{host}")
+            url = stack.enter_context(ingress_controller(tmp_path, ingress["port"]))
+            invitation = invitation.replace(f"https://{host}", url)
 
         def join():
-            with command("proplet", "join", invitation, "--dir", device) as process:
+            with command(
+                "proplet", "join", invitation, "--dir", device, env=minimal_environment()
+            ) as process:
                 process.communicate(timeout=DEADLINE_S)
             return process.returncode == 0
 

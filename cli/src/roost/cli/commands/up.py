@@ -17,6 +17,8 @@ from roost.supervisor.public_port import parse_public_options
 @click.command(
     "up",
     cls=SectionedCommand,
+    example="--listen 0.0.0.0 --proplets 0",
+    common="--host --public-url --phones --port --dashboard-port --backups",
     sections={
         "Local devices": "--proplets --slow",
         "Broker and network": "--broker --port --listen --host --phones --dashboard-port",
