@@ -19,7 +19,7 @@ from roost.wire.refusal import RejectedError
 
 from tests.coordinator.world import DIGEST, World, sha
 
-from .test_experiments import begin
+from .test_experiments import begin, deliver, lively
 
 
 def test_round_without_a_strategy_publishes_no_strategy_fields() -> None:
@@ -141,7 +141,9 @@ def test_documented_custom_strategy_example_works(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     page = (Path(__file__).parents[3] / "docs/guides/training/strategies.md").read_text()
-    whole, tried, more = re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    whole, tried, more, selecting = re.findall(
+        r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL
+    )
     assert whole.count("\n") < 60
     (folder / "clippedmean.py").write_text(whole)
     by = load("clippedmean", {"limit": 1, "momentum": 0.5})
@@ -158,6 +160,11 @@ def test_documented_custom_strategy_example_works(
     monkeypatch.setattr(type(measuring), "average", lambda _, block: asked.append(block.measured))
     measuring.combine(np.zeros(2), [[0.5, 9.0], [0.5, -2.0]])
     assert asked[0].tolist() == [81.25, 4.25]
+    (folder / "hardest.py").write_text(selecting)
+    world = lively()
+    [first] = deliver(world, begin(world, strategy="hardest", participants_per_round=1))
+    [second] = deliver(world, world.arrive("a", first.round_id))
+    assert second.client_hyperparams == {"b": {"lr": 0.1}}
 
 
 def test_clients_know_the_settings_and_limits_of_every_built_in_strategy() -> None:

@@ -49,7 +49,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     )
     return ServiceComponents(
         core=CoordinatorCore(keep),
-        decode=MessageDecoder(spool),
+        decode=MessageDecoder(spool, settings.strategy_seed),
         subscriptions=[row.filter for row in SUBSCRIPTIONS],
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],

@@ -32,6 +32,12 @@ class CoordinatorSettings(StatefulServiceSettings):
     strategies: Path | None = Field(
         default=None, description="directory of custom aggregation strategies"
     )
+    strategy_seed: str | None = Field(
+        default=None,
+        min_length=1,
+        description="makes custom strategies' random numbers repeatable, and so unfit for privacy; "
+        "`simulation` gives those of a simulation. Default: a new secret per round",
+    )
     outcome_expiry_s: float = Field(
         default=604_800.0,
         ge=1,

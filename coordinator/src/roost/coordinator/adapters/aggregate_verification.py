@@ -45,6 +45,7 @@ class AggregatedUpdate:
         path: Its file in the spool.
         metrics: The participant's training metrics.
         late: The older model that it was trained from, or None for the round's base model.
+        secret: The seed of the strategy's random numbers in its round.
     """
 
     participant: str
@@ -52,6 +53,7 @@ class AggregatedUpdate:
     path: Path
     metrics: Mapping[str, float] = field(default_factory=dict)
     late: StaleUpdateOrigin | None = None
+    secret: str = field(default="", repr=False)
 
     def digest(self) -> str:
         """Return the digest of the update's tensors.
@@ -74,9 +76,14 @@ def load_aggregated_updates(store: Store, spool: Path, round_id: str) -> list[Ag
     """
     total: SecureSum | None = store.get((SUMMED, round_id))
     round_: Round | None = store.get(("round", round_id))
+    secret = round_.policy.averaging.secret if round_ and round_.policy.averaging else ""
     if total is not None and round_ is not None:
         samples = total.samples(round_.policy.max_samples)
-        return [AggregatedUpdate(SECURE_TOTAL_ID, samples, spool / total.spool, total.metrics)]
+        return [
+            AggregatedUpdate(
+                SECURE_TOTAL_ID, samples, spool / total.spool, total.metrics, None, secret
+            )
+        ]
     invited: InvitedParticipants | None = store.get((INVITED, round_id))
     updates = []
     for name in invited.participants if invited else ():
@@ -85,7 +92,9 @@ def load_aggregated_updates(store: Store, spool: Path, round_id: str) -> list[Ag
             update = participant.accepted
             path = spool / update.spool
             updates.append(
-                AggregatedUpdate(name, update.num_samples, path, update.metrics, update.late)
+                AggregatedUpdate(
+                    name, update.num_samples, path, update.metrics, update.late, secret
+                )
             )
     return updates
 
@@ -145,5 +154,7 @@ def recompute_digest(
             metrics,
             late,
             all_trainable=all_trainable,
+            clients=[update.participant for update in updates],
+            secret=updates[0].secret,
         )
         return result.digest

@@ -7,10 +7,8 @@ written in name order, so the model's digest is computed in the same pass.
 
 import functools
 import hashlib
-import inspect
-import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -27,6 +25,7 @@ from roost.coordinator.adapters.tensor_files import (
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.strategies import Block, Floats, Strategy
 from roost.coordinator.core.strategies.fedavg import FedAvg
+from roost.coordinator.core.strategy_errors import wrap_strategy_errors
 from roost.protocol.round.non_trainable import NON_TRAINABLE, encode_names, find_non_trainable
 from roost.protocol.round.tensorfile import (
     DTYPES,
@@ -41,6 +40,8 @@ _MAX_VALUES_IN_MEMORY: Final = 2_000_000
 """The number of values, across all updates, in memory for a strategy that needs them at once."""
 _MIN_BLOCK_SIZE: Final = 256
 _ROUNDS: Final = "rounds"
+_READ_ERRORS: Final = (RejectedError, OSError, MemoryError)
+"""Errors from reading the updates, which are not the strategy's fault."""
 _STATE_DTYPES: Final = {DTYPES["F16"]: DTYPES["F32"], DTYPES["BF16"]: DTYPES["F32"]}
 
 
@@ -55,6 +56,8 @@ class AggregationPlan:
         states: The files with the strategy's state for the base model, in the order of its
             `state`. Empty if the strategy starts from scratch.
         next_states: The files to which the strategy's state for the new model is written.
+        clients: The sender of each update; empty under secure aggregation.
+        secret: The seed of the strategy's random numbers.
     """
 
     strategy: Strategy
@@ -62,6 +65,8 @@ class AggregationPlan:
     base: Path | None = None
     states: Sequence[Path] = ()
     next_states: Sequence[Path] = ()
+    clients: Sequence[str] = ()
+    secret: str = ""
 
 
 FEDAVG: Final = AggregationPlan(FedAvg())
@@ -117,16 +122,14 @@ class _BlockSource:
             self._step = max(_MIN_BLOCK_SIZE, min(BLOCK_SIZE, _MAX_VALUES_IN_MEMORY // len(paths)))
         self._measured = np.zeros(0)
 
-    def measure(self, entries: Sequence[TensorEntry]) -> None:
-        """Run the strategy's `measure` pass over the whole model, if it defines one."""
+    def measure(self, entries: Sequence[TensorEntry], tensors: Sequence[int]) -> None:
+        """Run the strategy's `measure` pass over some tensors, if it defines one."""
         strategy = self._recipe.strategy
         if type(strategy).measure is not Strategy.measure:
             all_blocks = (
-                block
-                for tensor in range(len(entries))
-                for _, block in self.iter_blocks(tensor, entries)
+                block for tensor in tensors for _, block in self.iter_blocks(tensor, entries)
             )
-            with _wrap_strategy_errors(strategy):
+            with wrap_strategy_errors(strategy, _READ_ERRORS):
                 measured = map(strategy.measure, all_blocks)
                 self._measured = functools.reduce(np.add, measured, np.zeros(()))
 
@@ -135,9 +138,9 @@ class _BlockSource:
     ) -> Iterator[tuple[int, Block]]:
         """Yield the start offset and the content of each block of a tensor."""
         for start, stop in block_ranges(entries[tensor].size, self._step):
-            yield start, self._block(tensor, start, stop)
+            yield start, self._block(entries[tensor], tensor, start, stop)
 
-    def _block(self, *where: int) -> Block:
+    def _block(self, entry: TensorEntry, *where: int) -> Block:
         _, start, stop = where
         block = Block(
             stop - start,
@@ -145,7 +148,10 @@ class _BlockSource:
             lambda: self.updates.read(*where),
             self._weights,
             self._recipe.metrics,
+            clients=self._recipe.clients,
+            secret=self._recipe.secret,
         )
+        block.name, block.shape, block.offset = entry.name, entry.shape, start
         names = self._recipe.strategy.state
         stored = [np.array(values, np.float64) for values in self._states.read(*where)]
         block.state = _BlockState(
@@ -197,8 +203,9 @@ def aggregate_updates(
             else find_non_trainable(names, declared, base.metadata)
         )
         pieces.updates.non_trainable_indices = {i for i, name in enumerate(names) if name in fixed}
-        pieces.measure(entries)
         strategy = recipe.strategy
+        if not strategy.measures_per_tensor:
+            pieces.measure(entries, range(len(entries)))
         subject = (
             "the mean"
             if isinstance(strategy, FedAvg)
@@ -220,9 +227,13 @@ def aggregate_updates(
         for tensor, entry in enumerate(entries):
             header = digest_entry_header(entry.name, entry.dtype, entry.shape)
             background.add(functools.partial(sha.update, header))
+            if strategy.measures_per_tensor:
+                pieces.measure(entries, [tensor])
             for start, block in pieces.iter_blocks(tensor, entries):
                 make = strategy.average_non_trainable if entry.name in fixed else strategy.average
                 data = model.encode(tensor, _apply_strategy(strategy, make, block))
+                if "rng" in vars(block):  # The cached property was used.
+                    _check_noise_covers(strategy, fixed)
                 background.add(functools.partial(model.write, tensor, start, data))
                 background.add(functools.partial(sha.update, data), len(data))
                 for file, values in zip(states, block.state.values(), strict=True):
@@ -239,7 +250,7 @@ def _apply_strategy(strategy: Strategy, make: Callable[[Block], Floats], block: 
         StrategyError: If the method raises an exception, if the result or state is not as long
             as the block, or if the state has undeclared names.
     """
-    with _wrap_strategy_errors(strategy):
+    with wrap_strategy_errors(strategy, _READ_ERRORS):
         result = make(block)
     subject = f"strategy '{strategy.name}'"
     if result is None:
@@ -253,20 +264,12 @@ def _apply_strategy(strategy: Strategy, make: Callable[[Block], Floats], block: 
     return result
 
 
-@contextmanager
-def _wrap_strategy_errors(strategy: Strategy) -> Iterator[None]:
-    """Convert a strategy's exceptions to `StrategyError`, naming the strategy and source line.
-
-    Errors from reading the updates are not the strategy's fault, and propagate unchanged.
-    """
-    try:
-        yield
-    except (RejectedError, OSError, MemoryError):
-        raise
-    except Exception as error:
-        file = inspect.getfile(type(strategy))
-        frames = traceback.extract_tb(error.__traceback__)
-        lines = [frame.lineno for frame in frames if frame.filename == file]
-        where = f", line {lines[-1]}" if lines else ""
-        reason = f"{type(error).__name__}: {error}"
-        raise StrategyError(f"strategy '{strategy.name}'{where}: {reason}") from error
+def _check_noise_covers(strategy: Strategy, non_trainable: frozenset[str]) -> None:
+    """Reject a strategy that draws random numbers, but leaves some tensors to a plain mean."""
+    is_default = type(strategy).average_non_trainable is Strategy.average_non_trainable
+    if non_trainable and is_default and not strategy.holds_out:
+        raise StrategyError(
+            f"strategy '{strategy.name}' uses `block.rng`, but non-trainable tensors such as "
+            f"{min(non_trainable)!r} would bypass it and get no noise; define "
+            "`average_non_trainable`, or `keep` those tensors on the devices"
+        )

@@ -121,7 +121,17 @@ class EffectHandlers:
                 resumed = bool(self._models.states.existing_paths(base, strategy))
             name = effect.round_id
             self._spool.cold_files.make_room(self._models.path(base).stat().st_size)
-            result = self._models.aggregate(base, paths, weights, name, strategy, metrics, late)
+            result = self._models.aggregate(
+                base,
+                paths,
+                weights,
+                name,
+                strategy,
+                metrics,
+                late,
+                clients=effect.clients,
+                secret=averaging.secret if averaging else "",
+            )
         except RejectedError as error:
             detail = error.detail
             if error.refusal is NOT_FINITE:

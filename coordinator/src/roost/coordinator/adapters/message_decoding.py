@@ -2,8 +2,10 @@
 
 import hashlib
 import re
+import secrets
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from roost.chassis.received_message import ReceivedMessage
@@ -33,8 +35,15 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
 from roost.coordinator.core.legacy_messages import mentions_signal
-from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
+from roost.coordinator.core.planning.client_sampling import (
+    MAINS,
+    MIN_BATTERY_PERCENT,
+    PowerState,
+    sampling_id,
+    seed_of,
+)
 from roost.protocol.round.messages import (
+    CLIENT_HYPERPARAMS,
     Adopt,
     EvaluationStart,
     ExperimentStart,
@@ -46,6 +55,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_fit import DeviceLimits, binding_limits
 from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_SOURCE
+from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES
 from roost.protocol.round.topics import (
     EXPERIMENT_START,
     EXPERIMENT_STOP,
@@ -119,13 +129,16 @@ Decoder: TypeAlias = Callable[[ReceivedMessage, float], Any]
 class MessageDecoder:
     """The decoder from messages to events. An update is spooled before its event is created."""
 
-    def __init__(self, spool: UpdateSpool) -> None:
-        """Create a decoder that stores updates in `spool`."""
+    def __init__(self, spool: UpdateSpool, strategy_seed: str | None = None) -> None:
+        """Create a decoder that stores updates in `spool`.
+
+        With `strategy_seed`, the secrets of rounds are derived from it instead of being random.
+        """
         self._spool = spool
         self._readings: dict[str, tuple[PowerState, int | None]] = {}
         self._cpus: dict[str, int] = {}
         self._exact: Mapping[str, Decoder] = {
-            ROUND_START.template: _request_decoder(_round_start),
+            ROUND_START.template: _request_decoder(partial(_round_start, seed=strategy_seed)),
             ROUND_EVALUATE.template: _request_decoder(_round_start),
             FORWARDED_UPDATE.template: self._update,
             MODEL_INDEX.template: _index,
@@ -291,7 +304,7 @@ def _sha256(payload: bytes) -> str:
 
 
 def _round_start(
-    received: ReceivedMessage, at: float
+    received: ReceivedMessage, at: float, seed: str | None = None
 ) -> RoundRequested | RoundRequestInvalid | None:
     payload, sha256 = received.payload, _sha256(received.payload)
     kind = EvaluationStart if received.topic == ROUND_EVALUATE.template else RoundStart
@@ -305,7 +318,19 @@ def _round_start(
     # A reserve call is meant for the manager. This coordinator sent it for an existing round.
     if start.reserve_for:
         return None
-    return RoundRequested(at, start, payload.decode(), sha256, received.requester)
+    secret = _strategy_secret(start, seed)
+    return RoundRequested(at, start, payload.decode(), sha256, received.requester, secret)
+
+
+def _strategy_secret(start: RoundStart, seed: str | None) -> str:
+    """Return the secret for a custom strategy's random numbers; empty for a built-in strategy."""
+    if start.strategy is None or start.strategy in BUILT_IN_STRATEGIES:
+        return ""
+    if seed is None:
+        return secrets.token_hex(32)
+    is_experiment = DERIVED_SEPARATOR in start.round_id
+    draw = sampling_id(start.round_id, seed_of(start.hyperparams) if is_experiment else None)
+    return _sha256(f"{seed} {draw}".encode())
 
 
 def _extract_round_id(payload: bytes) -> str | None:
@@ -359,6 +384,10 @@ def _rejected_starts(received: ReceivedMessage, at: float) -> RoundStartsRejecte
         {launch.sha256: launch.reason for launch in rejected[-MAX_REFUSED_LAUNCHES:]},
         unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
         limits=binding_limits(state),
+        lacks_client_hyperparams=any(
+            ROUND_START.template in binding.launches and CLIENT_HYPERPARAMS not in binding.defaults
+            for binding in state.bindings
+        ),
     )
 
 

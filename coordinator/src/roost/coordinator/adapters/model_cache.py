@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -164,7 +164,7 @@ class ModelCache:
         with map_readonly(self.path(model_digest)) as content:
             return _layout(content)
 
-    def aggregate(
+    def aggregate(  # noqa: PLR0913 - the inputs of a round
         self,
         base_digest: str,
         updates: Sequence[Path],
@@ -175,6 +175,8 @@ class ModelCache:
         late: Mapping[Path, StaleUpdateOrigin] | None = None,
         *,
         all_trainable: bool = False,
+        clients: Sequence[str] = (),
+        secret: str = "",
     ) -> AggregationResult:
         """Aggregate updates into a new cached model, in the same format as the base model.
 
@@ -187,6 +189,8 @@ class ModelCache:
             metrics: The training metrics of each update.
             late: The origin of each stale update. Those models must be cached too.
             all_trainable: Whether to aggregate as earlier releases did. See `aggregate_updates`.
+            clients: The sender of each update; empty under secure aggregation.
+            secret: The seed of the strategy's random numbers.
 
         Raises:
             RejectedError: If the result is not finite (not_finite) or too large for JSON
@@ -218,7 +222,7 @@ class ModelCache:
                         weights,
                         target,
                         part,
-                        recipe,
+                        replace(recipe, clients=clients, secret=secret),
                         origin,
                         steps,
                         all_trainable=all_trainable,

@@ -101,7 +101,8 @@ class SpooledUpdate:
 class Average:
     """Aggregate a round's spooled updates, in the given order, into a new model.
 
-    Results in `AggregationSucceeded` or `AggregationFailed`.
+    Results in `AggregationSucceeded` or `AggregationFailed`. ``clients`` holds the sender of each
+    update for a strategy, and is empty under secure aggregation.
     """
 
     round_id: str
@@ -109,6 +110,7 @@ class Average:
     base_digest: str
     updates: tuple[SpooledUpdate, ...]
     averaging: StrategyConfig | None = None
+    clients: tuple[str, ...] = ()
 
     lane = "average"  # One aggregation at a time, to bound memory use.
     ahead = True

@@ -27,12 +27,16 @@ from roost.wire.transfers import TransferProgress
 
 @dataclass(frozen=True, slots=True)
 class RoundRequested(Event):
-    """A valid round start request arrived. ``payload`` is its original text."""
+    """A valid round start request arrived. ``payload`` is its original text.
+
+    ``secret`` seeds the random numbers of a custom strategy, and is otherwise empty.
+    """
 
     start: RoundStart
     payload: str
     sha256: str
     requester: Requester | None = None
+    secret: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,8 +298,10 @@ class RoundStartsRejected(Event):
         reasons: The reason for each rejected start request, keyed by the SHA-256 of its bytes.
         unbound: Whether the manager has no binding for round start requests.
         limits: The size limits that its bindings give the tasks of rounds, by start topic.
+        lacks_client_hyperparams: Whether its binding predates per-client hyperparameters.
     """
 
     reasons: Mapping[str, str]
     unbound: bool = False
     limits: Mapping[str, Limits] = field(default_factory=dict)
+    lacks_client_hyperparams: bool = False

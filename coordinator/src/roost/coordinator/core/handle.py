@@ -92,7 +92,7 @@ from roost.coordinator.core.status import (
     publish_running_rounds,
 )
 from roost.coordinator.core.tensor_shapes import BaseModelShapes
-from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import ROUND_START
 from roost.wire.refusal import SET_ASIDE
@@ -241,6 +241,7 @@ def _telemetry_received(changes: StateChanges, event: TelemetryReceived) -> None
 
 def _starts_rejected(changes: StateChanges, event: RoundStartsRejected) -> None:
     changes.put("unbound", ROUND_START.template, event.unbound or None)
+    changes.put("unbound", CLIENT_HYPERPARAMS, event.lacks_client_hyperparams or None)
     changes.put("limits", "", event.limits or None)
     refused: Mapping[str, RejectedRoundStartRequest] = changes.all("refused")
     for sha256 in [digest for digest in refused if digest not in event.reasons]:

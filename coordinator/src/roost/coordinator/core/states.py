@@ -6,10 +6,11 @@ update does not depend on the number of participants.
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.planning.schedule import ScheduleState
+from roost.coordinator.core.round_plan import Client
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Evaluation,
@@ -37,10 +38,12 @@ class StrategyConfig:
     Attributes:
         strategy: The name of the strategy.
         settings: All strategy settings that have a value.
+        secret: The seed of the strategy's random numbers in one round. It is never published.
     """
 
     strategy: str
     settings: Mapping[str, int | float] = field(default_factory=dict)
+    secret: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -404,6 +407,8 @@ class Experiment:
         requester: The user who started it, or None if the request named nobody.
         sampling_seed: The seed of client sampling, or None if that follows from the round ids.
         awaits_storage: The devices and services whose storage faults its next round waits out.
+        clients: Each client's results, or None unless its strategy selects or configures clients.
+        client_hyperparams: That strategy's overrides for the current round, by participant.
     """
 
     experiment_id: str
@@ -441,6 +446,8 @@ class Experiment:
     requester: Requester | None = None
     sampling_seed: int | None = None
     awaits_storage: tuple[str, ...] = ()
+    clients: Mapping[str, Client] | None = None
+    client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
 
     @property
     def rounds_ended(self) -> int:

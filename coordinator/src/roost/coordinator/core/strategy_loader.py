@@ -1,5 +1,6 @@
 """Lookup of aggregation strategies by name, in ``core/strategies`` or in a custom directory."""
 
+import inspect
 import pkgutil
 from collections.abc import Mapping
 from importlib import import_module
@@ -7,7 +8,7 @@ from types import ModuleType
 
 from roost.coordinator.core import strategies
 from roost.coordinator.core.states import StrategyConfig
-from roost.coordinator.core.strategies import Strategy
+from roost.coordinator.core.strategies import ClientStrategy, Strategy
 from roost.protocol.round.messages import DEFAULT_STRATEGY, RoundPolicy
 from roost.protocol.round.refusals import BAD_POLICY
 from roost.protocol.round.strategy_specs import configure_strategy, require_known_strategy
@@ -40,7 +41,17 @@ def strategy_class(name: str) -> type[Strategy]:
     classes = _defined_in(module)
     if not classes:
         raise RejectedError(BAD_POLICY, f"{module.__file__} defines no subclass of Strategy")
+    _check_declared(name, classes[-1])
     return classes[-1]
+
+
+def _check_declared(name: str, strategy: type[Strategy]) -> None:
+    """Reject a plain strategy with a method of `ClientStrategy`, which would never be called."""
+    for hook in () if issubclass(strategy, ClientStrategy) else ("select", "configure"):
+        method = getattr(strategy, hook, None)
+        if inspect.isfunction(method) and "plan" in inspect.signature(method).parameters:
+            detail = f"strategy '{name}' defines `{hook}`, so it must subclass ClientStrategy"
+            raise RejectedError(BAD_POLICY, detail)
 
 
 def _empty_folder_hint() -> str:
@@ -63,7 +74,7 @@ def load(name: str | None, settings: Mapping[str, float] | None = None) -> Strat
     return configure_strategy(name, settings, strategy_class)
 
 
-def strategy_config(policy: RoundPolicy) -> StrategyConfig | None:
+def strategy_config(policy: RoundPolicy, secret: str = "") -> StrategyConfig | None:
     """Return a round's strategy with all its settings, or None if the request specifies neither.
 
     Raises:
@@ -73,7 +84,7 @@ def strategy_config(policy: RoundPolicy) -> StrategyConfig | None:
         return None
     strategy = load(policy.strategy, policy.strategy_settings)
     return StrategyConfig(
-        policy.strategy or DEFAULT_STRATEGY, strategy.model_dump(exclude_none=True)
+        policy.strategy or DEFAULT_STRATEGY, strategy.model_dump(exclude_none=True), secret
     )
 
 

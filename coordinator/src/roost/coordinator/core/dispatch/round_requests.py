@@ -50,7 +50,11 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     else:
         strategy_needs = load(start.strategy, start.strategy_settings).fewest_updates
         context.update_round(
-            policy=replace(policy, averaging=strategy_config(start), strategy_needs=strategy_needs)
+            policy=replace(
+                policy,
+                averaging=strategy_config(start, event.secret),
+                strategy_needs=strategy_needs,
+            )
         )
         if (
             isinstance(start, EvaluationStart)

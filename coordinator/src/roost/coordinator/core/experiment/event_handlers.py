@@ -10,6 +10,7 @@ from roost.coordinator.core.events import (
     WallClockRead,
 )
 from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
+from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
 from roost.coordinator.core.experiment.training_steps import assign_steps
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
@@ -74,6 +75,8 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     ) is not None:
         transition = lifecycle.fail(experiment, conflict)
     else:
+        if order.strategy and strategy_class(order.strategy).addresses_clients:
+            experiment = replace(experiment, clients={})
         transition = lifecycle.request_next_round(experiment, event.at, FleetSnapshot.of(changes))
         changes.emit(note("experiment.started", experiment_id=order.experiment_id))
     _apply_change(changes, transition, event.at)
@@ -156,6 +159,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             round_.privacy or experiment.privacy,
         )
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
+        experiment = record_client_results(experiment, context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)
         if causes and lifecycle.can_repeat_round(experiment, round_):
@@ -248,7 +252,7 @@ def _retry_waiting(
 
 
 def _apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
-    after, effects = assign_steps(changes, change)
+    after, effects = assign_steps(changes, plan_clients(changes, change, at))
     last = fedbuff.last_training_round(changes, after, at) if after.status.final else None
     if last is not None:
         fedbuff.cancel_stragglers(last)

@@ -113,7 +113,7 @@ def build_start_payload(experiment: Experiment) -> bytes:
     kind = evaluation_rounds.evaluation_kind_of(experiment.current_round or "")
     if kind is not None and experiment.current_round is not None:
         evaluators, within_s = (
-            experiment.measurers or _idle_participants(experiment, order),
+            experiment.measurers or idle_participants(experiment, order),
             experiment.within_s,
         )
         k = experiment.quorum
@@ -131,12 +131,16 @@ def build_start_payload(experiment: Experiment) -> bytes:
     policy["k_of_n"] = experiment.quorum or order.k_of_n
     policy["steps"] = dict(experiment.steps) or None
     policy["update_scales"] = update_scale_factors(experiment.steps, order.strategy)
+    policy["client_hyperparams"] = {
+        name: {**order.hyperparams, **values}
+        for name, values in experiment.client_hyperparams.items()
+    } or None
     if unquantized_topic(order.model_uri) != order.model_uri:
         model_uri = quantized_topic(model_uri)
     return RoundStart(round_id=round_id, model_uri=model_uri, **policy).encode()
 
 
-def _idle_participants(experiment: Experiment, request: ExperimentStart) -> tuple[str, ...]:
+def idle_participants(experiment: Experiment, request: ExperimentStart) -> tuple[str, ...]:
     """Return the participants that are not still training for an earlier round."""
     busy = frozenset(experiment.busy)
     return tuple(
@@ -152,7 +156,7 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
         decode_experiment_request(experiment),
         round_id_of(experiment, experiment.rounds_ended + 1),
     )
-    after = replace(experiment, current_round=round_id, invited=())
+    after = replace(experiment, current_round=round_id, invited=(), client_hyperparams={})
     if after.awaits_storage:
         if reason := _storage_wait_reason(after, order, at, fleet):
             return replace(after, message=reason), (_retry_timer(after, at),)
@@ -162,7 +166,7 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
             after, at, fleet, has_waited=experiment.current_round == round_id
         )
     free, busy, count = (
-        _idle_participants(after, order),
+        idle_participants(after, order),
         len(after.busy),
         order.participants_per_round,
     )
@@ -441,7 +445,7 @@ def _final_evaluators(
         return last.evaluators
     next_round = round_id_of(after, after.rounds_ended + 1)
     return client_sampling.sample_uniformly(
-        _idle_participants(after, request),
+        idle_participants(after, request),
         request.participants_per_round,
         client_sampling.sampling_id(next_round, after.sampling_seed),
     )
@@ -526,7 +530,7 @@ def stop(experiment: Experiment, reason: str) -> ExperimentChange:
 def _set_final_status(
     experiment: Experiment, status: ExperimentStatus, message: str | None
 ) -> ExperimentChange:
-    ended = replace(experiment, status=status, message=message, busy=(), in_use=())
+    ended = replace(experiment, status=status, message=message, busy=(), in_use=(), clients=None)
     log_entry = note(
         f"experiment.{status}",
         "warning" if status is _S.FAILED else "info",

@@ -86,7 +86,11 @@ def _aggregating(context: RoundContext) -> None:
         )
         for update in context.accepted_updates()
     )
-    context.emit(Average(round_.round_id, round_.model_uri, round_.base.digest, updates, averaging))
+    senders = (name for name, participant in context.participants() if participant.accepted)
+    clients = tuple(senders) if averaging and share is None else ()
+    context.emit(
+        Average(round_.round_id, round_.model_uri, round_.base.digest, updates, averaging, clients)
+    )
     _close(context)
 
 

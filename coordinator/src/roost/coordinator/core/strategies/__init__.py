@@ -4,16 +4,18 @@ Each module in this package is one strategy, looked up by module name. The manua
 how to write another.
 """
 
+import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
+from roost.coordinator.core.round_plan import Client, RoundPlan
 from roost.coordinator.core.weighted_average import Floats, weighted_mean
 from roost.protocol.round.strategy_specs import StrategySpec
 from roost.protocol.round.tensorfile import Array
 
-__all__ = ["Block", "Floats", "Strategy"]
+__all__ = ["Block", "Client", "ClientStrategy", "Floats", "RoundPlan", "Strategy"]
 
 
 class Block:
@@ -23,11 +25,15 @@ class Block:
 
     Attributes:
         size: The number of parameters in the block.
+        name: The tensor's name.
+        shape: The shape of the whole tensor.
+        offset: The index of the block's first value in the flattened tensor.
         metrics: Each participant's training metrics, by name.
         state: The strategy's state for these parameters, by name, initially zeros. Whatever
             `average` leaves here is stored with the new model.
         rounds: The number of rounds that have contributed to the state, including this one.
-        measured: The result of `measure`, summed over all blocks of the model.
+        measured: The result of `measure`, summed over all blocks of the model, or of this tensor
+            if the strategy sets `measures_per_tensor`.
     """
 
     def __init__(
@@ -37,6 +43,9 @@ class Block:
         read: Callable[[], Iterator[Array]],
         weights: Sequence[int],
         metrics: Sequence[Mapping[str, float]] = (),
+        *,
+        clients: Sequence[str] = (),
+        secret: str = "",
     ) -> None:
         """Create a block that reads its values lazily.
 
@@ -46,13 +55,33 @@ class Block:
             read: Yields each update's values in order. Each is consumed before the next is read.
             weights: The sample count of each update.
             metrics: The training metrics of each update.
+            clients: The sender of each update; empty under secure aggregation.
+            secret: The round's secret, from which `rng` is derived.
         """
         self.size = size
+        self.name, self.offset = "", 0
+        self.shape: tuple[int, ...] = (size,)
+        self._clients, self._secret = clients, secret
         self._base, self._read, self._samples = base, read, weights
         self.metrics = metrics
         self.state: dict[str, Floats] = {}
         self.rounds = 1
         self.measured: Floats = np.zeros(0)
+
+    @property
+    def clients(self) -> tuple[str, ...]:
+        """The id of each update's sender."""
+        if not self._clients:
+            raise LookupError("secure aggregation hides the clients; remove `takes_total`")
+        return tuple(self._clients)
+
+    @cached_property
+    def rng(self) -> "np.random.Generator":
+        """A random generator for this block of this round, seeded with a secret of the server."""
+        if not self._secret:
+            raise LookupError("an earlier release started this round without a secret; repeat it")
+        key = hashlib.sha256(f"{self._secret} {self.offset} {self.name}".encode()).digest()
+        return np.random.Generator(np.random.Philox(key=int.from_bytes(key[:16])))
 
     @cached_property
     def weights(self) -> Floats:
@@ -108,11 +137,13 @@ class Strategy(StrategySpec):
             top-k sparsification, because the unchanged values would outvote the changed ones.
         holds_out: Whether it is robust, excluding bad updates and staying within the range of the
             others. It is then also applied to non-trainable tensors.
+        measures_per_tensor: Whether `Block.measured` covers one tensor, for a layer-wise rule.
     """
 
     state: ClassVar[tuple[str, ...]] = ()
     sums_only: ClassVar[bool] = False
     holds_out: ClassVar[bool] = False
+    measures_per_tensor: ClassVar[bool] = False
 
     @property
     def name(self) -> str:
@@ -122,8 +153,8 @@ class Strategy(StrategySpec):
     def measure(self, block: Block) -> Floats:
         """Return a block's contribution to whole-update statistics, such as squared norms.
 
-        This is called on every block of the model before `average` is called on the first. Override
-        it only if `average` needs such statistics.
+        This is called on every block of the model, or of the tensor, before `average` is called on
+        the first. Override it only if `average` needs such statistics.
         """
         raise NotImplementedError
 
@@ -165,7 +196,13 @@ class Strategy(StrategySpec):
         start, count = np.asarray(base, np.float64), len(rows)
         all_metrics = metrics or [{}] * count
         block = Block(
-            start.size, lambda: start, lambda: iter(rows), weights or [1] * count, all_metrics
+            start.size,
+            lambda: start,
+            lambda: iter(rows),
+            weights or [1] * count,
+            all_metrics,
+            clients=[f"proplet-{number + 1}" for number in range(count)],
+            secret=f"test {rounds}",
         )
         stored = {} if state is None else state
         block.state = {name: stored.get(name, np.zeros(start.size)) for name in self.state}
@@ -176,3 +213,25 @@ class Strategy(StrategySpec):
             model = self.average(block)
         stored.update(block.state)
         return model
+
+
+class ClientStrategy(Strategy):
+    """A strategy that also selects each round's clients, or gives each its own hyperparameters.
+
+    It needs an experiment, and cannot be combined with secure aggregation, because it could isolate
+    a client in a sum. Unless `average` is overridden, it aggregates with FedAvg.
+    """
+
+    addresses_clients = True
+
+    def select(self, plan: RoundPlan) -> Iterable[Client | str]:
+        """Return the clients that train in a round, or their ids. The default is Roost's sample."""
+        return plan.selected
+
+    def configure(self, client: Client, plan: RoundPlan) -> Mapping[str, Any]:  # noqa: ARG002 - for subclasses
+        """Return the hyperparameters that override the experiment's when one client trains."""
+        return {}
+
+    def average(self, block: Block) -> Floats:
+        """Return the mean of the updates, weighted by sample count."""
+        return block.mean()

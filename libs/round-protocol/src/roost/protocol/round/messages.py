@@ -18,6 +18,7 @@ from roost.wire.transfers import TransferProgress
 MODEL_NAME_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}(?:_[A-Za-z0-9-]{1,32}){0,3}"
 DEFAULT_MODEL_NAME: Final = "global_model"
 DEFAULT_STRATEGY: Final = "fedavg"
+CLIENT_HYPERPARAMS: Final = "client_hyperparams"
 MAX_PARTICIPANTS: Final = 10_000
 MAX_RESERVE: Final = 20
 MAX_SAMPLES: Final = 1_000_000_000
@@ -203,6 +204,11 @@ class RoundStart(Message, RoundPolicy):
     )
     update_scales: Annotated[dict[Id, UpdateScale], Field(max_length=MAX_PARTICIPANTS)] | None = (
         Field(default=None, description="multiplier for each participant's delta; default: 1")
+    )
+    client_hyperparams: dict[Id, dict[str, AnyJson]] | None = Field(
+        default=None,
+        description="hyperparameters by participant, which replace `hyperparams` in its training; "
+        "`dataset` and `dp_sgd` must stay the same. Set by an experiment's strategy",
     )
     reserve_for: DerivedId | None = Field(
         default=None,

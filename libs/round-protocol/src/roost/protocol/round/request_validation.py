@@ -8,7 +8,7 @@ from roost.protocol.round.device_speeds import find_step_budget_error
 from roost.protocol.round.feature_compatibility import find_conflict, request_features
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
-from roost.protocol.round.privacy import DpSgd, dp_sgd_of
+from roost.protocol.round.privacy import DP_SGD, DpSgd, dp_sgd_of
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
 from roost.protocol.round.strategy_specs import (
     StrategyLookup,
@@ -21,6 +21,8 @@ from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
 from roost.wire.refusal import RejectedError
 
+COMMON_HYPERPARAMS = ("dataset", DP_SGD)
+"""The hyperparameters that decide a task's data and privacy spend, which no client can override."""
 _MAX_NAMES_SHOWN = 5
 _QUANTIZED_NEEDS_DELTAS = (
     "training from a quantized model requires delta updates, or its rounding errors would end up "
@@ -114,8 +116,20 @@ def find_policy_error(
     )
     problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
     problem = problem or find_step_budget_error(policy) or _deadline_problem(policy)
-    problem = problem or find_nesting_error(policy.hyperparams)
+    problem = problem or find_nesting_error(policy.hyperparams) or _override_problem(policy)
     return problem or find_strategy_error(policy, lookup)
+
+
+def _override_problem(policy: RoundStart | ExperimentStart) -> str | None:
+    """Return an error message if a participant's own hyperparameters change a common one."""
+    overrides = policy.client_hyperparams if isinstance(policy, RoundStart) else None
+    for participant, values in (overrides or {}).items():
+        for name in COMMON_HYPERPARAMS:
+            if values.get(name) != policy.hyperparams.get(name):
+                return (
+                    f"client_hyperparams of {participant} must have the same {name} as hyperparams"
+                )
+    return None
 
 
 def _deadline_problem(policy: RoundStart | ExperimentStart) -> str | None:

@@ -8,8 +8,17 @@ from typing import ClassVar, Final, TypeAlias, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from roost.protocol.round.feature_compatibility import Feature
-from roost.protocol.round.messages import DEFAULT_STRATEGY, OnTimeout, RoundPolicy
+from roost.protocol.round.messages import (
+    DEFAULT_STRATEGY,
+    Choose,
+    ExperimentStart,
+    OnTimeout,
+    RoundPolicy,
+    RoundStart,
+    UpdateType,
+)
 from roost.protocol.round.refusals import BAD_POLICY
+from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.message import summarize_validation_error
 from roost.wire.refusal import RejectedError
 
@@ -25,6 +34,7 @@ class StrategySpec(BaseModel):
     takes_total: ClassVar[bool] = False
     most_updates: ClassVar[int] = 10_000
     whole_updates: ClassVar[bool] = False
+    addresses_clients: ClassVar[bool] = False
 
     @property
     def fewest_updates(self) -> int:
@@ -193,6 +203,8 @@ def find_strategy_error(policy: RoundPolicy, lookup: StrategyLookup) -> str | No
     except RejectedError as problem:
         return problem.detail
     name = policy.strategy or DEFAULT_STRATEGY
+    if strategy.addresses_clients and (conflict := _client_strategy_conflict(policy)):
+        return f"strategy '{name}' selects or configures clients, {conflict}"
     minimum, maximum = strategy.fewest_updates, strategy.most_updates
     target = min(policy.k_of_n, policy.at_least or policy.k_of_n)
     fewest = policy.min_updates if policy.on_timeout is OnTimeout.AGGREGATE else target
@@ -208,6 +220,17 @@ def find_strategy_error(policy: RoundPolicy, lookup: StrategyLookup) -> str | No
     return None
 
 
+def _client_strategy_conflict(policy: RoundPolicy) -> str | None:
+    """Return why a request cannot use a strategy that addresses clients, or None."""
+    if policy.update_type is UpdateType.SUM:
+        return "so it could isolate one in a sum; leave out secure aggregation, or the strategy"
+    if isinstance(policy, ExperimentStart):
+        return "so leave out --choose fair (`choose`)" if policy.choose is Choose.FAIR else None
+    if type(policy) is RoundStart and DERIVED_SEPARATOR not in policy.round_id:
+        return "which needs an experiment; use `roost experiment start`"
+    return None
+
+
 def strategy_features(name: str | None, lookup: StrategyLookup) -> set[Feature]:
     """Return a built-in or custom strategy's features, for checking which options it supports."""
     if name is None:
@@ -217,7 +240,7 @@ def strategy_features(name: str | None, lookup: StrategyLookup) -> set[Feature]:
     except RejectedError:
         return set()  # `find_strategy_error` reports it.
     traits = {
-        Feature.PER_UPDATE_STRATEGY: not strategy.takes_total,
+        Feature.PER_UPDATE_STRATEGY: not (strategy.takes_total or strategy.addresses_clients),
         Feature.COORDINATE_STRATEGY: strategy.whole_updates,
     }
     return {feature for feature, applies in traits.items() if applies}

@@ -35,12 +35,12 @@ class FieldPlaceholder:
     field: str
     fallbacks: tuple[str, ...] = ()
 
-    def select_field(self, message: Mapping[str, Json]) -> str:
+    def select_field(self, message: Mapping[str, Json], each: str | None) -> str:
         """Return the first of the placeholder's fields that a message has, or else `field`."""
         if not self.fallbacks:
             return self.field
         names = (self.field, *self.fallbacks)
-        return next((name for name in names if get_field(message, name)[0]), self.field)
+        return next((name for name in names if _look_up(message, name, each)[0]), self.field)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,8 @@ def is_valid_field_name(name: str) -> bool:
 
 def _parse_placeholder(token: str) -> FieldPlaceholder:
     name = token[1:-1]
-    first, *fallbacks = names = name.split("|")
+    first, *fallbacks = name.split("|")
+    names = (first.removesuffix(_OF_EACH), *fallbacks)
     if fallbacks and all(is_valid_field_name(field) and field != EACH for field in names):
         return FieldPlaceholder(first, tuple(fallbacks))
     if not any(is_valid_field_name(name.removesuffix(suffix)) for suffix in (_OF_EACH, _COUNT)):
@@ -132,7 +133,7 @@ def render_template(template: Template, source: TemplateContext) -> str:
         if isinstance(part, str):
             texts.append(part)
             continue
-        field = part.select_field(source.message)
+        field = part.select_field(source.message, source.each)
         text = source.texts.get(field)
         if text is None:
             text = _text_of(field, template, source)
@@ -146,21 +147,27 @@ def _text_of(field: str, template: Template, source: TemplateContext) -> str:
     if field == EACH and source.each is not None:
         return source.each
     name = field.removesuffix(_OF_EACH).removesuffix(_COUNT)
-    found, value = get_field(source.message, name)
+    found, value = _look_up(source.message, field.removesuffix(_COUNT), source.each)
     if field.endswith(_COUNT):
         if not isinstance(value, list):
             raise RejectedError(
                 LAUNCH_FIELD, f"'{name}' must be a list ({template.where} counts it)"
             )
         return str(len(value))
-    if found and name != field:
-        members = value if isinstance(value, Mapping) else {}
-        found, value = source.each in members, members.get(source.each or "")
     if found:
         return value_to_text(value)
     if name in source.defaults:
         return source.defaults[name]
     raise RejectedError(LAUNCH_FIELD, f"the field '{field}' is missing ({template.where} needs it)")
+
+
+def _look_up(message: Mapping[str, Json], field: str, each: str | None) -> tuple[bool, Json]:
+    """Look up a field like `get_field`, or for ``a[each]`` the member `each` of ``a``."""
+    found, value = get_field(message, field.removesuffix(_OF_EACH))
+    if not field.endswith(_OF_EACH):
+        return found, value
+    members = value if isinstance(value, Mapping) else {}
+    return each in members, members.get(each or "")
 
 
 def get_field(message: Mapping[str, Json], field: str) -> tuple[bool, Json]:

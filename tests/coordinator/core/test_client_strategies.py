@@ -1,0 +1,167 @@
+"""Strategies that select clients and give each its own hyperparameters."""
+
+import sys
+from dataclasses import replace
+
+import pytest
+from roost.coordinator.core.effects import Average
+from roost.coordinator.core.events import EvaluationArrived, RoundStartsRejected
+from roost.coordinator.core.strategies import Client, Strategy
+from roost.coordinator.core.strategy_loader import load
+from roost.protocol.round.messages import EvaluationStart, ExperimentStatus
+
+from .test_experiments import begin, deliver, lively
+from .test_strategy_selection import folder
+
+__all__ = ["folder"]
+
+TEMPLATE = """import numpy as np
+from roost.coordinator.core.strategies import ClientStrategy, Strategy
+class Mine({base}):
+    def select(self, plan):
+        return {select}
+    def configure(self, client, plan):
+        return {configure}
+"""
+
+
+@pytest.fixture(autouse=True)
+def unload_strategy():
+    sys.modules.pop("roost.coordinator.core.strategies.mine", None)
+    yield
+    sys.modules.pop("roost.coordinator.core.strategies.mine", None)
+
+
+@pytest.fixture
+def start(folder):
+    """Return a function that starts an experiment on four devices with a new strategy."""
+
+    def run(select="super().select(plan)", configure="super().configure(client, plan)", **fields):
+        base, world = fields.pop("base", "ClientStrategy"), fields.pop("world", None) or lively()
+        text = TEMPLATE.format(base=base, select=select, configure=configure)
+        (folder / "mine.py").write_text(text)
+        world.see("c", "d")
+        defaults = {"participants": tuple("abcd"), "k_of_n": 4, "strategy": "mine"}
+        return world, deliver(world, begin(world, **defaults | fields))
+
+    return run
+
+
+def complete(world, request):
+    for name in request.participants:
+        update = world.arrival(name, request.round_id)
+        effects = world.happen_update(replace(update, base_model_uri=request.model_uri))
+    return effects
+
+
+@pytest.mark.parametrize(
+    ("fields", "quorum"),
+    [({}, 3), ({"k_of_n": 2}, 2), ({"k_of_n": 2, "participants_per_round": 2}, 3)],
+)
+def test_round_waits_for_the_whole_selection_unless_it_has_a_lower_quorum(start, fields, quorum):
+    """EXP-020."""
+    _, [request] = start("['d', plan.clients[0], np.str_('c')]", **fields)
+    assert (request.participants, request.k_of_n) == (("a", "c", "d"), quorum)
+    assert request.client_hyperparams is None
+    assert load("mine").combine([0.0], [[1.0], [5.0]], [3, 1]) == [2.0]
+
+
+def test_strategy_sees_each_clients_history_after_a_restart(start):
+    """EXP-021, EXP-022."""
+    seen = (
+        "{'seen': np.array([client.rounds, client.last_round, client.samples]), **client.metrics}"
+    )
+    world, [first] = start("plan.clients[: plan.number]", seen)
+    [second] = deliver(world, complete(world, first))
+    world.restart()
+    world.connect()
+    world.see(*"abcd")
+    world.index()
+    [third] = deliver(world, complete(world, second))
+    assert world.of(Average)[-1].clients == ("a", "b")
+    assert third.client_hyperparams == {
+        "a": {"lr": 0.1, "seen": [2, 2, 10], "loss": 1.0},
+        "b": {"lr": 0.1, "seen": [1, 2, 10], "loss": 1.0},
+        "c": {"lr": 0.1, "seen": [0, 0, 0]},
+    }
+    complete(world, third)
+    assert world.experiment("e").state is ExperimentStatus.COMPLETED
+    assert world.states.get("experiment", "e").clients is None
+
+
+def test_evaluation_round_updates_the_clients_that_did_not_train(start):
+    world, [first] = start("'ab'", evaluate_every=1, k_of_n=1)
+    world.arrive("a", first.round_id)
+    request = EvaluationStart.decode(world.told("fl/rounds/evaluate")[-1])
+    world.order_as(request)
+    result = {"loss": 3.0, "num_samples": 5}
+    for name in "dcba":
+        world.happen(EvaluationArrived(world.now, request.round_id, name, result))
+    assert world.states.get("experiment", "e").clients["d"] == Client("d", evaluation=result)
+
+
+def test_random_selection_follows_the_seed(start):
+    def draw(seed, experiment_id):
+        fields = {"hyperparams": {"seed": seed}, "experiment_id": experiment_id}
+        _, [request] = start(configure="{'x': plan.rng.random()}", **fields)
+        return [values["x"] for values in request.client_hyperparams.values()]
+
+    assert draw(1, "e") == draw(1, "f") != draw(2, "e")
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"select": "1 / 0"}, "strategy 'mine', line 5: ZeroDivisionError"),
+        ({"select": "['x']"}, "returned 'x', which is not in"),
+        ({"select": "'aa'"}, "returned 'a' twice"),
+        ({"select": "[]"}, "returned 0 clients, but a round needs 1"),
+        ({"configure": "{'dataset': 'other'}"}, "cannot change 'dataset'"),
+        ({"configure": "{'lr': np.nan}"}, "not JSON compliant"),
+        ({"configure": "{'lr': {1}}"}, "returned a set"),
+        ({"configure": "{'x': 'x' * 2_000_000}"}, "limit"),
+        ({"update_type": "sum"}, "could isolate one in a sum"),
+        ({"choose": "fair"}, "leave out --choose fair"),
+        ({"base": "Strategy"}, "defines `select`, so it must subclass ClientStrategy"),
+    ],
+)
+def test_experiment_fails_before_any_device_trains(start, fields, message):
+    """EXP-023."""
+    world, requests = start(**fields)
+    assert not requests
+    assert world.experiment("e").state is ExperimentStatus.FAILED
+    assert message in world.experiment("e").message
+
+
+def test_binding_that_would_ignore_the_hyperparameters_is_reported(start):
+    world = lively()
+    world.happen(RoundStartsRejected(world.now, {}, lacks_client_hyperparams=True))
+    assert not start(configure="{'lr': 1}", world=world)[1]
+    assert "federated-learning.toml is from an earlier release" in world.experiment("e").message
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"strategy": "mine"}, "needs an experiment"),
+        ({"client_hyperparams": {"a": {"dataset": "x"}}}, "must have the same dataset"),
+    ],
+)
+def test_single_round_rejects_what_it_cannot_apply(start, fields, message):
+    world, _ = start()
+    world.order(**fields)
+    assert message in world.outcome().message
+
+
+def test_strategy_that_was_replaced_during_the_experiment_is_reported(start, monkeypatch):
+    world, [request] = start()
+    module = type(load("mine")).__module__
+    monkeypatch.setattr(f"{module}.Mine", type("Mine", (Strategy,), {"__module__": module}))
+    assert not deliver(world, complete(world, request))
+    assert "no longer a ClientStrategy" in world.experiment("e").message
+
+
+def test_existing_strategy_may_have_its_own_select_method(folder):
+    text = TEMPLATE.format(base="Strategy", select="1", configure="1").replace("plan", "block")
+    (folder / "mine.py").write_text(text)
+    assert not load("mine").addresses_clients

@@ -1,0 +1,26 @@
+"""Client histories and round secrets that an earlier release stored stay usable."""
+
+from pydantic import TypeAdapter
+from roost.coordinator.core.states import Experiment, StrategyConfig
+from roost.coordinator.core.strategies import Block, Client
+
+# Never change these records.
+EXPERIMENT = """{"experiment_id": "e", "order_sha256": "", "order": "{}", "rounds": 3,
+"status": "running", "model_uri": "fl/models/m_v1", "client_hyperparams": {"a": {"epochs": 2}},
+"clients": {"a": {"id": "a", "rounds": 1, "last_round": 1, "samples": 9, "metrics": {"loss": 0.5},
+"evaluation": {"loss": 2.0}}}}"""
+STRATEGY = '{"strategy": "mine", "settings": {}, "secret": "00ff"}'
+
+
+def test_stored_client_history_is_read():
+    experiment = TypeAdapter(Experiment).validate_json(EXPERIMENT)
+    assert experiment.clients == {"a": Client("a", 1, 1, 9, {"loss": 0.5}, {"loss": 2.0})}
+    assert repr(experiment.client_hyperparams) == "{'a': {'epochs': 2}}"
+
+
+def test_stored_secret_gives_the_same_random_numbers():
+    secret = TypeAdapter(StrategyConfig).validate_json(STRATEGY).secret
+    assert (
+        Block(1, list, list, [1], secret=secret).rng.bit_generator.random_raw()
+        == 2476017441856583779
+    )
