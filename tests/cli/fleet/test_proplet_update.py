@@ -25,7 +25,7 @@ def test_release_dependencies_match_the_board_distribution() -> None:
     """RELEASE-003."""
     said = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     wanted = {re.split("[<>=]", each)[0] for each in said["project"]["dependencies"]}
-    assert set(DEVICE_DEPENDENCIES) == wanted
+    assert set(DEVICE_DEPENDENCIES) == wanted - {"uv"}  # a command, which releases cannot carry
 
 
 @pytest.mark.slow

@@ -91,11 +91,23 @@ with gc_paused_for_imports():
     from roost.proplet.runtimes.program.runtime import ProgramRuntime
     from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_FOLDERS
     from roost.proplet.runtimes.program.warm_pool import WarmPool
+    from roost.proplet.runtimes.project.inbox import ProjectInbox
+    from roost.proplet.runtimes.project.installer import ProjectInstaller
+    from roost.proplet.runtimes.project.store import ProjectStore
     from roost.proplet.runtimes.wasm import WasmRuntime
     from roost.proplet.settings import PropletSettings
     from roost.protocol.task import protocol_versions
     from roost.protocol.task.presence import Presence, PresenceStatus
-    from roost.protocol.task.runtimes import HEALTH, LOGS, PROGRAM, SERVICES, SHARES, STREAMS, SUMS
+    from roost.protocol.task.runtimes import (
+        HEALTH,
+        LOGS,
+        PROGRAM,
+        PROJECTS,
+        SERVICES,
+        SHARES,
+        STREAMS,
+        SUMS,
+    )
     from roost.protocol.task.sums import DeviceKeys
     from roost.updater import SETTINGS_FILE_NAME
     from roost.wire.transfers import TRANSFER_REPORT_INTERVAL_S
@@ -126,6 +138,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
                 if sys.platform == "linux"
                 else (SERVICES, HEALTH)
             ),
+            PROJECTS,
             *((LOGS,) if settings.log_mb else ()),
             *((SUMS,) if settings.guests else ()),
             *(() if find_updatable_release_store(settings) is None else (python_version(),)),
@@ -172,7 +185,7 @@ def create_program_runtime(
     if (state.parent / SETTINGS_FILE_NAME).exists():
         hidden.add(state.parent)
     programs = ProgramRuntime(
-        ProgramFiles(files),
+        ProgramFiles(files, ProjectStore(state)),
         folder=state / "programs",
         hidden=tuple(sorted(hidden | {path.resolve() for path in hidden})),
         bytecode=settings.images.absolute() / "bytecode",
@@ -223,8 +236,14 @@ def build(
     folders.finish_removals()
     existing_tasks = tuple(folders.all_attempts())
     will = LastWill(online, context.set_will, context.post)
+    installer = _create_project_installer(settings, programs)
     upkeep = Maintenance.create(
-        settings, context, transport, executor, lambda: will.current, lambda: stored.has_unread
+        settings,
+        context,
+        transport,
+        executor,
+        lambda: will.current,
+        lambda: stored.has_unread or installer.is_busy,
     )
     programs.builtins.update(upkeep.programs)
     sampler = TelemetrySampler(
@@ -278,6 +297,7 @@ def build(
             PeriodicTask(_PRUNE_S, "failed-tasks", failed.expire),
             PrivacyBudgetWatcher(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramAllowlistWatcher(programs, context.clock, will.post),
+            installer.periodic_task,
             log.periodic_task,
             LogRequestHandler(
                 context.session, settings.proplet_id, log, context.clock, egress_log.add
@@ -287,6 +307,15 @@ def build(
             *upkeep.background,
         ),
     )
+
+
+def _create_project_installer(
+    settings: PropletSettings, programs: ProgramRuntime
+) -> ProjectInstaller:
+    assert programs.files.projects is not None
+    inbox = ProjectInbox(programs.files.projects, programs.site_keys)
+    index = None if settings.package_index is None else settings.package_index.get_secret_value()
+    return ProjectInstaller(inbox, settings.environments_mb, index)
 
 
 def _create_input_cache(settings: PropletSettings, context: ServiceContext) -> InputCache:

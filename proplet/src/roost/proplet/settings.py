@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator, Field, SecretStr
 from pydantic_settings import NoDecode
 from roost.chassis.settings import PathList, ServiceSettings, split_paths
 from roost.images.settings import RegistrySettings
@@ -57,6 +57,14 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         default=(),
         description="files that list the owner-approved programs, separated by ':'; the first "
         "definition of a program wins; default: programs.toml in the data directory",
+    )
+    package_index: SecretStr | None = Field(
+        default=None,
+        description="URL of the index from which the dependencies of approved projects are "
+        "installed; default: the one in uv's settings, or PyPI",
+    )
+    environments_mb: int = Field(
+        default=20_480, ge=1, description="disk space in MiB for the dependencies of projects"
     )
     guests: bool = Field(
         default=True,

@@ -10,6 +10,7 @@ from typing import Any
 import click
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows
 from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
@@ -71,17 +72,28 @@ def group() -> None:
     cls=SectionedCommand,
     example="--dataset fruit --rounds 20 --until accuracy=0.95",
     common="--model --program --on --hyperparams -k --round-time --detach",
-    sections={**TRAINING_SECTIONS, "Experiment tracking": "--tensorboard --mlflow"},
+    sections={
+        **TRAINING_SECTIONS,
+        **PROJECT_SECTION,
+        "Experiment tracking": "--tensorboard --mlflow",
+    },
 )
+@click.argument("project", required=False)
 @experiment_options
 @round_options
+@project_options
 @click.option(
     "--detach", is_flag=True, help="Return when the coordinator has accepted the experiment."
 )
 @tracking_options
 @with_broker_options
 def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
-    """Start an experiment and watch it until it finishes."""
+    """Start an experiment and watch it until it finishes.
+
+    PROJECT is a folder of Python code to train with. It is sent to the devices, and the experiment
+    starts when enough owners have approved it.
+    """
+    options["project"] = pop_project(call, options["project"], options)
     tracking = TrackingTargets(options.pop("tensorboard"), options.pop("mlflow"))
     if detach and tracking != TrackingTargets():
         raise UsageError(

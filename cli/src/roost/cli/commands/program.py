@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 from roost.cli import platform_guards
+from roost.cli.commands import program_review
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
 from roost.cli.options import (
@@ -22,12 +23,19 @@ from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
 from roost.site.device import allowed_programs, local_proplets
+from roost.site.device.project_approvals import find_devices
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
 
 
 @click.group(name="program")
 def group() -> None:
-    """Choose which commands tasks may run on this machine."""
+    """Choose which commands and projects may run on this machine."""
+
+
+group.add_command(program_review.review)
+group.add_command(program_review.approve)
+group.add_command(program_review.trust)
+group.add_command(program_review.distrust)
 
 
 _scope_options = combine_options(
@@ -242,7 +250,7 @@ def _wait_until_advertised(
 @_scope_options
 @with_local_options
 def list_(call: CommandContext, proplet: str | None, file: Path | None) -> None:
-    """List the programs that tasks may run on this machine."""
+    """List this machine's programs, projects and trusted signers."""
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
     )
@@ -251,6 +259,7 @@ def list_(call: CommandContext, proplet: str | None, file: Path | None) -> None:
         [row for path, proplets in files.items() for row in _rows(path, proplets)],
         empty="no programs are allowed; add one with `roost program allow NAME -- COMMAND`",
     )
+    program_review.list_projects(call, find_devices(call.state, proplet, file))
 
 
 def _rows(file: Path, proplets: str) -> Iterator[dict[str, object]]:
@@ -288,12 +297,19 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
 @_scope_options
 @with_local_options
 def forbid(call: CommandContext, name: str, proplet: str | None, file: Path | None) -> None:
-    """Stop tasks from running program NAME on this machine."""
-    require_id("program", name)
+    """Stop tasks from running program NAME on this machine.
+
+    NAME can also be a project or the digest of one version. That rejects it or withdraws its
+    approval, and stops its processes.
+    """
+    name = require_id("program", name.removeprefix("sha256:"))
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
     )
     removed = [allowed_programs.forbid_program(path, name) for path in files]
+    is_project = program_review.forbid_project(call, find_devices(call.state, proplet, file), name)
+    if is_project and not any(removed):
+        return
     if not any(removed):
         names = sorted(
             {program for path in files for program in allowed_programs.read_programs(path)}

@@ -10,6 +10,7 @@ from roost.cli.commands.task_logs import logs
 from roost.cli.commands.task_replay import replay
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.table_rows import format_for_display, newest_tasks, task_rows, warn_if_truncated
 from roost.cli.tasks.follow import (
     first_long_error_in_full,
@@ -27,6 +28,8 @@ from roost.cli.wait_with_progress import wait_for_task
 from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.projects.packing import names_folder
+from roost.client.projects.requests import UNPACKED_IMAGE
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import load_snapshot, task_states
 from roost.client.state.read_model import EntityKind
@@ -72,11 +75,12 @@ def group() -> None:
     cls=SectionedCommand,
     example="program:report --on room=attic --all",
     common="--in --out --env --dataset --wall-s --restart --detach",
-    sections=TASK_SECTIONS,
+    sections=TASK_SECTIONS | PROJECT_SECTION,
 )
 @click.argument("image", required=False)
 @click.argument("args", nargs=-1)
 @request_options
+@project_options
 @click.option("--detach", is_flag=True, help="Return when the manager has accepted the task.")
 @with_broker_options
 def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
@@ -85,15 +89,22 @@ def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -
     IMAGE is program:NAME (a command that the device owners have allowed) or a WebAssembly program
     (blob:…, oci://… or file:…). ARGS are not appended to an allowed command: it reads them from the
     file that ROOST_TASK points to. IMAGE can also be a local script, for devices whose owners allow
-    scripts (`roost program allow script --script`).
+    scripts (`roost program allow script --script`), or a Python project folder, which runs once
+    the owners have approved it.
 
     Exits with 1 if the task fails on any device. With --sum-of, only the secure sum matters: the
     command exits with 0 and lists the devices missing from it, or with 1 if there is no sum.
     """
+    project = pop_project(
+        call, options["image"] if names_folder(options["image"]) else None, options
+    )
+    options |= {} if project is None else {"image": UNPACKED_IMAGE}
     request = build_task_request(file, options, call.state.broker)
     name, several = request.task_id, request.proplets is not None
     with call.connect() as connection:
-        request, is_update = prepare_task(connection, request, call.out.note, prefer_sum=True)
+        request, is_update = prepare_task(
+            connection, request, call.out.note, prefer_sum=True, project=project
+        )
         if is_update:
             return follow_rolling_update(call, connection, request, detach=detach)
         detach = detach or request.is_service

@@ -140,7 +140,12 @@ def load_keys(files: Iterable[Path]) -> tuple[TrustedKey, ...]:
     Raises:
         InvalidKeyError: If a file is unreadable or is not a P-256 public key.
     """
-    return tuple(TrustedKey(file, _public(_content(file), file)) for file in files)
+    return tuple(parse_key(_content(file), file) for file in files)
+
+
+def parse_key(pem: bytes, file: Path) -> TrustedKey:
+    """Parse a PEM public key that was read from `file`. See ``load_keys``."""
+    return TrustedKey(file, _public(pem, file))
 
 
 def load_certified_keys(file: Path) -> tuple[TrustedKey, ...]:

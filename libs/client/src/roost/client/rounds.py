@@ -1,5 +1,6 @@
 """Listing, starting and watching training rounds."""
 
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -9,6 +10,7 @@ from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutErr
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import BrokerConnection, get_retained
+from roost.client.projects.packing import Project
 from roost.client.requests.defaults import (
     RequestFields,
     apply_defaults,  # noqa: F401 - released
@@ -56,6 +58,8 @@ class Policy(TypedDict, total=False):
         image: The guest that trains the model: `blob:…`, `oci://…` or `file:…`.
         program: The name of an owner-approved program to train with instead of a guest. If the
             model does not exist yet, the program creates its first version.
+        project: A folder of Python code to train with. It is sent to the devices, and the call
+            waits until enough owners have approved it.
         participants: The names of the proplets to invite. Defaults to all that are online.
         labels: Instead of `participants`, invite the online proplets that have all these labels.
         hyperparams: The hyperparameters for the guest, such as `{"lr": 0.05}`.
@@ -92,6 +96,7 @@ class Policy(TypedDict, total=False):
     data: str
     image: str
     program: str
+    project: str | os.PathLike[str] | Project
     participants: Sequence[str]
     labels: Mapping[str, str]
     hyperparams: Mapping[str, object]
@@ -139,6 +144,8 @@ def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -
     }
     for name in fields.keys() & {"participants", "reserve"}:
         fields[name] = [fields[name]] if isinstance(fields[name], str) else list(fields[name])
+    if (project := fields.pop("project", None)) is not None:
+        fields["project"] = project if isinstance(project, Project) else Project(project)
     return fields
 
 

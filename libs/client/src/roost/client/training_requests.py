@@ -9,6 +9,7 @@ from pydantic import ValidationError
 from roost.client.errors import UsageError
 from roost.client.ids import generate_id, require_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.projects.requests import deliver_for_training
 from roost.client.requests.defaults import (
     RequestFields,
     apply_defaults,
@@ -80,6 +81,7 @@ def complete_fields(
     note = tell or log_notice
     if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
         note(f"warning: ignoring model_type {model_type!r}; use 'F32' or 'I8'")
+    given = deliver_for_training(wire, given, tell)
     warn_offline_devices(note, wire, given)
     fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
     if (data := fields.pop("data", None)) is not None:
@@ -114,7 +116,7 @@ def prepare_experiment(
 def find_accuracy_error(fields: RequestFields) -> str | None:
     """Explain why the built-in guest cannot reach an accuracy target. Others may use any scale."""
     accuracy = (fields.get("until") or {}).get("accuracy")
-    if accuracy is None or accuracy <= 1 or "task_wasm_image" in fields:
+    if accuracy is None or accuracy <= 1 or fields.keys() & {"task_wasm_image", "project"}:
         return None
     return (
         f"--until accuracy={accuracy:g}: accuracy cannot exceed 1; use accuracy="

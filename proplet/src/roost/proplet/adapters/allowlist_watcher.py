@@ -29,7 +29,7 @@ class ProgramAllowlistWatcher(PeriodicTask):
         super().__init__(POLL_S, "programs", self.poll)
         self._programs, self._clock, self._post = programs, clock, post
         self._stamp: object = None
-        self._known: object = ((), (), ())  # the core's default
+        self._known: object = ((), (), (), ())  # the core's default
 
     def start(self) -> None:
         """Report the approved programs before the first presence message, then start polling."""
@@ -41,7 +41,9 @@ class ProgramAllowlistWatcher(PeriodicTask):
         stamp = self._programs.files.stamp()
         if stamp != self._stamp:
             self._stamp = stamp
-            advertised = (*self._programs.presence(), self._programs.memory_limits())
+            store = self._programs.files.projects
+            projects = () if store is None else store.statuses()
+            advertised = (*self._programs.presence(), self._programs.memory_limits(), projects)
             if advertised != self._known:
                 self._known = advertised
                 self._post(AllowedProgramsReported(self._clock(), *advertised))

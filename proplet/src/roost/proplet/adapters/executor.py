@@ -412,6 +412,7 @@ class Executor:
             limits=spec.limits,
             wall_s=min(spec.limits.wall_s or inf, ran_s + left_s),
             ran_s=ran_s,
+            requested_by=spec.requested_by,
         )
         # No checkpoints on budgeted data: each run is charged separately and must not share state.
         if not (spec.is_service or spec.stream or guard.budgets):

@@ -20,6 +20,7 @@ from roost.chassis.storage.store import STORE_NAME, open_readonly
 from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.adapters.last_will import clean_shutdown_presence
 from roost.proplet.device_resources import DISK_RESERVE_MB
+from roost.proplet.runtimes.project.store import ProjectStore
 from roost.proplet.settings import PropletSettings
 from roost.proplet.worker.process_tree import descendant_pids
 from roost.protocol.task.topics import TELEMETRY
@@ -89,6 +90,7 @@ class IdleWatcher:
         data = settings.data_dir
         program_files = settings.programs or (() if data is None else (data / "programs.toml",))
         files = [*program_files, *([] if data is None else [data, data / "mounts.toml"])]
+        files.append(ProjectStore(settings.state_dir).decisions_file)
         config = {
             "host": peer[0],
             "port": peer[1],

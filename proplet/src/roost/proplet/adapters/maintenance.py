@@ -66,7 +66,7 @@ class Maintenance:
         transport: MqttTransport,
         executor: Executor,
         will: Callable[[], Publish],
-        has_unread_outputs: Callable[[], bool] = bool,
+        has_other_work: Callable[[], bool] = bool,
     ) -> "Maintenance":
         """Create the components for self-updates and idling, where this device supports them."""
         updates, programs = find_updatable_release_store(settings), dict[str, RunnableImage]()
@@ -80,7 +80,7 @@ class Maintenance:
                 f"{python_version()} {platform.machine()}",
                 lambda: site_keys(settings) or (),
                 transport,
-                lambda: executor.is_busy() or has_unread_outputs(),
+                lambda: executor.is_busy() or has_other_work(),
                 context.restart,
                 settings.fetch_timeout_s,
                 before_switch=check.record_baseline,
@@ -104,7 +104,7 @@ class Maintenance:
             watch = IdleWatcher(
                 settings,
                 context.session,
-                lambda: executor.running > len(settled) or has_unread_outputs(),
+                lambda: executor.running > len(settled) or has_other_work(),
                 will,
                 context.exec_program,
                 context.clock,

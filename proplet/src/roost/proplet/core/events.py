@@ -8,6 +8,7 @@ from roost.agent.events import AttemptEvent, Trigger
 from roost.protocol.task.health import Health
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.sums import DeviceKeys
 
 
@@ -69,12 +70,14 @@ class AllowedProgramsReported:
         programs: The names of the approved programs.
         runtimes: The runtimes that are available for them.
         memory_limits: The limits that the owner set, as pairs of program name and MiB.
+        projects: The state of each received project.
     """
 
     at: float
     programs: tuple[str, ...]
     runtimes: tuple[str, ...]
     memory_limits: tuple[tuple[str, int], ...] = ()
+    projects: tuple[ProjectStatus, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from roost.proplet.core.events import (
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.sums import DeviceKeys
 
 
@@ -29,6 +30,7 @@ class ConnectionState:
         programs: The names of the owner-approved programs.
         runtimes: The runtimes that are available for those programs.
         memory_limits: The limits that the owner set, as pairs of program name and MiB.
+        projects: The state of each received project.
         presence: The last presence published on this connection, or None if there is none.
         is_presence_pending: Whether a timer is set to publish the current task list.
         sharing: The tasks that currently share messages with other devices.
@@ -46,6 +48,7 @@ class ConnectionState:
     programs: tuple[str, ...] = ()
     runtimes: tuple[str, ...] = ()
     memory_limits: tuple[tuple[str, int], ...] = ()
+    projects: tuple[ProjectStatus, ...] = ()
     presence: Presence | None = None
     is_presence_pending: bool = False
     sharing: tuple[str, ...] = ()
@@ -72,6 +75,7 @@ class ConnectionState:
             programs=event.programs,
             runtimes=event.runtimes,
             memory_limits=event.memory_limits,
+            projects=event.projects,
         )
 
     def fill_presence(self, card: Presence) -> Presence:
@@ -85,6 +89,7 @@ class ConnectionState:
             "policies": self.policies or None,
             "budgets": dict(self.budgets),
             "programs": self.programs,
+            "projects": self.projects or None,
             "program_memory_mb": dict(self.memory_limits) or card.program_memory_mb,
             "runtimes": runtimes,
         }

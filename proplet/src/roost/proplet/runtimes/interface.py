@@ -32,6 +32,7 @@ class RunRequest:
         on_output: Called with each chunk of stdout and stderr.
         checkpoint: The directory in which the task may save its state, or None.
         ran_s: The part of ``wall_s`` used by earlier runs of this attempt that were killed.
+        requested_by: The user who requested the task, or None if unknown.
     """
 
     task_id: str
@@ -48,6 +49,7 @@ class RunRequest:
     on_output: OnOutput | None = None
     checkpoint: Path | None = None
     ran_s: float = 0.0
+    requested_by: str | None = None
 
 
 class RunnableImage(Protocol):

@@ -4,7 +4,7 @@ import math
 import re
 from typing import Final
 
-_DIGEST: Final = re.compile(r"([0-9a-f]{8})[0-9a-f]{56}")
+_DIGEST: Final = re.compile(r"(?=[0-9a-f]{64})((?<=program:).{12}|.{8})[0-9a-f]{52,56}")
 """Matches a SHA-256 digest in an image reference, capturing the prefix that is displayed."""
 _UNITS: Final = ("KB", "MB", "GB", "TB")
 _THOUSAND: Final = 1000

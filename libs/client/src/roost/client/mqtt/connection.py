@@ -514,7 +514,9 @@ class BrokerConnection:
         except (ChassisError, RejectedError) as error:
             raise RoostError(f"{topic}: {error}") from error
 
-    def upload_blob(self, file: Path, *, content_type: str | None = None) -> Manifest:
+    def upload_blob(
+        self, file: Path, *, content_type: str | None = None, expiry_s: float | None = None
+    ) -> Manifest:
         """Publish a file as an operator blob and return its manifest. Safe to repeat.
 
         Raises:
@@ -524,7 +526,7 @@ class BrokerConnection:
         chunk_bytes = chunk_size(self.session.max_packet_bytes)
         manifest = build_manifest(OPERATOR, file, content_type, chunk_bytes)
         try:
-            publish_all(self.session, blob_messages(manifest, file), _ACK_TIMEOUT_S)
+            publish_all(self.session, blob_messages(manifest, file, expiry_s), _ACK_TIMEOUT_S)
         except BrokerRejectedError as error:
             raise RoostError(f"{file.name}: {error}") from error
         except FetchTimeoutError as error:

@@ -9,6 +9,7 @@ from pydantic import Field, StringConstraints
 from roost.protocol.task.field_types import Attempt, ShortText
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.projects import ProjectStatus, project_digest
 from roost.protocol.task.protocol_versions import TRANSFER
 from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, STREAMS, SUMS
 from roost.wire.ids import DerivedId, Id
@@ -96,6 +97,8 @@ def image_reader_id(image: str) -> str | None:
 
     The access lists are in ``Presence.readers``.
     """
+    if (digest := project_digest(image)) is not None:
+        return _DIGEST + digest
     if image.startswith(PROGRAM_SCHEME):
         return image
     blob = _BLOB.fullmatch(image)
@@ -169,6 +172,9 @@ class Presence(Message):
         default=(),
         max_length=1024,
         description="names of the commands that its owner allowed, run as `program:name` images",
+    )
+    projects: tuple[ProjectStatus, ...] | None = Field(
+        default=None, max_length=1024, description="projects that it has received, with their state"
     )
     program_memory_mb: dict[Id, Count] | None = Field(
         default=None,

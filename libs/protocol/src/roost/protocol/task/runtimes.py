@@ -21,9 +21,13 @@ LOGS: Final = "logs"
 """Capability: the proplet stores the output of programs."""
 SUMS: Final = "sums"
 """Capability: the proplet can mask its values for a secure sum."""
+PROJECTS: Final = "projects"
+"""Capability: the proplet receives projects for its owner to review."""
 COMPILE_ONLY: Final = "ROOST_COMPILE_ONLY"
 """Environment variable for a task without outputs: compile the guest, but do not run it."""
 PROGRAM_SCHEME: Final = f"{PROGRAM}:"
+DELIVERY_IMAGE: Final = f"{PROGRAM_SCHEME}roost-delivery"
+"""The built-in program that stores a project on a proplet with the `projects` capability."""
 _WASM_RUNTIMES: Final = frozenset({WASM, "wasi-preview1"})
 
 
@@ -38,6 +42,8 @@ def can_run_image(
             ``program`` predates those names, and runs WebAssembly guests.
         programs: The programs in the proplet's presence.
     """
+    if image == DELIVERY_IMAGE:
+        return PROJECTS in runtimes
     if image.startswith(PROGRAM_SCHEME):
         return image.removeprefix(PROGRAM_SCHEME) in programs
     return PROGRAM not in runtimes or not _WASM_RUNTIMES.isdisjoint(runtimes)

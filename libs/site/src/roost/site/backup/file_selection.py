@@ -125,7 +125,13 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
     match parts:
         case ("data",) | ("proplets", _, "data"):
             return not with_data
-        case ("proplets", _, "state", "images" | "printed" | "failed"):
+        case ("proplets", _, "state", "images" | "printed" | "failed") | (
+            "proplets",
+            _,
+            "state",
+            "projects",
+            "environments",
+        ):
             return True  # a cache, a log, and the inputs of failed tasks
         case ("proplets", _, "state", "sums"):
             return True  # Keys and their replay records: restoring an old copy would allow reuse.

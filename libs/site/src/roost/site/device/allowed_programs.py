@@ -24,7 +24,7 @@ from roost.proplet.runtimes.program.config import (
     parse_programs_file,
 )
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
-from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
+from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets
 from roost.site.device.file_locking import lock_for_edit
@@ -155,7 +155,7 @@ def build_program_entry(command: Sequence[str], folder: Path, **more: Any) -> Pr
         "command": [path, *command[1:]],
         "folder": str(folder),
         "env": {**python_env, **env},
-        "read": [*more.pop("read", ()), *_paths_to_expose(read, folder)],
+        "read": [*more.pop("read", ()), *paths_to_expose(read, folder)],
         **more,
     }
     try:
@@ -320,17 +320,3 @@ def _symlink_chain(path: Path) -> Iterator[Path]:
     while path.is_symlink():
         path = Path(os.path.normpath(path.parent / path.readlink()))
         yield path
-
-
-def _paths_to_expose(paths: Sequence[str], folder: Path) -> list[str]:
-    """Return the outermost existing paths that the sandbox does not already expose."""
-    visible = [folder, *(Path("/", name) for name in SYSTEM_DIR_NAMES)]
-    for path in sorted({Path(other) for other in paths}):
-        if not (path.is_absolute() and path.exists()):
-            continue
-        real = path.resolve()
-        if not any(path.is_relative_to(other) for other in visible):
-            visible.append(path)
-        elif real.is_dir() and not any(real.is_relative_to(other.resolve()) for other in visible):
-            visible += [path, real]  # A link, such as `.venv`, leads out of a visible directory.
-    return [str(path) for path in visible[1 + len(SYSTEM_DIR_NAMES) :]]

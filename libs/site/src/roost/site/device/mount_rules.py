@@ -25,6 +25,7 @@ from roost.proplet.core.data_grants import (
     read_grants,
 )
 from roost.protocol.task.owner_policy import FINGERPRINT_DIGITS, partner_name
+from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.file_locking import lock_for_edit
 
@@ -43,7 +44,7 @@ def image_name_in_rules(image: str) -> str:
     if image in (ANY, "any"):
         return ANY
     if image.startswith(PROGRAM_SCHEME):
-        return image
+        return image_reader_id(image) or image
     match = _DIGEST.fullmatch(image)
     if match is not None:
         return f"sha256:{match[1]}"
@@ -114,11 +115,17 @@ def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
             f"{file} does not allow any training guest to read {mount!r}, so there is nothing to "
             "renew; omit --renew and specify the terms, such as --topic"
         )
+    return copy_grants(file, grants, images)
+
+
+def copy_grants(file: Path, grants: Sequence[DataAccessGrant], images: list[str]) -> bool:
+    """Give images the terms of existing grants, and return whether an entry was added."""
     # The strictest entry goes first, because a running proplet applies each one immediately.
     added = [
         add_grant(
-            file, mount, images, list(grant.topics), reports=grant.reports, sum_of=grant.sum_of,
-            numbers=grant.numbers, partners=grant.partners, settings=grant.settings,
+            file, grant.mount, images, list(grant.topics), reports=grant.reports,
+            sum_of=grant.sum_of, numbers=grant.numbers, partners=grant.partners,
+            settings=grant.settings,
         )
         for grant in sorted(
             grants, key=lambda grant: (not grant.partners, -(grant.sum_of or 0), not grant.numbers)

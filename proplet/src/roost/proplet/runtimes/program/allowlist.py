@@ -15,6 +15,7 @@ from roost.proplet.runtimes.program.config import (
     ProgramEntry,
     parse_programs_file,
 )
+from roost.proplet.runtimes.project.store import ProjectStore
 from roost.wire.refusal import sanitize_text
 
 MAX_BYTES: Final = 1_000_000
@@ -36,20 +37,21 @@ class AllowedPrograms:
 class ProgramFiles:
     """The programs files, reread on every access because they are small and may be edited."""
 
-    def __init__(self, paths: Sequence[Path]) -> None:
+    def __init__(self, paths: Sequence[Path], projects: ProjectStore | None = None) -> None:
         """Store the file paths.
 
         Args:
             paths: The files, which need not exist. If several define a program, the first wins.
+            projects: The delivered projects, whose approved versions are programs too.
         """
-        self._paths = paths
+        self._paths, self.projects = paths, projects
         self._lock = threading.Lock()
         self._broken: str | None = None
 
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes whenever a file's content or permissions change."""
-        times = []
-        for path in self._paths:
+        times, store = [], self.projects
+        for path in (*self._paths, *((store.records_file, store.decisions_file) if store else ())):
             try:
                 status = path.stat()
             except OSError:
@@ -68,6 +70,7 @@ class ProgramFiles:
             except (OSError, InvalidProgramsFileError) as error:
                 message = f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)
                 broken = sanitize_text(message)
+        entries |= self.projects.entries() if self.projects else {}
         with self._lock:
             changed, self._broken = broken != self._broken, broken
         if changed and broken is None:

@@ -99,6 +99,14 @@ class ProgramEntry(BaseModel):
         return self
 
 
+class ProjectEntry(ProgramEntry):
+    """An installed project. Its `folder` is its environment until a process unpacks the bundle."""
+
+    project: Id = Field(description="name that all of the project's versions share")
+    bundle: Folder = Field(description="path of its archive")
+    datasets: tuple[Id, ...] = Field(default=(), description="mounts that its tasks may request")
+
+
 def parse_programs_file(file: str, content: bytes) -> dict[str, ProgramEntry]:
     """Parse a programs file.
 

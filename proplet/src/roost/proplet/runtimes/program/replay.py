@@ -17,6 +17,7 @@ from roost.proplet.runtimes.program.runtime import Program, ProgramRuntime
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap
 from roost.proplet.runtimes.program.warm_pool import WarmPool
 from roost.proplet.runtimes.program.workspace import Workspace
+from roost.proplet.runtimes.project.store import ProjectStore
 from roost.protocol.task.request import MAX_DEADLINE_S, Limits
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
@@ -46,8 +47,8 @@ class Replay:
             OSError: If it cannot be started.
         """
         program = self._find_program()
-        user = resolve_user(program.name, program.entry)
-        place = Workspace.create(program.programs.folder, program.name, user, self.task.mounts)
+        user = resolve_user(program.account, program.entry)
+        place = Workspace.create(program.programs.folder, program.account, user, self.task.mounts)
         try:
             is_sandboxed = not program.entry.unconfined and find_bubblewrap() is not None
             return run_in_foreground(self._stage(program, place), is_sandboxed=is_sandboxed)
@@ -62,8 +63,8 @@ class Replay:
             OSError: If the folder cannot be written.
         """
         program = self._find_program()
-        user = resolve_user(program.name, program.entry)
-        place = Workspace.create(program.programs.folder, program.name, user, self.task.mounts)
+        user = resolve_user(program.account, program.entry)
+        place = Workspace.create(program.programs.folder, program.account, user, self.task.mounts)
         shutil.move(place.root, folder)
         entry = program.entry.model_copy(update={"unconfined": True, "overlay": ()})
         command = self._stage(replace(program, entry=entry), Workspace(folder, place.home, None))
@@ -76,7 +77,7 @@ class Replay:
     def _find_program(self) -> Program:
         task = self.task
         runtime = ProgramRuntime(
-            ProgramFiles(tuple(self.programs)),
+            ProgramFiles(tuple(self.programs), ProjectStore(self.state)),
             folder=self.state / "programs",
             hidden=task.hidden,
             bytecode=self.state / "images" / "bytecode",

@@ -25,7 +25,7 @@ from roost.proplet.guest.process import WorkerLimits, WorkerResult
 from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
-from roost.proplet.runtimes.program.config import GPU, ProgramEntry
+from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
 from roost.proplet.runtimes.program.limits import OutputLimit, memory_limit_mb
@@ -46,8 +46,11 @@ from roost.proplet.runtimes.program.workspace import (
     Workspace,
     move_checkpoint_to_attempt,
 )
+from roost.proplet.runtimes.project.inbox import ProjectInbox
+from roost.proplet.runtimes.project.staging import stage_project
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
-from roost.protocol.task.runtimes import PROGRAM, PROGRAM_SCHEME
+from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
+from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
 
 _MB: Final = 1024 * 1024
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -133,6 +136,8 @@ class ProgramRuntime:
         name = reference.removeprefix(PROGRAM_SCHEME)
         if name in self.builtins:
             return self.builtins[name]
+        if reference == DELIVERY_IMAGE and self.files.projects is not None:
+            return ProjectInbox(self.files.projects, self.site_keys)
         allowed = self.files.current()
         if allowed.broken is not None:
             raise ImageRefusedError(
@@ -140,6 +145,11 @@ class ProgramRuntime:
                 f"{allowed.broken}"
             )
         entry = allowed.entries.get(name)
+        if entry is None and project_digest(reference):
+            raise ImageRefusedError(
+                f"project {name[:SHORT_DIGITS]} is not approved and installed on this device; its "
+                "owner can see why with `roost program list`"
+            )
         if entry is None:
             names = ", ".join(allowed.entries) or "none"
             raise ImageRefusedError(
@@ -152,7 +162,12 @@ class ProgramRuntime:
                     f"program '{name}': {path} no longer exists; restore it, or allow the "
                     f"program at its new location with `roost program allow {name}`"
                 )
-        is_unsandboxed_script = entry.script and (entry.unconfined or find_bubblewrap() is None)
+        is_unreviewed = entry.script or (
+            isinstance(entry, ProjectEntry)
+            and self.files.projects is not None
+            and name not in self.files.projects.decisions().approved
+        )
+        is_unsandboxed_script = is_unreviewed and (entry.unconfined or find_bubblewrap() is None)
         if is_unsandboxed_script and (guarded := self.guarded()):
             raise DataRefusedError(
                 f"program '{name}' runs task-supplied scripts, and no sandbox on this device "
@@ -178,8 +193,21 @@ class Program:
 
     @property
     def identity(self) -> str:
-        """The name used in the owner's data rules: ``program:NAME``."""
-        return f"{PROGRAM_SCHEME}{self.name}"
+        """The name used in the owner's data rules: ``program:NAME``, or a project's digest."""
+        return self.name if isinstance(self.entry, ProjectEntry) else f"{PROGRAM_SCHEME}{self.name}"
+
+    @property
+    def account(self) -> str:
+        """The name of its user and home directory, which all versions of a project share."""
+        return (
+            f"project+{self.entry.project}" if isinstance(self.entry, ProjectEntry) else self.name
+        )
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether this is a project whose approval has been withdrawn."""
+        store = self.programs.files.projects if isinstance(self.entry, ProjectEntry) else None
+        return store is not None and self.name not in store.entries()
 
     @property
     def is_isolated(self) -> bool:
@@ -199,11 +227,19 @@ class Program:
         """Whether the program could write to a read-only input, as root can without a sandbox."""
         if not self.entry.unconfined and find_bubblewrap() is not None:
             return False
-        user = resolve_user(self.name, self.entry)
+        user = resolve_user(self.account, self.entry)
         return sys.platform == "win32" or (is_root() if user is None else user.uid == 0)
 
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
         """Return the data mounts that the owner set for this program, or else those requested."""
+        if isinstance(entry := self.entry, ProjectEntry):
+            approved = tuple(name for name in wanted if name.removesuffix("?") in entry.datasets)
+            if other := [name for name in wanted if name not in approved and name[-1] != "?"]:
+                raise UnknownMountError(
+                    f"project {format_project(entry.project, self.name)} is not approved for the "
+                    f"dataset '{other[0]}'; send its folder again with --dataset {other[0]}"
+                )
+            return approved
         assigned = self.entry.mounts
         if assigned is None:
             return wanted
@@ -220,6 +256,7 @@ class Program:
     ) -> GuestOutcome:
         """Run an attempt; see ``RunnableImage``."""
         remove_tree(run.out)
+        self._require_approval()
         if self.entry.script:
             require_script(run.inputs, self.programs.site_keys())
         limit_s = min(run.wall_s, self.entry.wall_s or run.wall_s)
@@ -233,7 +270,11 @@ class Program:
             ) as output:
                 watch = WorkerLimits(
                     wall_s=limit_s - run.ran_s,
-                    check=lambda _subreaper: out_limit.find_excess(task.out) and "output",
+                    check=lambda _subreaper: (
+                        "withdrawn"
+                        if self.is_withdrawn
+                        else out_limit.find_excess(task.out) and "output"
+                    ),
                     sink=output.write,
                     stopper=stopper,
                 )
@@ -244,9 +285,17 @@ class Program:
                 self.programs.warm_pool.release(worker)
             else:
                 worker.stop()
+        self._require_approval()
         return OutcomeClassifier(
             self.entry, run.limits, limit_s, run.out, ended, output, disk_mb
         ).outcome()
+
+    def _require_approval(self) -> None:
+        if self.is_withdrawn:
+            raise ImageRefusedError(
+                f"project {self.name[:SHORT_DIGITS]} was withdrawn by the device's owner, or "
+                "displaced by newer versions"
+            )
 
     def _assign_worker(self, run: RunRequest) -> tuple[ProgramWorker, TaskPaths]:
         """Assign an attempt to an idle process, or start a new one."""
@@ -267,8 +316,8 @@ class Program:
             task.inputs.rename(run.inputs)  # the process exited while idle
             move_checkpoint_to_attempt(worker.workspace.root)
             worker.stop()
-        user = resolve_user(self.name, self.entry)
-        place = Workspace.create(self.programs.folder, self.name, user, run.mounts)
+        user = resolve_user(self.account, self.entry)
+        place = Workspace.create(self.programs.folder, self.account, user, run.mounts)
         try:
             task, fingerprint = place.stage_task(run, 1), files_fingerprint(self.entry)
             command = self.command(place, run, task)
@@ -288,6 +337,8 @@ class Program:
         entry, threads, mounts = self.entry, self.programs.threads, run.mounts
         if entry.script:
             entry = with_task_script(entry, task.inputs, run.args)
+        if isinstance(entry, ProjectEntry):
+            entry = stage_project(entry, self.name, place, run.args)
         sandbox = None if entry.unconfined else find_bubblewrap()
         binds = place.expose_mounts(mounts, linked=sandbox is None)
         direct_paths = (self.programs.folder, *mounts.values())

@@ -121,3 +121,17 @@ def sort_mount_options(steps: Iterable[Step]) -> Iterator[str]:
             created.add(outer)
         created.add(path)
         yield from options
+
+
+def paths_to_expose(paths: Sequence[str], folder: Path) -> list[str]:
+    """Return the outermost existing paths that the sandbox does not already expose."""
+    visible = [folder, *(Path("/", name) for name in SYSTEM_DIR_NAMES)]
+    for path in sorted({Path(other) for other in paths}):
+        if not (path.is_absolute() and path.exists()):
+            continue
+        real = path.resolve()
+        if not any(path.is_relative_to(other) for other in visible):
+            visible.append(path)
+        elif real.is_dir() and not any(real.is_relative_to(other.resolve()) for other in visible):
+            visible += [path, real]  # A link, such as `.venv`, leads out of a visible directory.
+    return [str(path) for path in visible[1 + len(SYSTEM_DIR_NAMES) :]]

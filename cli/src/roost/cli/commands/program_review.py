@@ -1,0 +1,309 @@
+"""`roost program review|approve|trust|distrust`: the owner's decisions about delivered projects."""
+
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+from roost.cli import platform_guards
+from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
+from roost.cli.spellings import on_option
+from roost.client.errors import RoostError, UsageError
+from roost.client.ids import require_id
+from roost.proplet.runtimes.project.environments import PYTHON
+from roost.proplet.runtimes.project.records import SITE_SIGNER, Approval, TrustedSigner
+from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
+from roost.site.device import project_approvals
+from roost.site.device.allowed_programs import require_consent_if_unsandboxed
+from roost.site.device.mount_rules import copy_grants, read_rules
+from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_review import describe_changes, describe_requests
+
+_scope_options = combine_options(
+    on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
+    click.option(
+        "--dir",
+        "folder",
+        type=click.Path(path_type=Path),
+        help="Folder of a device that enrolled with --dir.",
+    ),
+)
+_approval_options = combine_options(
+    click.option(
+        "--python",
+        metavar="PATH",
+        help="Use this existing environment or interpreter, after checking it against the "
+        "project's requirements. With `none`, install all pinned packages in a new environment.",
+    ),
+    click.option(
+        "--add-missing",
+        is_flag=True,
+        help="With --python: install the packages that it lacks, without changing it.",
+    ),
+    click.option("--index", metavar="URL", help="Install packages from this index."),
+    no_sandbox_option,
+)
+
+
+@click.command("review")
+@click.argument("project", required=False)
+@click.option("--full", is_flag=True, help="Show all files instead of the changes.")
+@_scope_options
+@with_local_options
+def review(
+    call: CommandContext,
+    project: str | None,
+    proplet: str | None,
+    folder: Path | None,
+    *,
+    full: bool,
+) -> None:
+    """Show a project that awaits your approval.
+
+    The review shows who asks, the requested data and permissions, and the source and dependencies
+    as a diff against the last approved version. PROJECT is a name or a digest, and defaults to the
+    newest request.
+    """
+    versions = project_approvals.find_versions(_devices(call, proplet, folder), project)
+    pending = [version for version in versions if version.state is ProjectState.PENDING]
+    if project is None and not pending:
+        call.out.result({"project": None}, "no project awaits approval")
+        return
+    if not versions:
+        raise UsageError(f"unknown project {project!r}; `roost program list` shows all projects")
+    version = (pending or versions)[-1]
+    lines = list(_format_review(version, None if full else version.find_last_approved()))
+    summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
+    call.out.result({**summary, "review": lines}, "\n".join(lines))
+    for copy in versions:
+        if copy.digest == version.digest:
+            copy.device.mark_reviewed(copy.digest)
+    short = version.digest[:SHORT_DIGITS]
+    call.out.note(f"\nRun `roost program approve {short}`, or `roost program forbid {short}`.")
+    _note_data_policy(call, version)
+    if others := sorted({str(other) for other in pending if other.digest != version.digest}):
+        call.out.note(f"Also awaiting approval: {', '.join(others)}")
+
+
+def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
+    record, bundle, before = version.record, version.read(), approved.read() if approved else None
+    signers = ", ".join(record.signers) if record.signatures else ""
+    yield f"Project {version} ({version.state})"
+    yield f"  Digest:       sha256:{version.digest}"
+    yield f"  Requested by: {record.requested_by or 'unknown (sent without a personal credential)'}"
+    yield f"  Signed by:    {signers or 'no known signer'}"
+    yield from describe_requests(bundle.manifest, before.manifest if before else None)
+    yield f"  Compared to:  {f'approved version {approved}' if approved else 'nothing'}"
+    yield from describe_changes(bundle, before)
+
+
+@click.command("approve")
+@click.argument("project", required=False)
+@click.option(
+    "--same-data-policy",
+    is_flag=True,
+    help="Give this version the data policy entries that name the last approved version.",
+)
+@_approval_options
+@_scope_options
+@with_local_options
+def approve(
+    call: CommandContext,
+    project: str | None,
+    proplet: str | None,
+    folder: Path | None,
+    **options: Any,
+) -> None:
+    """Approve the project that you reviewed, and install it.
+
+    PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
+    project retains --python, --add-missing and --index from its last approval.
+    """
+    devices, same_policy = _devices(call, proplet, folder), options.pop("same_data_policy")
+    versions = project_approvals.find_reviewed(devices, project)
+    _require_consent(call, options)
+    for version in versions:
+        approved, last = version.device.decisions().approved, version.find_last_approved()
+        earlier = approved.get(version.digest) or (approved[last.digest] if last else Approval())
+        approval, rules = _build_approval(earlier, **options), version.device.proplet.rules
+        if same_policy and last is not None:
+            grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
+            copy_grants(rules, grants, [f"sha256:{version.digest}"])
+        version.device.approve(version.digest, approval)
+    failures = []
+    for version in versions:
+        name = version.device.proplet.name
+        call.out.status(f"installing {version} on {name}")
+        result = version.device.await_installation(version.digest)
+        if result is not None and result.state is ProjectState.FAILED:
+            failures.append(f"cannot install {version} on {name}: {result.record.failure}")
+            continue
+        state = ProjectState.INSTALLING if result is None else result.state
+        outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
+        call.out.result(
+            {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
+            f"{version} is approved, and {outcome}",
+        )
+        _note_data_policy(call, version)
+    stored = project_approvals.find_versions(devices, None)
+    if pending := sorted({str(other) for other in stored if other.state is ProjectState.PENDING}):
+        call.out.note(f"Still awaiting your review: {', '.join(pending)}")
+    if failures:
+        raise RoostError("\n".join(failures))
+
+
+@click.command("trust")
+@click.argument("signer")
+@click.option(
+    "--dataset",
+    "datasets",
+    multiple=True,
+    metavar="NAME",
+    show_default="any",
+    help="Dataset that the projects may request.",
+)
+@click.option("--network", is_flag=True, help="Let the projects request network access.")
+@click.option("--gpu", is_flag=True, help="Let the projects request the GPUs.")
+@_approval_options
+@_scope_options
+@with_local_options
+def trust(
+    call: CommandContext, signer: str, proplet: str | None, folder: Path | None, **options: Any
+) -> None:
+    """Run the projects of SIGNER without a review.
+
+    SIGNER is a public key file from `roost image keygen`, or `site` for projects that are sent from
+    the broker's machine. On a site without a certificate authority, `site` means anyone who may
+    submit tasks. A project that requests more than the options grant still needs your approval.
+    """
+    is_site = signer == SITE_SIGNER
+    name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
+    devices = _devices(call, proplet, folder)
+    _require_consent(call, options)
+    trusted = TrustedSigner(
+        key=key,
+        datasets=tuple(require_id("dataset", name) for name in options.pop("datasets")) or None,
+        network=options.pop("network"),
+        gpu=options.pop("gpu"),
+        approval=_build_approval(Approval(), **options),
+    )
+    for device in devices:
+        device.set_signer(name, trusted)
+    names = ", ".join(device.proplet.name for device in devices)
+    call.out.result({"signer": name}, f"projects signed by {name} run without a review on {names}")
+
+
+@click.command("distrust")
+@click.argument("signer")
+@_scope_options
+@with_local_options
+def distrust(call: CommandContext, signer: str, proplet: str | None, folder: Path | None) -> None:
+    """Stop trusting SIGNER, and stop the projects that relied on it.
+
+    SIGNER is a public key file, or a name from `roost program list`.
+    """
+    devices = _devices(call, proplet, folder)
+    trusted = sorted({name for device in devices for name in device.decisions().signers})
+    is_file = signer not in trusted and Path(signer).is_file()
+    name = project_approvals.read_signer_key(Path(signer))[0] if is_file else signer
+    if name not in trusted:
+        raise UsageError(f"{signer} is not trusted here; trusted: {', '.join(trusted) or 'none'}")
+    for device in devices:
+        device.set_signer(name, None)
+    call.out.result({"signer": name}, f"{name} is no longer trusted")
+
+
+def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
+    """Print a table of the delivered projects and one of the trusted signers, if there are any."""
+    projects = [
+        {
+            "project": version.record.name,
+            "digest": version.digest if call.out.as_json else version.digest[:SHORT_DIGITS],
+            "proplet": version.device.proplet.name,
+            "state": version.state.value,
+            "requested_by": version.record.requested_by,
+            "message": version.record.failure,
+        }
+        for version in project_approvals.find_versions(devices, None)
+    ]
+    signers = [
+        {"signer": name, "proplet": device.proplet.name, "datasets": signer.datasets or "any"}
+        | signer.model_dump(include={"network", "gpu"})
+        for device in devices
+        for name, signer in device.decisions().signers.items()
+    ]
+    for rows in (projects, signers):
+        if rows:
+            call.out.line()
+            call.out.table(list(rows[0]), rows, empty="")
+
+
+def forbid_project(call: CommandContext, devices: list[DeviceProjects], project: str) -> bool:
+    """Reject the versions with a name or a digest, and return whether there were any."""
+    versions = project_approvals.find_versions(devices, project)
+    for version in versions:
+        version.device.reject(version.digest)
+        name = version.device.proplet.name
+        summary = {"digest": f"sha256:{version.digest}", "proplet": name}
+        call.out.result(summary, f"{version} may not run on {name}")
+    if any(v.device.decisions().signers.keys() & v.record.signers for v in versions):
+        call.out.note("Its signer can still send new versions; see `roost program distrust`.")
+    return bool(versions)
+
+
+def _devices(
+    call: CommandContext, proplet: str | None, folder: Path | None
+) -> list[DeviceProjects]:
+    if devices := project_approvals.find_devices(call.state, proplet, folder):
+        return devices
+    raise UsageError(
+        f"found no proplet{f' {proplet}' if proplet else ''} on this machine. Run this command on "
+        "the device, with sudo or --dir if it enrolled with them"
+    )
+
+
+def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
+    is_given = options.pop("no_sandbox") or platform_guards.is_linux()
+    require_consent_if_unsandboxed(call.out, is_given=is_given)
+
+
+def _build_approval(
+    earlier: Approval, python: str | None, index: str | None, *, add_missing: bool
+) -> Approval:
+    """Apply the command's options to a project's earlier approval."""
+    if python is None:
+        python, add_missing = earlier.python, add_missing or earlier.add_missing
+    elif python == "none":
+        python = None
+    elif found := shutil.which(str(Path(python, PYTHON))) or shutil.which(python):
+        python = str(Path(found).absolute())
+    else:
+        raise UsageError(f"--python {python} is neither an environment nor an interpreter")
+    if add_missing and python is None:
+        raise UsageError("--add-missing needs --python, the environment to add packages to")
+    if index is not None and (
+        "@" in index or not index.startswith(("http://", "https://", "file:"))
+    ):
+        raise UsageError(
+            "--index must be a URL without a password; for one with a password, set the proplet's "
+            "ROOST_PACKAGE_INDEX"
+        )
+    return Approval(
+        at=time.time(), python=python, add_missing=add_missing, index=index or earlier.index
+    )
+
+
+def _note_data_policy(call: CommandContext, version: Version) -> None:
+    """Point out the requested datasets that the owner's data policy withholds from a version."""
+    grants = read_rules(version.device.proplet.rules)
+    for dataset in version.record.datasets:
+        own = [grant for grant in grants if grant.mount == dataset]
+        if own and not any(grant.admits(version.digest) for grant in own):
+            call.out.note(
+                f"The data policy of {version.device.proplet.name} does not let this version read "
+                f"'{dataset}'. To allow it, run `roost data allow --dataset {dataset} --image "
+                f"sha256:{version.digest}` with the limits that you want, or approve an update "
+                "with --same-data-policy."
+            )

@@ -1,0 +1,136 @@
+"""Sending a project to devices through the broker, and waiting for their owners (PROJ-030 ff.)."""
+
+import base64
+import time
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from roost.chassis.received_message import ReceivedMessage
+from roost.client.errors import RoostError, UsageError, WaitTimeoutError
+from roost.client.ids import generate_id
+from roost.client.mqtt.connection import OPERATOR, BrokerConnection, decode_received, list_retained
+from roost.client.projects.approvals import ApprovalProgress
+from roost.client.projects.packing import PackedProject
+from roost.client.scratch import scratch_directory
+from roost.client.state.service_faults import Notify
+from roost.client.state.watch import subscribe_task, task_changes
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.projects import BUNDLE_FILE
+from roost.protocol.task.request import MAX_DEADLINE_S, TaskInput, TaskRequest
+from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROJECTS
+from roost.protocol.task.script_names import SIGNATURE_FILE
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.topics import LAUNCH, PRESENCE, STATE
+from roost.wire.ids import derive_id
+
+_ACCEPT_TIMEOUT_S: Final = 30.0
+_SETTLE_S: Final = 30.0
+"""How long to wait for devices that are still installing, once enough others are ready."""
+_BATCH_S: Final = 0.25
+
+
+def select_devices(
+    wire: BrokerConnection, names: Sequence[str], labels: Mapping[str, str]
+) -> dict[str, Presence]:
+    """Return the named devices or, without names, all that have the labels and accept tasks.
+
+    Raises:
+        UsageError: If a name is unknown, or no device matches.
+    """
+    known = {device.proplet_id: device for device in list_retained(wire, PRESENCE, Presence)}
+    if unknown := [name for name in names if name not in known]:
+        raise UsageError(f"unknown proplet {unknown[0]}; `roost proplet list` shows all proplets")
+    matching = [
+        n for n, device in known.items() if device.has_labels(labels) and not device.draining
+    ]
+    if not (names or matching):
+        raise UsageError("no proplet matches the request; `roost proplet list` shows all proplets")
+    return {name: known[name] for name in names or matching}
+
+
+def deliver_project(
+    wire: BrokerConnection, project: PackedProject, progress: ApprovalProgress, note: Notify
+) -> None:
+    """Send a project to the devices of `progress`, and return once enough of them are ready.
+
+    Raises:
+        RoostError: If too few can become ready. The message gives each device's reason.
+        WaitTimeoutError: If the project's approval timeout passes first.
+    """
+    _require_possible(project, progress)
+    task_id = generate_id("deliver")
+    receivers = [name for name, device in progress.devices.items() if PROJECTS in device.runtimes]
+    tasks = {derive_id(task_id, name): name for name in receivers}
+    request = TaskRequest(
+        task_id=task_id,
+        image=DELIVERY_IMAGE,
+        proplets=tuple(receivers),
+        inputs=_upload(wire, project),
+        deadline_s=MAX_DEADLINE_S,
+        retries=2,
+    )
+    subscribe_task(wire, task_id, retained=False)
+    wire.publish(LAUNCH.template, request)
+    next(task_changes(wire, task_id, _ACCEPT_TIMEOUT_S))
+    wire.subscribe(PRESENCE.filter, STATE.filter)
+    try:
+        _await_approvals(wire, project, progress, tasks, note)
+    finally:
+        wire.unsubscribe(PRESENCE.filter, STATE.filter, STATE.format(task_id=task_id))
+
+
+def _upload(wire: BrokerConnection, project: PackedProject) -> tuple[TaskInput, ...]:
+    with scratch_directory(len(project.bundle), wire.scratch) as folder:
+        (folder / project.name).write_bytes(project.bundle)
+        manifest = wire.upload_blob(folder / project.name, expiry_s=MAX_DEADLINE_S)
+    bundle = TaskInput(name=BUNDLE_FILE, blob=f"{OPERATOR}/{manifest.digest}")
+    if project.signature is None:
+        return (bundle,)
+    return bundle, TaskInput(
+        name=SIGNATURE_FILE, base64=base64.b64encode(project.signature).decode()
+    )
+
+
+def _await_approvals(
+    wire: BrokerConnection,
+    project: PackedProject,
+    progress: ApprovalProgress,
+    tasks: Mapping[str, str],
+    note: Notify,
+) -> None:
+    short_at = time.monotonic()  # the last time at which too few devices were ready
+    deadline, shown, has_hint = short_at + project.approval_timeout_s, "", False
+    while True:
+        until = time.monotonic() + _BATCH_S
+        while (now := time.monotonic()) < until and (received := wire.next(until - now)):
+            _record(received, progress, tasks)
+        _require_possible(project, progress)
+        if (line := f"project {project}: {progress.describe()}") != shown:
+            note(shown := line)
+        if progress.awaits_owner and not has_hint:
+            note("Each owner runs `roost program review`, then `roost program approve`.")
+            has_hint = True
+        if not progress.has_enough:
+            short_at = now
+            if now > deadline:
+                raise WaitTimeoutError(
+                    f"timed out after {project.approval_timeout_s:g} s: {line}. The devices retain "
+                    "the project; repeat the request to continue waiting"
+                )
+        elif progress.is_settled or now > short_at + _SETTLE_S:
+            return
+
+
+def _record(
+    received: ReceivedMessage, progress: ApprovalProgress, tasks: Mapping[str, str]
+) -> None:
+    if (device := decode_received(PRESENCE, received, Presence)) is not None:
+        progress.update(device)
+    task = decode_received(STATE, received, TaskState)
+    if task and task.task_id in tasks and task.state.final and task.state != TaskStatus.SUCCEEDED:
+        progress.failures[tasks[task.task_id]] = task.message or task.state.value
+
+
+def _require_possible(project: PackedProject, progress: ApprovalProgress) -> None:
+    if not progress.is_possible:
+        raise RoostError(f"too few devices can run project {project}: {progress.describe()}")

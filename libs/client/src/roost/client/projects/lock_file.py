@@ -1,0 +1,114 @@
+"""`roost.lock`: a project's dependencies, pinned by hash for every platform (PROJ-005)."""
+
+import hashlib
+import os
+import re
+import sys
+import tempfile
+from collections.abc import Sequence
+from importlib.metadata import distributions
+from pathlib import Path
+from typing import Final
+
+from packaging.specifiers import SpecifierSet
+from roost.chassis.files import write_atomic
+from roost.client.projects.requirements import PROVIDED_PACKAGES
+from roost.client.projects.selection import LOCK_FILE, read_lines
+from roost.client.state.service_faults import Notify
+from roost.projects.errors import ProjectError
+from roost.projects.manifest import Pin
+from roost.projects.uv import run_uv_pip
+
+_PIN: Final = re.compile(r"([\w.-]+)==([^\s;]+)(?:\s*;\s*(.+))?")
+_UV_LOCK_ENTRY: Final = re.compile(r'^name = "(.+)"\nversion = "(.+)"$', re.MULTILINE)
+_PLAIN_PIN: Final = re.compile(r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?==\d+(\.\d+)*(\.post\d+)?")
+_PYTHONS: Final = [f"3.{minor}.{patch}" for minor in range(11, 30) for patch in range(30)]
+
+
+def lock_dependencies(
+    folder: Path, requirements: Sequence[str], python: str, note: Notify
+) -> tuple[Pin, ...]:
+    """Return a project's pins. The index is consulted only if the requirements have changed.
+
+    Args:
+        folder: The project's folder, which receives the lock file.
+        requirements: The declared requirements.
+        python: The supported Python versions, as a specifier.
+        note: Is told when the lock file is written.
+
+    Raises:
+        ProjectError: If the requirements cannot be met with wheels, or the lock file is invalid.
+        OSError: If the lock file cannot be written.
+    """
+    if not requirements:
+        return ()
+    file = folder / LOCK_FILE
+    inputs = hashlib.sha256("\n".join([python, *requirements]).encode()).hexdigest()[:16]
+    header = f"# Written by Roost for the requirements {inputs}. Delete it to resolve them again."
+    lines = read_lines(file) if file.exists() else []
+    if lines[:1] == [header]:
+        return _parse("\n".join(lines))
+    note(f"pinning the dependencies in {file}")
+    earlier = "\n".join(lines)
+    pinned = {pin.name for pin in _parse(earlier)}
+    text = _resolve(requirements, python, "\n".join([earlier, *_used_versions(folder, pinned)]))
+    pins = _parse(text)
+    write_atomic(file, f"{header}\n{text}".encode())
+    return pins
+
+
+def _used_versions(folder: Path, pinned: set[str]) -> list[str]:
+    """Return the versions that the author works with: those of uv.lock, or the installed ones."""
+    if (lock := folder / "uv.lock").exists():
+        versions = _UV_LOCK_ENTRY.findall("\n".join(read_lines(lock)))
+    else:
+        versions = [(str(package.name), str(package.version)) for package in distributions()]
+    lines = (
+        f"{name}=={version.partition('+')[0]}"
+        for name, version in versions
+        if re.sub(r"[-_.]+", "-", name).lower() not in pinned
+    )
+    return list(filter(_PLAIN_PIN.fullmatch, lines))
+
+
+def _resolve(requirements: Sequence[str], python: str, preferred: str) -> str:
+    oldest = next(iter(SpecifierSet(python).filter(_PYTHONS)), None)
+    if oldest is None:
+        raise ProjectError(f"requires-python is {python}, but devices have Python 3.11 or newer")
+    with tempfile.TemporaryDirectory(prefix="roost-") as temporary:
+        declared, excluded, output = (
+            Path(temporary, f"{name}.txt") for name in ("in", "no", "out")
+        )
+        declared.write_text("\n".join(requirements), encoding="utf-8")
+        excluded.write_text("\n".join(PROVIDED_PACKAGES), encoding="utf-8")
+        output.write_text(preferred, encoding="utf-8")  # uv prefers the versions in its output
+        try:
+            run_uv_pip(
+                "compile", declared, "--output-file", output, "--excludes", excluded.as_uri(),
+                "--universal", "--python", sys.executable, "--python-version", oldest,
+                "--generate-hashes", "--no-header", "--no-annotate",
+                index=os.environ.get("ROOST_PACKAGE_INDEX"),
+            )  # fmt: skip
+        except ProjectError as error:
+            raise ProjectError(
+                f"cannot pin the dependencies to wheels for Python {oldest} and newer (set by "
+                f"requires-python in pyproject.toml): {error}"
+            ) from None
+        return "".join(f"{line}\n" for line in read_lines(output) if not line.startswith("-"))
+
+
+def _parse(text: str) -> tuple[Pin, ...]:
+    pins = []
+    for line in text.replace("\\\n", " ").splitlines():
+        requirement, *hashes = (part.strip() for part in line.split("--hash=sha256:"))
+        if not requirement or requirement.startswith("#"):
+            continue
+        match = _PIN.fullmatch(requirement)
+        if match is None or not hashes:
+            raise ProjectError(
+                f"{LOCK_FILE}: {requirement!r:.100} is not a version with SHA-256 hashes; delete "
+                "the file to resolve the dependencies again"
+            )
+        name, version, marker = match.groups()
+        pins.append(Pin(name=name, version=version, marker=marker, hashes=tuple(sorted(hashes))))
+    return tuple(pins)

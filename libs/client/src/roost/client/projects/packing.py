@@ -1,0 +1,129 @@
+"""Packing a project folder into a signed bundle."""
+
+import hashlib
+import os
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pydantic import ValidationError
+from roost.client.errors import UsageError
+from roost.client.state.service_faults import Notify
+from roost.images.signature import ImageDigests, sign
+from roost.protocol.task.projects import digest_to_sign, format_project
+from roost.protocol.task.request import MAX_DEADLINE_S
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.wire.message import summarize_validation_error
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+
+
+@dataclass(frozen=True)
+class Project:
+    """A folder of Python code to send to devices, for `tasks.launch` and the option `project`.
+
+    Attributes:
+        folder: The folder, which has a pyproject.toml or a requirements.txt.
+        signing_key: The ECDSA P-256 key to sign it with, for devices that trust this signer.
+        approval_timeout_s: How long to wait until enough owners have approved it.
+    """
+
+    folder: str | os.PathLike[str]
+    signing_key: "EllipticCurvePrivateKey | None" = field(default=None, repr=False)
+    approval_timeout_s: float = MAX_DEADLINE_S
+
+
+@dataclass(frozen=True)
+class PackedProject:
+    """A project that is ready to be delivered.
+
+    Attributes:
+        name: The project's name.
+        digest: The SHA-256 of its bundle.
+        bundle: The archive.
+        signature: Its signature in DER, or None.
+        approval_timeout_s: How long to wait for the owners.
+    """
+
+    name: str
+    digest: str
+    bundle: bytes = field(repr=False)
+    signature: bytes | None
+    approval_timeout_s: float
+
+    @property
+    def image(self) -> str:
+        """The image that runs this version on the devices that have approved it."""
+        return PROGRAM_SCHEME + self.digest
+
+    def __str__(self) -> str:
+        """Return the name and the abbreviated digest."""
+        return format_project(self.name, self.digest)
+
+
+def names_folder(image: object) -> bool:
+    """Return whether a user's image argument is a local folder."""
+    return isinstance(image, str | os.PathLike) and os.path.isdir(image)  # noqa: PTH112 - any length
+
+
+def pack_project(
+    project: Project,
+    datasets: Iterable[str],
+    note: Notify,
+    *,
+    gpu: bool = False,
+    must_train: bool = False,
+) -> PackedProject:
+    """Pack a project, and report its files.
+
+    Args:
+        project: The project.
+        datasets: The mounts to request, besides those in the project's settings.
+        note: Receives the list of files.
+        gpu: Whether to request the GPUs, even if the project's settings do not.
+        must_train: Whether to reject a project that does not use `roost.train`.
+
+    Raises:
+        UsageError: If the project is invalid, or its dependencies cannot be pinned.
+    """
+    from roost.client.projects.folder import read_project  # noqa: PLC0415 - slow, and rarely needed
+    from roost.client.projects.lock_file import lock_dependencies  # noqa: PLC0415
+    from roost.client.projects.requirements import read_requirements  # noqa: PLC0415
+    from roost.projects.bundle import Bundle  # noqa: PLC0415
+    from roost.projects.manifest import ProjectManifest  # noqa: PLC0415
+
+    folder = read_project(Path(project.folder))
+    if must_train and not folder.is_training:
+        raise UsageError(
+            f"no script in {project.folder} joins a round: add `import roost.train as fl`, and "
+            "`with fl.round(model, samples=n):` around the training loop"
+        )
+    python = str(folder.pyproject.get("project", {}).get("requires-python", ""))
+    try:
+        requirements = read_requirements(folder)
+        manifest = ProjectManifest(
+            name=folder.name,
+            entry=folder.entry,
+            launcher="roost.train" if folder.is_training else None,
+            python=python or (">=3.11" if requirements else ""),
+            requirements=requirements,
+            pins=lock_dependencies(folder.path, requirements, python, note),
+            datasets=tuple(sorted({*datasets, *folder.settings.datasets})),
+            network=folder.settings.network,
+            gpu=gpu or folder.settings.gpu,
+        )
+        bundle = Bundle(manifest, folder.files).encode()
+    except (OSError, ValueError) as error:
+        reason = summarize_validation_error(error) if isinstance(error, ValidationError) else error
+        raise UsageError(f"cannot pack {project.folder}: {reason}") from None
+    digest, key = hashlib.sha256(bundle).hexdigest(), project.signing_key
+    signed = (
+        None if key is None else sign(key, ImageDigests(digest_to_sign(digest)), None).signature
+    )
+    packed = PackedProject(folder.name, digest, bundle, signed, project.approval_timeout_s)
+    note(f"project {packed}: runs {folder.entry}")
+    for line in folder.describe():
+        note(f"  {line}")
+    return packed

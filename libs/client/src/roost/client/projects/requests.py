@@ -1,0 +1,118 @@
+"""Task and training requests that run a project: which devices get it, and how many must approve.
+
+Only a `Project` object makes a request read a folder. JSON cannot express one, so a request that
+arrives through the REST API cannot send the server's files to a device.
+"""
+
+import sys
+from collections.abc import Mapping
+from typing import Final
+
+from roost.client.errors import UsageError
+from roost.client.formatting.text_table import escape_control_characters
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.projects.approvals import ApprovalProgress
+from roost.client.projects.delivery import deliver_project, select_devices
+from roost.client.projects.packing import Project, pack_project
+from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.readiness_rule import has_readiness_rule
+from roost.client.requests.task_placement import format_names
+from roost.client.requests.validation import check_feature_conflicts
+from roost.client.state.service_faults import Notify
+from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.round.topics import MODEL
+from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.runtimes import PROGRAM_SCHEME, PROJECTS
+
+UNPACKED_IMAGE: Final = f"{PROGRAM_SCHEME}project"
+"""The image with which a request is validated before its project has a digest."""
+
+
+def deliver_for_task(
+    wire: BrokerConnection, request: TaskRequest, project: Project, tell: Notify | None
+) -> TaskRequest:
+    """Deliver a task's project, wait for its approval, and return the request that runs it."""
+    listed = request.proplets if isinstance(request.proplets, tuple) else ()
+    names = (request.proplet,) if request.proplet else listed
+    devices = select_devices(wire, names, request.selector)
+    if not names:
+        devices = {
+            name: device
+            for name, device in devices.items()
+            if device.has_mounts(request.mounts)
+            and device.has_hardware(request.cores, gpu=request.gpu)
+        }
+        if not devices:
+            raise UsageError(
+                "no proplet has the task's data and hardware; see `roost proplet list`"
+            )
+    if isinstance(request.proplets, str):
+        needed = _count_online(devices)
+    else:
+        needed = request.proplets if isinstance(request.proplets, int) else len(names) or 1
+    datasets = [name.removesuffix("?") for name in request.mounts]
+    note = tell or _print_note
+    packed = pack_project(project, datasets, note, gpu=bool(request.gpu))
+    deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
+    return request.model_copy(update={"image": packed.image})
+
+
+def deliver_for_training(
+    wire: BrokerConnection, given: RequestFields, tell: Notify | None
+) -> RequestFields:
+    """Deliver the `project` of a round or experiment, if any, and return the fields that run it."""
+    if not isinstance(project := given.get("project"), Project):
+        return given
+    fields = {name: value for name, value in given.items() if name != "project"}
+    _check_before_review(fields)
+    names = fields.get("participants") or []
+    tests = [fields["test_on"]] if fields.get("test_on") else []
+    spare = [name for name in (*tests, *(fields.get("reserve") or ())) if name not in names]
+    selected = select_devices(wire, names, fields.get("labels") or {})
+    trainers = {name: device for name, device in selected.items() if name not in spare}
+    devices = trainers | (select_devices(wire, spare, {}) if spare else {})
+    quorum = fields.get("at_least") or fields.get("k_of_n") or len(names) or _count_online(trainers)
+    minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
+    needed = max(count for count in minimums if isinstance(count, int))
+    dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
+    note = tell or _print_note
+    packed = pack_project(project, [str(dataset)], note, must_train=True)
+    progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
+    deliver_project(wire, packed, progress, note)
+    ready = set(progress.ready)
+    can_join = "experiment_id" in fields and has_readiness_rule(fields)
+    if (late := sorted(trainers.keys() - ready)) and not can_join:
+        note(
+            f"warning: starting without {format_names(late)}; with --at-least (`at_least`), "
+            "devices join an experiment when they become ready"
+        )
+        fields |= {"participants": [name for name in names if name in ready]} if names else {}
+    return {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
+
+
+def _check_before_review(fields: RequestFields) -> None:
+    """Reject an invalid request before any owner is asked to review its project."""
+    if "task_wasm_image" in fields:
+        raise UsageError("specify either a project folder, or --program and --image")
+    preview = {**fields, "task_wasm_image": UNPACKED_IMAGE}
+    check_feature_conflicts(preview)
+    preview |= {
+        "model_uri": MODEL.format(name="project", version=0),
+        "participants_per_round": None,
+    }
+    kind = ExperimentStart if "experiment_id" in fields else RoundStart
+    build_request(kind, {"participants": ["device"], "k_of_n": 1, "rounds": 1, **preview})
+
+
+def _count_online(devices: Mapping[str, Presence]) -> int:
+    """Return the number of online devices that can receive a project, but at least 1."""
+    return (
+        sum(d.status is PresenceStatus.ONLINE and PROJECTS in d.runtimes for d in devices.values())
+        or 1
+    )
+
+
+def _print_note(text: str) -> None:
+    """Print progress for an SDK user, who could otherwise wait for days without knowing why."""
+    print(escape_control_characters(text), file=sys.stderr, flush=True)

@@ -1,0 +1,204 @@
+"""A device owner's decisions about delivered projects. The proplet acts on them (PROJ-010 ff.)."""
+
+import hashlib
+import re
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from roost.chassis.files import write_atomic
+from roost.client.errors import UsageError
+from roost.images.signature import InvalidKeyError, load_keys
+from roost.projects.bundle import Bundle, read_bundle
+from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.project.records import Approval, Decisions, ProjectRecord, TrustedSigner
+from roost.proplet.runtimes.project.store import ProjectStore
+from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
+from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.local_proplets import LocalProplet, find_local_proplets
+from roost.site.state_dir import StateDir, lock_holder_pid
+
+_MAX_DECISIONS: Final = 1000
+_POLL_S: Final = 0.1
+_RESTART_S: Final = 3.0
+"""How long an idle proplet may be without its lock while it wakes up."""
+_DIGEST: Final = re.compile(rf"(?:sha256:|program:)?([0-9a-f]{{{SHORT_DIGITS},64}})")
+
+
+@dataclass(frozen=True)
+class Version:
+    """A version of a project on one proplet."""
+
+    device: "DeviceProjects"
+    digest: str
+    record: ProjectRecord
+    state: ProjectState
+
+    def __str__(self) -> str:
+        """Return the name and the abbreviated digest."""
+        return format_project(self.record.name, self.digest)
+
+    def read(self) -> Bundle:
+        """Read the bundle into memory, verifying its digest."""
+        with _as_usage_error():
+            return read_bundle(self.device.store.bundle_file(self.digest), self.digest)
+
+    def find_last_approved(self) -> "Version | None":
+        """Return the project's other version that the owner approved last, if it is stored."""
+        others = {
+            other.digest: other
+            for other in self.device.versions()
+            if other.record.name == self.record.name and other.digest != self.digest
+        }
+        approved = reversed(self.device.decisions().approved)
+        return next((others[digest] for digest in approved if digest in others), None)
+
+
+class DeviceProjects:
+    """The projects of one proplet on this machine. Methods raise `UsageError` on file errors."""
+
+    def __init__(self, proplet: LocalProplet) -> None:
+        """Open a proplet's projects."""
+        self.proplet, self.store = proplet, ProjectStore(proplet.state)
+
+    def decisions(self) -> Decisions:
+        """Return the owner's decisions."""
+        with _as_usage_error():
+            return self.store.decisions()
+
+    def versions(self) -> list[Version]:
+        """Return the stored versions, oldest first."""
+        with _as_usage_error():
+            decisions, records = self.store.decisions(), self.store.records()
+        return [
+            Version(self, d, record, decisions.state_of(d, record)) for d, record in records.items()
+        ]
+
+    def mark_reviewed(self, digest: str) -> None:
+        """Record that the owner was shown a version."""
+        self._change(lambda old: {"reviewed": _append(old.reviewed, digest)})
+
+    def approve(self, digest: str, approval: Approval) -> None:
+        """Let the proplet install and run a version."""
+
+        def add(old: Decisions) -> dict[str, object]:
+            approvals = {**old.approved, digest: approval}
+            return {
+                "approved": {key: approvals[key] for key in _append(old.approved, digest)},
+                "rejected": tuple(key for key in old.rejected if key != digest),
+            }
+
+        self._change(add)
+
+    def reject(self, digest: str) -> None:
+        """Reject a version, or withdraw its approval."""
+        self._change(
+            lambda old: {
+                "approved": {key: value for key, value in old.approved.items() if key != digest},
+                "rejected": _append(old.rejected, digest),
+            }
+        )
+
+    def set_signer(self, name: str, signer: TrustedSigner | None) -> None:
+        """Trust a signer, or with None withdraw the trust."""
+        self._change(
+            lambda old: {
+                "signers": {
+                    key: value for key, value in {**old.signers, name: signer}.items() if value
+                }
+            }
+        )
+
+    def await_installation(self, digest: str) -> Version | None:
+        """Return a version after its installation, or None if the proplet is not running."""
+        running_at = time.monotonic()
+        while time.monotonic() < running_at + _RESTART_S:
+            version = next((item for item in self.versions() if item.digest == digest), None)
+            if version is None or version.state is not ProjectState.INSTALLING:
+                return version
+            if lock_holder_pid(self.proplet.state) is not None:
+                running_at = time.monotonic()
+            time.sleep(_POLL_S)
+        return None
+
+    def _change(self, changes: Callable[[Decisions], dict[str, object]]) -> None:
+        with lock_for_edit(self.store.decisions_file) as file, _as_usage_error():
+            old = self.store.decisions()
+            text = old.model_copy(update=changes(old)).model_dump_json(
+                indent=1, exclude_defaults=True
+            )
+            write_atomic(file, text.encode(), mode=0o644)
+
+
+def find_devices(state: StateDir, name: str | None, folder: Path | None) -> list[DeviceProjects]:
+    """Return this machine's proplets: all, the one with a name, or the one enrolled in a folder."""
+    return [
+        DeviceProjects(proplet)
+        for proplet in find_local_proplets(state, folder)
+        if name in (None, proplet.name)
+        and (folder is None or folder.resolve().is_relative_to(proplet.state.resolve().parent))
+    ]
+
+
+def find_versions(devices: Sequence[DeviceProjects], wanted: str | None) -> list[Version]:
+    """Return the stored versions with a project's name or a digest; for None, all.
+
+    Raises:
+        UsageError: If an abbreviated digest is ambiguous, counting versions reviewed earlier.
+    """
+    versions = [version for device in devices for version in device.versions()]
+    if (match := _DIGEST.fullmatch(wanted or "")) is None:
+        return [version for version in versions if wanted in (None, version.record.name)]
+    reviewed = (digest for device in devices for digest in device.decisions().reviewed)
+    digests = {d for d in (*reviewed, *(v.digest for v in versions)) if d.startswith(match[1])}
+    if len(digests) > 1:
+        raise UsageError(f"{wanted} is ambiguous; specify one of {', '.join(sorted(digests))}")
+    return [version for version in versions if version.digest in digests]
+
+
+def find_reviewed(devices: Sequence[DeviceProjects], wanted: str | None) -> list[Version]:
+    """Return the version to approve on each proplet: the given digest, or the one reviewed last.
+
+    Raises:
+        UsageError: If there is none. A version that arrived after the review is never chosen.
+    """
+    versions = find_versions(devices, wanted)
+    if not _DIGEST.fullmatch(wanted or ""):
+        versions = [v for v in versions if v.digest in v.device.decisions().reviewed[-1:]]
+        versions = [v for v in versions if v.state is not ProjectState.REJECTED]
+    if not versions:
+        raise UsageError(
+            f"found no {'such' if wanted else 'reviewed'} project to approve; run `roost program "
+            "review` first, or specify a digest from `roost program list`"
+        )
+    if len({version.digest for version in versions}) > 1:
+        names = ", ".join(sorted(set(map(str, versions))))
+        raise UsageError(f"several versions were reviewed ({names}); specify the digest to approve")
+    return versions
+
+
+def read_signer_key(file: Path) -> tuple[str, str]:
+    """Return the fingerprint and PEM text of a public key. Raise `UsageError` if it is invalid."""
+    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415 - 20 MB
+
+    with _as_usage_error():
+        (trusted,) = load_keys([file])
+    pem = trusted.key.public_bytes(
+        serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo
+    )
+    return hashlib.sha256(pem).hexdigest()[:32], pem.decode()
+
+
+def _append(digests: Collection[str], digest: str) -> tuple[str, ...]:
+    return (*(other for other in digests if other != digest), digest)[-_MAX_DECISIONS:]
+
+
+@contextmanager
+def _as_usage_error() -> Iterator[None]:
+    try:
+        yield
+    except (ProjectError, InvalidKeyError, OSError) as error:
+        raise UsageError(str(error)) from error

@@ -1,0 +1,1 @@
+"""Delivered projects: their storage, the owner's decisions, and their environments."""

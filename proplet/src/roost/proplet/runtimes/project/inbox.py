@@ -1,0 +1,113 @@
+"""The built-in program that stores a delivered project for review, without unpacking it."""
+
+import base64
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from roost.chassis.files import write_atomic
+from roost.chassis.logs import get_logger
+from roost.chassis.transfer.blobs import file_sha256
+from roost.images.signature import ImageDigests, Signature, TrustedKey, find_signer, parse_key
+from roost.projects.errors import ProjectError
+from roost.proplet.guest import GuestOutcome, Stopper
+from roost.proplet.guest.output_capture import OnProgress
+from roost.proplet.runtimes.interface import RunRequest
+from roost.proplet.runtimes.project.records import SITE_SIGNER, ProjectRecord
+from roost.proplet.runtimes.project.store import ProjectStore
+from roost.protocol.task.projects import BUNDLE_FILE, digest_to_sign, format_project
+from roost.protocol.task.report import FailureReason
+from roost.protocol.task.runtimes import DELIVERY_IMAGE
+from roost.protocol.task.script_names import SIGNATURE_FILE
+
+_MAX_SIGNATURES: Final = 4
+_MAX_SIGNATURE_BYTES: Final = 128
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectInbox:
+    """The receiver of delivery tasks. See ``RunnableImage``.
+
+    Attributes:
+        store: The device's projects.
+        site_keys: Returns the keys that sign for the site, or None if the site has no CA.
+    """
+
+    store: ProjectStore
+    site_keys: Callable[[], Sequence[TrustedKey] | None]
+    identity = DELIVERY_IMAGE
+    is_isolated = True
+
+    def mounts(self, _wanted: tuple[str, ...]) -> tuple[str, ...]:
+        """Return no mounts, regardless of what the task requests."""
+        return ()
+
+    def run(
+        self, run: RunRequest, _stopper: Stopper, _on_progress: OnProgress | None
+    ) -> GuestOutcome:
+        """Store the task's bundle."""
+        try:
+            label = self.receive(run.inputs, run.task_id, run.requested_by)
+        except ProjectError as error:
+            return GuestOutcome(FailureReason.IMAGE_REFUSED, str(error))
+        get_logger().info("project.received", project=label, next="roost program review")
+        run.out.mkdir(exist_ok=True)
+        run.stdout.write_text(f"received {label}\n", encoding="utf-8")
+        return GuestOutcome(None, "", exit_code=0)
+
+    def receive(self, inputs: Path, task_id: str, requested_by: str | None) -> str:
+        """Check and store the bundle in a task's inputs, and return its name and short digest.
+
+        Raises:
+            ProjectError: If the bundle is missing or invalid.
+        """
+        from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project
+
+        file = inputs / BUNDLE_FILE
+        if not file.is_file():
+            raise ProjectError("the task has no bundle; send one with `roost task run ./FOLDER`")
+        digest = file_sha256(file)
+        manifest = read_bundle(file, digest).manifest
+        requests = manifest.model_dump(include={"name", "datasets", "network", "gpu"})
+        self.store.root.mkdir(parents=True, exist_ok=True)
+        with self.store.edit_records() as records:
+            write_atomic(self.store.bundle_file(digest), file.read_bytes())
+            record = records.pop(digest, None) or ProjectRecord(**requests)
+            signatures = self._retain(digest, (*_read_signature(inputs), *record.signatures))
+            records[digest] = record.model_copy(
+                update={
+                    "requested_by": requested_by,
+                    "delivery": task_id,
+                    "signatures": signatures,
+                    "signers": self.find_signers(digest, signatures),
+                    "attempted": None,  # Retry a failure, and check the environment again.
+                }
+            )
+        return format_project(manifest.name, digest)
+
+    def find_signers(self, digest: str, signatures: Sequence[str]) -> tuple[str, ...]:
+        """Return the known signers of a project. A site without a CA signs all (PROG-051)."""
+        keys = {SITE_SIGNER: self.site_keys()} | {
+            name: [parse_key(signer.key.encode(), self.store.decisions_file)]
+            for name, signer in self.store.decisions().signers.items()
+            if signer.key is not None
+        }
+        content = ImageDigests(digest_to_sign(digest))
+        decoded = [Signature(base64.b64decode(signature)) for signature in signatures]
+        return tuple(
+            name for name, own in keys.items() if own is None or find_signer(own, content, decoded)
+        )
+
+    def _retain(self, digest: str, newest_first: Sequence[str]) -> tuple[str, ...]:
+        """Return the newest signatures, and one of each known signer so that none is displaced."""
+        known = {self.find_signers(digest, [signature]): signature for signature in newest_first}
+        return tuple(dict.fromkeys((*newest_first[:_MAX_SIGNATURES], *known.values())))
+
+
+def _read_signature(inputs: Path) -> list[str]:
+    try:
+        with (inputs / SIGNATURE_FILE).open("rb") as file:
+            return [base64.b64encode(file.read(_MAX_SIGNATURE_BYTES)).decode()]
+    except FileNotFoundError:
+        return []

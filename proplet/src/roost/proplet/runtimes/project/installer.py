@@ -1,0 +1,121 @@
+"""Installation of approved projects, which turns each into a program named by its digest."""
+
+import sys
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from roost.chassis.logs import get_logger
+from roost.chassis.service import PeriodicTask
+from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.program.config import GPU, ProjectEntry
+from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
+from roost.proplet.runtimes.project.inbox import ProjectInbox
+from roost.proplet.runtimes.project.records import Approval, ProjectRecord
+from roost.protocol.task.projects import format_project
+
+MAX_INSTALLED: Final = 48
+_POLL_S: Final = 0.5
+_MAX_FAILURE_CHARS: Final = 500
+
+
+@dataclass
+class ProjectInstaller:
+    """A background job that makes the installed projects match the owner's decisions.
+
+    Attributes:
+        inbox: The receiver of projects, with their store.
+        max_mb: The size limit of all environments, in MiB.
+        index: The package index, or None for the one in uv's settings.
+        is_busy: Whether an installation may be in progress.
+    """
+
+    inbox: ProjectInbox
+    max_mb: int
+    index: str | None = None
+    is_busy: bool = False
+    _settled: object = None
+    _fault: str | None = None
+
+    @property
+    def periodic_task(self) -> PeriodicTask:
+        """The job that calls `poll`."""
+        return PeriodicTask(_POLL_S, "projects", self.poll)
+
+    def poll(self) -> None:
+        """Install what is approved, if the decisions or the received projects have changed."""
+        store = self.inbox.store
+        try:
+            current = store.records(), store.decisions()
+            if current != self._settled:
+                self.is_busy = True
+                with store.edit_records() as records:
+                    records.update({d: self._refreshed(d, record) for d, record in records.items()})
+                for digest in reversed(records):
+                    self._install_if_approved(digest)
+            self._settled, self._fault = current, None
+        except (OSError, ValueError) as error:
+            if str(error) != self._fault:
+                get_logger().error("projects.unavailable", why=str(error))
+            self._fault = str(error)
+        finally:
+            self.is_busy = False
+
+    def _refreshed(self, digest: str, record: ProjectRecord) -> ProjectRecord:
+        """Verify a project's signers again, and drop an installation that is withdrawn or lost."""
+        store, signers = self.inbox.store, self.inbox.find_signers(digest, record.signatures)
+        record, entry = record.model_copy(update={"signers": signers}), record.entry
+        is_lost = entry is not None and not (
+            Path(entry.folder).is_relative_to(store.root) and Path(entry.command[0]).exists()
+        )
+        if is_lost or store.decisions().approval_of(digest, record) is None:
+            return record.model_copy(update={"entry": None, "attempted": None, "failure": None})
+        return record
+
+    def _install_if_approved(self, digest: str) -> None:
+        store = self.inbox.store
+        if (record := store.records().get(digest)) is None:
+            return
+        approval = store.decisions().approval_of(digest, record)
+        if approval is None or approval == record.attempted:
+            return
+        label, result = format_project(record.name, digest), dict[str, object](attempted=approval)
+        try:
+            result |= {"entry": self._install(digest, approval), "failure": None}
+            get_logger().info("project.installed", project=label)
+        except Exception as error:  # noqa: BLE001 - a wheel's metadata can be anything
+            result["failure"] = str(error).encode("ascii", "replace").decode()[:_MAX_FAILURE_CHARS]
+            get_logger().warning("project.install_failed", project=label, why=str(error))
+        with store.edit_records() as records, suppress(KeyError):  # It may have been displaced.
+            records[digest] = records.pop(digest).model_copy(update=result)
+
+    def _install(self, digest: str, approval: Approval) -> ProjectEntry:
+        from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project
+        from roost.proplet.runtimes.project import environments  # noqa: PLC0415
+
+        store = self.inbox.store
+        installed, bundle = store.entries(), store.bundle_file(digest)
+        if len(installed.keys() - {digest}) >= MAX_INSTALLED:
+            raise ProjectError(
+                f"the limit of {MAX_INSTALLED} installed project versions is reached; remove some "
+                "with `roost program forbid`"
+            )
+        manifest = read_bundle(bundle, digest).manifest
+        cache = environments.EnvironmentCache(store.root / "environments", self.max_mb, self.index)
+        in_use = {Path(entry.folder) for entry in installed.values()}
+        folder, needed = cache.prepare(manifest, approval, in_use)
+        store.root.chmod(0o711)  # Without a sandbox, the program's user passes through it.
+        launcher = ("-m", manifest.launcher) if manifest.launcher else ()
+        return ProjectEntry(
+            command=(str(folder / environments.PYTHON), *launcher, manifest.entry),
+            folder=str(folder),
+            env={"ROOST_PROJECT_DIGEST": f"sha256:{digest}"},
+            read=(str(folder), *paths_to_expose(needed, folder)),
+            devices=(GPU,) if manifest.gpu else (),
+            network=manifest.network,
+            stay=bool(launcher) and sys.platform == "linux",
+            project=manifest.name,
+            bundle=str(bundle),
+            datasets=manifest.datasets,
+        )

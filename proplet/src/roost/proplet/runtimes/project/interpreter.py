@@ -1,0 +1,109 @@
+"""A Python interpreter of the device, and the requirements that its packages leave unmet."""
+
+import json
+import subprocess
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from importlib.metadata import Distribution, distributions
+from pathlib import Path
+from typing import Final
+
+from packaging.markers import default_environment
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+from roost.projects.errors import ProjectError
+from roost.projects.manifest import is_roost_package
+
+_TIMEOUT_S: Final = 120
+_PROBE: Final = """
+import json, platform, site, sys
+folders = [site.getusersitepackages()] * bool(site.ENABLE_USER_SITE) + site.getsitepackages()
+print(json.dumps([platform.python_version(), folders, sys.path[1:], [sys.prefix, sys.base_prefix]]))
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Interpreter:
+    """An interpreter that the owner chose, or the proplet's own.
+
+    Attributes:
+        path: The executable.
+        version: The Python version, such as 3.11.2.
+        site_folders: The folders in which its packages are installed.
+        search_path: The folders from which it imports.
+        prefixes: The folders of its environment and of its base installation.
+    """
+
+    path: str
+    version: str
+    site_folders: list[str]
+    search_path: list[str]
+    prefixes: list[str]
+
+    @classmethod
+    def inspect(cls, path: str) -> "Interpreter":
+        """Describe an interpreter. Raise `ProjectError` if it cannot be run."""
+        try:
+            return cls(path, *json.loads(run_python(path, "-c", _PROBE).splitlines()[-1]))
+        except (json.JSONDecodeError, IndexError):
+            raise ProjectError(f"{path} is not a Python interpreter") from None
+
+    @property
+    def markers(self) -> dict[str, str]:
+        """The values of the environment markers in requirements."""
+        return {name: str(value) for name, value in default_environment().items()} | {
+            "python_version": ".".join(self.version.split(".")[:2]),
+            "python_full_version": self.version,
+            "implementation_version": self.version,
+        }
+
+
+def run_python(path: str, *arguments: str | Path) -> str:
+    """Run an interpreter and return its output. Raise `ProjectError` if it fails."""
+    try:
+        result = subprocess.run(  # noqa: S603 - the owner's interpreter
+            [path, "-E", *arguments],
+            cwd=Path(path).anchor,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_TIMEOUT_S,
+            umask=0o022,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ProjectError(f"cannot run {path}: {error}") from None
+    if result.returncode:
+        raise ProjectError(f"{path} failed: {result.stderr.decode(errors='replace')[-300:]}")
+    return result.stdout.decode(errors="replace")
+
+
+def list_packages(folders: Iterable[str]) -> dict[str, Distribution]:
+    """Return the packages in some folders by name, without importing any. The first one wins."""
+    packages: dict[str, Distribution] = {}
+    for package in distributions(path=list(folders)):
+        for name in package.metadata.get_all("Name") or ():
+            packages.setdefault(canonicalize_name(name), package)
+    return packages
+
+
+def find_unmet(
+    requirements: Iterable[str], packages: Mapping[str, Distribution], markers: Mapping[str, str]
+) -> dict[str, str]:
+    """Describe each direct or indirect requirement that the packages do not meet, by name."""
+    unmet: dict[str, str] = {}
+    pending, seen = [(text, "") for text in requirements], set[tuple[str, str]]()
+    while pending:
+        text, extra = pending.pop()
+        requirement = Requirement(text)
+        name, marker = canonicalize_name(requirement.name), requirement.marker
+        if is_roost_package(name) or (marker and not marker.evaluate({**markers, "extra": extra})):
+            continue
+        if (package := packages.get(name)) is None:
+            unmet[name] = f"{name}{requirement.specifier}"
+        elif not requirement.specifier.contains(package.version, prereleases=True):
+            unmet[name] = f"{name}{requirement.specifier} (it has {package.version})"
+        else:
+            for wanted in {(name, extra) for extra in ("", *requirement.extras)} - seen:
+                seen.add(wanted)
+                pending += [(needed, wanted[1]) for needed in package.requires or ()]
+    return unmet

@@ -1,0 +1,121 @@
+"""The stored state of projects: what a device has received, and what its owner has decided."""
+
+from typing import Final
+
+from pydantic import BaseModel, ConfigDict
+from roost.proplet.runtimes.program.config import ProjectEntry
+from roost.protocol.task.projects import Digest, ProjectState
+
+SITE_SIGNER: Final = "site"
+"""The name of the signer that stands for the site's keys. Other signers are key fingerprints."""
+
+
+class _Stored(BaseModel):
+    model_config = ConfigDict(frozen=True)
+
+
+class Approval(_Stored):
+    """The owner's consent to run a project, and the source of its dependencies.
+
+    Attributes:
+        at: The Unix time of the decision. A new decision repeats a failed installation.
+        python: The interpreter of an existing environment, or None to install all pins.
+        add_missing: Whether to install what that environment lacks, without changing it.
+        index: The URL of the package index, or None for the proplet's.
+    """
+
+    at: float = 0.0
+    python: str | None = None
+    add_missing: bool = False
+    index: str | None = None
+
+
+class TrustedSigner(_Stored):
+    """A signer whose projects need no review, if they request no more than the owner granted.
+
+    Attributes:
+        key: The public key in PEM, or None for the site's keys.
+        approval: The approval that those projects receive.
+        datasets: The mounts that they may request, or None for any.
+        network: Whether they may request network access.
+        gpu: Whether they may request the GPUs.
+    """
+
+    key: str | None = None
+    approval: Approval = Approval()
+    datasets: tuple[str, ...] | None = None
+    network: bool = False
+    gpu: bool = False
+
+
+class ProjectRecord(_Stored):
+    """A received version of a project.
+
+    Attributes:
+        name: The project's name.
+        datasets: The mounts that it requests.
+        network: Whether it requests network access.
+        gpu: Whether it requests the GPUs.
+        requested_by: The user who last sent it, as verified by the broker; None if unknown.
+        delivery: The id of the task that last delivered it.
+        signatures: Its unverified signatures, in base64.
+        signers: The known signers that made one of them.
+        attempted: The approval under which an installation last finished.
+        failure: The reason that installation failed, or None.
+        entry: The program that runs it, once it is installed.
+    """
+
+    name: str
+    datasets: tuple[str, ...] = ()
+    network: bool = False
+    gpu: bool = False
+    requested_by: str | None = None
+    delivery: str | None = None
+    signatures: tuple[str, ...] = ()
+    signers: tuple[str, ...] = ()
+    attempted: Approval | None = None
+    failure: str | None = None
+    entry: ProjectEntry | None = None
+
+
+class ReceivedProjects(_Stored):
+    """The file that only the proplet writes: its projects by digest, last delivered last."""
+
+    projects: dict[Digest, ProjectRecord] = {}
+
+
+class Decisions(_Stored):
+    """The file that only the owner's commands write.
+
+    Attributes:
+        approved: The approvals by digest, oldest first.
+        rejected: The digests that may not run, even if a trusted signer signed them.
+        reviewed: The digests that the owner was shown, oldest first.
+        signers: The trusted signers by name.
+    """
+
+    approved: dict[Digest, Approval] = {}
+    rejected: tuple[Digest, ...] = ()
+    reviewed: tuple[Digest, ...] = ()
+    signers: dict[str, TrustedSigner] = {}
+
+    def approval_of(self, digest: str, record: ProjectRecord) -> Approval | None:
+        """Return the approval under which a project may be installed and run, or None."""
+        if digest in self.rejected:
+            return None
+        signers = (self.signers[name] for name in record.signers if name in self.signers)
+        trusted = (signer.approval for signer in signers if _covers(signer, record))
+        return self.approved.get(digest) or next(trusted, None)
+
+    def state_of(self, digest: str, record: ProjectRecord) -> ProjectState:
+        """Return a project's state."""
+        if (approval := self.approval_of(digest, record)) is None:
+            return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
+        if record.attempted != approval:
+            return ProjectState.INSTALLING
+        return ProjectState.READY if record.failure is None else ProjectState.FAILED
+
+
+def _covers(signer: TrustedSigner, record: ProjectRecord) -> bool:
+    has_data = signer.datasets is None or set(record.datasets) <= set(signer.datasets)
+    return has_data and record.network <= signer.network and record.gpu <= signer.gpu
