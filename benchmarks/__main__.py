@@ -41,6 +41,7 @@ TOPICS = (
     "scale",
     "store",
     "tasks",
+    "projects",
     "fleet",
     "sites",
     "faults",

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.site.device.allowed_programs import _paths_to_expose
+from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 
 from tests.proplet.programs import PREFIXES, sandboxed
 
@@ -79,4 +79,4 @@ def test_a_linked_environment_is_allowed_with_its_destination(folder: Path) -> N
     """The program's folder contains only the link. An ordinary subdirectory needs no entry."""
     (folder / "work/.venv").symlink_to("../envs/a")
     needed = [str(folder / "work" / name) for name in (".venv", ".venv/file", "build")]
-    assert _paths_to_expose(needed, folder / "work") == [needed[0], str(folder / "envs/a")]
+    assert paths_to_expose(needed, folder / "work") == [needed[0], str(folder / "envs/a")]

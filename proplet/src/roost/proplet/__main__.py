@@ -88,12 +88,12 @@ with gc_paused_for_imports():
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
     from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
     from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTasks
+    from roost.proplet.runtimes.program.project_store import ProjectStore
     from roost.proplet.runtimes.program.runtime import ProgramRuntime
     from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_FOLDERS
     from roost.proplet.runtimes.program.warm_pool import WarmPool
     from roost.proplet.runtimes.project.inbox import ProjectInbox
     from roost.proplet.runtimes.project.installer import ProjectInstaller
-    from roost.proplet.runtimes.project.store import ProjectStore
     from roost.proplet.runtimes.wasm import WasmRuntime
     from roost.proplet.settings import PropletSettings
     from roost.protocol.task import protocol_versions
@@ -184,8 +184,9 @@ def create_program_runtime(
         hidden.add(settings.blobs_dir.absolute())
     if (state.parent / SETTINGS_FILE_NAME).exists():
         hidden.add(state.parent)
+    projects = ProjectStore(state)
     programs = ProgramRuntime(
-        ProgramFiles(files, ProjectStore(state)),
+        ProgramFiles(files, projects),
         folder=state / "programs",
         hidden=tuple(sorted(hidden | {path.resolve() for path in hidden})),
         bytecode=settings.images.absolute() / "bytecode",
@@ -194,6 +195,7 @@ def create_program_runtime(
         shard=settings.shard,
         site_keys=lambda: site_keys(settings),
         guarded=guarded,
+        inbox=ProjectInbox(projects, lambda: site_keys(settings)),
     )
     programs.sweep()
     return programs
@@ -312,10 +314,9 @@ def build(
 def _create_project_installer(
     settings: PropletSettings, programs: ProgramRuntime
 ) -> ProjectInstaller:
-    assert programs.files.projects is not None
-    inbox = ProjectInbox(programs.files.projects, programs.site_keys)
+    assert isinstance(programs.inbox, ProjectInbox)
     index = None if settings.package_index is None else settings.package_index.get_secret_value()
-    return ProjectInstaller(inbox, settings.environments_mb, index)
+    return ProjectInstaller(programs.inbox, settings.environments_mb, index)
 
 
 def _create_input_cache(settings: PropletSettings, context: ServiceContext) -> InputCache:

@@ -248,9 +248,13 @@ def _wait_until_advertised(
 
 @group.command("list")
 @_scope_options
+@program_review.dir_option
 @with_local_options
-def list_(call: CommandContext, proplet: str | None, file: Path | None) -> None:
+def list_(
+    call: CommandContext, proplet: str | None, file: Path | None, folder: Path | None
+) -> None:
     """List this machine's programs, projects and trusted signers."""
+    file = file or (folder and folder / "data" / PROGRAMS_FILE_NAME)
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
     )
@@ -295,14 +299,18 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
 @group.command("forbid")
 @click.argument("name")
 @_scope_options
+@program_review.dir_option
 @with_local_options
-def forbid(call: CommandContext, name: str, proplet: str | None, file: Path | None) -> None:
+def forbid(
+    call: CommandContext, name: str, proplet: str | None, file: Path | None, folder: Path | None
+) -> None:
     """Stop tasks from running program NAME on this machine.
 
     NAME can also be a project or the digest of one version. That rejects it or withdraws its
     approval, and stops its processes.
     """
     name = require_id("program", name.removeprefix("sha256:"))
+    file = file or (folder and folder / "data" / PROGRAMS_FILE_NAME)
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
     )

@@ -12,8 +12,8 @@ from roost.cli.options import CommandContext, combine_options, no_sandbox_option
 from roost.cli.spellings import on_option
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
+from roost.proplet.runtimes.program.project_records import SITE_SIGNER, Approval, TrustedSigner
 from roost.proplet.runtimes.project.environments import PYTHON
-from roost.proplet.runtimes.project.records import SITE_SIGNER, Approval, TrustedSigner
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.site.device import project_approvals
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
@@ -21,14 +21,15 @@ from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_review import describe_changes, describe_requests
 
+dir_option = click.option(
+    "--dir",
+    "folder",
+    type=click.Path(path_type=Path),
+    help="Folder of a device that enrolled with --dir.",
+)
 _scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
-    click.option(
-        "--dir",
-        "folder",
-        type=click.Path(path_type=Path),
-        help="Folder of a device that enrolled with --dir.",
-    ),
+    dir_option,
 )
 _approval_options = combine_options(
     click.option(

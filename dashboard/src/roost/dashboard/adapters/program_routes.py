@@ -22,6 +22,7 @@ from roost.dashboard.adapters.uploads import Upload, file_body_schema, name_from
 from roost.dashboard.core.request_bodies import TaskBody
 from roost.images.errors import ImageRejectedError
 from roost.images.wasm_inspection import read_module
+from roost.protocol.task.projects import SHORT_DIGITS
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.name_lists import abbreviate_names
@@ -113,9 +114,8 @@ def resolve_program_image(
                 **fields,
                 "image": image_reference(publish_image(connection, stored.file).digest),
             }
-    known = sorted(
-        {entry.name for entry in _allowed_commands(watch)} | {entry.name for entry in files}
-    )
+    commands = {entry.name: entry.image for entry in _allowed_commands(watch)}
+    known = sorted({*commands, *(entry.name for entry in files)})
     if name not in known:
         raise UsageError(
             f"unknown program {name!r}; "
@@ -125,7 +125,7 @@ def resolve_program_image(
                 else "upload a Wasm file first"
             )
         )
-    return {**fields, "image": PROGRAM_SCHEME + name}
+    return {**fields, "image": commands[name]}
 
 
 def _stored_images(machine: LocalStorage) -> list[StoredImage]:
@@ -138,12 +138,20 @@ def _item(stored: StoredImage) -> ProgramItem:
 
 
 def _allowed_commands(watch: LiveReadModel) -> list[ProgramItem]:
-    allowed = defaultdict(list)
+    allowed, titles = defaultdict(list), dict[str, str]()
     with watch.lock_for_reading() as site:
         for device in site.names(EntityKind.PROPLET):
+            presence = site.presence(device)
+            for project in (presence and presence.projects) or ():
+                titles[project.digest] = f"{project.name}-{project.digest[:SHORT_DIGITS]}"
             for name in site.proplet(device).get("programs", ()):
                 allowed[name].append(device)
     return [
-        ProgramItem(name=name, image=PROGRAM_SCHEME + name, kind="command", proplets=devices)
+        ProgramItem(
+            name=titles.get(name, name),
+            image=PROGRAM_SCHEME + name,
+            kind="command",
+            proplets=devices,
+        )
         for name, devices in allowed.items()
     ]

@@ -27,9 +27,11 @@ from roost.dashboard.core.round_progress_summary import (
 from roost.protocol.round.messages import CoordinatorState, RoundStatus
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE, STATE
+from roost.protocol.task.topics import PRESENCE, PROPLET_STATE, SCHEDULE_STATE, STATE
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.topic import Topic
 
 MAX_SHOWN: Final = 50
@@ -150,6 +152,7 @@ def _alerts(site: ReadModel, rounds: _Rounds, *, connected: bool) -> Iterator[Al
     yield from _last_round_alerts(site)
     yield from _device_alerts(site)
     yield from _blocking_device_alerts(site, rounds)
+    yield from islice(_project_alerts(site), MAX_SHOWN)
     yield from _service_alerts(site)
     yield from _schedule_alerts(site)
 
@@ -279,6 +282,37 @@ def _duplicate_name_alerts(site: ReadModel) -> Iterator[Alert]:
             cure="Stop one, delete its `proplet.env`, and enroll it with a new invitation.",
             kind=EntityKind.PROPLET,
             id=name,
+        )
+
+
+def _project_alerts(site: ReadModel) -> Iterator[Alert]:
+    """Yield the pending approvals and failed installations of each project's newest version."""
+    rows, pending = (
+        site.summaries(EntityKind.PROPLET).ascending(),
+        dict[tuple[str, str], list[str]](),
+    )
+    for device in _ids_with_payload(
+        site, rows, PRESENCE, lambda payload: b'"pending"' in payload or b'"failed"' in payload
+    ):
+        presence = site.presence(device)
+        for status in {item.name: item for item in (presence and presence.projects) or ()}.values():
+            if status.state == ProjectState.PENDING:
+                pending.setdefault((status.name, status.digest), []).append(device)
+            elif status.state == ProjectState.FAILED:
+                yield Alert(
+                    what=f"{device} cannot install {format_project(status.name, status.digest)}",
+                    why=status.message or "",
+                    cure="Fix the project's dependencies, or the device's index or environment.",
+                    kind=EntityKind.PROPLET,
+                    id=device,
+                )
+    for (name, digest), devices in pending.items():
+        devices.sort(key=natural_sort_key)
+        yield Alert(
+            what=f"Project {format_project(name, digest)} awaits approval",
+            why=f"Not yet approved on {abbreviate_names(devices, MAX_SHOWN)}.",
+            cure=f"Each owner runs `roost program review {digest[:SHORT_DIGITS]}`, then "
+            "`roost program approve`.",
         )
 
 

@@ -20,7 +20,7 @@ from roost.chassis.storage.store import STORE_NAME, open_readonly
 from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.adapters.last_will import clean_shutdown_presence
 from roost.proplet.device_resources import DISK_RESERVE_MB
-from roost.proplet.runtimes.project.store import ProjectStore
+from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.proplet.settings import PropletSettings
 from roost.proplet.worker.process_tree import descendant_pids
 from roost.protocol.task.topics import TELEMETRY

@@ -124,6 +124,7 @@ def pack_project(
     )
     packed = PackedProject(folder.name, digest, bundle, signed, project.approval_timeout_s)
     note(f"project {packed}: runs {folder.entry}")
+    note(f"  image: {packed.image}")
     for line in folder.describe():
         note(f"  {line}")
     return packed

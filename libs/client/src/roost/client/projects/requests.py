@@ -51,6 +51,8 @@ def deliver_for_task(
         needed = _count_online(devices)
     else:
         needed = request.proplets if isinstance(request.proplets, int) else len(names) or 1
+    if not names and request.proplets != "all":
+        devices = _prefer_online(devices, needed)
     datasets = [name.removesuffix("?") for name in request.mounts]
     note = tell or _print_note
     packed = pack_project(project, datasets, note, gpu=bool(request.gpu))
@@ -71,17 +73,19 @@ def deliver_for_training(
     spare = [name for name in (*tests, *(fields.get("reserve") or ())) if name not in names]
     selected = select_devices(wire, names, fields.get("labels") or {})
     trainers = {name: device for name, device in selected.items() if name not in spare}
-    devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     quorum = fields.get("at_least") or fields.get("k_of_n") or len(names) or _count_online(trainers)
     minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
     needed = max(count for count in minimums if isinstance(count, int))
+    can_join = "experiment_id" in fields and has_readiness_rule(fields)
+    if not names and not can_join:
+        trainers = _prefer_online(trainers, needed)
+    devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
     note = tell or _print_note
     packed = pack_project(project, [str(dataset)], note, must_train=True)
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     deliver_project(wire, packed, progress, note)
     ready = set(progress.ready)
-    can_join = "experiment_id" in fields and has_readiness_rule(fields)
     if (late := sorted(trainers.keys() - ready)) and not can_join:
         note(
             f"warning: starting without {format_names(late)}; with --at-least (`at_least`), "
@@ -103,6 +107,12 @@ def _check_before_review(fields: RequestFields) -> None:
     }
     kind = ExperimentStart if "experiment_id" in fields else RoundStart
     build_request(kind, {"participants": ["device"], "k_of_n": 1, "rounds": 1, **preview})
+
+
+def _prefer_online(devices: dict[str, Presence], needed: int) -> dict[str, Presence]:
+    """Omit the offline devices if the others suffice, so that no delivery waits for them."""
+    online = {name: d for name, d in devices.items() if d.status is PresenceStatus.ONLINE}
+    return online if sum(PROJECTS in d.runtimes for d in online.values()) >= needed else devices
 
 
 def _count_online(devices: Mapping[str, Presence]) -> int:

@@ -14,8 +14,13 @@ from roost.client.errors import UsageError
 from roost.images.signature import InvalidKeyError, load_keys
 from roost.projects.bundle import Bundle, read_bundle
 from roost.projects.errors import ProjectError
-from roost.proplet.runtimes.project.records import Approval, Decisions, ProjectRecord, TrustedSigner
-from roost.proplet.runtimes.project.store import ProjectStore
+from roost.proplet.runtimes.program.project_records import (
+    Approval,
+    Decisions,
+    ProjectRecord,
+    TrustedSigner,
+)
+from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet, find_local_proplets

@@ -15,7 +15,7 @@ from roost.proplet.runtimes.program.config import (
     ProgramEntry,
     parse_programs_file,
 )
-from roost.proplet.runtimes.project.store import ProjectStore
+from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.wire.refusal import sanitize_text
 
 MAX_BYTES: Final = 1_000_000

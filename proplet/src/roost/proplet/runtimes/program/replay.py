@@ -12,12 +12,12 @@ from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTask, FailedTasks
 from roost.proplet.runtimes.program.foreground import run_in_foreground, write_env_file
 from roost.proplet.runtimes.program.process import Command
+from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.proplet.runtimes.program.run_as_user import resolve_user
 from roost.proplet.runtimes.program.runtime import Program, ProgramRuntime
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap
 from roost.proplet.runtimes.program.warm_pool import WarmPool
 from roost.proplet.runtimes.program.workspace import Workspace
-from roost.proplet.runtimes.project.store import ProjectStore
 from roost.protocol.task.request import MAX_DEADLINE_S, Limits
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 

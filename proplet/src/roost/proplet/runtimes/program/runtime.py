@@ -35,6 +35,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     prepare_overlays,
 )
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
+from roost.proplet.runtimes.program.project_staging import stage_project
 from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
 from roost.proplet.runtimes.program.sandbox_mounts import SandboxDirectories
@@ -46,8 +47,6 @@ from roost.proplet.runtimes.program.workspace import (
     Workspace,
     move_checkpoint_to_attempt,
 )
-from roost.proplet.runtimes.project.inbox import ProjectInbox
-from roost.proplet.runtimes.project.staging import stage_project
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
@@ -76,6 +75,7 @@ class ProgramRuntime:
         site_keys: Returns the keys trusted to sign scripts, or None if the site has no CA.
         builtins: Roost's built-in programs by name, which the owner's settings enable.
         guarded: Returns the mounts whose rules a task-supplied script must not bypass.
+        inbox: The built-in program that receives projects, or None.
     """
 
     files: ProgramFiles
@@ -88,6 +88,7 @@ class ProgramRuntime:
     site_keys: Callable[[], Sequence[TrustedKey] | None] = lambda: None
     builtins: dict[str, RunnableImage] = field(default_factory=dict)
     guarded: Callable[[], Sequence[str]] = tuple
+    inbox: RunnableImage | None = None
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the program names and runtimes to advertise in the proplet's presence."""
@@ -136,8 +137,8 @@ class ProgramRuntime:
         name = reference.removeprefix(PROGRAM_SCHEME)
         if name in self.builtins:
             return self.builtins[name]
-        if reference == DELIVERY_IMAGE and self.files.projects is not None:
-            return ProjectInbox(self.files.projects, self.site_keys)
+        if reference == DELIVERY_IMAGE and self.inbox is not None:
+            return self.inbox
         allowed = self.files.current()
         if allowed.broken is not None:
             raise ImageRefusedError(
@@ -162,12 +163,9 @@ class ProgramRuntime:
                     f"program '{name}': {path} no longer exists; restore it, or allow the "
                     f"program at its new location with `roost program allow {name}`"
                 )
-        is_unreviewed = entry.script or (
-            isinstance(entry, ProjectEntry)
-            and self.files.projects is not None
-            and name not in self.files.projects.decisions().approved
-        )
-        is_unsandboxed_script = is_unreviewed and (entry.unconfined or find_bubblewrap() is None)
+        if isinstance(entry, ProjectEntry):
+            self._require_review_or_sandbox(name, entry)
+        is_unsandboxed_script = entry.script and (entry.unconfined or find_bubblewrap() is None)
         if is_unsandboxed_script and (guarded := self.guarded()):
             raise DataRefusedError(
                 f"program '{name}' runs task-supplied scripts, and no sandbox on this device "
@@ -175,6 +173,17 @@ class ProgramRuntime:
                 "Send a guest instead, or ask the device's owner to allow the script itself.",
             )
         return Program(name, entry, self)
+
+    def _require_review_or_sandbox(self, digest: str, entry: ProjectEntry) -> None:
+        """Refuse a trusted signer's project if it could bypass the data rules (PROJ-013)."""
+        store = self.files.projects
+        is_reviewed = store is not None and digest in store.decisions().approved
+        if not is_reviewed and find_bubblewrap() is None and (guarded := self.guarded()):
+            raise DataRefusedError(
+                f"project {format_project(entry.project, digest)} was not reviewed, and no sandbox "
+                f"on this device isolates it from the guarded mount {', '.join(guarded)}",
+                "Ask the device's owner to review and approve its digest.",
+            )
 
 
 @dataclass(frozen=True)

@@ -1,1 +1,1 @@
-"""Delivered projects: their storage, the owner's decisions, and their environments."""
+"""Receiving delivered projects, and installing the approved ones."""

@@ -21,13 +21,13 @@ from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin, ProjectManifest
 from roost.projects.uv import run_uv_pip
 from roost.proplet.guest.untrusted_dirs import remove_tree
+from roost.proplet.runtimes.program.project_records import Approval
 from roost.proplet.runtimes.project.interpreter import (
     Interpreter,
     find_unmet,
     list_packages,
     run_python,
 )
-from roost.proplet.runtimes.project.records import Approval
 
 PYTHON: Final = "Scripts/python.exe" if sys.platform == "win32" else "bin/python"
 _COMPLETE: Final = "complete"
@@ -103,7 +103,7 @@ class EnvironmentCache:
         # The pins of a package that is already there may name gigabytes that its build does not
         # need, so add one level of missing packages at a time.
         while unmet := find_unmet(
-            manifest.requirements, {**existing, **list_packages([str(target)])}, markers
+            manifest.requirements, existing, list_packages([str(target)]), markers
         ):
             names = ", ".join(sorted(unmet.values()))
             if approval.python and not approval.add_missing:

@@ -14,8 +14,8 @@ from roost.projects.errors import ProjectError
 from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.runtimes.interface import RunRequest
-from roost.proplet.runtimes.project.records import SITE_SIGNER, ProjectRecord
-from roost.proplet.runtimes.project.store import ProjectStore
+from roost.proplet.runtimes.program.project_records import SITE_SIGNER, ProjectRecord
+from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.protocol.task.projects import BUNDLE_FILE, digest_to_sign, format_project
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import DELIVERY_IMAGE

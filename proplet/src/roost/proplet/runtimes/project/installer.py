@@ -10,9 +10,9 @@ from roost.chassis.logs import get_logger
 from roost.chassis.service import PeriodicTask
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.config import GPU, ProjectEntry
+from roost.proplet.runtimes.program.project_records import Approval, ProjectRecord
 from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.proplet.runtimes.project.inbox import ProjectInbox
-from roost.proplet.runtimes.project.records import Approval, ProjectRecord
 from roost.protocol.task.projects import format_project
 
 MAX_INSTALLED: Final = 48
@@ -88,7 +88,7 @@ class ProjectInstaller:
             result["failure"] = str(error).encode("ascii", "replace").decode()[:_MAX_FAILURE_CHARS]
             get_logger().warning("project.install_failed", project=label, why=str(error))
         with store.edit_records() as records, suppress(KeyError):  # It may have been displaced.
-            records[digest] = records.pop(digest).model_copy(update=result)
+            records[digest] = records[digest].model_copy(update=result)
 
     def _install(self, digest: str, approval: Approval) -> ProjectEntry:
         from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project

@@ -87,23 +87,34 @@ def list_packages(folders: Iterable[str]) -> dict[str, Distribution]:
 
 
 def find_unmet(
-    requirements: Iterable[str], packages: Mapping[str, Distribution], markers: Mapping[str, str]
+    requirements: Iterable[str],
+    existing: Mapping[str, Distribution],
+    added: Mapping[str, Distribution],
+    markers: Mapping[str, str],
 ) -> dict[str, str]:
-    """Describe each direct or indirect requirement that the packages do not meet, by name."""
-    unmet: dict[str, str] = {}
-    pending, seen = [(text, "") for text in requirements], set[tuple[str, str]]()
+    """Describe each direct or indirect requirement that is not met, by package name.
+
+    Args:
+        requirements: The project's requirements.
+        existing: The owner's packages. Version conflicts among them are common, and are accepted.
+        added: The packages installed for the project, which take precedence.
+        markers: The values of the environment markers.
+    """
+    unmet, packages, owners = dict[str, str](), {**existing, **added}, existing.keys() - added
+    pending, seen = [("", "", text) for text in requirements], set[tuple[str, str]]()
     while pending:
-        text, extra = pending.pop()
+        parent, extra, text = pending.pop()
         requirement = Requirement(text)
         name, marker = canonicalize_name(requirement.name), requirement.marker
         if is_roost_package(name) or (marker and not marker.evaluate({**markers, "extra": extra})):
             continue
+        versions = requirement.specifier
         if (package := packages.get(name)) is None:
-            unmet[name] = f"{name}{requirement.specifier}"
-        elif not requirement.specifier.contains(package.version, prereleases=True):
-            unmet[name] = f"{name}{requirement.specifier} (it has {package.version})"
-        else:
+            unmet[name] = f"{name}{versions}"
+        elif {parent, name} <= owners or versions.contains(package.version, prereleases=True):
             for wanted in {(name, extra) for extra in ("", *requirement.extras)} - seen:
                 seen.add(wanted)
-                pending += [(needed, wanted[1]) for needed in package.requires or ()]
+                pending += [(*wanted, needed) for needed in package.requires or ()]
+        else:
+            unmet[name] = f"{name}{versions} (it has {package.version})"
     return unmet

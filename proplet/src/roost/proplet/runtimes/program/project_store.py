@@ -13,7 +13,11 @@ from pydantic import BaseModel, ValidationError
 from roost.chassis.files import write_atomic
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.config import ProjectEntry
-from roost.proplet.runtimes.project.records import Decisions, ProjectRecord, ReceivedProjects
+from roost.proplet.runtimes.program.project_records import (
+    Decisions,
+    ProjectRecord,
+    ReceivedProjects,
+)
 from roost.protocol.task.projects import ProjectState, ProjectStatus
 
 MAX_PENDING: Final = 16
@@ -84,7 +88,8 @@ class ProjectStore:
             yield records
             if list(records.items()) == before:
                 return
-            for digest in _find_excess(records, self.decisions()):
+            changed_last = dict(sorted(records.items(), key=lambda item: item not in before))
+            for digest in _find_excess(changed_last, self.decisions()):
                 del records[digest]
             content = ReceivedProjects(projects=records).model_dump_json(exclude_defaults=True)
             write_atomic(self.records_file, content.encode(), mode=0o644)

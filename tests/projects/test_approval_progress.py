@@ -1,0 +1,89 @@
+"""The analyst's view of a delivery (PROJ-030, PROJ-031)."""
+
+from typing import Any
+
+import pytest
+from roost.client.errors import UsageError
+from roost.client.projects.approvals import ApprovalProgress
+from roost.client.projects.packing import Project
+from roost.client.projects.requests import deliver_for_training
+from roost.client.state.read_model import ReadModel
+from roost.client.tasks import Tasks
+from roost.dashboard.core.overview import build_overview
+from roost.protocol.task.presence import Presence, image_reader_id
+from roost.protocol.task.projects import ProjectStatus
+from roost.protocol.task.runtimes import DELIVERY_IMAGE, can_run_image
+
+from tests.dashboard.messages import presence
+
+DIGEST = "ab" * 32
+
+
+def status(state: str, delivery: str = "new", digest: str = DIGEST) -> ProjectStatus:
+    return ProjectStatus(
+        name="study", digest=digest, state=state, message="no alpha", delivery=delivery
+    )
+
+
+def device(name: str, *projects: ProjectStatus, **fields: Any) -> Presence:
+    fields = {"runtimes": ("projects",), "programs": (DIGEST,), "projects": projects, **fields}
+    return Presence.decode(presence(name, **fields).payload)
+
+
+def test_progress_names_each_device_that_is_not_ready() -> None:
+    devices = [
+        device("a"),
+        device("b"),
+        device("c", status("failed", "old")),
+        device("d", runtimes=()),
+    ]
+    progress = ApprovalProgress(DIGEST, {item.proplet_id: item for item in devices}, 2)
+    progress.update(device("a", status("ready")))
+    progress.update(device("b", status("pending")))
+    for text in ("1 of 2", "b: awaiting the owner's", "c: receiving", "d: cannot receive projects"):
+        assert text in progress.describe()
+    progress.update(device("c", status("failed")))
+    assert "c: installation failed: no alpha" in progress.describe()
+    assert (progress.is_possible, progress.has_enough) == (True, False)
+    progress.update(device("b", status("rejected")))
+    assert not progress.is_possible
+    progress.update(device("b", status("ready")))
+    assert progress.has_enough
+
+
+def test_test_device_is_required_but_not_counted() -> None:
+    for ready in ("a", "t"):
+        progress = ApprovalProgress(DIGEST, {"a": device("a"), "t": device("t")}, 1, ["t"], ["t"])
+        progress.update(device(ready, status("ready")))
+        assert not progress.has_enough
+
+
+def test_images_of_deliveries_and_projects() -> None:
+    assert can_run_image(DELIVERY_IMAGE, ["projects"])
+    assert not can_run_image(DELIVERY_IMAGE, ["program"])
+    assert image_reader_id(f"program:{DIGEST}") == f"sha256:{DIGEST}"
+
+
+def test_json_request_cannot_name_a_server_folder() -> None:
+    """PROJ-032."""
+    assert deliver_for_training(None, {"project": "."}, None) == {"project": "."}
+    with pytest.raises(UsageError, match="not an image reference"):
+        Tasks(None).submit({"image": "."})
+
+
+def test_invalid_request_fails_before_any_review() -> None:
+    with pytest.raises(UsageError, match="rounds"):
+        deliver_for_training(
+            None, {"experiment_id": "e", "project": Project("."), "rounds": 0}, None
+        )
+
+
+def test_dashboard_names_who_has_yet_to_approve() -> None:
+    site, superseded = ReadModel(), status("pending", digest="0" * 64)
+    for name, state in {"a": "pending", "b": "ready", "c": "pending", "d": "failed"}.items():
+        site.apply(presence(name, projects=(superseded, status(state))), 0)
+    alerts = build_overview(site, connected=True).needs_a_hand
+    assert [(alert.what, alert.why) for alert in alerts if "study" in alert.what] == [
+        ("d cannot install study abababababab", "no alpha"),
+        ("Project study abababababab awaits approval", "Not yet approved on a, c."),
+    ]

@@ -1,0 +1,177 @@
+"""The guide to projects, on three enrolled devices with a loopback package index."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import psutil
+import pytest
+from roost.client import WaitTimeoutError, connect
+from roost.client.projects.packing import Project
+from roost.site.mosquitto import find_mosquitto
+
+from tests.support.cli import Roost
+from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
+from tests.support.package_index import serve_index, write_files
+from tests.support.ports import free_port
+from tests.support.secured_broker import WORKLOADS
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.slow,
+    pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed"),
+]
+DEVICES = ("north", "south", "west")
+TRAIN = """\
+import alpha, torch
+import roost.train as fl
+from study.settings import STEP
+
+model = torch.nn.Linear(1, 1, bias=False)
+model.weight.data.zero_()
+with fl.round(model, samples=1):
+    model.weight.data += STEP
+    torch.save(model.state_dict(), "last.pt")
+"""
+REPORT = """\
+import alpha, os, signal, sys
+print(alpha.VERSION, os.environ["ROOST_PROJECT_DIGEST"], os.listdir(os.environ["ROOST_DATA"]))
+open("main.py", "w").close()
+if sys.argv[1:] == ["wait"]:
+    signal.pause()
+"""
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    root = tmp_path_factory.mktemp("projects")
+    at = ["--state", root / "state"]
+    listen = ["--listen", f"127.0.0.1:{free_port(others=2)}", "--host", "127.0.0.1"]
+    with ExitStack() as stack:
+        index = stack.enter_context(serve_index(root / "index"))
+        for name in ("alpha", "torch", "numpy", "msgpack", "safetensors"):
+            index.add(name, "99.0")
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        patch.setenv("UV_DEFAULT_INDEX", index.url)
+        patch.setenv("UV_CACHE_DIR", str(root / "uv"))
+        stack.enter_context(
+            up(*at, "--proplets", 0, "--port", free_port(), *listen, "--workloads", WORKLOADS)
+        )
+        for name in DEVICES:
+            invitation = answer("proplet", "invite", "--name", name, *at)["line"]
+            answer("proplet", "join", invitation, "--dir", root / name)
+            write_files(root / name, {"data/scans/1.txt": ""})
+            with (root / name / "proplet.env").open("a") as settings:
+                settings.write(f"ROOST_PACKAGE_INDEX={index.url}\n")
+            stack.enter_context(proplet(root / name / "proplet.env"))
+        await_online(DEVICES[-1], *at)
+        yield root
+
+
+@contextmanager
+def request(site: Path, waiting: str, *args: object) -> Iterator[list[str]]:
+    """Run a command, which waits for owners during the block and must then succeed."""
+    lines: list[str] = []
+    with command(*args, "--state", site / "state") as process:
+        try:
+            while f"{waiting}: awaiting the owner's approval" not in "".join(lines):
+                lines.append(process.stdout.readline())
+                assert lines[-1], "".join(lines)
+            yield lines
+            lines += process.stdout
+            assert process.wait(DEADLINE_S) == 0, "".join(lines)
+        finally:
+            process.kill()
+
+
+def review_and_approve(roost: Roost, device: Path, *options: object) -> str:
+    review = roost("program", "review", "--dir", device)
+    approved = roost("program", "approve", "--dir", device, *options)
+    assert approved.code == 0, approved
+    return review.out
+
+
+def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, roost: Roost) -> None:
+    """PROJ-006, PROJ-014, PROJ-030."""
+    pytest.importorskip("torch")
+    files = {
+        "train.py": TRAIN,
+        "src/study/settings.py": "STEP = 1\n",
+        "requirements.txt": "torch\nalpha",
+    }
+    client, start = connect(state=site / "state"), ("experiment", "start", "./study", "--rounds", 2)
+    write_files(Path("study"), files)
+    with request(site, ", ".join(DEVICES), *start) as output:
+        for name in DEVICES:
+            review_and_approve(roost, site / name, "--python", sys.prefix, "--add-missing")
+    assert "study_v2 from 3 updates" in "".join(output)
+
+    write_files(Path("study"), {"src/study/settings.py": "STEP = 10\n"})
+    with request(site, ", ".join(DEVICES), *start, "--at-least", 2) as output:
+        for name in DEVICES[:2]:
+            review = review_and_approve(roost, site / name).splitlines()
+            assert [line for line in review if line.startswith(("+", "-"))] == [
+                "-STEP = 1",
+                "+STEP = 10",
+            ]
+    assert "study_v4 from 2 updates" in "".join(output)
+    client.experiments.start(project="./study", rounds=1, participants=DEVICES, k=2).wait()
+    assert client.models.pull(name="study")["weight"].item() == 32
+
+    python = str(site / "north/state/projects")
+    warm = [
+        p
+        for p in psutil.process_iter(["cmdline"])
+        if "".join(p.info["cmdline"] or ()).startswith(python)
+    ]
+    assert warm
+    assert roost("program", "forbid", "study", "--dir", site / "north").code == 0
+    assert psutil.wait_procs(warm, DEADLINE_S)[1] == []
+
+
+def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> None:
+    """PROJ-013, PROJ-015."""
+    client, west = connect(state=site / "state"), ("--dir", site / "west")
+    write_files(Path("report"), {"main.py": REPORT, "requirements.txt": "alpha"})
+    run = (
+        "task",
+        "run",
+        "./report",
+        "--on",
+        "west",
+        "--dataset",
+        "scans",
+        "--state",
+        site / "state",
+    )
+    task = {"proplet": "west", "mounts": ["scans"]}
+    assert roost("program", "trust", "site", *west).code == 0
+    with pytest.raises(WaitTimeoutError, match="0 of 1 devices ready"):  # It is not signed.
+        client.tasks.launch(Project("report", approval_timeout_s=0), **task)
+    first = roost(*run)
+    digest = roost("program", "review", "report", "--json", *west).json[0]["digest"]
+    assert f"99.0 {digest} ['scans']" in first.out, first
+
+    allow = (
+        "data",
+        "allow",
+        "--file",
+        site / "west/data/mounts.toml",
+        "--dataset",
+        "scans",
+        "--topic",
+        "#",
+        "--reports",
+    )
+    assert roost(*allow, "--image", "program:report").code == 0
+    assert "data_refused" in str(roost(*run))
+    assert roost(*allow, "--image", digest).code == 0
+    assert digest in roost(*run).out  # The first run's change to main.py is gone.
+
+    states = client.tasks.watch(client.tasks.launch("./report", args=["wait"], **task).task_id)
+    next(state for state in states if state.state == "running")
+    assert roost("program", "distrust", "site", *west).code == 0
+    assert "withdrawn by the device's owner" in list(states)[-1].message
+    roost("program", "forbid", "report", *west)
+    assert "west: rejected by the owner" in roost(*run).err

@@ -1,0 +1,22 @@
+"""Projects and approvals that an earlier release stored stay valid. Recorded files stay."""
+
+import json
+from pathlib import Path
+
+import pytest
+from roost.projects.bundle import read_bundle
+from roost.proplet.runtimes.program.project_store import ProjectStore
+
+RECORDED = sorted((Path(__file__).parent / "projects").iterdir())
+
+
+@pytest.mark.parametrize("state", RECORDED, ids=lambda path: path.name)
+def test_approved_project_survives_an_upgrade(state: Path) -> None:
+    """PROJ-001: the same project also retains its digest, so it needs no new approval."""
+    store = ProjectStore(state)
+    (digest,) = store.entries()
+    assert [status.state for status in store.statuses()] == ["ready"]
+    decisions = store.decisions().model_dump(mode="json", exclude_defaults=True)
+    assert decisions == json.loads(store.decisions_file.read_bytes())
+    file = store.bundle_file(digest)
+    assert read_bundle(file, digest).encode() == file.read_bytes()
