@@ -73,6 +73,7 @@ nav:
           - guides/training/pytorch-on-devices.md
           - guides/training/images-text-series.md
           - guides/training/scripts.md
+          - guides/training/projects.md
           - guides/training/converting.md
           - guides/training/simulation.md
           - guides/training/tabular-data.md
@@ -188,6 +189,7 @@ nav:
       - repository/specs/images.md
       - repository/specs/object-storage.md
       - repository/specs/programs.md
+      - repository/specs/projects.md
       - repository/specs/provenance.md
       - repository/specs/ready-devices.md
       - repository/specs/standby.md

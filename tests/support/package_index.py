@@ -4,7 +4,7 @@ import hashlib
 import threading
 import zipfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -65,6 +65,10 @@ def serve_index(folder: Path) -> Iterator[PackageIndex]:
         def send_header(self, keyword: str, value: str) -> None:
             is_date = keyword == "Last-Modified"  # Tests change the index within a second.
             super().send_header(*(("Cache-Control", "no-cache") if is_date else (keyword, value)))
+
+        def handle(self) -> None:
+            with suppress(ConnectionError):  # uv disconnects once it has a wheel's metadata.
+                super().handle()
 
         def log_message(self, *_args: object) -> None:
             pass

@@ -116,7 +116,10 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
                 "+STEP = 10",
             ]
     assert "study_v4 from 2 updates" in "".join(output)
-    client.experiments.start(project="./study", rounds=1, participants=DEVICES, k=2).wait()
+    list(client.experiments.start(project="./study", rounds=1, participants=DEVICES, k=2).watch())
+    history = roost("model", "list", "--state", site / "state").out
+    versions = roost("program", "list", "--json", "--dir", site / "north").json
+    assert [version["digest"][:12] in history for version in versions] == [True, True]
     assert client.models.pull(name="study")["weight"].item() == 32
 
     python = str(site / "north/state/projects")
