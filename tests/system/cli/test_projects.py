@@ -9,6 +9,7 @@ import psutil
 import pytest
 from roost.client import WaitTimeoutError, connect
 from roost.client.projects.packing import Project
+from roost.client.state.queries import model_index
 from roost.site.mosquitto import find_mosquitto
 
 from tests.support.cli import Roost
@@ -178,3 +179,61 @@ def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> 
     assert "withdrawn by the device's owner" in list(states)[-1].message
     roost("program", "forbid", "report", *west)
     assert "west: rejected by the owner" in roost(*run).err
+
+
+@pytest.mark.thorough
+def test_late_approval_and_secure_aggregation_on_guarded_data(site: Path, roost: Roost) -> None:
+    """CODE-004: the history names the project even if nothing but masked values leaves a device."""
+    script = (
+        "import numpy, roost.train as fl\nw = numpy.zeros(1)\nwith fl.round([w], samples=1): w += 1"
+    )
+    write_files(Path("masked"), {"fit.py": script, "requirements.txt": ""})
+    client, at = connect(state=site / "state"), ("--state", site / "state")
+    start = ("experiment", "start", "./masked", "--dataset", "notes")
+    for name in DEVICES:
+        write_files(site / name, {"data/notes/1.txt": ""})
+    with request(
+        site,
+        ", ".join(DEVICES),
+        *start,
+        "--id",
+        "open",
+        "--at-least",
+        2,
+        "--rounds",
+        1000,
+        "--detach",
+    ):
+        for name in DEVICES[:2]:
+            review_and_approve(roost, site / name, "--python", sys.prefix)
+    review_and_approve(roost, site / "west", "--python", sys.prefix)
+    experiment = client.experiments("open")
+    assert any("west" in getattr(event, "verdicts", ()) for event in experiment.watch())
+    experiment.stop()
+    list(experiment.watch())
+
+    digest = roost("program", "review", "masked", "--json", "--dir", site / "west").json[0][
+        "digest"
+    ]
+    for name in DEVICES:
+        rules = site / name / "data/mounts.toml"
+        assert (
+            roost(
+                "data",
+                "allow",
+                "--file",
+                rules,
+                "--dataset",
+                "notes",
+                "--image",
+                digest,
+                "--sum-of",
+                3,
+            ).code
+            == 0
+        )
+    summed = roost(*start, "--rounds", 1, "--update-type", "sum", *at)
+    assert summed.code == 0, summed
+    with client.wire() as wire:
+        (variant,) = model_index(wire).models["masked"].versions[-1].code.variants
+    assert (f"sha256:{variant.project}", variant.sources) == (digest, None)

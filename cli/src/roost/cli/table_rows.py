@@ -14,6 +14,7 @@ from roost.client.state.entity_summaries import NaturalKey, natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
 
@@ -115,11 +116,20 @@ def format_for_display(rows: Iterable[Row]) -> list[Row]:
     Tasks on offline devices are shown as `away`, since their last known state may be stale.
     """
     rows = ({**row, "state": "away"} if row.get("away") else row for row in rows)
+    rows = map(_shorten_programs, rows)
     formatters = {"image": shorten_digests, "since": format_local_time}
     return [
         {**row, **{name: fmt(str(row[name])) for name, fmt in formatters.items() if row.get(name)}}
         for row in rows
     ]
+
+
+def _shorten_programs(row: Row) -> Row:
+    """Abbreviate the digests by which a device lists its approved projects."""
+    if not isinstance(programs := row.get("programs"), list | tuple):
+        return row
+    images = (shorten_digests(PROGRAM_SCHEME + name) for name in programs)
+    return {**row, "programs": [image.removeprefix(PROGRAM_SCHEME) for image in images]}
 
 
 def count_healthy_devices(

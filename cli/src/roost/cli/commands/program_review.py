@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 from roost.cli import platform_guards
+from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
 from roost.cli.spellings import on_option
 from roost.client.errors import RoostError, UsageError
@@ -155,7 +156,15 @@ def approve(
         raise RoostError("\n".join(failures))
 
 
-@click.command("trust")
+@click.command(
+    "trust",
+    cls=SectionedCommand,
+    sections={
+        "Permissions": "--dataset --network --gpu --no-sandbox",
+        "Dependencies": "--python --add-missing --index",
+        "Scope": "--on --dir",
+    },
+)
 @click.argument("signer")
 @click.option(
     "--dataset",

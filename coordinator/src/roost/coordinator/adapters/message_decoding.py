@@ -71,6 +71,7 @@ from roost.protocol.round.topics import (
 from roost.protocol.round.update import is_private, non_finite_metrics, parse_evaluation
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.projects import project_digest
 from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -416,9 +417,16 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         run_time_s=_run_time_s(state),
         awaits_confirmation=state.state is TaskStatus.QUEUED
         and state.message_code == MessageCode.AWAITING_CONFIRMATION,
-        provenance=Provenance.parse((state.progress or {}).get(PROVENANCE)),
+        provenance=_provenance(state),
     )
     return TaskStateChanged(at, launch.key, participant, task)
+
+
+def _provenance(state: TaskState) -> Provenance | None:
+    """Return the code that a task reported, or else the project that its image names (CODE-004)."""
+    reported = Provenance.parse((state.progress or {}).get(PROVENANCE))
+    digest = project_digest(state.image or "")
+    return reported or (None if digest is None else Provenance(project=digest))
 
 
 def _run_time_s(state: TaskState) -> float | None:

@@ -64,7 +64,7 @@ from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
-from roost.protocol.task.runtimes import COMPILE_ONLY, PROGRAM_SCHEME
+from roost.protocol.task.runtimes import COMPILE_ONLY
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -591,7 +591,7 @@ def _permitted_progress(ready: _Ready, send: OnProgress) -> OnProgress | None:
         if progress.keys() == {PROVENANCE}:
             send(progress)
 
-    is_approved = ready.runnable.identity.startswith(PROGRAM_SCHEME)
+    is_approved = not isinstance(ready.runnable, Guest)
     return send_provenance if is_approved and ready.guard.allows_reports else None
 
 

@@ -29,6 +29,7 @@ class ApprovalProgress:
         required: The devices that must be ready in any case, such as a test device.
         spare: The devices that do not count towards `needed`.
         failures: The reason for each device whose delivery task failed.
+        delays: The manager's reason for each device whose delivery task is waiting.
     """
 
     digest: str
@@ -37,6 +38,7 @@ class ApprovalProgress:
     required: Collection[str] = ()
     spare: Collection[str] = ()
     failures: dict[str, str] = field(default_factory=dict)
+    delays: dict[str, str | None] = field(default_factory=dict)
     _earlier: set[tuple[str, str | None]] = field(default_factory=set)
     _received: set[str] = field(default_factory=set)
 
@@ -81,6 +83,8 @@ class ApprovalProgress:
         """Count the ready devices, and list the others by state."""
         states = sorted({self._state(name) for name in self.devices} - {_READY})
         others = "".join(f"; {format_names(self._with_state(state))}: {state}" for state in states)
+        if delay := next(filter(None, map(self.delays.get, self._with_state(_SENDING))), None):
+            others += f"; a delivery is waiting: {delay}"
         return f"{len(set(self.ready) - set(self.spare))} of {self.needed} devices ready{others}"
 
     def _suffice(self, names: list[str]) -> bool:

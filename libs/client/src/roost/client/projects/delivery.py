@@ -127,7 +127,11 @@ def _record(
     if (device := decode_received(PRESENCE, received, Presence)) is not None:
         progress.update(device)
     task = decode_received(STATE, received, TaskState)
-    if task and task.task_id in tasks and task.state.final and task.state != TaskStatus.SUCCEEDED:
+    if task is None or task.task_id not in tasks:
+        return
+    if not task.state.final:
+        progress.delays[tasks[task.task_id]] = task.message
+    elif task.state is not TaskStatus.SUCCEEDED:
         progress.failures[tasks[task.task_id]] = task.message or task.state.value
 
 
