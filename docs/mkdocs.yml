@@ -76,6 +76,7 @@ nav:
           - guides/training/projects.md
           - guides/training/converting.md
           - guides/training/simulation.md
+          - guides/training/runs.md
           - guides/training/tabular-data.md
           - guides/training/evaluation.md
           - guides/training/client-sampling.md
@@ -150,6 +151,7 @@ nav:
       - reference/cli.md
       - reference/client.md
       - reference/train.md
+      - reference/simulation.md
       - reference/strategy-api.md
       - reference/rest-api.md
       - reference/training-guest.md

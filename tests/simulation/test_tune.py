@@ -9,8 +9,8 @@ from xml.etree import ElementTree as ET
 
 import numpy as np
 import pytest
-from roost.cli import chart
 from roost.client.errors import UsageError
+from roost.client.formatting import chart
 from roost.client.state.accuracy_trend import SIGNIFICANT_GAIN, is_significantly_better
 from roost.simulation.tuning.ranking import (
     Trial,

@@ -7,7 +7,11 @@ from typing import Final
 
 from roost.chassis.import_aliases import Aliases
 
-_MODULES: Final = {"background": "roost.supervisor.background", "ports": "roost.site.ports"}
+_MODULES: Final = {
+    "background": "roost.supervisor.background",
+    "chart": "roost.client.formatting.chart",
+    "ports": "roost.site.ports",
+}
 _NAMES: Final = {
     "digits": {"deal": "partition_non_iid"},
     "state": {

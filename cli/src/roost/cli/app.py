@@ -34,6 +34,7 @@ _SECTIONS = {
     "Federated learning": {
         "experiment": ("experiment", "group", "Run and manage multi-round experiments."),
         "round": ("round", "group", "Start, watch, list and verify single rounds."),
+        "simulation": ("simulation", "group", "List, compare and export the runs of `roost try`."),
         "tune": ("tune", "tune", "Tune hyperparameters with a grid search."),
         "model": ("model", "group", "Create, publish, export and roll back model versions."),
         "data": ("data", "group", "Import private data and manage its access policies."),

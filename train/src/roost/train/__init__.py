@@ -16,6 +16,7 @@ import os
 import sys
 
 from roost.train._aliases import ALIASES
+from roost.train.caching import cache
 from roost.train.debugging import set_up_debugging
 from roost.train.errors import (
     InvalidModelError,
@@ -41,6 +42,7 @@ __all__ = [
     "TrainError",
     "UsageError",
     "batches",
+    "cache",
     "class_shares",
     "data_folder",
     "epochs",
@@ -48,6 +50,7 @@ __all__ = [
     "has_test_set",
     "load",
     "log",
+    "partition",
     "private",
     "round",
     "round_number",
@@ -86,6 +89,7 @@ batches = _trainer.batches
 epochs = _trainer.epochs
 steps = _trainer.steps
 log = _trainer.log
+partition = _trainer.partition
 private = _trainer.private
 settings = _trainer.settings
 shard = _trainer.shard

@@ -15,8 +15,10 @@ from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
+from roost.train import _trainer
 from roost.train.debugging import ignore_breakpoints
 from roost.train.exit_cleanup import finalize_objects_since_fork, skip_operator_deregistration
+from roost.train.loaded_fork import TEMPLATE_VARIABLE, fork_after_loading, record_load_time
 from roost.train.module_changes import ModuleChangeDetector
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
@@ -24,8 +26,10 @@ from roost.train.progress_output import ProgressStdout, TrackedStderr
 from roost.train.project_imports import ScriptProject
 from roost.train.project_sources import MAIN, PROJECT_SOURCES
 from roost.train.restart import RESTARTED_VARIABLE, ProcessStart
+from roost.train.reused_worker import REUSE_VARIABLE, serve_devices
 from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.seeds import seed_all, seed_of
+from roost.train.stored_sources import SOURCES_VARIABLE, StoredSources, compile_source
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
 from roost.train.tracebacks import print_script_traceback
@@ -42,7 +46,9 @@ def main() -> None:
     if len(sys.argv) == 1:
         sys.exit(_USAGE)
     script = Path(sys.argv[1])
-    source = _read(script)
+    if copy := os.environ.get(SOURCES_VARIABLE):
+        StoredSources(script.resolve().parent, Path(copy)).install()
+    source = _read(Path(copy, script.resolve().name) if copy else script)
     sys.argv = sys.argv[1:]
     restarted_module = os.environ.pop(RESTARTED_VARIABLE, None)
     if not restarted_module:
@@ -51,11 +57,14 @@ def main() -> None:
     if os.environ.get(_FORK_SERVER_VARIABLE):
         _serve_simulation(script, source, project)
     tasks = TaskSource(os.environ)
-    is_simulated = os.environ.pop(_FORK_SERVER_VARIABLE, None) is not None
-    if tasks.has_tasks and not (is_simulated or tasks.is_debugged):
+    if os.environ.pop(_FORK_SERVER_VARIABLE, None) is not None:
+        _check_joins(script, source, project)
+        _run_simulated(script, source, project, shards=calls_shard(script, source, project))
+        return
+    if tasks.has_tasks and not tasks.is_debugged:
         start = ProcessStart.capture(is_launched=True, module=restarted_module or "")
         PROJECT_SOURCES.track(script, start)
-    is_single = is_simulated or restarted_module is not None or not tasks.stays_loaded
+    is_single = restarted_module is not None or not tasks.stays_loaded
     if is_single or (tasks.has_tasks and tasks.first().is_cost_query):
         _run_task(script, project, (restarted_module or "").rpartition(".")[0])
         return
@@ -106,9 +115,20 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
         imports = ForkServer(descriptor, project, is_preloaded=is_preloaded).serve()
         if not may_join:
             _check_joins(script, source, project)
-        _run_as_main(script, source, shards=shards)
+        _run_simulated(script, source, project, shards=shards)
         _exit_fast(imports)
     sys.exit(f"Windows has no fork server: unset {_FORK_SERVER_VARIABLE}")
+
+
+def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shards: bool) -> None:
+    """Run the script as a reused worker, as a server of loaded forks, or for one device."""
+    if REUSE_VARIABLE in os.environ:
+        serve_devices(lambda: _run_as_main(script, source, shards=shards), _trainer, project)
+    if TEMPLATE_VARIABLE in os.environ:
+        fork_after_loading(project)
+    else:
+        record_load_time(lambda: _trainer.has_joined, is_common=shards)
+    _run_as_main(script, source, shards=shards)
 
 
 def _read(script: Path) -> bytes:
@@ -191,7 +211,7 @@ def _run_as_main(script: Path, source: bytes, *, shards: bool, package: str = ""
         device = "proplet-1" if is_common else task.env.get("PROPLET_ID", "")
         seed_all(seed_of(str(task.settings.get("seed")), device))
     try:
-        exec(compile(source, str(script), "exec"), module.__dict__)  # noqa: S102 - it is the job
+        exec(compile_source(source, str(script)), module.__dict__)  # noqa: S102 - it is the job
     except SystemExit as exit_request:
         if exit_request.code:
             if tasks.has_tasks:

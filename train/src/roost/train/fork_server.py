@@ -49,12 +49,20 @@ class ForkServer:
         descriptor: The file descriptor of the socket on which requests arrive.
         project: The script's own files, which are never preloaded.
         is_preloaded: Whether a fork may run the script. If not, it executes a new interpreter.
+        is_loaded: Whether this process has begun the script, and so must import nothing more.
     """
 
-    def __init__(self, descriptor: int, project: ScriptProject, *, is_preloaded: bool) -> None:
+    def __init__(
+        self,
+        descriptor: int,
+        project: ScriptProject,
+        *,
+        is_preloaded: bool,
+        is_loaded: bool = False,
+    ) -> None:
         self._requests = socket.socket(fileno=descriptor)
         self._project, self._is_preloaded = project, is_preloaded
-        self._is_collapsed = False
+        self._is_collapsed = self._is_loaded = is_loaded
         self._children: dict[int, _Child] = {}
         self._signals, self._wakeup = socket.socketpair()
         self._selector = selectors.SelectSelector()  # It has no descriptor for forks to inherit.
@@ -131,7 +139,7 @@ class ForkServer:
             with suppress(KeyError):  # The client has already closed it.
                 self._selector.unregister(child.status)
             child.status.close()
-            if code == 0 and self._is_preloaded:
+            if code == 0 and self._is_preloaded and not self._is_loaded:
                 child.imports.replay()
                 self._is_preloaded = not is_fork_unsafe()
             child.imports.close()
@@ -160,7 +168,8 @@ def _set_up(
         folder = os.getcwd()  # noqa: PTH109 - for chdir
         mount(job["overlays"], job["passthrough"], volatile=True)
         os.chdir(folder)  # Enter the overlay, which now covers it.
-        if os.geteuid():  # Drop the capabilities of the new user namespace, as exec would.
+        # Drop the capabilities of the new user namespace, as exec would. A template must unmount.
+        if os.geteuid() and "ROOST_TEMPLATE" not in os.environ:
             header, empty = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION), (ctypes.c_uint32 * 6)()
             ctypes.CDLL(None).capset(header, empty)
 

@@ -19,6 +19,8 @@ INTEGRATION_HINT = (
 )
 _LIBRARY = "roost.train"
 _CALLS = frozenset({"round", "rounds"})
+_PARTITION = "partition()"
+"""A call without arguments, unlike those of `str.partition` and `np.partition`."""
 _DYNAMIC_CODE_NAMES = {
     "import_module", "__import__", "exec", "runpy", "subprocess", "system", "instantiate",
     "LightningCLI",
@@ -38,8 +40,8 @@ def may_join_round(
 
 
 def calls_shard(script: Path, source: bytes, project: ScriptProject) -> bool:
-    """Return whether a script, or a project module that it imports, refers to `fl.shard`."""
-    scan = _SourceScan(frozenset({"shard"}))
+    """Return whether a script, or a project module that it imports, partitions its data."""
+    scan = _SourceScan(frozenset({"shard", _PARTITION}))
     return any(scan.has_joined for _ in _scan_files(script, source, project, scan))
 
 
@@ -95,6 +97,10 @@ class _SourceScan:
 
 def _identifiers(line: ast.AST) -> set[str]:
     match line:
+        case ast.Call(
+            func=ast.Attribute(attr="partition") | ast.Name(id="partition"), args=[], keywords=[]
+        ):
+            return {_PARTITION}
         case ast.Attribute(attr=word) | ast.Name(id=word) | ast.alias(name=word):
             return {word, word.rpartition(".")[2]}
         case ast.Constant(value=str(word)):

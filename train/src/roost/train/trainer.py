@@ -17,6 +17,7 @@ from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
 from roost.train.checkpoint_state import StateAccessors, state_of, state_of_estimator
+from roost.train.client_access import notify_access
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
 from roost.train.initial_model import InitialModel
@@ -93,6 +94,10 @@ class Settings(Mapping[str, Any]):
         """Yield the names."""
         return iter(self._get_values())
 
+    def forget_reads(self) -> None:
+        """Forget which hyperparameters the script has read."""
+        self._read.clear()
+
     def check_algorithm_settings_read(self) -> None:
         """Check that the script read each hyperparameter that changes how it must train.
 
@@ -131,6 +136,7 @@ class Trainer:
     Attributes:
         settings: The hyperparameters of the current round.
         open: The round whose ``with`` block the script is in.
+        has_joined: Whether the script has reached its round.
     """
 
     def __init__(
@@ -139,7 +145,12 @@ class Trainer:
         self._environ = environ
         self._on_task = on_task
         self._is_primary = is_primary_rank(environ)
-        self._tasks = TaskSource(environ)
+        self.settings = Settings(self._settings)
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all tasks, so that the script can run again for the one in the environment."""
+        self._tasks = TaskSource(self._environ)
         self._task: Task | None = None
         self._participation: Participation | None = None
         self._evaluate: EvaluateFunction | None = None
@@ -156,8 +167,8 @@ class Trainer:
         self._first_labels: object = None
         self._initial_model = InitialModel()
         self._initial_local = InitialModel()
-        self._is_looping = False
-        self.settings = Settings(self._settings)
+        self._is_looping = self.has_joined = False
+        self.settings.forget_reads()
 
     @property
     def is_in_task(self) -> bool:
@@ -385,6 +396,7 @@ class Trainer:
         """
         if labels is not None and people is not None:
             raise UsageError("shard partitions by `labels` or by `people`; pass only one of them")
+        notify_access()
         shard_spec = self._environ.get("ROOST_SHARD")
         if not shard_spec or self._has_own_data:
             return data
@@ -404,6 +416,17 @@ class Trainer:
         if earlier is None:
             self._first_labels = labels
         return dirichlet_partition(data, labels, alpha, *partition, earlier)
+
+    def partition(self) -> tuple[int, int]:
+        """Return this simulated device's index, counted from 0, and the number of devices.
+
+        Use it for one file per user, or with an existing partitioner. It is ``(0, 1)`` on a real
+        device and when run standalone.
+        """
+        device = self._current_task().env.get("PROPLET_ID", "") if self._tasks.has_tasks else ""
+        shard_spec = None if self._has_own_data else self._environ.get("ROOST_SHARD")
+        number, count = parse_shard(shard_spec or "1/1", device)
+        return number - 1, count
 
     def data_folder(self, alone: str | Path) -> Path:
         """Return this device's folder for the dataset that the round names (``dataset``).
@@ -473,6 +496,7 @@ class Trainer:
             warn(_LATE_CHANGE_MESSAGE)
 
     def _current_task(self) -> Task:
+        notify_access()
         return self._task or self._tasks.first()
 
     def _private(self) -> PrivateParticipation | None:
@@ -485,6 +509,8 @@ class Trainer:
 
     def _next_task(self) -> Task | None:
         """Advance to the next task and return it, or None if there are no more."""
+        self.has_joined = True
+        notify_access()
         if self._task is None:
             self._task = self._tasks.first()
             return self._task

@@ -1,6 +1,5 @@
 """`roost experiment`: run and manage multi-round experiments."""
 
-import time
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
@@ -13,6 +12,7 @@ from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows
+from roost.cli.rounds.curve_export import CurveDestinations, export_options
 from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.rounds.progress import (
@@ -26,7 +26,6 @@ from roost.cli.rounds.progress import (
 from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
-from roost.client.curve_export import export_to_mlflow, export_to_tensorboard, write_csv
 from roost.client.errors import RoostError, UsageError
 from roost.client.experiments import (
     CurveRow,
@@ -36,7 +35,6 @@ from roost.client.experiments import (
     stop_experiment,
 )
 from roost.client.ids import require_id
-from roost.client.mlflow_destination import describe_destination
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.state.device_rows import Row
@@ -58,7 +56,6 @@ from roost.protocol.round.messages import (
     RoundComplete,
 )
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL
-from roost.site.output_file import open_output_file
 from roost.wire.transfers import TransferProgress
 
 
@@ -189,23 +186,7 @@ def stop(call: CommandContext, experiment_id: str, reason: str) -> int:
 
 @group.command("export")
 @click.argument("experiment_id")
-@click.option(
-    "--csv",
-    "table",
-    type=click.Path(path_type=Path),
-    help="Write a CSV file, or - for standard output.",
-)
-@click.option(
-    "--tensorboard",
-    "events",
-    type=click.Path(path_type=Path, file_okay=False),
-    help="Write TensorBoard event files into this folder.",
-)
-@click.option(
-    "--mlflow",
-    metavar="URL",
-    help="Write a run to this MLflow server, or to a database in this folder.",
-)
+@export_options
 @with_broker_options
 def export(
     call: CommandContext,
@@ -218,23 +199,11 @@ def export(
 
     The curve has one point per round, for at most the last 2,000 rounds.
     """
-    if table is None and events is None and mlflow is None:
-        raise UsageError("specify a destination: --csv FILE, --tensorboard FOLDER or --mlflow URL")
+    destinations = CurveDestinations(table, events, mlflow)
     with call.connect() as connection:
         experiment = Experiments(lambda: nullcontext(connection))(experiment_id)
         rows, state = _load_curve(call, experiment), experiment.state()
-    if table is not None:
-        with open_output_file(table) as out:
-            write_csv(rows, out)
-    if events is not None:
-        export_to_tensorboard(rows, events)
-    destinations = [str(path) for path in (table, events) if path is not None and str(path) != "-"]
-    if mlflow is not None:
-        run = export_to_mlflow(rows, experiment_id, _hyperparams(state), mlflow, time.time())
-        destinations.append(f"run {run} at {describe_destination(mlflow)}")
-    if destinations:
-        summary = {"experiment_id": experiment_id, "rounds": len(rows), "written": destinations}
-        call.out.result(summary, f"{len(rows)} rounds written: {', '.join(destinations)}")
+    destinations.write(call.out, experiment_id, rows, _hyperparams(state))
 
 
 @group.command("compare")

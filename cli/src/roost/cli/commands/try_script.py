@@ -1,7 +1,7 @@
 """`roost try`: run a training script on simulated devices."""
 
+from contextlib import nullcontext
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +20,13 @@ from roost.cli.simulation.script_options import NOTES, ScriptCommand
 from roost.cli.simulation.script_runner import debug_simulation, run_simulation
 from roost.client.errors import UsageError
 from roost.client.requests.strategy_syntax import parse_strategy
-from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig
+from roost.simulation.config import MAX_ROUNDS, MAX_STAYING_DEVICES, SimulationConfig
 from roost.simulation.debugging import DebugSession
+from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import find_python
+from roost.simulation.runs.locks import lock_run
+from roost.simulation.runs.store import RunStore, generate_name
 from roost.simulation.seeds import report_seeds, seeded_simulations
-from roost.simulation.simulated_site import empty_state_folder
 from roost.site.state_dir import StateDir
 
 _MAX_SEEDS = 100
@@ -36,7 +38,8 @@ _MAX_SEEDS = 100
     example="train.py --devices 4 --rounds 5",
     common="--per-round --hyperparams --strategy --debug --output",
     sections={
-        "Simulation": "--devices --per-round --workers --stay --seeds --python --output",
+        "Simulation": "--devices --per-round --workers --stay --isolate --seeds --python",
+        "Stored runs": "--name --resume --output",
         "Training": "--rounds --hyperparams --strategy",
         "Evaluation and tracking": "--evaluate-every --tensorboard --mlflow",
         "Debugging": "--debug --debug-round --debug-device",
@@ -45,7 +48,7 @@ _MAX_SEEDS = 100
     },
     context_settings={"ignore_unknown_options": True},
 )
-@click.argument("script", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("script", type=click.Path(exists=True, path_type=Path))
 @click.argument("args", nargs=-1, type=click.UNPROCESSED)
 @simulation_options
 @click.option(
@@ -56,13 +59,32 @@ _MAX_SEEDS = 100
     "`fl.rounds` persist. Otherwise the script starts afresh for each round.",
 )
 @click.option(
+    "--isolate",
+    is_flag=True,
+    help="Never share a process or loaded data between devices, even with `@fl.cache`.",
+)
+@click.option(
+    "--name",
+    metavar="NAME",
+    show_default="the script's name and the time",
+    help="Store the run in runs/NAME of the state folder. Named runs can run concurrently.",
+)
+@click.option(
+    "--resume",
+    is_flag=True,
+    help="Continue the last run, or the one given by --name. Repeat its other options.",
+)
+@click.option(
     "--seeds",
     type=click.IntRange(1, _MAX_SEEDS),
     metavar="N",
     help="Repeat the run with N random seeds, and report the mean and standard deviation.",
 )
 @click.option(
-    "--rounds", type=click.IntRange(min=1, max=1000), default=10, help="Number of rounds to run."
+    "--rounds",
+    type=click.IntRange(min=1, max=MAX_ROUNDS),
+    default=10,
+    help="Number of rounds to run.",
 )
 @click.option(
     "--per-round",
@@ -137,14 +159,15 @@ def try_script(
 ) -> int:
     """Train with SCRIPT on simulated devices.
 
-    SCRIPT is a training script that uses `roost.train`, and ARGS are passed to it; put -- before
-    any that are also options of this command. Options before SCRIPT are never passed to it. Each
-    run starts from scratch, with its own broker and devices, in the `try` subfolder of the state
-    folder.
+    SCRIPT is a training script, notebook or project folder that uses `roost.train`, and ARGS are
+    passed to it; put -- before any that are also options of this command. Options before SCRIPT
+    are never passed to it. The run is stored in the `try` subfolder of the state folder, and moves
+    to `runs` when the next one starts.
     """
     for note in click.get_current_context().meta[NOTES]:
         call.out.note(note)
     seeds, target = options.pop("seeds"), (options.pop("debug_round"), options.pop("debug_device"))
+    name, resume = options.pop("name"), options.pop("resume")
     is_debugging = options.pop("debug") or any(target)
     tracking = TrackingTargets(options.pop("tensorboard"), options.pop("mlflow"))
     if options["stay"] and options["devices"] > MAX_STAYING_DEVICES:
@@ -159,30 +182,57 @@ def try_script(
         hyperparams=parse_json("--hyperparams", hyperparams),
         strategy=parse_strategy(strategy) if strategy is not None else {},
         is_debugging=is_debugging,
+        sources=read_program(script, call.out.line),
         **options,
     )
-    site = StateDir.at(call.state.root / "try")
-    run_name = f"{simulation.name}-{datetime.now().astimezone():%Y%m%d-%H%M%S}"
-    runs = {} if seeds is None else seeded_simulations(simulation, seeds)
-    if is_debugging:
-        if len(runs) > 1:
-            raise UsageError(
-                "cannot debug several seeds; choose one with --seeds 1 --hyperparams "
-                """'{"seed": N}'"""
-            )
-        simulation = next(iter(runs.values()), simulation)
-        return debug_simulation(call.out, site, simulation, DebugSession(site, simulation, *target))
-    if not runs:
-        run_simulation(call.out, site, simulation, replace(tracking, run_name=run_name))
+    runs: dict[Any, SimulationConfig] = {None: simulation}
+    if seeds is not None:
+        runs = seeded_simulations(simulation, seeds)
+    store = RunStore(call.state.root, call.out.note)
+    if not is_debugging:
+        _run_all(call, store, runs, tracking, name, resume=resume)
         return 0
-    empty_state_folder(site, simulation)
-    results = []
-    for seed, seeded in runs.items():
-        call.out.result({"event": "seed", "seed": seed}, f"\nseed {seed}")
-        named = replace(tracking, run_name=f"{run_name}-seed-{seed}")
-        results.append(
-            run_simulation(call.out, StateDir(site.root / f"seed-{seed}"), seeded, named)
+    if len(runs) > 1:
+        raise UsageError(
+            """cannot debug several seeds; choose one with --seeds 1 --hyperparams '{"seed": N}'"""
         )
+    (simulation,), site = runs.values(), StateDir(store.latest)
+    session = DebugSession(site, simulation, *target)
+    with lock_run(site.root):
+        store.archive_latest(simulation)
+        journal = store.open(site.root, generate_name(simulation), simulation, resume=False)
+        return debug_simulation(call.out, site, simulation, journal, session)
+
+
+def _run_all(
+    call: CommandContext,
+    store: RunStore,
+    runs: dict[int | None, SimulationConfig],
+    tracking: TrackingTargets,
+    name: str | None,
+    *,
+    resume: bool,
+) -> None:
+    """Run or resume the simulation of each seed, or the only one if its key is None."""
+    first, results = next(iter(runs.values())), []
+    stem = name or generate_name(first)
+    with nullcontext() if name else lock_run(store.latest):
+        if not (name or resume):
+            store.archive_latest(first)
+        elif not name and store.latest_folder(next(iter(runs))) not in store.latest_runs():
+            raise UsageError(
+                f"{store.latest} has no such run to resume; repeat the run's options, give its "
+                "--name from `roost simulation list`, or leave out --resume"
+            )
+        for seed, simulation in runs.items():
+            suffix = "" if seed is None else f"-seed-{seed}"
+            folder = store.folder(stem + suffix) if name else store.latest_folder(seed)
+            if seed is not None:
+                call.out.result({"event": "seed", "seed": seed}, f"\nseed {seed}")
+            with lock_run(folder) if name or suffix else nullcontext():
+                journal = store.open(folder, stem + suffix, simulation, resume=resume)
+                named = replace(tracking, run_name=journal.record.name)
+                site = StateDir(folder)
+                results.append(run_simulation(call.out, site, simulation, journal, named))
     if len(results) > 1:
         report_seeds(call.out, results)
-    return 0

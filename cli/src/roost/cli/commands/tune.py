@@ -5,28 +5,32 @@ import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli import chart
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.simulation.options import simulation_options
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting import chart
 from roost.client.ids import generate_id
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import RequestFields, select_trainers
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.device_rows import Row
 from roost.client.training_requests import DEFAULT_ROUNDS, complete_fields, parse_request
+from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import RoundPolicy
 from roost.simulation.config import ROUND_S, SimulationConfig
+from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import find_python
+from roost.simulation.runs.locks import lock_run
+from roost.simulation.runs.record import RunJournal
 from roost.simulation.tuning.ranking import Trial, TuningMetric, rank_trials, tuning_advice
 from roost.simulation.tuning.runner import TrialRun, Tuner
 from roost.simulation.tuning.search_grid import (
@@ -56,9 +60,7 @@ _TUNING = frozenset({Feature.TUNING})
         **TRAINING_SECTIONS,
     },
 )
-@click.argument(
-    "script", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
-)
+@click.argument("script", required=False, type=click.Path(exists=True, path_type=Path))
 @click.argument("args", nargs=-1)
 @click.option(
     "--vary",
@@ -153,6 +155,7 @@ def _simulate(
         rounds=fields.get("rounds", DEFAULT_ROUNDS),
         update_type="sum" if fields.get("sum_of") else fields.get("update_type"),
         stay=False,  # Otherwise the trials would share the script's variables.
+        sources=read_program(given["script"], call.out.line),
         **given,
     )
     site = StateDir(call.state.root / "tune")
@@ -160,8 +163,17 @@ def _simulate(
     if "labels" not in fields:
         own["participants"] = select_trainers(simulation.proplets, fields)
     program = {"model_uri": simulation.name, "task_wasm_image": simulation.image}
-    with simulated_site(call.out, site, simulation) as (url, _):
-        yield replace(call, state=site, broker=url), {**own, **fields, **program}
+    with lock_run(site.root):
+        remove_tree(site.root)
+        with simulated_site(call.out, site, simulation, RunJournal()) as connect:
+
+            class SimulatedContext(CommandContext):
+                @contextmanager
+                def connect(self) -> Iterator[BrokerConnection]:
+                    with connect() as connection:
+                        yield connection
+
+            yield SimulatedContext(call.out, site, None, call.timeout_s), own | fields | program
 
 
 def _base_request(call: CommandContext, fields: RequestFields, runs: int) -> RequestFields:

@@ -5,7 +5,7 @@ import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -151,9 +151,13 @@ class TrackingTargets:
 
     @contextmanager
     def open(
-        self, out: CommandOutput, url: str, experiment_id: str, settings: Mapping[str, object]
+        self,
+        out: CommandOutput,
+        site: str | Callable[[], AbstractContextManager[BrokerConnection]],
+        experiment_id: str,
+        settings: Mapping[str, object],
     ) -> Iterator[LiveCurve]:
-        """Track an experiment on the broker at `url` for the duration of the `with` block.
+        """Track an experiment during the block, given a broker's URL or a function that connects.
 
         Raises:
             UsageError: If a destination cannot be opened.
@@ -169,7 +173,8 @@ class TrackingTargets:
             out.note(f"MLflow run: {name} ({run.run_id}) at {describe_destination(self.mlflow)}")
         if writers:  # Those rounds were written while they were retained.
             warnings.filterwarnings("ignore", ".* no longer retained")
-        experiment = Experiment(experiment_id, partial(BrokerConnection.connect, url))
+        connect = partial(BrokerConnection.connect, site) if isinstance(site, str) else site
+        experiment = Experiment(experiment_id, connect)
         curve = LiveCurve(out, writers, experiment.rows)
         try:
             yield curve

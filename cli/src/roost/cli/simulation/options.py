@@ -3,9 +3,7 @@
 import click
 from roost.cli.options import combine_options
 from roost.protocol.round.messages import MAX_PARTICIPANTS
-from roost.simulation.config import DEFAULT_DEVICES
-
-_MAX_WORKERS = 128
+from roost.simulation.config import DEFAULT_DEVICES, MAX_WORKERS
 
 simulation_options = combine_options(
     click.option(
@@ -16,7 +14,7 @@ simulation_options = combine_options(
     ),
     click.option(
         "--workers",
-        type=click.IntRange(min=1, max=_MAX_WORKERS),
+        type=click.IntRange(min=1, max=MAX_WORKERS),
         metavar="N",
         show_default="one per processor",
         help="Number of devices that run at a time. Lower it if memory is short.",

@@ -22,6 +22,7 @@ NOTES: Final = "roost.script_option_notes"
 _SHARED_FLAGS: Final = frozenset(
     {"--workers", "--stay", "--no-stay", "--seeds", "--evaluate-every"}
     | {"--tensorboard", "--mlflow", "--debug", "--debug-round", "--debug-device"}
+    | {"--resume", "--name", "--isolate"}
 )
 """The options that earlier releases passed to the script."""
 _KNOWN_LIBRARIES: Final = sys.stdlib_module_names | frozenset(
@@ -52,7 +53,7 @@ class ScriptCommand(SectionedCommand):
             flag = args[index].partition("=")[0]
             if script is None and not flag.startswith("-"):
                 script = Path(args[index])
-            elif script is not None and flag in _SHARED_FLAGS:
+            elif script is not None and flag in _SHARED_FLAGS and _is_plain_script(script):
                 options = options or _ScriptOptions.scan(script)
                 if options.may_accept(flag):
                     args[index] = _MASK + args[index]
@@ -80,6 +81,11 @@ class ScriptCommand(SectionedCommand):
         while index < len(args) and args[index] != "--":
             yield index
             index += 2 if args[index] in with_value else 1
+
+
+def _is_plain_script(path: Path) -> bool:
+    """Return whether earlier releases could run a path, unlike a project or a notebook."""
+    return not path.is_dir() and path.suffix.lower() != ".ipynb"
 
 
 @dataclass

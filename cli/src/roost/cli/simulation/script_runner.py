@@ -1,6 +1,5 @@
 """`roost try`: following a simulation and printing its rounds."""
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 from roost.cli.output import CommandOutput
@@ -10,27 +9,31 @@ from roost.cli.rounds.tracking import LiveCurve, TrackingTargets
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.participant_failures import describe_hang, describe_task_failure
-from roost.client.state.queries import get_task_states, model_index
+from roost.client.state.queries import model_index
 from roost.protocol.round.messages import Evaluation, RoundComplete
-from roost.protocol.task.state import TaskState, TaskStatus
 from roost.simulation.config import SimulationConfig
 from roost.simulation.debugging import DebugSession
+from roost.simulation.round_failures import explain_failure, invited_devices, round_tasks
 from roost.simulation.runner import SimulationRun, start_simulation
+from roost.simulation.runs.record import RunJournal
 from roost.site.state_dir import StateDir
 from roost.train.progress_output import PRINTED
-from roost.wire.ids import derive_id
 
 
 def run_simulation(
-    out: CommandOutput, site: StateDir, simulation: SimulationConfig, tracking: TrackingTargets
+    out: CommandOutput,
+    site: StateDir,
+    simulation: SimulationConfig,
+    journal: RunJournal,
+    tracking: TrackingTargets,
 ) -> Evaluation:
     """Train a script's model on simulated devices, from initialization to the last round.
 
     Args:
         out: The command's output.
-        site: A state folder for this simulation only. Any existing content is deleted.
+        site: The run's locked folder.
         simulation: The simulation to run.
+        journal: The run's record.
         tracking: The destinations of the learning curve.
 
     Returns:
@@ -39,15 +42,30 @@ def run_simulation(
     Raises:
         RoostError: If any step fails. The message includes the script's own error.
     """
-    with start_simulation(out, site, simulation) as run:
-        url = run.connection.url
-        with tracking.open(out, url, simulation.experiment_id, simulation.hyperparams) as curve:
-            topic = _train(out, run, curve).model
-        return run.finish(topic)
+    if (record := journal.record).status == "finished":
+        out.result(
+            {"event": "already_finished", "name": record.name, "folder": str(site.root)},
+            f"run {record.name} has already finished; its files are in {site.root}",
+        )
+        return record.result
+    try:
+        with start_simulation(out, site, simulation, journal) as run:
+            experiment_id = simulation.experiment_id
+            with tracking.open(out, run.connect, experiment_id, simulation.hyperparams) as curve:
+                topic = _train(out, run, curve).model
+            return run.finish(topic)
+    except KeyboardInterrupt:
+        if journal.record.restart_reason is None:
+            out.note("to continue, repeat the command with --resume before the script's name")
+        raise
 
 
 def debug_simulation(
-    out: CommandOutput, site: StateDir, simulation: SimulationConfig, session: DebugSession
+    out: CommandOutput,
+    site: StateDir,
+    simulation: SimulationConfig,
+    journal: RunJournal,
+    session: DebugSession,
 ) -> int:
     """Train up to a device's round, run that in this terminal, and return the script's exit code.
 
@@ -56,13 +74,13 @@ def debug_simulation(
     Raises:
         RoostError: If the simulation fails for another reason than the script.
     """
-    with start_simulation(out, site, simulation, session) as run:
+    with start_simulation(out, site, simulation, journal, session) as run:
         try:
             _train(out, run, LiveCurve(out))
         except RoostError:
             if not session.has_task():
                 raise
-    return session.run(out, run.workers)
+    return session.run(out)
 
 
 def _train(out: CommandOutput, run: SimulationRun, curve: LiveCurve) -> ExperimentReporter:
@@ -76,12 +94,14 @@ def _train(out: CommandOutput, run: SimulationRun, curve: LiveCurve) -> Experime
         simulation,
         warned,
         suggests_debugging=not simulation.is_debugging,
+        _rounds=run.resumed_after,
     )
     for complete in reporter.experiment.follow(
         connection, request.experiment_id, request, timeout_s
     ):
         curve.refresh()
-        reporter.on_round(complete)
+        if run.record_round(complete):
+            reporter.on_round(complete)
     reporter.finish()
     return reporter.experiment
 
@@ -138,19 +158,14 @@ class _RoundReporter:
         self.experiment.report_round(
             complete, measured, "" if is_known else self._last_output(complete)
         )
-        self.warnings.report_from_tasks(complete.round_id, self._invited(complete))
-
-    def _invited(self, complete: RoundComplete) -> list[str]:
-        """Return the devices that took part in a round, in their order."""
-        devices = self.simulation.proplets
-        return [name for name in devices if name in complete.verdicts] or devices
-
-    def _tasks(self, round_id: str, proplets: Iterable[str]) -> dict[str, TaskState]:
-        return get_task_states(self.wire, {name: derive_id(round_id, name) for name in proplets})
+        self.warnings.report_from_tasks(
+            complete.round_id, invited_devices(self.simulation, complete)
+        )
 
     def _last_output(self, complete: RoundComplete) -> str:
         """Return the script's last output on the first device, shown if it reports no metrics."""
-        tasks = self._tasks(complete.round_id, self._invited(complete)[:1]).values()
+        first = invited_devices(self.simulation, complete)[:1]
+        tasks = round_tasks(self.wire, complete, first).values()
         return "".join(str((task.progress or {}).get(PRINTED, "")) for task in tasks)
 
     def _suggest_debugging(self, complete: RoundComplete, proplet: str) -> None:
@@ -163,29 +178,7 @@ class _RoundReporter:
 
     def _explain_failure(self, complete: RoundComplete) -> str:
         """Explain why a round failed, with the script's traceback or last output if relevant."""
-        # Skip devices whose updates were accepted: their stderr holds only warnings.
-        suspects = [
-            name for name in self._invited(complete) if complete.verdicts.get(name) != "accepted"
-        ]
-        tasks = self._tasks(complete.round_id, suspects)
-        with_stderr = {proplet: state for proplet, state in tasks.items() if state.stderr_tail}
-        if with_stderr and any(state.state is TaskStatus.FAILED for state in tasks.values()):
-            # Prefer a failed task; the others were cancelled when the round failed.
-            proplet, state = min(with_stderr.items(), key=_failed_first)
-            self._suggest_debugging(complete, proplet)
-            return f"{self.simulation.script} failed on {proplet}: {describe_task_failure(state)}"
-        for proplet, state in tasks.items():
-            if complete.duration_s >= self.simulation.timeout_s and (
-                detail := describe_hang(state)
-            ):
-                timeout_s = self.simulation.round_s or round(complete.duration_s)
-                return (
-                    f"{self.simulation.script} was still running on {proplet} when the round "
-                    f"timed out after {timeout_s:g} s (--round-time). "
-                    f"{detail}"
-                )
-        return format_round_outcome(complete)
-
-
-def _failed_first(item: tuple[str, TaskState]) -> bool:
-    return item[1].state is not TaskStatus.FAILED
+        explanation, device = explain_failure(self.wire, self.simulation, complete)
+        if device is not None:
+            self._suggest_debugging(complete, device)
+        return explanation or format_round_outcome(complete)

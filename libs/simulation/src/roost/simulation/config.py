@@ -10,11 +10,23 @@ from typing import Any, Final
 from roost.client.requests.defaults import RequestFields
 from roost.proplet.cgroup import cpu_count
 from roost.simulation.python_interpreter import ScriptInterpreter
+from roost.simulation.sources import Sources
 
 ROUND_S: Final = 3600.0
 DEFAULT_DEVICES: Final = 4
+MAX_ROUNDS: Final = 100_000
+MAX_WORKERS: Final = 128
+MODEL_FOLDER: Final = "model"
 MAX_STAYING_DEVICES: Final = 100
 """The maximum number of devices that each keep a process between rounds."""
+
+
+def code_folder(run: Path) -> Path:
+    """Return the folder in which a run's generated script or unpacked project runs.
+
+    It is outside the run's folder, whose files all devices share.
+    """
+    return run.with_name(f".{run.name}.code")
 
 
 @dataclass(frozen=True)
@@ -41,6 +53,9 @@ class SimulationConfig:
         evaluate_every: The number of rounds between evaluations on all devices, or None.
         experiment_id: The experiment's id, from which client sampling follows.
         is_debugging: Whether the run leads up to a task that is debugged, and ignores breakpoints.
+        sources: The script and its modules, as they were when the simulation was requested.
+        isolate: Whether every task must run the whole script in its device's own process.
+        is_function: Whether the script was made of a function.
     """
 
     script: Path
@@ -62,6 +77,18 @@ class SimulationConfig:
     evaluate_every: int | None = None
     experiment_id: str = "try"
     is_debugging: bool = False
+    sources: Sources = field(default_factory=Sources)
+    isolate: bool = False
+    is_function: bool = False
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether the program has opted in to workers that serve several devices."""
+        return (self.is_function or self.sources.uses_cache) and not self.stay
+
+    def working_folder(self, run: Path) -> Path:
+        """Return the script's working directory, given the run's folder."""
+        return code_folder(run) if self.sources.project else Path.cwd()
 
     @property
     def devices_per_round(self) -> int:
@@ -87,7 +114,7 @@ class SimulationConfig:
     def name(self) -> str:
         """The name of the model and the program, derived from the script's name."""
         name = re.sub(r"[^A-Za-z0-9_-]+", "-", self.script.stem).strip("-_")
-        return name[:48] or "script"
+        return self.sources.project or name[:48] or "script"
 
     @property
     def image(self) -> str:

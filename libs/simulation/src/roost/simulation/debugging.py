@@ -22,7 +22,7 @@ from roost.simulation.config import SimulationConfig
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.device_tasks import DeviceTask
 from roost.simulation.script_output_files import device_changes_folder
-from roost.simulation.script_workers import ScriptWorkers, stage_task
+from roost.simulation.workers.script_workers import stage_task
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 from roost.wire.ids import derive_id
@@ -80,7 +80,7 @@ class DebugSession(TaskObserver):
             self._captured.wait(_CAPTURE_S)
         return self._saved is not None
 
-    def run(self, out: Reporter, workers: ScriptWorkers) -> int:
+    def run(self, out: Reporter) -> int:
         """Run the saved task in this terminal, and return the script's exit code.
 
         Raises:
@@ -88,6 +88,7 @@ class DebugSession(TaskObserver):
         """
         if self._saved is None:
             raise RoostError(f"the simulation ended before round {self._number}")
+        workers = self.workers
         (device, run), entry = self._saved, workers.entry
         env = {**entry.env, **workers.device_environment(device, stage_task(run))}
         write_env_file(env_file := self._folder / "task.env", env)

@@ -1,7 +1,7 @@
-"""Any number of simulated devices on one broker connection.
+"""Simulated devices on one broker connection, for secure aggregation and debugging.
 
 Each device follows the task protocol like a proplet, so the services cannot tell them apart. Only
-the state that must survive a crash is left out, since a simulation never resumes.
+the state that must survive a crash is left out, since these simulations never resume.
 """
 
 import threading
@@ -18,22 +18,20 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.fetcher import publish_all
-from roost.chassis.version import roost_version
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, decode_received
-from roost.proplet.adapters.device_info import detect_resources
 from roost.proplet.adapters.secure_sum.committee import CommitteeMember
 from roost.proplet.errors import PropletError
 from roost.proplet.runtimes.interface import RunRequest
 from roost.protocol.task import topics
 from roost.protocol.task.outcome import AttemptOutcome
-from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
-from roost.protocol.task.protocol_versions import supported_protocols
 from roost.protocol.task.report import FailureReason, Report, ReportStatus
-from roost.protocol.task.runtimes import PROGRAM, SUMS
 from roost.simulation.config import SimulationConfig
+from roost.simulation.device_presence import presence_messages
 from roost.simulation.device_tasks import DeviceTask, TaskExecutor
+from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.wire.ids import DERIVED_SEPARATOR
 
 _HEARTBEAT_S: Final = 20.0
@@ -44,7 +42,13 @@ _STORED_ROUNDS: Final = 2
 
 
 class TaskObserver:
-    """A hook into the tasks of simulated devices. This base class changes nothing."""
+    """A hook into the tasks of simulated devices. This base class changes nothing.
+
+    Attributes:
+        workers: The script's processes, once the site has started.
+    """
+
+    workers: ScriptWorkers
 
     def intercept(self, task: DeviceTask, fetch: Callable[[], RunRequest]) -> bool:  # noqa: ARG002
         """Return True to fail a new task without running it. `fetch` downloads its inputs."""
@@ -103,7 +107,7 @@ class DevicePool:
                 (topics.KEYS.format(proplet_id=member.proplet_id), member.keys.public.encode())
                 for member in self._committee
             )
-            self._publish_all(self._presences())
+            self._publish_all(presence_messages(self._simulation, self._boot_id))
         except ChassisError as error:
             raise RoostError(f"cannot start the simulated devices: {error}") from error
         self._receiver.start()
@@ -118,22 +122,6 @@ class DevicePool:
         self._threads.shutdown(cancel_futures=True)
         for member in self._committee:
             member.stop()
-
-    def _presences(self) -> Iterable[tuple[str, bytes]]:
-        presence = Presence(
-            proplet_id=self._devices[0],
-            status=PresenceStatus.ONLINE,
-            boot_id=self._boot_id,
-            release=roost_version(),
-            resources=detect_resources(),
-            runtimes=(PROGRAM, SUMS),
-            protocols=supported_protocols(),
-            programs=(self._simulation.name,),
-            program_memory_mb={},
-        )
-        for device in self._devices:
-            own = presence.model_copy(update={"proplet_id": device})
-            yield topics.PRESENCE.format(proplet_id=device), own.encode()
 
     def _publish_all(self, retained: Iterable[tuple[str, bytes]]) -> None:
         messages = (Publish(*message, retain=True, durable=False) for message in retained)

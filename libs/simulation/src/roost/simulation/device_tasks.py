@@ -42,7 +42,7 @@ from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.simulation.config import SimulationConfig
-from roost.simulation.script_workers import ScriptWorkers
+from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.site.state_dir import StateDir
 
 _FETCH_S: Final = 120.0
@@ -208,13 +208,11 @@ class TaskExecutor:
                 reported_at = time.monotonic()
                 report(ReportStatus.PROGRESS, latest.pop())
 
-        def on_started() -> None:
-            task.is_running = True
-            report(ReportStatus.RUNNING, None)
-
+        task.is_running = True
+        report(ReportStatus.RUNNING, None)
         limits = WorkerLimits(run.wall_s, check=report_progress, stopper=task.stopper)
         for kills in count():
-            ended = self._workers.run(task.device, run, limits, on_progress, on_started)
+            ended = self._workers.run(task.device, run, limits, on_progress)
             with suppress(ResumableKillError):
                 ended = raise_if_resumable(ended, run, kills, resumed=kills > 0)
                 break

@@ -15,6 +15,7 @@ SERVICE_SETTINGS: Final[Mapping[str, str]] = {
     "ROOST_KEEP_GB": str(MAX_HISTORY_BYTES / 10**9),
     "ROOST_KEEP_MB": str(MAX_HISTORY_BYTES // 10**6),
     "ROOST_RETAINED_MB": "0",  # Every reader is on this machine, and links the files.
+    "ROOST_STRATEGY_SEED": "simulation",  # A strategy's random numbers repeat.
 }
 """The default settings of a simulation's services."""
 

@@ -1,13 +1,17 @@
 """Federated training of a script on devices simulated on this machine."""
 
+import shutil
+import time
+import warnings
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.client.checkpoints.attachments import has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
-from roost.client.errors import RoostError, UsageError
+from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.experiments import Experiment
 from roost.client.model_download import save_model, temporary_download
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
@@ -15,25 +19,33 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.initial_model_creation import create_initial_model
 from roost.client.training_requests import parse_request, prepare_experiment
-from roost.protocol.round.messages import Evaluation, ExperimentStart, ModelVersion
+from roost.protocol.round.messages import (
+    Evaluation,
+    ExperimentStart,
+    ExperimentStatus,
+    ModelVersion,
+    RoundComplete,
+)
 from roost.protocol.round.timeouts import default_timeout_s
-from roost.simulation.config import ROUND_S, SimulationConfig
+from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
-from roost.simulation.script_workers import ScriptWorkers
-from roost.simulation.simulated_site import MODEL_FOLDER, simulated_site
+from roost.simulation.runs.record import RunJournal, merge_metrics
+from roost.simulation.simulated_site import Connect, simulated_site
 from roost.site.output_file import is_stream, open_output_file
 from roost.site.reporting import Reporter, TransferDisplay
 from roost.site.state_dir import StateDir
 
 _FETCH_S = 30.0
 _DEADLINE_S = 86_400.0
+_SAVE_INTERVAL_S = 5.0
 
 
 class SimulationRun:
     """A simulation whose site is running. Create it with `start_simulation`.
 
-    Call `prepare`, run the request that it returns on `connection`, and call `finish`.
+    Call `prepare`, run the request that it returns on `connection`, pass each outcome to
+    `record_round`, and call `finish`.
     """
 
     def __init__(
@@ -42,10 +54,13 @@ class SimulationRun:
         site: StateDir,
         config: SimulationConfig,
         connection: BrokerConnection,
-        workers: ScriptWorkers,
+        connect: Connect,
+        journal: RunJournal,
     ) -> None:
-        self._out, self._site = out, site
-        self.config, self.connection, self.workers = config, connection, workers
+        self._out, self._site, self._journal = out, site, journal
+        self.config, self.connection, self.connect = config, connection, connect
+        self.experiment = Experiment(config.experiment_id, connect)
+        self.resumed_after, self._saved_at = 0, 0.0
         self._has_large_history = self.is_history_deleted = False
 
     def prepare(self, warn: Callable[[str], None]) -> tuple[ExperimentStart, float]:
@@ -57,6 +72,13 @@ class SimulationRun:
         out, site, connection, simulation = self._out, self._site, self.connection, self.config
         connection.blobs, connection.scratch = BlobFolder(site.blobs), site.root
         connection.on_transfer = TransferDisplay(out)
+        if (stored := self._journal.record.request) is not None:
+            request = ExperimentStart.decode(stored.encode())
+            self._plan_storage(find_version(connection, simulation.name, request.model_uri))
+            with suppress(NotFound):
+                self.resumed_after = self.experiment.state().rounds_completed
+            out.note(f"resuming run {self._journal.record.name} after round {self.resumed_after}")
+            return request, request.timeout_s
         out.step(f"initializing the model with {simulation.script} …")
         first = create_initial_model(
             connection,
@@ -67,14 +89,10 @@ class SimulationRun:
             timeout_s=simulation.timeout_s,
             tell=warn,
         )
-        # With a large history, a run keeps only its final model, or its newest ones if it fails.
-        self._has_large_history = first.size * (simulation.rounds + 1) > MAX_HISTORY_BYTES
-        if not self._has_large_history:
-            connection.blobs = BlobFolder()  # The stored version stays, so do not link to it.
-        if warning := disk_space_warning(site, first.size, simulation.devices_per_round):
-            out.note(warning)
-        fields = _request_fields(simulation, first.topic, is_small=self.workers.is_small)
-        if not self.workers.is_small and simulation.stay is None:
+        self._plan_storage(first)
+        is_small = bool(self._journal.record.is_small)
+        fields = _request_fields(simulation, first.topic, is_small=is_small)
+        if not is_small and simulation.stay is None:
             sampled = "participants_per_round" in fields and "evaluate_every" not in fields
             out.line(
                 f"{simulation.worker_count} at a time; the script starts afresh for each device "
@@ -83,13 +101,43 @@ class SimulationRun:
         out.step("training …")
         timeout_s = simulation.round_s or max(ROUND_S, default_timeout_s(first.size))
         fields = parse_request("experiment", {**fields, "timeout_s": timeout_s})
-        return prepare_experiment(connection, fields, _FETCH_S, out.note), timeout_s
+        request = prepare_experiment(connection, fields, _FETCH_S, out.note)
+        self._journal.update(request=request.encode().decode())
+        return request, timeout_s
+
+    def _plan_storage(self, first: ModelVersion) -> None:
+        # With a large history, a run keeps only its final model, or its newest ones if it fails.
+        self._has_large_history = first.size * (self.config.rounds + 1) > MAX_HISTORY_BYTES
+        if not self._has_large_history:
+            self.connection.blobs = BlobFolder()  # The stored version stays, so do not link to it.
+        if warning := disk_space_warning(self._site, first.size, self.config.devices_per_round):
+            self._out.note(warning)
+
+    def record_round(self, complete: RoundComplete) -> bool:
+        """Record a round's outcome. Return False if it precedes the resumption."""
+        if time.monotonic() - self._saved_at > _SAVE_INTERVAL_S:
+            self.save_metrics()
+        if complete.measure_on is None and complete.model_topic is None:
+            self._journal.update(status="failed")
+        return int(complete.round_id.rpartition(":")[2].partition(".")[0]) > self.resumed_after
+
+    def save_metrics(self) -> None:
+        """Store the learning curve so far, and whether the experiment has failed."""
+        warnings.filterwarnings("ignore", ".* no longer retained", module=__name__)
+        with suppress(NotFound):
+            merge_metrics(self._site.root, self.experiment.rows())
+            if self.experiment.state().state is ExperimentStatus.FAILED:
+                self._journal.update(status="failed")
+        self._saved_at = time.monotonic()
 
     def finish(self, topic: str) -> Evaluation:
         """Save the version at `topic`, and return its evaluation, or else its training metrics."""
         out, site, connection, simulation = self._out, self._site, self.connection, self.config
         version = find_version(connection, simulation.name, topic)
+        self.save_metrics()
         _save_model(out, connection, site, simulation, version)
+        result = version.evaluation or version.metrics
+        self._journal.update(status="finished", result=result, model=_model_name(simulation))
         # Nothing confirms that the reader of a pipe has stored the model.
         is_piped = simulation.model and is_stream(Path(simulation.model))
         if self._has_large_history and not is_piped:
@@ -99,19 +147,26 @@ class SimulationRun:
                 out.note(f"warning: earlier versions remain in {site.root}: {error}")
             else:
                 self.is_history_deleted = True
-        return version.evaluation or version.metrics
+        return result
 
 
 @contextmanager
 def start_simulation(
-    out: Reporter, site: StateDir, config: SimulationConfig, observer: TaskObserver | None = None
+    out: Reporter,
+    site: StateDir,
+    config: SimulationConfig,
+    journal: RunJournal,
+    observer: TaskObserver | None = None,
 ) -> Iterator[SimulationRun]:
     """Start a simulation's site and devices. The arguments are those of `simulated_site`."""
-    with (
-        simulated_site(out, site, config, observer) as (url, workers),
-        BrokerConnection.connect(url) as connection,
-    ):
-        yield (run := SimulationRun(out, site, config, connection, workers))
+    with simulated_site(out, site, config, journal, observer) as connect, connect() as connection:
+        run = SimulationRun(out, site, config, connection, connect, journal)
+        try:
+            yield run
+        except BaseException:
+            with suppress(RoostError, OSError):
+                run.save_metrics()
+            raise
     if run.is_history_deleted:
         remove_model_copies(site)
 
@@ -146,6 +201,10 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
     }
 
 
+def _model_name(simulation: SimulationConfig) -> str:
+    return f"{simulation.name}.safetensors"
+
+
 def _save_model(
     out: Reporter,
     connection: BrokerConnection,
@@ -154,10 +213,13 @@ def _save_model(
     version: ModelVersion,
 ) -> None:
     """Save the final model, by default also as a directory if it is a Hugging Face model."""
-    target = simulation.model or site.root / f"{simulation.name}.safetensors"
+    own = site.root / _model_name(simulation)
+    target = simulation.model or own
     path, folder = Path(target), None
     with temporary_download(connection, version, _FETCH_S) as file:
         try:
+            if simulation.model and version.size <= MAX_HISTORY_BYTES:
+                shutil.copyfile(file, own)  # The next run may overwrite the user's file.
             if is_stream(path):
                 with open_output_file(path) as stream:
                     stream.write(map_file(file))

@@ -65,7 +65,7 @@ def device_changes_folder(site: StateDir, device: str) -> Path:
 
 
 def report_written_files(
-    out: Reporter, site: StateDir, proplets: Sequence[str], since: float
+    out: Reporter, site: StateDir, proplets: Sequence[str], since: float, folder: Path | None = None
 ) -> None:
     """Report where to find the files that a script wrote, or warn if the devices shared them.
 
@@ -74,8 +74,9 @@ def report_written_files(
         site: The devices' state folder. Its `written` subfolder gets a link per device.
         proplets: The devices' ids.
         since: The start of the simulation as a Unix timestamp.
+        folder: The script's working directory, or None for the current one.
     """
-    folder, links = Path.cwd(), site.root / "written"
+    folder, links = folder or Path.cwd(), site.root / "written"
     names = set[str]()
     for proplet in proplets:
         data = device_changes_folder(site, proplet)
@@ -90,7 +91,8 @@ def report_written_files(
         ):
             if files:
                 link.parent.mkdir(parents=True, exist_ok=True)
-                link.symlink_to(target)
+                link.unlink(missing_ok=True)  # The run was resumed.
+                link.symlink_to(os.path.relpath(target, link.parent))
     shown = sorted(names, key=lambda name: (name.startswith("/"), name))
     if shown:
         out.result(

@@ -16,7 +16,9 @@ DATABASE: Final = "state.sqlite"
 STAGING: Final = ".backup"
 # Services recreate these files, or they are useless to another process.
 _TRANSIENT_FOLDERS = {("logs",), ("blobs",), ("releases",), ("broker", "store"), (STAGING,)}
-_SIMULATED_DEVICES = {(name,) for name in ("tasks", "work", "sums", "changes", "written", "debug")}
+_SIMULATED_DEVICES = {
+    (name,) for name in ("tasks", "work", "sums", "changes", "written", "debug", "undo")
+}
 _TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
 _TRANSIENT_SUFFIXES = (".partial", ".part")
 # These tie a folder to one database, but a backup can be restored to any store.
@@ -100,7 +102,7 @@ def parts_within_site(path: Path) -> tuple[str, ...]:
     match path.parts:
         case ("try", seed, first, *rest) if seed.startswith("seed-"):
             return parts_within_site(Path(first, *rest))
-        case ("teams", _, first, *rest) | ("try", first, *rest):
+        case ("teams" | "runs", _, first, *rest) | ("try", first, *rest):
             return parts_within_site(Path(first, *rest))
         case _:
             return path.parts
@@ -120,7 +122,7 @@ def _scan_roots(root: Path) -> Iterator[Path]:
 
 def _is_transient(folder: Path, with_data: bool) -> bool:
     parts = parts_within_site(folder)
-    if parts == ("tune",) or ("try" in folder.parts and parts in _SIMULATED_DEVICES):
+    if parts == ("tune",) or ({"try", "runs"} & {*folder.parts} and parts in _SIMULATED_DEVICES):
         return True
     match parts:
         case ("data",) | ("proplets", _, "data"):

@@ -6,12 +6,11 @@ import selectors
 import socket
 import subprocess
 import sys
-import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from roost.proplet.guest.process import POLL_S, READ_BYTES, WorkerLimits, WorkerResult
 from roost.proplet.runtimes.program.process import DONE
@@ -20,6 +19,15 @@ from roost.proplet.worker.process_tree import resident_bytes
 _EXIT_S: Final = 2.0
 _KILL_S: Final = 60.0
 
+RequestFork: TypeAlias = Callable[[Sequence[int]], None]
+"""A function that requests a fork with these file descriptors."""
+
+
+def _send_request(server: socket.socket, descriptors: Sequence[int]) -> None:
+    if sys.platform != "win32":
+        with suppress(OSError):
+            socket.send_fds(server, [b"."], descriptors)
+
 
 class ForkServerProcess:
     """A running fork server. It exits with its forks when this process does, even if killed.
@@ -27,18 +35,21 @@ class ForkServerProcess:
     Args:
         command: The command line `python -m roost.train SCRIPT …`.
         env: The environment that all devices share.
+        folder: The working directory.
         log: The file for the server's own output.
     """
 
-    def __init__(self, command: Sequence[str], env: Mapping[str, str], log: Path) -> None:
+    def __init__(
+        self, command: Sequence[str], env: Mapping[str, str], folder: str, log: Path
+    ) -> None:
         self._requests, theirs = socket.socketpair()
-        self._lock = threading.Lock()
         # With these variables, `import roost.train` prepares for the tasks that the forks get.
         own = {"ROOST_FORK_SERVER": str(theirs.fileno()), "ROOST_TASK": "", "ROOST_CONTROL": ""}
         log.parent.mkdir(parents=True, exist_ok=True)
         with theirs, log.open("ab") as output:
             self._process = subprocess.Popen(  # noqa: S603 - the user's own script
                 command,
+                cwd=folder,
                 env={**env, **own},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -49,9 +60,7 @@ class ForkServerProcess:
 
     def request(self, descriptors: Sequence[int]) -> None:
         """Request a fork with these file descriptors. If the server is gone, they just close."""
-        if sys.platform != "win32":
-            with self._lock, suppress(OSError):
-                socket.send_fds(self._requests, [b"."], descriptors)
+        _send_request(self._requests, descriptors)
 
     def close(self) -> None:
         """Stop the server and all of its forks."""
@@ -63,15 +72,15 @@ class ForkServerProcess:
 
 
 class ScriptProcess:
-    """One process of the script, which belongs to one device.
+    """One process of the script.
 
     Args:
-        server: The fork server.
+        request: Requests the fork from a server.
         job: The process's environment variables and overlays.
         stay: Whether the script may request further tasks instead of exiting.
     """
 
-    def __init__(self, server: ForkServerProcess, job: Mapping[str, Any], *, stay: bool) -> None:
+    def __init__(self, request: RequestFork, job: Mapping[str, Any], *, stay: bool) -> None:
         self._files = ExitStack()
         self._streams: dict[int, str] = {}
         self._status_lines = b""
@@ -85,7 +94,7 @@ class ScriptProcess:
             if stay:
                 self._control, control = self._socket_pair("control", theirs)
                 descriptors.append(control)
-            server.request(descriptors)
+            request(descriptors)
         with suppress(OSError):  # `supervise` reports that the server is gone.
             self._status.sendall(json.dumps(job).encode() + b"\n")
         if sys.platform != "win32":
@@ -97,10 +106,19 @@ class ScriptProcess:
         """Whether the process has not been seen to exit."""
         return "status" in self._streams.values()
 
+    def poll(self) -> bool:
+        """Discard a waiting script's output, and return whether it is still running."""
+        self._drain(WorkerLimits())
+        return self.is_running
+
+    def request_fork(self, descriptors: Sequence[int]) -> None:
+        """Request a fork from a script that has become a fork server."""
+        assert self._control is not None
+        _send_request(self._control, descriptors)
+
     def assign_task(self, paths: Mapping[str, str]) -> bool:
         """Give a waiting script its next task. Return False if it has exited."""
-        self._drain(WorkerLimits())
-        if self._control is None or not self.is_running:
+        if not self.poll() or self._control is None:
             return False
         try:
             self._control.sendall(json.dumps(paths).encode() + b"\n")

@@ -1,0 +1,1 @@
+"""The broker-free driver: the real coordinator and model server in this process."""

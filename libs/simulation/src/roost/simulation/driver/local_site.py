@@ -1,0 +1,64 @@
+"""Assembly of a site without a broker: the services, the task launcher and the devices."""
+
+import json
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+import structlog
+from roost.chassis.effects import Publish
+from roost.chassis.storage.store import STORE_NAME, SqliteReader
+from roost.client.mqtt.connection import silence_logs
+from roost.coordinator.core import strategies
+from roost.coordinator.core.participants import PARTICIPANT, participant_key
+from roost.proplet.guest.untrusted_dirs import remove_tree
+from roost.simulation.config import SimulationConfig
+from roost.simulation.device_presence import presence_messages
+from roost.simulation.driver.bus import MessageBus
+from roost.simulation.driver.clock import RunClock
+from roost.simulation.driver.launcher import TaskLauncher
+from roost.simulation.driver.services import running_services
+from roost.simulation.workers.interface import Workers
+from roost.site.state_dir import StateDir
+from roost.site.workload_folders import find_workload_folders
+from roost.wire.ids import DERIVED_SEPARATOR
+
+
+@contextmanager
+def local_site(
+    site: StateDir, simulation: SimulationConfig, workers: Workers
+) -> Iterator[MessageBus]:
+    """Run a simulation's site in this process, continuing from any state in its folder."""
+    if not structlog.is_configured():
+        silence_logs()
+    remove_tree(site.root / "tasks")
+    bus, clock = MessageBus(), RunClock(site.root / "clock")
+    for topic, payload in presence_messages(simulation, "simulation"):
+        bus.publish(Publish(topic, payload, retain=True))
+    bindings = find_workload_folders(None).load()
+    launcher = TaskLauncher(bus, site, simulation, workers, clock, bindings, _counted_tasks(site))
+    with _temporary_strategies(), closing(launcher), running_services(bus, site, clock):
+        yield bus
+
+
+def _counted_tasks(site: StateDir) -> set[str]:
+    """Return the ids of the tasks whose update or failure the coordinator has stored."""
+    stored = SqliteReader(site.service("coordinator") / STORE_NAME).entities(PARTICIPANT)
+    return {
+        key.replace(participant_key("", ""), DERIVED_SEPARATOR)
+        for key, body in stored
+        if any(map(json.loads(body).get, ("accepted", "failed")))
+    }
+
+
+@contextmanager
+def _temporary_strategies() -> Iterator[None]:
+    """Unload custom strategies afterwards, so that this process's next run sees their edits."""
+    folders = list(strategies.__path__)
+    try:
+        yield
+    finally:
+        strategies.__path__[:] = folders
+        for name in [name for name in sys.modules if name.startswith(f"{strategies.__name__}.")]:
+            if not str(sys.modules[name].__file__).startswith(tuple(folders)):
+                del sys.modules[name]

@@ -1,0 +1,1 @@
+"""Stored simulation runs: their settings, sources, metrics and checkpoints."""

@@ -1,0 +1,96 @@
+"""Comparing and plotting runs. Runs that differ only in their seed are averaged."""
+
+import statistics
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from roost.client.errors import UsageError
+from roost.client.experiments import CURVE_COLUMNS
+from roost.client.formatting.chart import draw
+from roost.simulation.runs.results import Run
+
+_SEED_SETTINGS: Final = ("hyperparams.seed", "experiment_id")
+_PREFERRED: Final = ("accuracy", "loss", "training accuracy", "training loss")
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """A table and a chart of one metric. A notebook displays the chart.
+
+    Attributes:
+        metric: The metric.
+        rows: For each configuration: its label, its number of seeds, the last round that all of
+            them measured, and the metric's `mean` and `std` in that round.
+        svg: The mean learning curves, as an SVG image.
+    """
+
+    metric: str
+    rows: list[dict[str, Any]]
+    svg: str = field(repr=False)
+
+    def _repr_svg_(self) -> str:
+        return self.svg
+
+
+def compare(runs: Iterable[Run], metric: str | None = None) -> Comparison:
+    """Compare runs by a column of their history; by default, the accuracy or else the loss.
+
+    Raises:
+        UsageError: If no run has the metric.
+    """
+    runs = list(runs)
+    columns = {name: None for run in runs for row in run.history for name in row}
+    metrics = [name for name in (*_PREFERRED, *columns) if name in columns.keys() - CURVE_COLUMNS]
+    metric = metric or next(iter(metrics), "loss")
+    groups = _group([run for run in runs if _curve(run, metric)])
+    if not groups:
+        known = ", ".join(dict.fromkeys(metrics)) or "none; use fl.evaluate or fl.log"
+        raise UsageError(f"no run has the metric {metric!r}. Their metrics: {known}")
+    rows, lines = list[dict[str, Any]](), {}
+    for label, members in groups.items():
+        curves = [_curve(run, metric) for run in members]
+        rounds = sorted(set(curves[0]).intersection(*curves))
+        if rounds:
+            lines[label] = [[(number, curve[number]) for number in rounds] for curve in curves]
+        values = [curve[number] for curve in curves for number in rounds[-1:]]
+        rows.append(
+            {
+                "configuration": label,
+                "seeds": len(members),
+                "round": max(rounds, default=None),
+                "mean": statistics.fmean(values) if values else None,
+                "std": statistics.stdev(values) if len(values) > 1 else None,
+                "runs": [run.name for run in members],
+            }
+        )
+    are_shares = "accuracy" in metric and all((row["mean"] or 0) <= 1 for row in rows)
+    return Comparison(metric, rows, draw(metric, lines, are_shares=are_shares))
+
+
+def _curve(run: Run, metric: str) -> dict[int, float]:
+    return {
+        int(row["round"] or 0): value
+        for row in run.history
+        if isinstance(value := row.get(metric), int | float)
+    }
+
+
+def _group(runs: list[Run]) -> dict[str, list[Run]]:
+    """Group runs under a label of their differing settings. A repeated seed stays separate."""
+    names = {name: None for run in runs for name in run.settings if name not in _SEED_SETTINGS}
+    differing = [name for name in names if len({repr(run.settings.get(name)) for run in runs}) > 1]
+    groups: dict[str, list[Run]] = {}
+    for run in sorted(runs, key=lambda run: run.status != "finished"):
+        parts = [
+            f"{name.removeprefix('hyperparams.')}={value}"
+            for name in differing
+            if (value := run.settings.get(name)) is not None
+        ]
+        label = " ".join(parts) or str(run.settings.get("script"))
+        label += "" if run.status == "finished" else f" ({run.status})"
+        seeds = [other.settings.get(_SEED_SETTINGS[0]) for other in groups.get(label, ())]
+        if run.settings.get(_SEED_SETTINGS[0]) in seeds:
+            label += f" ({run.name})"
+        groups.setdefault(label, []).append(run)
+    return groups

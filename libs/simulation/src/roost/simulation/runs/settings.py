@@ -1,0 +1,78 @@
+"""The settings that determine a run's result, and the detection of changes before it resumes."""
+
+import json
+import os
+from pathlib import Path
+from typing import Any, Final
+
+from roost.chassis.transfer.blobs import file_sha256
+from roost.simulation.config import SimulationConfig
+from roost.simulation.runs.record import SOURCES_FOLDER, RunRecord
+
+_FIELDS: Final = (
+    *("args", "devices", "per_round", "rounds", "update_type", "epsilon", "work_s", "slow"),
+    *("round_s", "stay", "evaluate_every", "experiment_id"),
+)
+_CONFIG_SUFFIXES: Final = (".yaml", ".yml", ".json", ".toml", ".ini", ".cfg")
+_MAX_CONFIG_BYTES: Final = 10**6
+
+
+def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
+    """Return a simulation's settings as flat JSON values."""
+    settings = {
+        "script": simulation.name,
+        "code": simulation.sources.digest[:8],
+        **{name: getattr(simulation, name) for name in _FIELDS},
+        "strategy": "fedavg",
+        **simulation.strategy,
+        **{f"hyperparams.{name}": value for name, value in simulation.hyperparams.items()},
+        "threads": os.environ.get("OMP_NUM_THREADS", simulation.threads),
+        **{
+            f"file {name}": file_sha256(file)[:12]
+            for name, file in _named_files(simulation).items()
+        },
+    }
+    return dict(json.loads(json.dumps(settings)))
+
+
+def _named_files(simulation: SimulationConfig) -> dict[str, Path]:
+    """Return the custom strategy, and the configuration files that the code or arguments name."""
+    words = [*simulation.sources.strings(), *(arg.rpartition("=")[2] for arg in simulation.args)]
+    files = [
+        (word, folder / word)
+        for word in words
+        if word.endswith(_CONFIG_SUFFIXES)
+        for folder in (simulation.sources.folder or Path(), Path())
+    ]
+    if strategies := os.environ.get("ROOST_STRATEGIES"):
+        name = f"{simulation.strategy.get('strategy')}.py"
+        files.append((name, Path(strategies, name)))
+    return {
+        name: file
+        for name, file in files
+        if os.path.isfile(file) and file.stat().st_size <= _MAX_CONFIG_BYTES  # noqa: PTH113 - any text
+    }
+
+
+def find_changes(folder: Path, record: RunRecord, simulation: SimulationConfig) -> list[str]:
+    """Describe how a simulation's settings and code differ from a stored run's."""
+    before, now = record.settings, describe_settings(simulation)
+    changes = [
+        f"{name} was {before.get(name)!r} and is now {now.get(name)!r}"
+        for name in before | now
+        if name != "code"
+        # A new file is probably an output.
+        if before.get(name) != now.get(name) and (name in before or not name.startswith("file "))
+    ]
+    sources, copy = simulation.sources, folder / SOURCES_FOLDER
+    stored = {file.relative_to(copy).as_posix() for file in copy.rglob("*.py")}
+    for name in sorted({*stored, *sources.files}):
+        current = sources.files.get(name, _read(sources.folder / name) if sources.folder else None)
+        if current != _read(copy / name):
+            what = "a variable that the function uses" if name.endswith(".values") else name
+            changes.append(f"{what} has changed (the run's copy is {copy / name})")
+    return changes
+
+
+def _read(file: Path) -> bytes | None:
+    return file.read_bytes() if file.is_file() else None

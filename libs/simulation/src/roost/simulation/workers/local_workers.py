@@ -1,0 +1,218 @@
+"""The workers on this machine, which take the fastest route that equals a fresh process."""
+
+import json
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from typing import Final
+
+from roost.proplet.adapters.checkpoints import ResumableKillError, raise_if_resumable
+from roost.proplet.guest import GuestOutcome
+from roost.proplet.guest.output_capture import OnProgress
+from roost.proplet.guest.process import WorkerLimits
+from roost.proplet.runtimes.interface import RunRequest
+from roost.protocol.round.privacy import DP_SGD
+from roost.simulation.config import SimulationConfig
+from roost.simulation.runs.record import RunJournal
+from roost.simulation.script_output_files import device_changes_folder
+from roost.simulation.workers.device_files import MAX_UNDO_BYTES, changed_paths, rewind_or_save
+from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
+from roost.simulation.workers.script_workers import ScriptWorkers
+from roost.simulation.workers.shortcuts import LoadedForks, ReusedWorkers, UnsafeShortcutError
+from roost.simulation.workers.spot_check import have_same_tensors
+from roost.simulation.workers.staging import Execute, run_staged
+from roost.site.state_dir import StateDir
+from roost.train.loaded_fork import LOAD_TIME_FILE
+
+_SLOW_LOAD_S: Final = 0.2
+_CHECK_GROWTH: Final = 10
+"""Reuse is checked at training task 1, 10, 100 and so on."""
+
+
+class LocalWorkers:
+    """Isolated or reused processes of the script, behind the `Workers` interface.
+
+    Args:
+        site: A folder for the processes' files. It holds the run's `sources`.
+        simulation: The simulation.
+        note: Receives suggestions and warnings.
+        journal: Stores what a resumed run must know.
+    """
+
+    def __init__(
+        self,
+        site: StateDir,
+        simulation: SimulationConfig,
+        note: Callable[[str], None],
+        journal: RunJournal,
+    ) -> None:
+        self._site, self._simulation, self._note, self._journal = site, simulation, note, journal
+        self.capacity = simulation.worker_count
+        self._kept = site.root / "work" / "kept"
+        self._scripts = ScriptWorkers(site, simulation, journal, self._kept)
+        self._reused = ReusedWorkers(self._scripts, site.root / "work")
+        self._forks = LoadedForks(self._scripts)
+        self._checking = threading.Lock()
+        self._trainings, self._next_check = 0, 1
+        self._is_measured = self._should_fork = False
+        self._forked_seed: tuple[object] | None = None
+
+    def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        """Run a task. See `Workers.run`."""
+        run = partial(run_staged, task, control, self._kept)
+        is_ordinary = bool(task.inputs) and DP_SGD not in _hyperparams(task)
+        if not is_ordinary or self._simulation.isolate:
+            return run(self._execute_isolated)
+        if self._simulation.is_reusable:
+            try:
+                if (result := self._run_reused(task, control)) is not None:
+                    return result
+            except UnsafeShortcutError as error:
+                self._fall_back(str(error))
+            self._reused.close()
+            return run(self._execute_isolated)
+        changes, seed = (
+            device_changes_folder(self._site, task.device),
+            _hyperparams(task).get("seed"),
+        )
+        is_blank = not any(changed_paths(changes))  # Otherwise it may load its own files.
+        with self._checking:
+            if self._should_fork and is_blank and not task.args:
+                return self._check_forks(run, seed)
+        may_fork = is_blank and self._forked_seed == (seed,)
+        result = run(partial(self._execute_isolated, may_fork=may_fork))
+        if not task.args:
+            self._measure_loading(result)
+        return result
+
+    def close(self) -> None:
+        """Stop all processes."""
+        self._forks.close()
+        self._reused.close()
+        self._scripts.close()
+
+    def _run_reused(self, task: ClientTask, control: TaskControl) -> ClientResult | None:
+        """Run a task on a reused worker. Return None if the run has fallen back to isolation."""
+        run = partial(run_staged, task, control, self._kept)
+        with self._checking:  # No result may count before the first check.
+            if self._journal.record.isolation_reason is not None:
+                return None
+            self._trainings += not task.args
+            if self._trainings >= self._next_check and not task.args:
+                return self._check_reuse(task, control)
+        result = run(self._reused.execute)
+        if result.outcome.reason is None or control.stopper.stopped:
+            return result
+        return self._compare(result, run)
+
+    def _check_reuse(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        """Run a task on a worker that has served another device, and in a fresh process."""
+        run = partial(run_staged, task, control, self._kept)
+        primed = None
+        if self._next_check == 1:
+            devices = self._simulation.proplets
+            other = devices[devices.index(task.device) - 1]
+            primed = run(lambda _device, *rest: self._reused.execute(other, *rest))
+        result = self._compare(run(self._reused.execute), run)
+        if not any(r and (r.outcome.reason or r.outcome.stopped) for r in (primed, result)):
+            self._next_check *= _CHECK_GROWTH
+        return result
+
+    def _compare(
+        self, reused: ClientResult, run: Callable[[Execute], ClientResult]
+    ) -> ClientResult:
+        """Return a reused worker's result, or a fresh process's failure.
+
+        Raises:
+            UnsafeShortcutError: If reuse changed the result.
+        """
+        fresh = run(self._scripts.run_once)
+        if fresh.outcome.reason or fresh.outcome.stopped:
+            return fresh
+        if reused.outcome.reason:
+            raise UnsafeShortcutError(f"it fails in a reused one: {reused.outcome.message}")
+        if have_same_tensors(reused, fresh):
+            return reused
+        again = run(self._scripts.run_once)
+        if have_same_tensors(fresh, again):
+            reason = "a reused one gave other tensors, so some library keeps state between clients"
+            if self._next_check > 1:
+                reason += ". Earlier rounds may be affected: repeat the run with --isolate"
+            raise UnsafeShortcutError(reason)
+        if not again.outcome.stopped:
+            self._next_check = sys.maxsize
+            self._note(
+                "warning: two fresh processes gave different tensors for the same task, so this "
+                "run is not reproducible and the reuse of workers cannot be checked. Seed every "
+                "generator with fl.seed() and use deterministic GPU kernels, or pass --isolate"
+            )
+        return reused
+
+    def _fall_back(self, reason: str) -> None:
+        if self._journal.set_once(isolation_reason=reason):
+            self._note(f"warning: the script now gets a fresh process for each task: {reason}")
+
+    def _check_forks(self, run: Callable[[Execute], ClientResult], seed: object) -> ClientResult:
+        """Run a task normally, and fork after loading from now on if that gives the same result."""
+        self._should_fork, forked = False, None
+        with suppress(UnsafeShortcutError):
+            forked = run(self._forks.execute)
+        fresh = run(self._execute_isolated)
+        if forked is not None and have_same_tensors(forked, fresh):
+            self._forked_seed = (seed,)
+        else:
+            self._forks.close()
+        return fresh
+
+    def _measure_loading(self, result: ClientResult) -> None:
+        """Decide from the first fresh training process whether its data loading is slow."""
+        times, total_s = result.outputs.get(LOAD_TIME_FILE), result.outcome.usage.cpu_s
+        if self._is_measured or not (isinstance(times, bytes) and total_s):
+            return
+        self._is_measured = True
+        common_s, load_s = json.loads(times)
+        sources = self._simulation.sources
+        self._should_fork = (
+            sys.platform == "linux" and common_s > _SLOW_LOAD_S and not sources.mention(rb"ROOST_")
+        )
+        if load_s > max(_SLOW_LOAD_S, total_s / 2) and not sources.uses_cache:
+            self._note(
+                f"the script spends {load_s:.1f} of a client's {total_s:.1f} CPU seconds before "
+                "the round; for a faster simulation, put `@fl.cache` above the function that "
+                "loads its data"
+            )
+
+    def _execute_isolated(
+        self,
+        device: str,
+        run: RunRequest,
+        limits: WorkerLimits,
+        on_progress: OnProgress,
+        *,
+        may_fork: bool = False,
+    ) -> GuestOutcome:
+        """Run a task in the device's own process, again if it is killed after a checkpoint."""
+        changes = device_changes_folder(self._site, device)
+        if not rewind_or_save(changes, self._site.root / "undo" / device / run.task_id):
+            reason = f"a device has written more than {MAX_UNDO_BYTES // 10**6} MB of files"
+            self._journal.set_once(restart_reason=reason)
+        (checkpoint := run.out.with_name("checkpoint")).mkdir()
+        run = replace(run, checkpoint=checkpoint)
+        for kills in count():
+            request_fork = self._forks.request_fork if may_fork and not kills else None
+            ended = self._scripts.run(device, run, limits, on_progress, request_fork)
+            if request_fork and ended.reason and not self._forks.request_fork:
+                rewind_or_save(changes, self._site.root / "undo" / device / run.task_id)
+                continue  # The loaded process was killed.
+            with suppress(ResumableKillError):
+                ended = raise_if_resumable(ended, run, kills, resumed=kills > 0)
+                break
+        return ended
+
+
+def _hyperparams(task: ClientTask) -> dict[str, object]:
+    return dict(json.loads(task.env.get("HYPERPARAMS") or "{}"))

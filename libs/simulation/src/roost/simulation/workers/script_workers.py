@@ -1,0 +1,291 @@
+"""Running a training script as any simulated device, with that device's shard, files and state."""
+
+import json
+import sys
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from importlib.util import find_spec
+from os import environ, pathsep
+from pathlib import Path
+from tempfile import mkdtemp
+from typing import Final
+
+from roost.proplet.device_resources import disk_available_mb, total_memory_mb
+from roost.proplet.guest import GuestOutcome
+from roost.proplet.guest.cross_platform_process import environ_without_roost
+from roost.proplet.guest.output_capture import OnProgress, OutputCapture
+from roost.proplet.guest.process import WorkerLimits
+from roost.proplet.guest.untrusted_dirs import remove_tree
+from roost.proplet.runtimes.interface import RunRequest
+from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
+from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, prepare_overlays
+from roost.proplet.runtimes.program.process import DONE
+from roost.proplet.runtimes.program.workspace import describe_task
+from roost.protocol.task.report import FailureReason
+from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig, code_folder
+from roost.simulation.file_sets import write_files
+from roost.simulation.runs.record import SOURCES_FOLDER, RunJournal
+from roost.simulation.script_output_files import (
+    device_changes_folder,
+    shared_cache_folders,
+    writable_root_folders,
+)
+from roost.simulation.workers.script_process import ForkServerProcess, RequestFork, ScriptProcess
+from roost.site.state_dir import StateDir
+from roost.train.loaded_fork import TEMPLATE_VARIABLE
+from roost.train.stored_sources import SOURCES_VARIABLE
+
+_MB: Final = 1024 * 1024
+_DISPLAY_VARIABLES: Final = ("DISPLAY", "WAYLAND_DISPLAY")
+_PROPLET_MB: Final = 60
+"""The memory that a separate device needs in addition to its script."""
+_USABLE_MEMORY: Final = 0.8
+_PER_ROUND: Final = rb"\b(round_number|version|seed)\(\)"
+"""Calls whose results a process may carry from an evaluation into a later round."""
+
+
+@dataclass(frozen=True)
+class ScriptWorker:
+    """A script's process, its overlays and their work directory."""
+
+    process: ScriptProcess
+    work: Path
+    overlays: OverlayMounts
+
+    def stop(self) -> None:
+        """Kill the process, and delete its work directory."""
+        self.process.close()
+        with suppress(OSError):  # The next simulation removes it.
+            remove_tree(self.work)
+
+
+class ScriptWorkers:
+    """The processes that run a simulation's script.
+
+    Each task gets a new fork of an interpreter that has only imported the script's libraries. In a
+    small simulation, a device may instead keep its process, as with `roost program allow --stay`.
+
+    Args:
+        site: The simulation's state folder.
+        simulation: The simulation.
+        journal: The run's record.
+        kept: The folder for the devices' state, or None for `kept` in the state folder.
+
+    Attributes:
+        entry: The script's command line, directory and overlays.
+    """
+
+    def __init__(
+        self,
+        site: StateDir,
+        simulation: SimulationConfig,
+        journal: RunJournal,
+        kept: Path | None = None,
+    ) -> None:
+        self._site, self._simulation, self._journal = site, simulation, journal
+        self._waiting: dict[str, ScriptWorker] = {}
+        if simulation.devices > MAX_STAYING_DEVICES or simulation.is_reusable:
+            journal.set_once(is_small=False)
+        kept = kept or site.root / "kept"
+        remove_tree(site.root / "work")
+        for folder in (kept, site.root / "work"):
+            folder.mkdir(parents=True, exist_ok=True)
+        self.entry = _program_entry(site, simulation, kept)
+        spec = find_spec("roost.proplet.worker.overlays")
+        self._mount_module = spec and spec.origin
+        env = {**environ_without_roost(), **self.entry.env}
+        within = Path(simulation.sources.entry).parent
+        env[SOURCES_VARIABLE] = str(site.root / SOURCES_FOLDER / within)
+        for name in _DISPLAY_VARIABLES:  # A plot window would block each task until it is closed.
+            env.pop(name, None)
+        # macOS system libraries are not fork-safe.
+        if sys.platform != "linux" or environ.get("ROOST_IMPORT_AHEAD") == "0":
+            env["ROOST_IMPORT_AHEAD"] = "0"
+        if simulation.is_debugging:
+            env["ROOST_DEBUG"] = "skip"
+        self._log = site.logs / "script.log"
+        self._server = ForkServerProcess(self.entry.command, env, self.entry.folder, self._log)
+
+    @property
+    def stays(self) -> bool:
+        """Whether each device keeps its process between tasks."""
+        stay, may_fit = self._simulation.stay, self._journal.record.is_small is not False
+        return may_fit and sys.platform == "linux" if stay is None else stay
+
+    def shard(self, device: str) -> dict[str, str]:
+        """Return a device's partition in the form of a task's paths, or nothing if it is alone."""
+        total = self._simulation.devices
+        return {"shard": f"{device.rpartition('-')[2]}/{total}"} if total > 1 else {}
+
+    def device_environment(self, device: str, paths: dict[str, str]) -> dict[str, str]:
+        """Return the variables that give a script its device's shard and its task's paths."""
+        return {
+            f"ROOST_{name.upper()}": text for name, text in (paths | self.shard(device)).items()
+        }
+
+    def create_overlays(self, device: str | None) -> tuple[OverlayMounts, Path]:
+        """Return the mounts that give a process its device's files, and their work directory.
+
+        Without a device, the changes go to `changes` in that directory.
+        """
+        work = Path(mkdtemp(dir=self._site.root / "work"))
+        changes = device_changes_folder(self._site, device) if device else work / "changes"
+        return prepare_overlays(self.entry, changes, work, ()), work
+
+    def run(
+        self,
+        device: str,
+        run: RunRequest,
+        limits: WorkerLimits,
+        on_progress: OnProgress,
+        request_fork: RequestFork | None = None,
+    ) -> GuestOutcome:
+        """Run a task in its device's own process. A device runs only one task at a time.
+
+        Raises:
+            OSError: If the task's files cannot be written.
+        """
+        paths = stage_task(run)
+        worker = self._waiting.pop(device, None)
+        if worker is not None and not worker.process.assign_task(paths):
+            worker.stop()
+            worker = None
+        env = self.device_environment(device, paths)
+        worker = worker or self.start(env, device, request_fork, stay=self.stays)
+        outcome = self.supervise(worker, run, limits, on_progress)
+        needed_mb = self._simulation.devices * ((outcome.usage.memory_mb or 0) + _PROPLET_MB)
+        if self._journal.record.is_small is None:
+            self._journal.set_once(is_small=needed_mb <= _USABLE_MEMORY * total_memory_mb())
+        if worker.process.is_running and self.stays:
+            self._waiting[device] = worker
+            self._record_process_state(run)
+        elif worker.process.is_running:
+            worker.stop()
+        return outcome
+
+    def run_once(
+        self,
+        device: str,
+        run: RunRequest,
+        limits: WorkerLimits,
+        on_progress: OnProgress,
+        request_fork: RequestFork | None = None,
+    ) -> GuestOutcome:
+        """Run a task in a new process, whose changes to the user's files are discarded."""
+        env = self.device_environment(device, stage_task(run))
+        worker = self.start(env, None, request_fork, stay=False)
+        return self.supervise(worker, run, limits, on_progress)
+
+    def supervise(
+        self, worker: ScriptWorker, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> GuestOutcome:
+        """Wait for a worker's task, and stop the worker unless it waits for another."""
+        is_waiting = False
+        try:
+            with OutputCapture(run.stdout, run.limits.stdout_mb * _MB, on_progress) as output:
+                ended = worker.process.supervise(replace(limits, sink=output.write))
+            result = ended.final_message or {}
+            is_waiting = result.get("kind") == DONE and ended.killed is None
+        finally:
+            if not (is_waiting and worker.process.is_running):
+                worker.stop()
+        if not result and ended.killed is None:
+            message = f"the process that preloads the script's imports exited; see {self._log}"
+            return GuestOutcome(FailureReason.INTERNAL, message)
+        disk_mb = disk_available_mb(run.out)
+        return OutcomeClassifier(
+            self.entry, run.limits, run.wall_s, run.out, ended, output, disk_mb
+        ).outcome()
+
+    def close(self) -> None:
+        """Stop all processes."""
+        self._server.close()
+        while self._waiting:
+            self._waiting.popitem()[1].stop()
+
+    def start(
+        self,
+        env: dict[str, str],
+        device: str | None = None,
+        request_fork: RequestFork | None = None,
+        *,
+        stay: bool,
+    ) -> ScriptWorker:
+        """Start a process.
+
+        Args:
+            env: Its task's variables.
+            device: The device whose files it sees, or None to discard its changes.
+            request_fork: Its source, or None for the server that has only imported libraries.
+            stay: Whether it may request further tasks.
+        """
+        overlays, work = self.create_overlays(device)
+        if TEMPLATE_VARIABLE in env:
+            env = {**env, TEMPLATE_VARIABLE: json.dumps([mount[0] for mount in overlays.mounts])}
+        job = {
+            "env": env,
+            "overlays": overlays.mounts,
+            "passthrough": overlays.passthrough,
+            "mount_module": self._mount_module,
+        }
+        process = ScriptProcess(request_fork or self._server.request, job, stay=stay)
+        return ScriptWorker(process, work, overlays)
+
+    def _record_process_state(self, run: RunRequest) -> None:
+        """Record that a waiting process has variables which a resumed run could not restore."""
+        if "ROUND_ID" in run.env and (not run.args or self._simulation.sources.mention(_PER_ROUND)):
+            self._journal.set_once(
+                restart_reason="its devices keep variables between rounds, which no checkpoint "
+                "holds (--no-stay avoids that)"
+            )
+
+
+def stage_task(run: RunRequest) -> dict[str, str]:
+    """Create a task's description and output directory, and return its paths as in PROG-040."""
+    remove_tree(run.out)
+    run.out.mkdir()
+    file = run.out.with_name("task.json")
+    file.write_text(describe_task(run), encoding="utf-8")
+    paths = {"task": file, "in": run.inputs, "out": run.out, "checkpoint": run.checkpoint or ""}
+    return {name: str(path) for name, path in paths.items()}
+
+
+def _place_script(site: StateDir, simulation: SimulationConfig) -> Path:
+    """Write out the sources where they are missing, and return the script's path."""
+    sources, code = simulation.sources, code_folder(site.root)
+    if not (site.root / SOURCES_FOLDER).exists():
+        write_files(site.root / SOURCES_FOLDER, sources.files)
+    if sources.folder is not None:
+        return simulation.script.absolute()
+    remove_tree(code)
+    write_files(code, sources.files)
+    return code / sources.entry
+
+
+def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> ProgramEntry:
+    """Describe a script that runs as it would from a shell, but with per-device writes.
+
+    Without separate files, all devices would save to the same `best.pt`.
+    """
+    folder, script = simulation.working_folder(site.root), _place_script(site, simulation)
+    python = Path(simulation.python.path).absolute()
+    env = dict(simulation.python.env)
+    if simulation.sources.project:
+        paths = str(folder), str(folder / "src"), (environ | env).get("PYTHONPATH")
+        env["PYTHONPATH"] = pathsep.join(filter(None, paths))
+    return ProgramEntry(
+        command=(str(python), "-m", "roost.train", str(script), *simulation.args),
+        folder=str(folder),
+        env={
+            "ROOST_KEPT": str(kept),
+            "OMP_NUM_THREADS": environ.get("OMP_NUM_THREADS", simulation.threads),
+            # Fix the order of string sets, and so of any vocabulary built from them.
+            "PYTHONHASHSEED": environ.get("PYTHONHASHSEED", "0"),
+            "PYTHONUNBUFFERED": "1",  # Otherwise progress reports are delayed.
+            **env,
+        },
+        write=(str(site.root), *map(str, shared_cache_folders(Path.home(), environ, folder))),
+        overlay=tuple(map(str, {folder, script.parent, Path.home(), *writable_root_folders()})),
+        unconfined=True,
+    )

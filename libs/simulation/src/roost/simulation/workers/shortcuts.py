@@ -1,0 +1,110 @@
+"""Two ways to avoid loading the data for every task: reused workers, and forks after loading."""
+
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+from roost.proplet.guest import GuestOutcome
+from roost.proplet.guest.output_capture import OnProgress
+from roost.proplet.guest.process import WorkerLimits
+from roost.proplet.runtimes.interface import RunRequest
+from roost.simulation.workers.device_files import changed_paths
+from roost.simulation.workers.interface import WorkerLostError
+from roost.simulation.workers.script_process import RequestFork
+from roost.simulation.workers.script_workers import ScriptWorker, ScriptWorkers, stage_task
+from roost.train.loaded_fork import TEMPLATE_VARIABLE
+from roost.train.reused_worker import REUSE_VARIABLE
+
+
+class UnsafeShortcutError(Exception):
+    """The reason why a script needs a fresh process for each task."""
+
+
+class ReusedWorkers:
+    """Processes that each run the script for many devices (PROG-077).
+
+    Args:
+        scripts: The source of processes.
+        folder: The folder for cached data.
+    """
+
+    def __init__(self, scripts: ScriptWorkers, folder: Path) -> None:
+        self._scripts, self._folder = scripts, folder
+        self._idle: list[ScriptWorker] = []
+
+    def execute(
+        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> GuestOutcome:
+        """Run a task on the most recently used worker, or on a new one.
+
+        Raises:
+            UnsafeShortcutError: If the script left a file, which the next device would see.
+            WorkerLostError: If the worker was killed.
+        """
+        paths, worker = {**stage_task(run), **self._scripts.shard(device)}, None
+        with suppress(IndexError):
+            worker = self._idle.pop()
+        if worker is not None and not worker.process.assign_task(paths):
+            worker.stop()
+            worker = None
+        if worker is None:
+            env = self._scripts.device_environment(device, paths)
+            worker = self._scripts.start({**env, REUSE_VARIABLE: str(self._folder)}, stay=True)
+        outcome = self._scripts.supervise(worker, run, limits, on_progress)
+        if worker.process.is_running:
+            if file := next(changed_paths(worker.work / "changes"), None):
+                worker.stop()
+                raise UnsafeShortcutError(
+                    f"it writes /{file.relative_to(worker.work / 'changes')}, which other devices "
+                    "would see. If that is a download, run the script standalone once"
+                )
+            self._idle.append(worker)
+        elif outcome.killed:
+            raise WorkerLostError("its process was killed; if memory is short, lower --workers")
+        return outcome
+
+    def close(self) -> None:
+        """Stop the idle workers."""
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().stop()
+
+
+class LoadedForks:
+    """A process that has run the script up to its first device-specific call (PROG-079)."""
+
+    def __init__(self, scripts: ScriptWorkers) -> None:
+        self._scripts = scripts
+        self._template: ScriptWorker | None = None
+        self._lock = threading.Lock()
+
+    @property
+    def request_fork(self) -> RequestFork | None:
+        """The function that requests a fork, or None if the process is not running."""
+        with self._lock:
+            template = self._template
+            return template.process.request_fork if template and template.process.poll() else None
+
+    def execute(
+        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> GuestOutcome:
+        """Start the process, and run a task in a fork whose files are discarded.
+
+        Raises:
+            UnsafeShortcutError: If forks would not behave like fresh processes.
+        """
+        scripts = self._scripts
+        env = scripts.device_environment(device, stage_task(run))
+        self._template = template = scripts.start({**env, TEMPLATE_VARIABLE: "1"}, stay=True)
+        scripts.supervise(template, run, limits, on_progress)
+        uppers = (upper for _, upper, _ in template.overlays.mounts)
+        if not self.request_fork or any(any(changed_paths(u, folders=True)) for u in uppers):
+            raise UnsafeShortcutError("it starts threads, or opens or writes files, while loading")
+        return scripts.run_once(device, run, limits, on_progress, self.request_fork)
+
+    def close(self) -> None:
+        """Stop the process."""
+        with self._lock:
+            if self._template is not None:
+                self._template.stop()
+            self._template = None

@@ -1,0 +1,37 @@
+"""Comparison of two results of the same task."""
+
+import hashlib
+from contextlib import nullcontext
+from pathlib import Path
+
+from roost.chassis.files import map_readonly
+from roost.protocol.round.tensorfile import Buffer
+from roost.protocol.round.update import parse_update
+from roost.simulation.workers.interface import ClientResult
+from roost.wire.refusal import RejectedError
+
+_HEADER_LENGTH_BYTES = 8
+
+
+def have_same_tensors(first: ClientResult, second: ClientResult) -> bool:
+    """Return whether two results are updates with equal tensors and weights.
+
+    Metrics are ignored, since they may include timings.
+    """
+    summary = _summarize(first)
+    return summary is not None and summary == _summarize(second)
+
+
+def _summarize(result: ClientResult) -> tuple[int, bytes] | None:
+    update = result.outputs.get("update", b"")
+    with map_readonly(update) if isinstance(update, Path) else nullcontext(update) as content:
+        return _digest(content)
+
+
+def _digest(content: Buffer) -> tuple[int, bytes] | None:
+    try:
+        update = parse_update(memoryview(content))
+    except RejectedError:
+        return None
+    start = _HEADER_LENGTH_BYTES + int.from_bytes(update.file[:_HEADER_LENGTH_BYTES], "little")
+    return update.num_samples, hashlib.sha256(update.file[start:]).digest()

@@ -1,0 +1,182 @@
+"""`simulate` with functions, and `roost try` with notebooks and projects."""
+
+import json
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import nbformat
+import numpy as np
+import pytest
+import roost.train as fl
+from nbclient import NotebookClient
+from roost.client.errors import RoostError, UsageError
+from roost.simulation import load_runs, simulate
+
+from tests.support.cli import CommandResult
+
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("in_tmp_path")]
+
+CELLS = [
+    """
+import dataclasses
+import numpy as np
+import roost.train as fl
+from roost.simulation import compare, simulate
+from helper import double
+
+@dataclasses.dataclass
+class Options:
+    scale: float = 1
+
+class Step:
+    extra = 0
+
+    def size(self):
+        return double(options.scale) + self.extra
+
+rate, options, data = 5, Options(3), np.ones(2000)
+Step.extra = 1
+""",
+    """
+def client(rate=rate):
+    data[0] += 1
+    model = {"w": np.zeros(3)}
+    with fl.round(model, samples=1):
+        model["w"] += [rate, Step().size(), data[0]]
+        fl.log(loss=model["w"][0])
+
+rate = 1000
+""",
+    """
+def interrupt(outcome):
+    raise KeyboardInterrupt
+
+try:
+    simulate(client, devices=2, rounds=4, name="a", on_round=interrupt)
+except KeyboardInterrupt:
+    pass
+run = simulate(client, devices=2, rounds=4, name="a")
+compare([run])
+""",
+]
+
+
+def check_cells_result() -> None:
+    """Check the run that `CELLS` stored."""
+    (run,) = load_runs()
+    assert run.model["w"].tolist() == [20, 28, 8]
+    assert [row["training loss"] for row in run.history] == [5, 10, 15, 20]
+
+
+def notebook_of(*cells: str) -> Any:
+    """Return a notebook with these code cells, and write the module that they import."""
+    Path("helper.py").write_text("def double(x): return 2 * x")
+    return nbformat.v4.new_notebook(cells=list(map(nbformat.v4.new_code_cell, cells)))
+
+
+def test_function_from_a_notebook_kernel() -> None:
+    """PROG-094: its classes, variables and defaults arrive with their current values."""
+    notebook = notebook_of("%config InlineBackend.rc = {}" + CELLS[0], *CELLS[1:])
+    outputs = NotebookClient(notebook, timeout=120).execute().cells[-1].outputs
+    assert "resuming run a" in str(outputs)
+    assert "image/svg+xml" in outputs[-1].data
+    check_cells_result()
+
+
+def test_script_without_a_main_guard_runs_once() -> None:
+    """PROG-094."""
+    notebook_of()
+    Path("sweep.py").write_text("".join(CELLS))
+    subprocess.run([sys.executable, "sweep.py"], check=True, timeout=120)
+    check_cells_result()
+    Path("itself.py").write_text("import roost.simulation as s\ns.simulate(__file__), round")
+    with pytest.raises(RoostError, match="called by the code that is being simulated"):
+        simulate("itself.py", devices=1)
+
+
+def test_closure_with_arguments_and_its_error() -> None:
+    """A failed run's name is free for the corrected function."""
+    scale = 3
+
+    def client(divisor: int) -> None:
+        model = {"w": np.zeros(1)}
+        with fl.round(model, samples=1):
+            model["w"] += scale / divisor
+
+    with pytest.raises(RoostError, match=r"(?s)client failed on proplet-1.*ZeroDivisionError"):
+        simulate(partial(client, 0), devices=1, rounds=1, name="a")
+    assert simulate(partial(client, 2), devices=1, rounds=1, name="a").model["w"] == 1.5
+
+
+LOCK = threading.Lock()
+
+
+def uses_lock() -> None:
+    """Use a variable that cannot be saved."""
+    LOCK.locked()
+
+
+@pytest.mark.parametrize(
+    ("program", "options", "message"),
+    [
+        (uses_lock, {}, "cannot save the variable 'LOCK'"),
+        (lambda: None, {}, "define it with `def`"),
+        (lambda _lr: None, {}, "without arguments"),
+        ("missing.py", {}, "cannot read .*missing.py"),
+        (__file__, {"devices": 0}, "devices must be an int from 1"),
+        (__file__, {"name": "../a"}, "a run's name must"),
+        (__file__, {"hyperparams": {"a": LOCK}}, "must be JSON values"),
+    ],
+)
+def test_invalid_arguments(program: Any, options: dict[str, Any], message: str) -> None:
+    with pytest.raises(UsageError, match=message):
+        simulate(program, **options)
+
+
+TRAIN = """
+import numpy as np
+import roost.train as fl
+from helper import double
+
+model = {"w": np.zeros(1)}
+with fl.round(model, samples=1):
+    model["w"] += double(step)
+"""
+SMALL = ("--devices", 1, "--rounds", 2, "--state", ".roost")
+
+
+def test_try_runs_a_notebook_or_names_the_cell(roost: Callable[..., CommandResult]) -> None:
+    """PROG-095."""
+    file = Path("my nötebook.ipynb")
+    file.write_text(json.dumps(notebook_of("%matplotlib inline\nstep = 2", TRAIN)), "utf-8-sig")
+    assert roost("try", file, *SMALL).code == 0
+    assert load_runs()[0].model["w"] == 8
+    file.write_text(json.dumps(notebook_of(TRAIN, "%cd data")))
+    assert f"cell 2 of {file} is not plain Python ('%cd data'" in roost("try", file, *SMALL).err
+
+
+def test_try_runs_exactly_the_packed_files_of_a_project(
+    roost: Callable[..., CommandResult],
+) -> None:
+    """PROG-095."""
+    Path("project/src").mkdir(parents=True)
+    files = {
+        "requirements.txt": "numpy",
+        ".gitignore": "ignored.py",
+        "ignored.py": "",
+        "step.toml": "3",
+        "src/helper.py": "def double(x): return 2 * x",
+        "train.py": "step = int(open('step.toml').read())" + TRAIN,
+    }
+    for name, text in files.items():
+        Path("project", name).write_text(text)
+    done = roost("try", "./project", "--workers", 1, *SMALL)
+    assert "src/helper.py" in done.out, done.err
+    assert load_runs()[0].model["w"] == 12
+    Path("project/src/helper.py").write_text("import ignored")
+    assert "No module named 'ignored'" in roost("try", "./project", *SMALL).err

@@ -1,0 +1,152 @@
+"""Reused workers, `@fl.cache` and forks after loading give the tensors of fresh processes."""
+
+from pathlib import Path
+
+import pytest
+from roost.client.errors import RoostError
+from roost.simulation import Run, simulate
+
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("in_tmp_path")]
+
+HEADER = """
+import os, random, time
+import numpy as np
+import roost.train as fl
+
+def count(event):
+    with open(os.environ["COUNTS_CACHE"] + "/" + event, "a") as file:
+        file.write("x")
+"""
+ROUND = """
+model = {"w": np.zeros(np.shape(step) or 1)}
+with fl.round(model, samples=1):
+    model["w"] += step
+"""
+
+
+@pytest.fixture
+def counts(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a folder that all devices share, in which scripts count events."""
+    monkeypatch.setenv("COUNTS_CACHE", str(folder := tmp_path_factory.mktemp("counts")))
+    return folder
+
+
+def run(body: str, *, isolate: bool = False) -> Run:
+    """Simulate a script that computes `step`, on one worker."""
+    Path("train.py").write_text(HEADER + body + ROUND)
+    return simulate("train.py", devices=3, rounds=3, workers=1, isolate=isolate)
+
+
+TRAPS = """
+import helper
+
+@fl.cache
+def load():
+    count("load")
+    return {"x": np.arange(3000.0), "names": [], "noise": np.random.rand()}
+
+@fl.cache
+def load_by_global():
+    return np.full(1, index + helper.offset())
+
+@fl.cache
+def load_shard():
+    return fl.shard(np.arange(9.0))
+
+generator = np.random.default_rng(0)
+
+@fl.cache
+def draw():
+    return generator.random()
+
+data = load()
+index, total = fl.partition()
+data["x"] += index + 1
+data["names"].append(index)
+helper.calls.append(fl.round_number())
+os.environ["SEEN"] = os.environ.get("SEEN", "") + "x"
+step = np.array([
+    index * total, data["x"][5], len(data["names"]), len(helper.calls), len(os.environ["SEEN"]),
+    data["noise"], np.random.rand(), load_by_global()[0], load_shard()[0], draw(), draw(),
+])
+"""
+
+
+@pytest.mark.parametrize("preloads", ["1", "0"], ids=["forked", "spawned"])
+def test_nothing_leaks_between_clients(
+    preloads: str, counts: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """PROG-077, PROG-078: mutation, globals, random numbers and client-specific loaders."""
+    Path("helper.py").write_text("calls = []\ndef offset(): return sum(calls)")
+    with monkeypatch.context() as patch:
+        patch.setenv("ROOST_IMPORT_AHEAD", preloads)
+        reused = run(TRAPS).model["w"]
+    notes = capsys.readouterr().err
+    assert "fresh process" not in notes
+    assert "cannot cache load_shard(), because it depends on the client" in notes
+    assert "cannot cache draw(), because it changes" in notes
+    assert (counts / "load").read_text() == "xxx"  # Version 0, the worker and the spot check.
+    assert reused[:5].tolist() == [9, 21, 3, 3, 3]
+    assert reused.tobytes() == run(TRAPS, isolate=True).model["w"].tobytes()
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        ("step = np.leak = getattr(np, 'leak', 0) + 1", "a reused one gave other tensors"),
+        ("assert not hasattr(np, 'leak'); step = np.leak = 1", "it fails in a reused one"),
+        ("np.save('best.npy', step := 1)", "best.npy, which other devices would see"),
+    ],
+)
+def test_unsafe_reuse_falls_back_with_a_reason(
+    body: str, reason: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """PROG-077."""
+    assert run(f"fl.cache\n{body}").model["w"] == 3
+    assert reason in capsys.readouterr().err
+
+
+def test_killed_worker_does_not_change_the_result(counts: Path) -> None:
+    """PROG-070: the task is repeated, and a task that always kills its worker stops the run."""
+    body = f"""
+step, _ = fl.partition()[0], fl.cache
+if (step, fl.round_number()) == (2, 2) and not os.path.exists("{counts}/killed"):
+    count("killed")
+    os.kill(os.getpid(), 9)
+"""
+    assert run(body).model["w"] == 3
+    assert (counts / "killed").exists()
+    with pytest.raises(RoostError, match="proplet-3 lost its worker 4 times"):
+        run(body.replace("not os.path", "os.path"))
+
+
+SLOW_LOADER = """
+count("load")
+time.process_time = lambda real=time.process_time: real() + 5  # Loading appears to be slow.
+x = np.arange(9.0)
+"""
+
+
+def test_unchanged_script_is_forked_after_loading(
+    counts: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """PROG-079."""
+    body = SLOW_LOADER + "x += fl.shard(x)[0]\nstep = x + random.random() + np.random.rand()"
+    forked = run(body).model["w"]
+    assert "put `@fl.cache` above" in capsys.readouterr().err
+    assert (counts / "load").read_text() == "xxxx"  # Version 0, timing, the server and its check.
+    assert forked.tobytes() == run(body, isolate=True).model["w"].tobytes()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "file = open(__file__)",
+        "x += np.random.default_rng().random()",
+        "os.makedirs('out', exist_ok=True)",
+    ],
+)
+def test_loading_is_repeated_if_forks_would_differ(counts: Path, line: str) -> None:
+    """PROG-079."""
+    run(f"{SLOW_LOADER}{line}\nstep = fl.shard(x)")
+    assert len((counts / "load").read_text()) > 3 * 3

@@ -1,0 +1,107 @@
+"""Pickles whose large arrays are mapped copy-on-write, so that each load is a cheap private copy.
+
+A file holds the page-aligned buffers, the pickle, a JSON list of their ranges, and the length of
+that list in eight bytes.
+"""
+
+import io
+import json
+import mmap
+import pickle
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import IO, Any, Final
+
+import numpy as np
+
+_ALIGNMENT: Final = 4096
+_LENGTH_BYTES: Final = 8
+
+
+class ArrayPickler(pickle.Pickler):
+    """A pickler that stores CPU tensors as arrays, and so independently of their addresses."""
+
+    def __init__(
+        self, file: IO[bytes], on_buffer: Callable[[pickle.PickleBuffer], object] | None
+    ) -> None:
+        super().__init__(file, 5, buffer_callback=on_buffer)
+        self._storages: dict[tuple[int, int], Any] = {}
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Reduce a dense tensor to its storage, which its views share."""
+        torch = sys.modules.get("torch")
+        if torch is None or type(obj) is not torch.Tensor:
+            return NotImplemented
+        is_dense = obj.is_cpu and obj.layout is torch.strided and not obj.is_nested
+        is_special = obj.requires_grad or obj.is_quantized or obj.is_conj() or obj.is_neg()
+        if not is_dense or is_special or vars(obj) or not obj.numel():
+            return NotImplemented
+        storage = obj.untyped_storage()
+        if (key := (storage.data_ptr(), storage.nbytes())) not in self._storages:
+            self._storages[key] = torch.empty(0, dtype=torch.uint8).set_(storage).numpy()
+        layout = obj.storage_offset(), tuple(obj.shape), obj.stride()
+        return _rebuild_tensor, (self._storages[key], obj.dtype, layout)
+
+
+def _rebuild_tensor(data: Any, dtype: Any, layout: tuple[Any, ...]) -> Any:
+    torch = sys.modules["torch"]  # Unpickling the dtype imported it.
+    storage = torch.from_numpy(data).untyped_storage()
+    if data.nbytes < _ALIGNMENT:  # It was not mapped, and may lack PyTorch's alignment.
+        storage = storage.clone()
+    return torch.empty(0, dtype=dtype, device="cpu").set_(storage, *layout)
+
+
+def freeze(value: object, file: IO[bytes], reference: Callable[[Any], Any]) -> None:
+    """Write a value to an empty file.
+
+    Args:
+        value: The value.
+        file: The file.
+        reference: Returns an id for an object that is stored elsewhere, or None to pickle it.
+    """
+    ranges: list[tuple[int, int]] = []
+
+    def append(content: memoryview) -> None:
+        file.write(bytes(-file.tell() % _ALIGNMENT))
+        ranges.append((file.tell(), file.tell() + content.nbytes))
+        file.write(content)
+
+    def is_inline(buffer: pickle.PickleBuffer) -> bool:
+        if not (is_small := buffer.raw().nbytes < _ALIGNMENT):
+            append(buffer.raw())
+        return is_small
+
+    class Pickler(ArrayPickler):
+        def persistent_id(self, obj: Any) -> Any:
+            return reference(obj)
+
+    Pickler(stream := io.BytesIO(), is_inline).dump(value)
+    append(stream.getbuffer())
+    index = json.dumps(ranges).encode()
+    file.write(index + len(index).to_bytes(_LENGTH_BYTES))
+    file.flush()
+
+
+def thaw(file: IO[bytes], resolve: Callable[[Any], Any]) -> Any:
+    """Return a private copy of a frozen value. `resolve` is the inverse of `reference`."""
+    content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))
+    index = content[-_LENGTH_BYTES - int.from_bytes(content[-_LENGTH_BYTES:]) : -_LENGTH_BYTES]
+    *buffers, stream = (content[start:end] for start, end in json.loads(bytes(index)))
+
+    class Unpickler(pickle.Unpickler):
+        def persistent_load(self, pid: Any) -> Any:
+            return resolve(pid)
+
+    return Unpickler(io.BytesIO(stream), buffers=buffers).load()
+
+
+def load_values(script: str) -> dict[str, Any]:
+    """Return the variables that `simulate` saved beside the script that it made of a function."""
+    with Path(script).with_suffix(".values").open("rb") as file:
+        return dict(thaw(file, vars(sys.modules["__main__"]).__getitem__))
+
+
+def is_readonly_mapping(value: object) -> bool:
+    """Return whether a value is an array in a read-only file, which needs no copy."""
+    return isinstance(value, np.memmap) and value.mode == "r"

@@ -1,0 +1,73 @@
+"""A simulation worker that runs a script for one device after another (PROG-077).
+
+The script and its project's modules start afresh for each task. Libraries and the results of
+`@fl.cache` stay loaded. A failing task ends the process.
+"""
+
+import gc
+import os
+import sys
+import warnings
+from collections.abc import Callable
+from functools import cache
+from itertools import count, takewhile
+from pathlib import Path
+from typing import Final, NoReturn
+
+from roost.train.caching import ACTIVE_CACHES, LoaderCache
+from roost.train.progress_output import ProgressStdout, reset_progress
+from roost.train.project_imports import ScriptProject
+from roost.train.tasks import NextTaskSocket
+from roost.train.trainer import Trainer
+
+REUSE_VARIABLE: Final = "ROOST_REUSE"
+
+
+def serve_devices(run: Callable[[], None], trainer: Trainer, project: ScriptProject) -> NoReturn:
+    """Run the script for the task in the environment, then for each on the control socket."""
+    control = NextTaskSocket(int(os.environ.pop("ROOST_CONTROL")))
+
+    @cache
+    def is_own(file: str | None) -> bool:
+        path = Path(file or "")
+        is_library = path.suffix in (".so", ".pyd") or path.parent == Path(__file__).parent
+        return bool(file) and project.has(str(path.resolve())) and not is_library
+
+    ACTIVE_CACHES.append(LoaderCache(Path(os.environ.pop(REUSE_VARIABLE)), is_own))
+    folder, argv, path, streams = Path.cwd(), sys.argv[:], sys.path[:], (sys.stdout, sys.stderr)
+    environ = dict(os.environ)
+    for number in count():
+        newest = next(reversed(sys.modules))
+        trainer.reset()
+        with warnings.catch_warnings():
+            run()
+        trainer.finish()
+        sys.stdout, sys.stderr = streams
+        if isinstance(sys.stdout, ProgressStdout):
+            sys.stdout.finish()
+        trainer.reset()
+        sys.modules["__main__"] = type(sys)("__main__")
+        _forget_modules(newest, is_own)
+        gc.collect()  # This also closes the files that the script left open.
+        if number == 0:
+            gc.freeze()  # Later collections skip the libraries.
+        if (task := control.next()) is None:
+            break
+        reset_progress()
+        os.chdir(folder)
+        sys.argv, sys.path[:] = argv[:], path
+        environ |= {f"ROOST_{name.upper()}": value for name, value in task.items()}
+        current = dict(os.environ)
+        for name in current.keys() - environ.keys():
+            del os.environ[name]
+        os.environ.update(environ.items() - current.items())
+    os._exit(0)
+
+
+def _forget_modules(newest: str, is_own: Callable[[str | None], bool]) -> None:
+    """Remove the project's modules that were imported after the module `newest`."""
+    for name in list(takewhile(newest.__ne__, reversed(sys.modules))):
+        if is_own(getattr(sys.modules[name], "__dict__", {}).get("__file__")):
+            del sys.modules[name]
+            package, _, child = name.rpartition(".")  # A namespace package has no file.
+            getattr(sys.modules.get(package), "__dict__", {}).pop(child, None)
