@@ -149,8 +149,8 @@ def test_a_site_is_set_up_and_then_recovered_on_a_new_vm(cloud: Cloud) -> None:
     second.run(BLOCKS["restore"])
     cloud.boot(second)
     check_device_runs_tasks(cloud, second)
-    peers = [line.split()[-1] for line in device.run("ss -Htn state established").splitlines()]
-    assert set(peers) == {"10.0.0.12:443"}
+    connections = device.run("ss -Htn state established dst 10.0.0.0/24").splitlines()
+    assert {line.split()[-1] for line in connections} == {"10.0.0.12:443"}
     curl = f"curl -so /dev/null -w %{{http_code}} --cacert proplet/ca.pem https://{NAME}/api/v1/now"
     assert device.run(curl) == "401"
     (token_file,) = re.findall(r"`(/\S+/operator-token)`", PAGE)

@@ -27,7 +27,9 @@ def test_a_phone_trains_and_the_dashboard_shows_it(
         page.open(link)
         page.await_phase("invited")
         page.click("start")
-        page.await_phase("ready")
+        if page.await_phase("standby", "waiting") == "standby":
+            page.click("power")
+        page.await_phase("waiting")
         page.click("data-demo")
         output = server.run("roost round start --participants anna --json")
         assert json.loads(output.splitlines()[-1])["verdicts"] == {"anna": "accepted"}

@@ -46,5 +46,14 @@ def test_the_doctor_and_the_log_name_each_refusal(network: ProxiedNetwork) -> No
     network.start_squid(inspects=True)
     network.until(lambda: device.log.read_text().count("broker.connected") == 2)
     device.run("cd proplet; roost doctor")
-    network.server.run("roost doctor")
+    assert "public URL" not in network.server.run("roost doctor")
     assert "hunter2" not in device.log.read_text()
+
+
+def test_the_servers_doctor_reports_a_reverse_proxy_without_websockets(
+    network: ProxiedNetwork,
+) -> None:
+    network.start_site("--public-listen https://127.0.0.1:8880")
+    server_block = BLOCKS["nginx"].replace("http://", "https://").replace("$http_upgrade", '""')
+    network.start_nginx(network.server, server_block)
+    assert "HTTP 426 Upgrade Required" in " ".join(network.server.run("roost doctor").split())

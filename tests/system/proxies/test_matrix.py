@@ -94,18 +94,6 @@ def test_an_idle_proplet_stays_connected(site: ProxiedNetwork, devices: list[Mac
     assert users == [machine.name for machine in devices]
 
 
-def test_a_device_fetches_the_renewed_ca(site: ProxiedNetwork, devices: list[Machine]) -> None:
-    device = devices[0]
-    site.server.run("roost broker renew --authority")
-    restart(site, device)
-    site.until(lambda: "authority.renewed" in device.log.read_text())
-    renewed = (site.server.home / ".roost/broker/ca.pem").read_text()
-    assert renewed in (device.home / "proplet/ca.pem").read_text()
-    check_runs_tasks(site, device)
-    diagnosis = " ".join(device.run("cd proplet; roost doctor").split())
-    assert "https://roost.example through the proxy proxy.example:3128" in diagnosis
-
-
 def test_a_device_is_upgraded(
     site: ProxiedNetwork, devices: list[Machine], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,3 +124,16 @@ def test_a_phone_connects_at_the_public_url(site: ProxiedNetwork) -> None:
     assert invitation["link"].startswith("https://roost.example/phone/#t=")
     assert "trust_url" not in invitation
     assert "awake" in site.server.run(f"roost phone simulate 1 --seconds 1 --ca {site.public_ca}")
+
+
+def test_a_device_fetches_the_renewed_ca(site: ProxiedNetwork, devices: list[Machine]) -> None:
+    """This comes last: devices reject releases that the new CA signs until they fetch it."""
+    device = devices[0]
+    site.server.run("roost broker renew --authority")
+    restart(site, device)
+    site.until(lambda: "authority.renewed" in device.log.read_text())
+    renewed = (site.server.home / ".roost/broker/ca.pem").read_text()
+    assert renewed in (device.home / "proplet/ca.pem").read_text()
+    check_runs_tasks(site, device)
+    diagnosis = " ".join(device.run("cd proplet; roost doctor").split())
+    assert "https://roost.example through the proxy proxy.example:3128" in diagnosis
