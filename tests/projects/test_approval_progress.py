@@ -10,6 +10,7 @@ from roost.client.projects.requests import deliver_for_training
 from roost.client.state.read_model import ReadModel
 from roost.client.tasks import Tasks
 from roost.dashboard.core.overview import build_overview
+from roost.proplet.adapters.last_will import offline_presence
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, can_run_image
@@ -87,3 +88,9 @@ def test_dashboard_names_who_has_yet_to_approve() -> None:
         ("d cannot install study abababababab", "no alpha"),
         ("Project study abababababab awaits approval", "Not yet approved on a, c."),
     ]
+
+
+def test_delivery_does_not_change_the_last_will() -> None:
+    """A new last will needs a new connection, which would interrupt transfers."""
+    assert offline_presence(device("a", status("pending"))) == offline_presence(device("a"))
+    assert b"no alpha" in offline_presence(device("a", status("failed"))).payload

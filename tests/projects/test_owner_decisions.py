@@ -144,3 +144,18 @@ def test_damaged_decisions_allow_nothing(roost: Roost, device: Device) -> None:
     device.installer.poll()
     assert device.store.entries() == {}
     assert "project-decisions.json is damaged" in roost("program", "review").err
+
+
+def test_proplet_stays_awake_until_a_change_is_handled_and_reported(
+    roost: Roost, device: Device
+) -> None:
+    """A delivery can start and finish between two checks for idleness."""
+    assert not device.installer.is_busy
+    roost("program", "approve", digest := device.send({}))
+    for _ in range(10):
+        device.installer.poll()
+    assert not device.installer.is_busy
+    device.installer.inbox.receive(device.root / "in", "again", None)
+    assert device.installer.is_busy
+    assert device.state(digest) == "ready"
+    assert device.installer.is_busy

@@ -9,11 +9,16 @@ from roost.proplet.core.events import AllowedProgramsReported, DataMountsReporte
 from roost.proplet.core.states import ConnectionState
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.projects import ProjectState
 
 
 def offline_presence(online: Presence) -> Publish:
     """Return the offline presence message, which is used as the last will."""
-    offline = online.model_copy(update={"status": PresenceStatus.OFFLINE})
+    # Replacing the will reconnects, so it omits the states that change with every delivery.
+    failed = tuple(item for item in online.projects or () if item.state == ProjectState.FAILED)
+    offline = online.model_copy(
+        update={"status": PresenceStatus.OFFLINE, "projects": failed or None}
+    )
     topic = topics.PRESENCE.format(proplet_id=online.proplet_id)
     return Publish(topic, offline.encode(), retain=True, durable=False)
 

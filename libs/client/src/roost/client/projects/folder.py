@@ -1,6 +1,7 @@
 """Reading a project folder: its files, entry point and settings. Nothing is run or resolved."""
 
 import re
+import unicodedata
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -103,6 +104,7 @@ def read_project(folder: Path) -> ProjectFolder:
         reason = f"is left out ({left_out[entry]})" if entry in left_out else "is not a script here"
         raise UsageError(f"{config}: the entry point {entry!r} {reason}")
     title = str(pyproject.get("project", {}).get("name") or path.name)
+    title = unicodedata.normalize("NFKD", title).encode("ascii", "ignore").decode()
     name = re.sub(r"[^A-Za-z0-9]+", "-", title).strip("-")[:32] or "project"
     return ProjectFolder(path, name, files, left_out, entry, bool(trainers), settings, pyproject)
 

@@ -126,6 +126,8 @@ class DeviceProjects:
                 return version
             if lock_holder_pid(self.proplet.state) is not None:
                 running_at = time.monotonic()
+            with _as_usage_error():  # Wake a proplet that became idle just as the owner decided.
+                self.store.decisions_file.touch()
             time.sleep(_POLL_S)
         return None
 

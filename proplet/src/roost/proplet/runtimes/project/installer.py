@@ -10,13 +10,15 @@ from roost.chassis.logs import get_logger
 from roost.chassis.service import PeriodicTask
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.config import GPU, ProjectEntry
-from roost.proplet.runtimes.program.project_records import Approval, ProjectRecord
+from roost.proplet.runtimes.program.project_records import Approval, Decisions, ProjectRecord
 from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.proplet.runtimes.project.inbox import ProjectInbox
 from roost.protocol.task.projects import format_project
 
 MAX_INSTALLED: Final = 48
 _POLL_S: Final = 0.5
+_REPORT_POLLS: Final = 6
+"""The number of polls within which the proplet's presence reports a change."""
 _MAX_FAILURE_CHARS: Final = 500
 
 
@@ -28,14 +30,13 @@ class ProjectInstaller:
         inbox: The receiver of projects, with their store.
         max_mb: The size limit of all environments, in MiB.
         index: The package index, or None for the one in uv's settings.
-        is_busy: Whether an installation may be in progress.
     """
 
     inbox: ProjectInbox
     max_mb: int
     index: str | None = None
-    is_busy: bool = False
-    _settled: object = None
+    _settled: object = ({}, Decisions())
+    _busy_polls: int = 0
     _fault: str | None = None
 
     @property
@@ -43,13 +44,21 @@ class ProjectInstaller:
         """The job that calls `poll`."""
         return PeriodicTask(_POLL_S, "projects", self.poll)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a change has yet to be handled or reported, so the proplet must not idle."""
+        store = self.inbox.store
+        with suppress(ProjectError):
+            return (store.records(), store.decisions()) != self._settled or self._busy_polls > 0
+        return False
+
     def poll(self) -> None:
         """Install what is approved, if the decisions or the received projects have changed."""
         store = self.inbox.store
         try:
             current = store.records(), store.decisions()
             if current != self._settled:
-                self.is_busy = True
+                self._busy_polls = _REPORT_POLLS
                 with store.edit_records() as records:
                     records.update({d: self._refreshed(d, record) for d, record in records.items()})
                 for digest in reversed(records):
@@ -59,8 +68,7 @@ class ProjectInstaller:
             if str(error) != self._fault:
                 get_logger().error("projects.unavailable", why=str(error))
             self._fault = str(error)
-        finally:
-            self.is_busy = False
+        self._busy_polls = max(0, self._busy_polls - 1)
 
     def _refreshed(self, digest: str, record: ProjectRecord) -> ProjectRecord:
         """Verify a project's signers again, and drop an installation that is withdrawn or lost."""
