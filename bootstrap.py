@@ -24,7 +24,7 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     soak             check that 100 random kills across 20 rounds do not change the results
     guest            rebuild the WebAssembly guests (downloads a C compiler)
     torch            install PyTorch and Opacus for the tests that need them (900 MB)
-    frameworks       install PyTorch, Keras, JAX, Lightning, PEFT and MLflow for their tests (2 GB)
+    frameworks       install PyTorch, Keras, JAX, Lightning, PEFT, MLflow and Ray for tests (2 GB)
     spark            install PySpark for the Spark example's tests, which also need Java (480 MB)
     servers          install SeaweedFS, Helm and the Kubernetes API server for tests (micromamba)
     engine           test the proplet with the latest Wasmtime release; run this periodically
@@ -71,6 +71,7 @@ FRAMEWORKS = (
     "accelerate", "bitsandbytes==0.51.*", "flax==0.12.*", "jax==0.10.*", "keras==3.16.*",
     "lightning==2.6.*", "optax", "peft==0.22.*", "transformers==5.27.*",
     "mlflow-skinny==3.19.*", "alembic", "sqlalchemy",  # MLflow with a local database
+    "ray==2.61.*",
 )  # fmt: skip
 SPARK = ("pyspark==4.3.0",)
 

@@ -77,6 +77,7 @@ nav:
           - guides/training/converting.md
           - guides/training/simulation.md
           - guides/training/runs.md
+          - guides/training/ray.md
           - guides/training/tabular-data.md
           - guides/training/evaluation.md
           - guides/training/client-sampling.md

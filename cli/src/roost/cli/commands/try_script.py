@@ -20,7 +20,7 @@ from roost.cli.simulation.script_options import NOTES, ScriptCommand
 from roost.cli.simulation.script_runner import debug_simulation, run_simulation
 from roost.client.errors import UsageError
 from roost.client.requests.strategy_syntax import parse_strategy
-from roost.simulation.config import MAX_ROUNDS, MAX_STAYING_DEVICES, SimulationConfig
+from roost.simulation.config import MAX_ROUNDS, MAX_STAYING_DEVICES, RayCluster, SimulationConfig
 from roost.simulation.debugging import DebugSession
 from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import find_python
@@ -39,6 +39,7 @@ _MAX_SEEDS = 100
     common="--per-round --hyperparams --strategy --debug --output",
     sections={
         "Simulation": "--devices --per-round --workers --stay --isolate --seeds --python",
+        "Cluster": "--ray --worker-cpus --worker-gpus",
         "Stored runs": "--name --resume --output",
         "Training": "--rounds --hyperparams --strategy",
         "Evaluation and tracking": "--evaluate-every --tensorboard --mlflow",
@@ -62,6 +63,17 @@ _MAX_SEEDS = 100
     "--isolate",
     is_flag=True,
     help="Never share a process or loaded data between devices, even with `@fl.cache`.",
+)
+@click.option("--ray", metavar="ADDRESS", help="Run the workers on this Ray cluster, or on `auto`.")
+@click.option(
+    "--worker-cpus",
+    type=click.IntRange(min=1),
+    metavar="N",
+    show_default="as in a local run",
+    help="CPUs and compute threads of each Ray worker.",
+)
+@click.option(
+    "--worker-gpus", type=float, metavar="N", help="GPUs of each Ray worker, such as 1 or 0.25."
 )
 @click.option(
     "--name",
@@ -175,7 +187,15 @@ def try_script(
             f"--stay supports at most {MAX_STAYING_DEVICES} devices, got {options['devices']}; "
             "leave it out, and save what must persist to a file"
         )
+    cluster = RayCluster.from_options(*map(options.pop, ("ray", "worker_cpus", "worker_gpus")))
+    if cluster and python:
+        raise UsageError(
+            "cannot use --python on a Ray cluster: each node uses the one that runs Ray"
+        )
+    if cluster and options["stay"] is None:
+        options["stay"] = False
     simulation = SimulationConfig(
+        cluster=cluster,
         script=script,
         args=args,
         python=find_python(python),

@@ -16,7 +16,13 @@ from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import DEFAULT_ROUNDS, publish_request
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStatus, RoundComplete
 from roost.protocol.task.warnings import warnings_in
-from roost.simulation.config import DEFAULT_DEVICES, MAX_ROUNDS, MAX_WORKERS, SimulationConfig
+from roost.simulation.config import (
+    DEFAULT_DEVICES,
+    MAX_ROUNDS,
+    MAX_WORKERS,
+    RayCluster,
+    SimulationConfig,
+)
 from roost.simulation.function_script import function_sources
 from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import ScriptInterpreter
@@ -48,6 +54,9 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
     args: Sequence[str] = (),
     name: str | None = None,
     workers: int | None = None,
+    ray: str | None = None,
+    worker_cpus: int | None = None,
+    worker_gpus: float | None = None,
     isolate: bool = False,
     timeout_s: float | None = None,
     state: str | Path | None = None,
@@ -71,6 +80,9 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         args: The script's command-line arguments.
         name: The run's name. If a run has this name, it is resumed, or returned if it has finished.
         workers: The number of devices that run concurrently, or None for one per processor.
+        ray: The address of a Ray cluster to run the workers on, or None for this machine.
+        worker_cpus: The CPUs and compute threads of each Ray worker, or None as in a local run.
+        worker_gpus: The GPUs of each Ray worker, such as 1 or 0.25, or None for no GPU.
         isolate: Whether every task gets a fresh process, even with a function or `@fl.cache`.
         timeout_s: The timeout of a round in seconds, or None for at least an hour.
         state: The state folder, or None for ROOST_STATE or else `.roost`.
@@ -87,7 +99,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         )
     _check_counts(MAX_PARTICIPANTS, devices=devices, per_round=per_round)
     _check_counts(MAX_ROUNDS, rounds=rounds, evaluate_every=evaluate_every)
-    _check_counts(MAX_WORKERS, workers=workers)
+    _check_counts(MAX_WORKERS, workers=workers, worker_cpus=worker_cpus)
     if isinstance(args, str):
         raise UsageError(f"args must be a list, such as {args.split()}, got {args!r}")
     out = _NoteReporter()
@@ -114,6 +126,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         evaluate_every=evaluate_every,
         sources=sources,
         isolate=isolate,
+        cluster=RayCluster.from_options(ray, worker_cpus, worker_gpus),
         is_function=callable(program),
     )
     if seed is not None:

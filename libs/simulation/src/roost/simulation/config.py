@@ -5,8 +5,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Self
 
+from roost.client.errors import UsageError
 from roost.client.requests.defaults import RequestFields
 from roost.proplet.cgroup import cpu_count
 from roost.simulation.python_interpreter import ScriptInterpreter
@@ -27,6 +28,36 @@ def code_folder(run: Path) -> Path:
     It is outside the run's folder, whose files all devices share.
     """
     return run.with_name(f".{run.name}.code")
+
+
+@dataclass(frozen=True)
+class RayCluster:
+    """A Ray cluster, and the resources of each worker on it.
+
+    Attributes:
+        address: The cluster's address.
+        cpus: The CPUs and compute threads, or None for the threads of a local run.
+        gpus: The GPUs, or a fraction of one.
+    """
+
+    address: str
+    cpus: int | None = None
+    gpus: float = 0.0
+
+    @classmethod
+    def from_options(cls, address: str | None, cpus: int | None, gpus: float | None) -> Self | None:
+        """Validate a user's options. Return None if there is no address.
+
+        Raises:
+            UsageError: If the resources are invalid, or are given without an address.
+        """
+        if address is None:
+            if cpus or gpus:
+                raise UsageError("CPUs and GPUs per worker apply only to a Ray cluster; add --ray")
+            return None
+        if gpus and not (0 < gpus < 1 or (gpus > 0 and gpus % 1 == 0)):
+            raise UsageError(f"GPUs per worker must be a fraction of one or an integer, got {gpus}")
+        return cls(address, cpus, gpus or 0.0)
 
 
 @dataclass(frozen=True)
@@ -56,6 +87,7 @@ class SimulationConfig:
         sources: The script and its modules, as they were when the simulation was requested.
         isolate: Whether every task must run the whole script in its device's own process.
         is_function: Whether the script was made of a function.
+        cluster: The Ray cluster that runs the workers, or None for this machine.
     """
 
     script: Path
@@ -80,6 +112,18 @@ class SimulationConfig:
     sources: Sources = field(default_factory=Sources)
     isolate: bool = False
     is_function: bool = False
+    cluster: RayCluster | None = None
+
+    def __post_init__(self) -> None:
+        """Raise `UsageError` for a feature that a cluster does not support."""
+        local_features = {
+            "--stay": self.stay,
+            "--debug": self.is_debugging,
+            "secure aggregation": self.update_type == "sum",
+        }
+        for feature, is_used in local_features.items():
+            if self.cluster and is_used:
+                raise UsageError(f"cannot use {feature} on a Ray cluster; simulate it locally")
 
     @property
     def is_reusable(self) -> bool:
@@ -103,6 +147,8 @@ class SimulationConfig:
     @property
     def threads(self) -> str:
         """The compute threads per script. Results depend on them, so `workers` has no effect."""
+        if self.cluster and self.cluster.cpus:
+            return str(self.cluster.cpus)
         return os.environ.get("ROOST_THREADS", str(max(1, cpu_count() // self.devices)))
 
     @property

@@ -4,9 +4,11 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import partial
+from importlib.util import find_spec
 from typing import TypeAlias
 
 from roost.chassis.transfer.blobs import BlobFolder
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.guest.untrusted_dirs import remove_tree
@@ -70,7 +72,15 @@ def create_workers(
     out: Reporter, site: StateDir, simulation: SimulationConfig, journal: RunJournal
 ) -> Workers:
     """Start the driver's workers."""
-    return LocalWorkers(site, simulation, out.note, journal)
+    if simulation.cluster is None:
+        return LocalWorkers(site, simulation, out.note, journal)
+    if find_spec("ray") is None:
+        raise UsageError(
+            "a Ray cluster needs Roost's extra `ray`; run `pip install ray` on every node"
+        )
+    from roost.simulation.workers.ray_workers import RayWorkers  # noqa: PLC0415 - it needs an extra
+
+    return RayWorkers(simulation.cluster, simulation, out.note, journal)
 
 
 def _start_services(
