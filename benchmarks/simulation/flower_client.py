@@ -2,19 +2,21 @@
 
 from functools import cache
 
-import numpy as np
-from digits_task import ALPHA, ROW_LABELS, ROWS, create_model, train
+from fashion_task import ALPHA, create_model, load, train
 from flwr.app import ArrayRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 from roost.train.partitioning import dirichlet_partition
+from torch.utils.data import TensorDataset
 
 app = ClientApp()
+load = cache(load)
 
 
 @cache
-def partition(index: int, total: int) -> np.ndarray:
+def partition(index: int, total: int) -> TensorDataset:
     """Return the same rows as `fl.shard`."""
-    return dirichlet_partition(ROWS, ROW_LABELS, ALPHA, index + 1, total)
+    (x, y), _ = load("train"), load("t10k")
+    return dirichlet_partition(TensorDataset(x, y), y, ALPHA, index + 1, total)
 
 
 @app.train()

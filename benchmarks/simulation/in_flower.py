@@ -3,7 +3,7 @@
 import json
 import sys
 
-from digits_task import create_model
+from fashion_task import create_model
 from flower_client import app as client
 from flwr.app import ArrayRecord, Context
 from flwr.serverapp import Grid, ServerApp

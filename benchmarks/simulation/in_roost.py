@@ -1,8 +1,11 @@
-"""The benchmark's task as a script for `roost try`."""
+"""The benchmark's task as a script for `roost try`. One case removes the line with `fl.cache`."""
 
 import roost.train as fl
-from digits_task import ALPHA, ROW_LABELS, ROWS, create_model, train
+from fashion_task import ALPHA, create_model, load, train
+from torch.utils.data import TensorDataset
 
-rows, model = fl.shard(ROWS, labels=ROW_LABELS, alpha=ALPHA), create_model()
-with fl.round(model, samples=len(rows)):
-    train(model, rows)
+load = fl.cache(load)
+(x, y), test_set = load("train"), load("t10k")
+data, model = fl.shard(TensorDataset(x, y), labels=y, alpha=ALPHA), create_model()
+with fl.round(model, samples=len(data)):
+    fl.log(loss=train(model, data))

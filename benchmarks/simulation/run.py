@@ -1,7 +1,6 @@
-"""`roost try` beside Flower's simulation engine."""
+"""`roost try` beside a plain PyTorch loop and Flower's simulation engine."""
 
 import os
-import runpy
 import shutil
 import statistics
 import subprocess
@@ -16,21 +15,21 @@ from pathlib import Path
 from typing import Any
 
 import psutil
-import torch  # `make torch` installs it
-from roost.train.partitioning import dirichlet_partition
 
 from benchmarks.environments import create_environment
+from benchmarks.simulation.dataset import fashion_mnist_folder
 from benchmarks.training.flower.deployment import QUIET, ROOT, VERSION
 
-CLIENTS, MANY_CLIENTS, PER_ROUND, ROUNDS = 100, 1000, 10, 20
+CLIENTS, PER_ROUND, ROUNDS = 100, 10, 100
 METHOD = (
-    f"`roost try` and Flower's simulation engine (Ray) train the same MLP for {ROUNDS} rounds on "
-    f"the same Dirichlet partitions: {CLIENTS} clients, {PER_ROUND} per round, one worker with one "
-    "thread per processor, no evaluation. Roost starts the script afresh for each client; Flower's "
-    "workers cache the data. Overhead is the time above the same training in a plain loop, spread "
-    "over the processors. Memory is the peak proportional set size of all processes. Each "
-    "simulator first runs one unmeasured round. The dataset is tiny, which favors Roost: a script "
-    "that is slow to load its data pays that time again for every client in every round."
+    "`roost try`, a plain PyTorch FedAvg loop and Flower's simulation engine (Ray) train a "
+    f"784-200-200-10 MLP on Fashion-MNIST for {ROUNDS} rounds: {CLIENTS} Dirichlet clients, "
+    f"{PER_ROUND} per round, one epoch, no evaluation. The simulators have one single-threaded "
+    "worker per processor. Flower caches its data, and Roost uses `@fl.cache` except in the first "
+    "row. Times per round are means over all processes and include Roost's spot checks. Overhead "
+    "is the time above the plain loop's, which for elapsed time is spread over the processors. "
+    "Memory is the peak proportional set size of all processes, plus Roost's cache files. Each "
+    "simulator first runs one unmeasured round."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
@@ -41,48 +40,48 @@ SAMPLE_S = 2.0
 
 @dataclass(frozen=True)
 class Run:
-    """The measurements of one simulation, in seconds since its start."""
+    """The elapsed and CPU seconds at the end of each round of a simulation, and its memory."""
 
     round_ends: list[float]
-    seconds: float
+    cpu_times: list[float]
     memory_mb: float
 
     @property
     def round_s(self) -> float:
-        """The median duration of the rounds after the first."""
-        return statistics.median(end - start for start, end in pairwise(self.round_ends))
+        """The mean duration of a round. The first and the last include start-up and shutdown."""
+        return statistics.fmean(end - start for start, end in pairwise(self.round_ends[:-1]))
+
+    @property
+    def cpu_s(self) -> float:
+        """The mean CPU time of the same rounds."""
+        return statistics.fmean(end - start for start, end in pairwise(self.cpu_times[:-1]))
 
 
 def measure() -> list[dict[str, Any]]:
-    """Run both simulators, and Roost with many clients."""
+    """Run both baselines, and Roost with each kind of worker and with many clients."""
     create_environment(VENV, f"flwr[simulation]=={VERSION}")
-    training_s = PER_ROUND * client_seconds() / len(os.sched_getaffinity(0))
+    os.environ["FASHION_MNIST"] = str(fashion_mnist_folder())
     for warm_up in (run_flower, run_roost):  # A new environment has no bytecode files yet.
         warm_up(CLIENTS, 1)
-    flower = run_flower(CLIENTS, ROUNDS)
-    roost, many = run_roost(CLIENTS, ROUNDS), run_roost(MANY_CLIENTS, 3)
-    total = [result.seconds - ROUNDS * training_s for result in (roost, flower)]
-    steady = [result.round_s - training_s for result in (roost, flower)]
+    flower, roost = run_flower(CLIENTS, ROUNDS), run_roost(CLIENTS, ROUNDS)
+    plain = run([sys.executable, "in_plain_loop.py", CLIENTS, PER_ROUND, ROUNDS], ROUNDS)
+    spawned = run_roost(CLIENTS, ROUNDS, preloads=False)
+    unchanged = run_roost(CLIENTS, ROUNDS, "unchanged.py")
+    starts = [run_roost(clients, 1).round_ends[0] for clients in (10_000, 1000)]
+    training_s = plain.round_s / len(os.sched_getaffinity(0))
+    elapsed = [result.round_s - training_s for result in (roost, flower)]
+    cpu = [result.cpu_s - plain.cpu_s for result in (roost, flower)]
+    loop = "plain loop"
     return [
-        compare(f"overhead of the whole run, beyond {ROUNDS * training_s:.1f} s", "s", *total, 0.5),
-        compare("overhead of a round after the first", "s", *steady, 0.5),
+        compare("CPU per round, unchanged script", "s", unchanged.cpu_s, plain.cpu_s, 4, loop),
+        compare("CPU per round, `@fl.cache`", "s", roost.cpu_s, plain.cpu_s, 1.5, loop),
+        compare("CPU per round, spawned workers", "s", spawned.cpu_s, plain.cpu_s, 1.5, loop),
+        compare("CPU overhead per round", "s", *cpu, 1),
+        compare("overhead of a round after the first", "s", *elapsed, 1),
         compare("time to the end of round 1", "s", roost.round_ends[0], flower.round_ends[0], 1),
         compare("memory", "MB", roost.memory_mb, flower.memory_mb, 1),
-        bounded(
-            f"{MANY_CLIENTS:,} clients: time to the end of round 1", "s", many.round_ends[0], 30
-        ),
-        bounded(f"{MANY_CLIENTS:,} clients: memory", "MB", many.memory_mb, 2000),
+        compare("start of 10,000 clients, with one round", "s", *starts, 2, "1,000 clients"),
     ]
-
-
-def client_seconds() -> float:
-    """Return the mean training time of a client in a process that is already warm."""
-    torch.set_num_threads(1)
-    task = runpy.run_path(str(HERE / "digits_task.py"))
-    rows, labels, alpha = task["ROWS"], task["ROW_LABELS"], task["ALPHA"]
-    parts = [dirichlet_partition(rows, labels, alpha, n + 1, CLIENTS) for n in range(CLIENTS)]
-    seconds = [task["train"](task["create_model"](), part) for part in (parts[0], *parts)]
-    return statistics.fmean(seconds[1:])
 
 
 def run_flower(clients: int, rounds: int) -> Run:
@@ -90,17 +89,23 @@ def run_flower(clients: int, rounds: int) -> Run:
     return run([VENV / "bin/python", "in_flower.py", clients, PER_ROUND, rounds], rounds)
 
 
-def run_roost(clients: int, rounds: int) -> Run:
-    """Measure `roost try`."""
-    command = [sys.executable, "-m", "roost.cli", "try", "in_roost.py", "--python", sys.executable]
+def run_roost(
+    clients: int, rounds: int, script: str = "in_roost.py", *, preloads: bool = True
+) -> Run:
+    """Measure `roost try`. Without preloading, its workers are new interpreters, as on macOS."""
+    command = ["env", f"ROOST_IMPORT_AHEAD={preloads:d}", sys.executable, "-m", "roost.cli", "try"]
     sizes = ["--devices", clients, "--per-round", PER_ROUND, "--rounds", rounds]
-    return run([*command, *sizes, "--no-stay", "--json"], rounds)
+    return run(
+        [*command, *sizes, "--python", sys.executable, "--no-stay", "--json", script], rounds
+    )
 
 
 def run(command: list[Any], rounds: int) -> Run:
     """Measure a command that prints a JSON line for each round, without any network access."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(shutil.copytree(HERE, Path(name, "task")))
+        script = (HERE / "in_roost.py").read_text()
+        (folder / "unchanged.py").write_text(script.replace("load = fl.cache(load)\n", ""))
         # Without this file, Ray queries cloud metadata addresses even if statistics are disabled.
         (folder / "ray_bootstrap_config.yaml").write_text("{}\n")
         env = {**os.environ, **QUIET, **RAY, "HOME": str(folder), "OMP_NUM_THREADS": "1"}
@@ -124,37 +129,53 @@ def run(command: list[Any], rounds: int) -> Run:
             ) as process,
         ):
             assert process.stdout is not None
-            ends = [time.monotonic() - began for line in process.stdout if '"round":' in line]
-        seconds = time.monotonic() - began
+            ends, cpu_times = [], []
+            for line in process.stdout:
+                if '"round":' in line:
+                    ends.append(time.monotonic() - began)
+                    cpu_times.append(cpu_seconds())
         ended.set()
         assert (process.returncode, len(ends)) == (0, rounds), (folder / "log").read_text()[-4000:]
-    return Run(ends, seconds, max(samples))
+    return Run(ends, cpu_times, max(samples))
+
+
+def cpu_seconds() -> float:
+    """Return the CPU time of this process's descendants, and of their exited children."""
+    total = 0.0
+    for child in psutil.Process().children(recursive=True):
+        with suppress(psutil.Error):
+            total += sum(child.cpu_times()[:4])
+    return total
 
 
 def memory_mb() -> float:
-    """Return the proportional set size of this process's descendants."""
-    total = 0
+    """Return the proportional set size of this process's descendants, and their cache files."""
+    total, caches = 0, {}
     for child in psutil.Process().children(recursive=True):
-        with suppress(psutil.Error):
+        with suppress(psutil.Error, OSError):
             total += child.memory_full_info().pss
-    return total / 1e6
+            for file in Path(f"/proc/{child.pid}/fd").iterdir():
+                if "/try/work/" in (target := str(file.readlink())):
+                    caches[target] = file.stat().st_size
+    return (total + sum(caches.values())) / 1e6
 
 
-def compare(name: str, unit: str, value: float, flower: float, limit: float) -> dict[str, Any]:
-    """Return a row whose target is a multiple of Flower's value."""
-    peer = {"peer": f"Flower {VERSION}", "peer_value": flower, "ratio": value / flower}
-    return {**bounded(name, unit, value, limit * flower), **peer, "budget": f"≤ {limit:g} ×"}
-
-
-def bounded(name: str, unit: str, value: float, limit: float) -> dict[str, Any]:
-    """Return a row with an absolute target."""
+def compare(
+    name: str,
+    unit: str,
+    value: float,
+    baseline: float,
+    limit: float,
+    peer: str = f"Flower {VERSION}",
+) -> dict[str, Any]:
+    """Return a row whose target is a multiple of a baseline's value."""
     return {
         "row": name,
         "value": value,
         "unit": unit,
-        "peer": "–",
-        "peer_value": None,
-        "ratio": None,
-        "budget": f"≤ {limit:,g} {unit}",
-        "met": value <= limit,
+        "peer": peer,
+        "peer_value": baseline,
+        "ratio": value / baseline,
+        "budget": f"≤ {limit:g} ×",
+        "met": value <= limit * baseline,
     }
