@@ -50,10 +50,11 @@ def fork_after_loading(project: ScriptProject) -> None:
 
     The process exits instead if its forks would share an open file or lack a thread.
     """
-    overlays, resources = json.loads(os.environ.pop(TEMPLATE_VARIABLE)), _resources()
+    overlays, resources = json.loads(os.environ[TEMPLATE_VARIABLE]), _resources()
 
     def serve() -> None:
         ACCESS_LISTENERS.remove(serve)
+        del os.environ[TEMPLATE_VARIABLE]
         if is_fork_unsafe() or not _resources() <= resources:
             os._exit(1)
         folder, state = Path.cwd(), random.getstate()

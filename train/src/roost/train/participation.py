@@ -29,7 +29,7 @@ from roost.train.reseed_detection import warn_if_reseeded
 from roost.train.secure_aggregation import SecureAggregationInput, write_contribution
 from roost.train.seeds import seed_all
 from roost.train.steps import STEPS_METRIC
-from roost.train.tasks import Task
+from roost.train.tasks import DIAGNOSED_VARIABLE, Task
 from roost.train.tensor_exchange import (
     check_classes,
     check_frozen,
@@ -121,6 +121,7 @@ class Participation:
             f"{self._uri.rpartition('_v')[0]}_v{task.ancestry.rounds}",
         )
         self._seeds_file = folder / f"{name or 'model'}.seeds"
+        self._is_diagnosed = bool(environ.get(DIAGNOSED_VARIABLE))
         self._base_digest = ""
         self._base = BaseModel()
         self._classes = ""
@@ -239,10 +240,12 @@ class Participation:
         fixed = self._non_trainable(new)
         same = find_unchanged(base, new)
         self._warn_if_unchanged(new, same, fixed)
-        if self._task.privacy is None:
+        if self._task.privacy is None and not self._is_diagnosed:
             warn_if_reseeded(self._seeds_file, self._task.seed)
         self._submitted_checksums = {
-            name: quick_checksum(new[name]) for name in new if name not in fixed
+            name: quick_checksum(new[name])
+            for name in new
+            if name not in fixed and not self._is_diagnosed
         }
         # Reuse the base values, or a lower-precision model would submit its rounding as a change.
         new |= {name: base[name] for name in same}
@@ -311,7 +314,7 @@ class Participation:
 
     def has_changed(self) -> bool:
         """Return whether the script changed its trainable parameters after submitting them."""
-        now = self._script_tensors()
+        now = self._script_tensors() if self._submitted_checksums else {}
         return any(
             quick_checksum(now[name]) != checksum
             for name, checksum in self._submitted_checksums.items()
@@ -331,7 +334,11 @@ class Participation:
         changed = {name: new[name] for name in learned.difference(same)}
         if is_rounded_away(self._base.tensors, changed) and self._sends_parameters:
             warn(ROUNDED_AWAY_MESSAGE)
-        if self._repeats.record_and_compare(new) and len(same) < len(new):
+        if (
+            not self._is_diagnosed
+            and self._repeats.record_and_compare(new)
+            and len(same) < len(new)
+        ):
             warn(
                 "this round produced the same parameters as the previous one from a different base "
                 "model: training restarts instead of continuing from the global model, so more "

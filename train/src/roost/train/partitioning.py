@@ -1,5 +1,6 @@
 """IID and non-IID dataset partitioning, for simulating several devices on one machine."""
 
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
@@ -15,6 +16,7 @@ _SEED = 20170328
 _MIN_SAMPLES = 10
 # A longer tuple probably holds samples, not datasets such as a training, validation and test text.
 _MAX_TEXTS, _MAX_DATASETS = 3, 32
+_recent_owners = deque[tuple[list[Any], Rows]](maxlen=4)
 
 
 def parse_shard(text: str, device: str = "") -> tuple[int, int]:
@@ -92,24 +94,42 @@ def dirichlet_partition(
             f"alpha must be positive, got {alpha}. It is the Dirichlet concentration: smaller is "
             "more non-IID"
         )
+    owners = dirichlet_owners(labels, alpha, total, earlier_labels)
+    _check_enough(len(owners), total)
+    rows = np.flatnonzero(owners == number - 1)
+
+    def take(dataset: Any, length: int) -> Any:
+        if length != len(owners):
+            raise UsageError(f"there are {length} samples and {len(owners)} labels")
+        return _select(dataset, rows)
+
+    return _map_datasets(data, take)  # type: ignore[no-any-return]
+
+
+def dirichlet_owners(labels: Any, alpha: float, total: int, earlier_labels: Any = None) -> Rows:
+    """Return each sample's zero-based partition. A simulation worker computes it only once."""
+    key = [np.asarray(value) for value in (alpha, total, labels, earlier_labels)]
+    for known, owners in _recent_owners:
+        if all(map(np.array_equal, known, key)):
+            return owners
+    owners = _compute_owners(labels, alpha, total, earlier_labels)
+    _recent_owners.append(([value.copy() for value in key], owners))
+    return owners
+
+
+def _compute_owners(labels: Any, alpha: float, total: int, earlier_labels: Any) -> Rows:
     classes = _class_indices(np.asarray(labels))
     if classes.ndim != 1:
         raise UsageError(f"labels must have one class per sample, got shape {np.shape(labels)}")
-    _check_enough(len(classes), total)
+    if not len(classes):
+        return classes
     if earlier_labels is not None:
         known = np.unique(np.asarray(earlier_labels)).tolist()
         index = {label: position for position, label in enumerate(known)}
         present = np.unique(np.asarray(labels)).tolist()
         if all(label in index for label in present):
             classes = np.array([index[label] for label in present], np.int64)[classes]
-    rows = np.flatnonzero(_assign_partitions(classes, alpha, total) == number - 1)
-
-    def take(dataset: Any, length: int) -> Any:
-        if length != len(classes):
-            raise UsageError(f"there are {length} samples and {len(classes)} labels")
-        return _select(dataset, rows)
-
-    return _map_datasets(data, take)  # type: ignore[no-any-return]
+    return _assign_partitions(classes, alpha, total)
 
 
 def person_partition(

@@ -27,7 +27,14 @@ def seed_all(seed: int) -> None:
     random.seed(seed)
     np.random.seed(seed % 2**32)  # noqa: NPY002 - scripts and scikit-learn draw from there
     if torch := sys.modules.get("torch"):
-        torch.manual_seed(seed)
+        # PyTorch formats the call stack for each idle kind of GPU, which takes a millisecond.
+        limit, sys.tracebacklimit = vars(sys).get("tracebacklimit"), 0
+        try:
+            torch.manual_seed(seed)
+        finally:
+            del sys.tracebacklimit
+            if limit is not None:
+                sys.tracebacklimit = limit
     else:
         sys.meta_path[:] = [hook for hook in sys.meta_path if not isinstance(hook, _SeedOnImport)]
         sys.meta_path.insert(0, _SeedOnImport(seed))

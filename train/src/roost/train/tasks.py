@@ -25,6 +25,9 @@ from roost.train.ranks import is_under_torchrun
 from roost.train.seeds import seed_of
 from roost.train.steps import StepBudget
 
+DIAGNOSED_VARIABLE = "ROOST_DIAGNOSED"
+"""Set in a simulation whose earlier tasks have already checked the script for common mistakes."""
+
 
 def experiment_of(round_id: str) -> str:
     """Return the id of a round's experiment, or the round's own id if it is standalone."""

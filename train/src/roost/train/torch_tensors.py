@@ -16,10 +16,10 @@ class TorchTensor(Tensor):
         self._value = value.detach()
         is_8_bit = value.is_floating_point() and value.element_size() == 1
         self._read_as = torch.float32 if is_8_bit else value.dtype
-        empty = torch.empty(0, dtype=self._read_as, device="cpu")
-        super().__init__(self._to_numpy(empty).dtype, tuple(value.shape))
         is_shared = _is_in_host_memory(value) and not is_8_bit
         self._shared = ArrayTensor(self._to_numpy(self._value)) if is_shared else None
+        sample = self._shared or self._to_numpy(torch.empty(0, dtype=self._read_as, device="cpu"))
+        super().__init__(sample.dtype, tuple(value.shape))
 
     def read(self, start: int, stop: int) -> Array:
         """Return a range of elements, copying only that range from an accelerator."""

@@ -11,6 +11,7 @@ import os
 import secrets
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType, TracebackType
@@ -28,6 +29,7 @@ from roost.train.model_detection import as_model, is_torch_module
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
 from roost.train.partitioning import (
+    dirichlet_owners,
     dirichlet_partition,
     iid_partition,
     parse_shard,
@@ -47,7 +49,7 @@ from roost.train.scikit import (
     restore_partial_fit,
 )
 from roost.train.shard_agreement import warn_if_devices_disagree
-from roost.train.tasks import Task, TaskSource
+from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
 from roost.train.tensors import as_views
 
 Data = TypeVar("Data")
@@ -396,13 +398,17 @@ class Trainer:
         """
         if labels is not None and people is not None:
             raise UsageError("shard partitions by `labels` or by `people`; pass only one of them")
+        if labels is not None and "ROOST_TEMPLATE" in self._environ:
+            with suppress(Exception):  # Forks inherit the result. An error is raised again below.
+                dirichlet_owners(labels, alpha, parse_shard(self._environ["ROOST_SHARD"])[1])
         notify_access()
         shard_spec = self._environ.get("ROOST_SHARD")
         if not shard_spec or self._has_own_data:
             return data
         device = self._current_task().env.get("PROPLET_ID", "") if self._tasks.has_tasks else ""
         partition = parse_shard(shard_spec, device)
-        if device and self._task is None:  # later calls may differ between devices on purpose
+        # Later calls may differ between devices on purpose.
+        if device and self._task is None and not self._environ.get(DIAGNOSED_VARIABLE):
             self._shard_calls += 1
             file = local_tensors_folder(self._environ) / f".shard-{self._shard_calls}"
             task = self._current_task()

@@ -7,6 +7,7 @@ import numpy as np
 from roost.train.dtypes import BF16
 from roost.train.tensors import AnyTensors, Tensor, Views, are_equal, as_tensor
 
+_PROBE_SIZE = 1024
 _MAX_NAMES_SHOWN = 3
 _CHECKSUM_HEAD_BYTES = 4096
 UnchangedDiagnosis = tuple[list[str], str]
@@ -42,6 +43,11 @@ def find_unchanged(base: AnyTensors, new: AnyTensors) -> list[str]:
 def _is_same(base: Tensor, new: Tensor) -> bool:
     """Compare tensors, allowing for a script's model with lower precision than the round's."""
     typed = base.astype(new.dtype)
+    if base.shape == new.shape and new.size and new.dtype == np.float32:
+        # Trained values differ early, and have bits that bfloat16 lacks.
+        before, after = (tensor.read(0, min(new.size, _PROBE_SIZE)) for tensor in (typed, new))
+        if (before != after).any() and after.view(np.uint16)[::2].any():
+            return False
     # A float32 array may hold values that passed through bfloat16.
     return are_equal(typed, new) or (new.dtype == np.float32 and are_equal(typed.astype(BF16), new))
 

@@ -3,6 +3,8 @@
 import os
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
+from io import FileIO
 from pathlib import Path
 from typing import TypeAlias
 
@@ -24,10 +26,16 @@ def in_memory(files: Files) -> dict[str, bytes]:
 def read_files(folder: Path) -> dict[str, bytes | Path]:
     """Return the files in a folder and its subfolders, or none if it is missing."""
     files: dict[str, bytes | Path] = {}
-    for parent, _, names in os.walk(folder):
-        for path in (Path(parent, name) for name in names):
-            is_large = path.stat().st_size > INLINE_LIMIT
-            files[str(path)[len(str(folder)) + 1 :]] = path if is_large else path.read_bytes()
+    with suppress(FileNotFoundError), os.scandir(folder) as entries:
+        for entry in entries:
+            if entry.is_dir():
+                inner = read_files(folder / entry.name)
+                files |= {f"{entry.name}/{name}": content for name, content in inner.items()}
+            elif entry.stat().st_size > INLINE_LIMIT:
+                files[entry.name] = folder / entry.name
+            else:
+                with FileIO(entry) as file:
+                    files[entry.name] = file.readall()
     return files
 
 

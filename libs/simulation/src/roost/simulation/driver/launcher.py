@@ -3,7 +3,7 @@
 import hashlib
 import threading
 import time
-from collections import defaultdict, deque
+from collections import OrderedDict, defaultdict
 from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -39,7 +39,7 @@ from roost.site.state_dir import StateDir
 
 MAX_ATTEMPTS: Final = 4
 _RETAINED_STATES: Final = 20_000
-_BATCH_S: Final = 0.5
+_BATCH_S: Final = 0.25
 _BATCH_MESSAGES: Final = 40
 
 
@@ -54,6 +54,7 @@ class _Task:
     control: TaskControl | None = None
     began: float | None = None
     progress: dict[str, Any] | None = None
+    is_announced: bool = False
 
 
 class TaskLauncher:
@@ -88,8 +89,10 @@ class TaskLauncher:
         self._files, self._states = TaskFiles(session, site), ClientStates(site.root / "kept")
         self._lock = threading.RLock()
         self._active: dict[str, _Task] = {}
-        self._finished = deque[str]()
+        self._finished = OrderedDict[str, None]()
         self._batch: list[Publish] = []
+        # With a user's time limit, a delay could make an update late.
+        self._batch_size = 1 if simulation.round_s or simulation.work_s else _BATCH_MESSAGES
         self._devices = defaultdict[str, threading.Lock](threading.Lock)
         self._slots = threading.Semaphore(workers.capacity)
         # A slowed device sleeps on a thread of its own.
@@ -119,10 +122,9 @@ class TaskLauncher:
             launch = Launch(topic=received.topic, sha256=sha256, key=message.key)
             for request in expand_launch_message(rule, message):
                 task = _Task(request, str(request.task_id), str(request.proplet), launch)
-                is_known = topics.STATE.format(task_id=task.task_id) in self._bus.retained
+                is_known = task.task_id in self._active or task.task_id in self._finished
                 if not (is_known or task.task_id in self._counted or self._closed.is_set()):
                     self._active[task.task_id], self._clock.is_training = task, True
-                    self._bus.publish(_state_message(task, TaskStatus.DISPATCHED))
                     self._threads.submit(self._execute, task, self._devices[task.device])
 
     def _on_cancel(self, received: ReceivedMessage, _token: AckToken) -> None:
@@ -206,13 +208,13 @@ class TaskLauncher:
                 self._files.discard(task.task_id)
                 return
             self._batch += messages
-            self._finished.append(task.task_id)
+            self._finished[task.task_id] = None
             if len(self._finished) > _RETAINED_STATES:
-                self._files.discard(oldest := self._finished.popleft())
+                self._files.discard(oldest := self._finished.popitem(last=False)[0])
                 with self._bus.lock, suppress(KeyError):
                     del self._bus.retained[topics.STATE.format(task_id=oldest)]
             self._clock.is_training = bool(self._active)
-            if not self._active or len(self._batch) >= _BATCH_MESSAGES:
+            if not self._active or len(self._batch) >= self._batch_size:
                 self._flush()
 
     def _flush(self) -> None:
@@ -222,8 +224,18 @@ class TaskLauncher:
                 self._bus.publish(message)
 
     def _flush_periodically(self) -> None:
+        """Deliver waiting results, and announce slow tasks so that they can be cancelled."""
+        earlier: list[_Task] = []
         while not self._closed.wait(_BATCH_S):
-            self._flush()
+            with self._lock:
+                if slow := [task for task in earlier if task.task_id in self._active]:
+                    self._flush()
+                for task in slow:
+                    if not task.is_announced:
+                        task.is_announced = True
+                        status = TaskStatus.RUNNING if task.began else TaskStatus.DISPATCHED
+                        self._bus.publish(_state_message(task, status))
+                earlier = list(self._active.values())
 
 
 def _state_message(task: _Task, status: TaskStatus, **fields: Any) -> Publish:

@@ -24,11 +24,15 @@ from roost.simulation.workers.interface import ClientResult, ClientTask, TaskCon
 from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.simulation.workers.shortcuts import LoadedForks, ReusedWorkers, UnsafeShortcutError
 from roost.simulation.workers.spot_check import have_same_tensors
-from roost.simulation.workers.staging import Execute, run_staged
+from roost.simulation.workers.staging import Execute, StagingArea
 from roost.site.state_dir import StateDir
 from roost.train.loaded_fork import LOAD_TIME_FILE
 
 _SLOW_LOAD_S: Final = 0.2
+_DIAGNOSTICS: Final = (".last", ".seeds")
+"""The records with which `roost.train` detects training that repeats itself."""
+_MAX_DIAGNOSES: Final = 10
+"""The number of such comparisons after which workers that share loaded data skip them."""
 _CHECK_GROWTH: Final = 10
 """Reuse is checked at training task 1, 10, 100 and so on."""
 
@@ -52,18 +56,31 @@ class LocalWorkers:
     ) -> None:
         self._site, self._simulation, self._note, self._journal = site, simulation, note, journal
         self.capacity = simulation.worker_count
-        self._kept = site.root / "work" / "kept"
-        self._scripts = ScriptWorkers(site, simulation, journal, self._kept)
+        kept = site.root / "work" / "kept"
+        self._scripts = ScriptWorkers(site, simulation, journal, kept)
         self._reused = ReusedWorkers(self._scripts, site.root / "work")
+        self._staging = StagingArea(site.root / "work", kept)
         self._forks = LoadedForks(self._scripts)
         self._checking = threading.Lock()
-        self._trainings, self._next_check = 0, 1
+        self._trainings, self._diagnoses, self._next_check = 0, 0, 1
         self._is_measured = self._should_fork = False
         self._forked_seed: tuple[object] | None = None
 
     def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
         """Run a task. See `Workers.run`."""
-        run = partial(run_staged, task, control, self._kept)
+        notes = {name: text for name, text in task.state.items() if name.endswith(_DIAGNOSTICS)}
+        if not self._scripts.is_diagnosed:
+            result = self._run(task, control)
+            if notes and not task.args and (self._trainings or self._forked_seed):
+                self._diagnoses += 1
+                self._scripts.is_diagnosed = self._diagnoses >= _MAX_DIAGNOSES
+            return result
+        state = {name: content for name, content in task.state.items() if name not in notes}
+        result = self._run(replace(task, state=state), control)
+        return replace(result, state={**notes, **result.state})
+
+    def _run(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        run = partial(self._staging.run, task, control)
         is_ordinary = bool(task.inputs) and DP_SGD not in _hyperparams(task)
         if not is_ordinary or self._simulation.isolate:
             return run(self._execute_isolated)
@@ -97,7 +114,7 @@ class LocalWorkers:
 
     def _run_reused(self, task: ClientTask, control: TaskControl) -> ClientResult | None:
         """Run a task on a reused worker. Return None if the run has fallen back to isolation."""
-        run = partial(run_staged, task, control, self._kept)
+        run = partial(self._staging.run, task, control)
         with self._checking:  # No result may count before the first check.
             if self._journal.record.isolation_reason is not None:
                 return None
@@ -111,7 +128,7 @@ class LocalWorkers:
 
     def _check_reuse(self, task: ClientTask, control: TaskControl) -> ClientResult:
         """Run a task on a worker that has served another device, and in a fresh process."""
-        run = partial(run_staged, task, control, self._kept)
+        run = partial(self._staging.run, task, control)
         primed = None
         if self._next_check == 1:
             devices = self._simulation.proplets

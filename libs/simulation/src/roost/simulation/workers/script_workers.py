@@ -1,6 +1,7 @@
 """Running a training script as any simulated device, with that device's shard, files and state."""
 
 import json
+import os
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -22,7 +23,7 @@ from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, prepare_overlays
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.workspace import describe_task
-from roost.protocol.task.report import FailureReason
+from roost.protocol.task.report import FailureReason, Usage
 from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig, code_folder
 from roost.simulation.file_sets import write_files
 from roost.simulation.runs.record import SOURCES_FOLDER, RunJournal
@@ -74,6 +75,7 @@ class ScriptWorkers:
 
     Attributes:
         entry: The script's command line, directory and overlays.
+        is_diagnosed: Whether scripts may skip their checks for common mistakes.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class ScriptWorkers:
     ) -> None:
         self._site, self._simulation, self._journal = site, simulation, journal
         self._waiting: dict[str, ScriptWorker] = {}
+        self.is_diagnosed = False
         if simulation.devices > MAX_STAYING_DEVICES or simulation.is_reusable:
             journal.set_once(is_small=False)
         kept = kept or site.root / "kept"
@@ -113,15 +116,16 @@ class ScriptWorkers:
         stay, may_fit = self._simulation.stay, self._journal.record.is_small is not False
         return may_fit and sys.platform == "linux" if stay is None else stay
 
-    def shard(self, device: str) -> dict[str, str]:
-        """Return a device's partition in the form of a task's paths, or nothing if it is alone."""
+    def variables(self, device: str) -> dict[str, str]:
+        """Return a device's variables, named like a task's paths."""
         total = self._simulation.devices
-        return {"shard": f"{device.rpartition('-')[2]}/{total}"} if total > 1 else {}
+        shard = {"shard": f"{device.rpartition('-')[2]}/{total}"} if total > 1 else {}
+        return {**shard, "diagnosed": "1"} if self.is_diagnosed else shard
 
     def device_environment(self, device: str, paths: dict[str, str]) -> dict[str, str]:
         """Return the variables that give a script its device's shard and its task's paths."""
         return {
-            f"ROOST_{name.upper()}": text for name, text in (paths | self.shard(device)).items()
+            f"ROOST_{name.upper()}": text for name, text in (paths | self.variables(device)).items()
         }
 
     def create_overlays(self, device: str | None) -> tuple[OverlayMounts, Path]:
@@ -193,6 +197,9 @@ class ScriptWorkers:
         if not result and ended.killed is None:
             message = f"the process that preloads the script's imports exited; see {self._log}"
             return GuestOutcome(FailureReason.INTERNAL, message)
+        if is_waiting:
+            usage = Usage(wall_s=ended.wall_s, memory_mb=result["peak_kb"] / 1024)
+            return GuestOutcome(None, stderr_tail=output.tail(), usage=usage)
         disk_mb = disk_available_mb(run.out)
         return OutcomeClassifier(
             self.entry, run.limits, run.wall_s, run.out, ended, output, disk_mb
@@ -243,10 +250,17 @@ class ScriptWorkers:
 
 def stage_task(run: RunRequest) -> dict[str, str]:
     """Create a task's description and output directory, and return its paths as in PROG-040."""
-    remove_tree(run.out)
-    run.out.mkdir()
+    try:
+        with os.scandir(run.out) as entries:
+            for entry in entries:
+                os.unlink(entry)  # noqa: PTH108 - not a Path
+    except OSError:
+        remove_tree(run.out)
+        run.out.mkdir()
     file = run.out.with_name("task.json")
-    file.write_text(describe_task(run), encoding="utf-8")
+    # On ext4, replacing the content of a file by emptying it first would write it to disk.
+    with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT, 0o666), "wb", buffering=0) as stream:
+        stream.truncate(stream.write(describe_task(run).encode()))
     paths = {"task": file, "in": run.inputs, "out": run.out, "checkpoint": run.checkpoint or ""}
     return {name: str(path) for name, path in paths.items()}
 

@@ -1,7 +1,9 @@
 """Two ways to avoid loading the data for every task: reused workers, and forks after loading."""
 
+import os
 import threading
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from roost.proplet.guest import GuestOutcome
@@ -41,7 +43,7 @@ class ReusedWorkers:
             UnsafeShortcutError: If the script left a file, which the next device would see.
             WorkerLostError: If the worker was killed.
         """
-        paths, worker = {**stage_task(run), **self._scripts.shard(device)}, None
+        paths, worker = {**stage_task(run), **self._scripts.variables(device)}, None
         with suppress(IndexError):
             worker = self._idle.pop()
         if worker is not None and not worker.process.assign_task(paths):
@@ -50,6 +52,7 @@ class ReusedWorkers:
         if worker is None:
             env = self._scripts.device_environment(device, paths)
             worker = self._scripts.start({**env, REUSE_VARIABLE: str(self._folder)}, stay=True)
+        run = replace(run, stdout=Path(os.devnull))
         outcome = self._scripts.supervise(worker, run, limits, on_progress)
         if worker.process.is_running:
             if file := next(changed_paths(worker.work / "changes"), None):

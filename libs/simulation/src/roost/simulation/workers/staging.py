@@ -1,16 +1,19 @@
 """Conversion between a task's values and the files with which a local process runs it."""
 
+import os
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any, Final, TypeAlias
 
 from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.guest.process import WorkerLimits
+from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
-from roost.simulation.file_sets import read_files, write_files
+from roost.simulation.file_sets import Files, read_files, write_files
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
 from roost.train.loaded_fork import LOAD_TIME_FILE
 from roost.wire.message import MAX_SECONDS
@@ -21,22 +24,61 @@ Execute: TypeAlias = Callable[[str, RunRequest, WorkerLimits, OnProgress], Guest
 """A function that runs a device's staged task in some process."""
 
 
-def run_staged(
-    task: ClientTask, control: TaskControl, kept: Path, execute: Execute
-) -> ClientResult:
-    """Write a task's files into a new subfolder of its folder, run it, and collect its files.
+class StagingArea:
+    """The folders in which local processes find their tasks.
+
+    Folders are reused, since creating and deleting them takes longer than a small task.
 
     Args:
-        task: The task.
-        control: The caller's side of the task.
-        kept: The processes' `ROOST_KEPT`, which holds the device's state during the task.
-        execute: Runs the task.
+        folder: The parent of those folders.
+        kept: The processes' `ROOST_KEPT`, which holds a device's state during its task.
     """
-    folder, state = control.folder, kept / task.device
-    while (folder / "in").exists():
-        folder /= "again"
-    write_files(folder / "in", task.inputs)
-    write_files(state, task.state)
+
+    def __init__(self, folder: Path, kept: Path) -> None:
+        self._folder, self._kept = folder, kept
+        self._idle: list[tuple[Path, Files | None]] = []
+
+    def run(self, task: ClientTask, control: TaskControl, execute: Execute) -> ClientResult:
+        """Write a task's files, run it, and collect its outputs and its device's new state."""
+        try:
+            folder, inputs = self._idle.pop()
+        except IndexError:
+            folder, inputs = Path(mkdtemp(dir=self._folder)), None
+        state = self._kept / task.device
+        if inputs != task.inputs:
+            remove_tree(folder / "in")
+            write_files(folder / "in", task.inputs)
+        if task.state:
+            write_files(state, task.state)
+        try:
+            result = _run(task, control, folder, execute)
+            outputs = _collect(folder / "out", control)
+            if not outputs.keys() - {LOAD_TIME_FILE} and (folder / "stdout").exists():
+                outputs["stdout"] = (folder / "stdout").read_bytes()
+            return replace(result, outputs=outputs, state=_collect(state, control))
+        finally:
+            for path in (state, folder / "stdout", folder / "checkpoint"):
+                if os.access(path, os.F_OK):
+                    remove_tree(path)
+            if _has_large(task.inputs):
+                remove_tree(folder)
+            else:
+                self._idle.append((folder, task.inputs))
+
+
+def _has_large(files: Files) -> bool:
+    return any(isinstance(content, Path) for content in files.values())
+
+
+def _collect(folder: Path, control: TaskControl) -> dict[str, bytes | Path]:
+    """Read a folder's files. If some are large, move it into the task's folder first."""
+    if not _has_large(files := read_files(folder)):
+        return files
+    control.folder.mkdir(parents=True, exist_ok=True)
+    return read_files(folder.rename(mkdtemp(dir=control.folder)))
+
+
+def _run(task: ClientTask, control: TaskControl, folder: Path, execute: Execute) -> ClientResult:
     run = RunRequest(
         task_id=task.task_id,
         attempt=1,
@@ -62,13 +104,6 @@ def run_staged(
             reported_at = time.monotonic()
             control.on_progress(latest)
 
-    try:
-        limits = WorkerLimits(run.wall_s, check=report, stopper=control.stopper)
-        outcome = execute(task.device, run, limits, on_progress)
-    finally:
-        with suppress(FileNotFoundError):
-            state.rename(folder / "state")
-    outputs = read_files(run.out)
-    if not outputs.keys() - {LOAD_TIME_FILE} and run.stdout.exists():
-        outputs["stdout"] = run.stdout.read_bytes()
-    return ClientResult(outcome, latest or None, outputs, read_files(folder / "state"))
+    limits = WorkerLimits(run.wall_s, check=report, stopper=control.stopper)
+    outcome = execute(task.device, run, limits, on_progress)
+    return ClientResult(outcome, latest or None)
