@@ -7,7 +7,8 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, ClassVar
 
 import nbformat
 import numpy as np
@@ -15,7 +16,10 @@ import pytest
 import roost.train as fl
 from nbclient import NotebookClient
 from roost.client.errors import RoostError, UsageError
+from roost.coordinator.core.strategies import Block, Floats, Strategy
 from roost.simulation import load_runs, simulate
+from roost.simulation.function_script import function_sources
+from roost.simulation.session_state import changed_constants
 
 from tests.support.cli import CommandResult
 
@@ -111,6 +115,39 @@ def test_closure_with_arguments_and_its_error() -> None:
     with pytest.raises(RoostError, match=r"(?s)client failed on proplet-1.*ZeroDivisionError"):
         simulate(partial(client, 0), devices=1, rounds=1, name="a")
     assert simulate(partial(client, 2), devices=1, rounds=1, name="a").model["w"] == 1.5
+    assert [run.status for run in load_runs()] == ["failed", "finished"]
+
+
+def test_strategy_class_is_kept_and_reloaded() -> None:
+    """Its random numbers repeat, and a changed class does not resume an earlier run."""
+    notebook_of()
+    Path("train.py").write_text("step = 1" + TRAIN)
+    sizes, offset = {"devices": 1, "rounds": 1}, 0
+
+    class Scaled(Strategy):
+        sums_only: ClassVar[bool] = True
+        factor: float = 1
+
+        def average(self, block: Block) -> Floats:
+            return block.mean() * self.factor + offset + block.rng.random()
+
+    first = simulate("train.py", strategy=Scaled, name="a", **sizes)
+    offset = 10
+    second = simulate("train.py", strategy=Scaled(factor=3), **sizes)
+    assert second.model["w"] - first.model["w"] == pytest.approx(14)
+    assert "offset = 10" in (second.folder / "strategies/scaled.py").read_text()
+    with pytest.raises(UsageError, match="strategy_code was"):
+        simulate("train.py", strategy=Scaled, name="a", **sizes)
+
+
+def test_session_state_is_carried_or_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
+    monkeypatch.setattr(torch, "get_default_dtype", lambda: torch.float64)
+    _, sources = function_sources(check_cells_result)
+    assert b"torch.set_default_dtype(torch.float64)" in sources.files[sources.entry]
+    monkeypatch.setitem(sys.modules, "config", SimpleNamespace(LR=5, EPOCHS=1))
+    (warning,) = changed_constants({"config.py": b"LR = 3\nEPOCHS = 1"})
+    assert warning.startswith("config.LR is 5 here")
 
 
 LOCK = threading.Lock()

@@ -150,3 +150,41 @@ def test_loading_is_repeated_if_forks_would_differ(counts: Path, line: str) -> N
     """PROG-079."""
     run(f"{SLOW_LOADER}{line}\nstep = fl.shard(x)")
     assert len((counts / "load").read_text()) > 3 * 3
+
+
+@pytest.mark.usefixtures("counts")
+def test_forked_devices_keep_their_own_files() -> None:
+    """PROG-079: a device first writes a file in round 2, and loads it in round 3."""
+    body = """
+step = 10 * os.path.exists("mine")
+if (fl.partition()[0], fl.round_number()) == (2, 2):
+    open("mine", "w").close()
+"""
+    assert run(SLOW_LOADER + body).model["w"] == pytest.approx(10 / 3)
+
+
+@pytest.mark.usefixtures("counts")
+def test_cached_tensors_are_private_and_keep_their_views(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """PROG-078."""
+    pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
+    body = """
+import torch
+
+class Data(torch.utils.data.Dataset):
+    def __init__(self):
+        super().__init__()
+        self.x, self.transform = torch.ones(50, 100), lambda x: torch.sum(x)
+        self.column = self.x[:, 1]
+
+@fl.cache
+def load():
+    return torch.utils.data.random_split(range(9), [4, 5])[0], Data()
+
+rows, data = load()
+data.x.mul_(2)
+step = float(data.transform(data.column)) + 0 * fl.shard(rows)[0]
+"""
+    assert run(body).model["w"] == 300
+    assert "warning" not in capsys.readouterr().err

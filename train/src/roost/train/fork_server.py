@@ -31,6 +31,7 @@ assert sys.platform != "win32"
 
 _MAX_DESCRIPTORS: Final = 4
 _CAPABILITY_VERSION: Final = 0x2008_0522
+_PR_SET_PDEATHSIG: Final = 1
 _SIGNAL_EXIT_BASE: Final = 128
 
 
@@ -99,6 +100,8 @@ class ForkServer:
         pid, imports = fork_task(self._project)
         if pid == 0:
             self._close_in_fork(status)
+            if self._is_loaded:  # This server may be killed before it can stop its forks.
+                ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
             _set_up(job, descriptors, mount)
             if not self._is_preloaded:
                 os.environ["ROOST_FORK_SERVER"] = ""  # Run the script without another fork.

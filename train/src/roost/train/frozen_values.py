@@ -96,10 +96,10 @@ def thaw(file: IO[bytes], resolve: Callable[[Any], Any]) -> Any:
     return Unpickler(io.BytesIO(stream), buffers=buffers).load()
 
 
-def load_values(script: str) -> dict[str, Any]:
-    """Return the variables that `simulate` saved beside the script that it made of a function."""
-    with Path(script).with_suffix(".values").open("rb") as file:
-        return dict(thaw(file, vars(sys.modules["__main__"]).__getitem__))
+def load_values(scope: dict[str, Any]) -> dict[str, Any]:
+    """Return the variables that `simulate` saved beside a generated module, given its globals."""
+    with Path(scope["__file__"]).with_suffix(".values").open("rb") as file:
+        return dict(thaw(file, scope.__getitem__))
 
 
 def is_readonly_mapping(value: object) -> bool:

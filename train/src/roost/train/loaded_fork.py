@@ -22,6 +22,8 @@ from roost.train.project_imports import ScriptProject
 
 TEMPLATE_VARIABLE: Final = "ROOST_TEMPLATE"
 """The variable that makes a process the server. It lists its overlaid folders as JSON."""
+RELAY_VARIABLE: Final = "ROOST_RELAY"
+"""The variable that makes a fork a server too, whose forks inherit its overlays."""
 LOAD_TIME_FILE: Final = ".load-time"
 """An output with the CPU seconds until the first device-specific call, and until the round."""
 _MNT_DETACH: Final = 2
@@ -50,27 +52,34 @@ def fork_after_loading(project: ScriptProject) -> None:
 
     The process exits instead if its forks would share an open file or lack a thread.
     """
-    overlays, resources = json.loads(os.environ[TEMPLATE_VARIABLE]), _resources()
+    resources = _resources()
 
     def serve() -> None:
         ACCESS_LISTENERS.remove(serve)
-        del os.environ[TEMPLATE_VARIABLE]
         if is_fork_unsafe() or not _resources() <= resources:
             os._exit(1)
         folder, state = Path.cwd(), random.getstate()
-        for overlay in overlays:  # The kernel limits how many can be stacked.
+        for overlay in json.loads(os.environ[TEMPLATE_VARIABLE]):  # Only two can be stacked.
             ctypes.CDLL(None).umount2(os.fsencode(overlay), _MNT_DETACH)
         os.chdir(folder)
         collapse_heap()
-        control = int(os.environ["ROOST_CONTROL"])
-        os.write(control, b'{"done": true}\n')
-        if sys.platform != "win32":
-            from roost.train.fork_server import ForkServer  # noqa: PLC0415 - Windows cannot fork
-
-            ForkServer(control, project, is_preloaded=True, is_loaded=True).serve()
+        del os.environ[TEMPLATE_VARIABLE]
+        _serve_forks(project)
+        if os.environ.pop(RELAY_VARIABLE, None):
+            _serve_forks(project)
         random.setstate(state)  # Python reseeds it in a fork.
 
     ACCESS_LISTENERS.append(serve)
+
+
+def _serve_forks(project: ScriptProject) -> None:
+    """Report that this process is ready, and return only in its forks."""
+    if sys.platform != "win32":
+        from roost.train.fork_server import ForkServer  # noqa: PLC0415 - Windows cannot fork
+
+        control = int(os.environ["ROOST_CONTROL"])
+        os.write(control, b'{"done": true}\n')
+        ForkServer(control, project, is_preloaded=True, is_loaded=True).serve()
 
 
 def _resources() -> set[str]:

@@ -174,7 +174,8 @@ class Participation:
         metadata = read_metadata(file)
         if self._uses_secure_aggregation and self._task.version:
             metadata.setdefault("version", "0")  # only a first version is published without one
-        self._base_digest = verify_base(self._base.stored, metadata, self._uri)
+        labelled = metadata.get("digest") if self._is_diagnosed else None
+        self._base_digest = labelled or verify_base(self._base.stored, metadata, self._uri)
         made_with = metadata.get(_FROZEN, "")
         if ADAPTER_CONFIG in metadata and not made_with:
             # PEFT also saves frozen tensors, such as an adapted embedding, and loads them again.

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.requests.strategy_syntax import parse_strategy
 from roost.client.state.participant_failures import failed_participants
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import DEFAULT_ROUNDS, publish_request
+from roost.coordinator.core.strategies import Strategy
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStatus, RoundComplete
 from roost.protocol.task.warnings import warnings_in
 from roost.simulation.config import (
@@ -23,6 +23,7 @@ from roost.simulation.config import (
     RayCluster,
     SimulationConfig,
 )
+from roost.simulation.custom_strategies import resolve_strategy
 from roost.simulation.function_script import function_sources
 from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import ScriptInterpreter
@@ -33,6 +34,7 @@ from roost.simulation.runs.results import Run, read_run, state_folder
 from roost.simulation.runs.retention import remove_checkpoint
 from roost.simulation.runs.store import RunStore, generate_name
 from roost.simulation.seeds import seeded_simulations
+from roost.simulation.session_state import changed_constants
 from roost.site.state_dir import StateDir
 
 _ANSWER_S: Final = 60.0
@@ -46,7 +48,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
     rounds: int = DEFAULT_ROUNDS,
     per_round: int | None = None,
     hyperparams: Mapping[str, Any] | None = None,
-    strategy: str | None = None,
+    strategy: str | Strategy | type[Strategy] | None = None,
     seed: int | None = None,
     evaluate_every: int | None = None,
     update_type: str | None = None,
@@ -71,7 +73,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         rounds: The number of rounds.
         per_round: The number of devices sampled per round, or None for all.
         hyperparams: The values of `fl.settings`.
-        strategy: The aggregation strategy, such as `fedadam:lr=0.01`, or None for FedAvg.
+        strategy: A name such as `fedavgm:momentum=0.5`, a class, an instance, or None for FedAvg.
         seed: The seed of the initial model, the script's random numbers and client sampling.
         evaluate_every: The number of rounds between evaluations on all devices. With None, each
             round's devices evaluate the previous round's model.
@@ -108,6 +110,9 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         if callable(program)
         else (program, read_program(Path(program), out.note))
     )
+    for warning in changed_constants(sources.files) if callable(program) else ():
+        out.note(f"warning: {warning}")
+    strategy_fields, strategy_sources = resolve_strategy(strategy)
     path = os.pathsep.join(os.path.abspath(folder) for folder in sys.path)  # noqa: PTH100 - of text
     config = SimulationConfig(
         Path(script),
@@ -117,7 +122,8 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         rounds,
         _to_json({**(hyperparams or {}), **({} if seed is None else {"seed": seed})}),
         round_s=timeout_s,
-        strategy={} if strategy is None else parse_strategy(strategy),
+        strategy=strategy_fields,
+        strategy_sources=strategy_sources,
         per_round=per_round,
         update_type=update_type,
         epsilon=epsilon,

@@ -88,6 +88,7 @@ class SimulationConfig:
         isolate: Whether every task must run the whole script in its device's own process.
         is_function: Whether the script was made of a function.
         cluster: The Ray cluster that runs the workers, or None for this machine.
+        strategy_sources: The files that were made of a strategy class.
     """
 
     script: Path
@@ -113,6 +114,7 @@ class SimulationConfig:
     isolate: bool = False
     is_function: bool = False
     cluster: RayCluster | None = None
+    strategy_sources: Mapping[str, bytes] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Raise `UsageError` for a feature that a cluster does not support."""

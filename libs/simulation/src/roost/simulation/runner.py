@@ -28,6 +28,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
+from roost.simulation.custom_strategies import addresses_clients
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
 from roost.simulation.runs.record import RunJournal, merge_metrics
@@ -187,7 +188,8 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
         fields["deadline_s"] = _DEADLINE_S
     if simulation.devices_per_round < simulation.devices:
         fields["participants_per_round"] = simulation.devices_per_round
-        if is_small:  # All devices are cheap to ask, and the few sampled ones give a noisy result.
+        # All devices are cheap to ask, and the few sampled ones give a noisy result.
+        if is_small and not addresses_clients(simulation):
             fields["evaluate_every"] = 1
     if simulation.evaluate_every is not None:
         fields["evaluate_every"] = simulation.evaluate_every

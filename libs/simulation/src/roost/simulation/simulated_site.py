@@ -13,6 +13,7 @@ from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig, code_folder
+from roost.simulation.custom_strategies import STRATEGIES_FOLDER
 from roost.simulation.device_pool import DevicePool, TaskObserver
 from roost.simulation.device_tasks import TaskExecutor
 from roost.simulation.disk_usage import SERVICE_SETTINGS
@@ -93,6 +94,8 @@ def _start_services(
     """Start a broker, all services and a pool of devices that follow the task protocol."""
     options = ["--proplets", "0", "--broker", "auto", "--dashboard-port", "off", "--forked"]
     env = {**SERVICE_SETTINGS, **local_storage_environment(), "ROOST_BLOBS_DIR": str(site.blobs)}
+    if simulation.strategy_sources:
+        env["ROOST_STRATEGIES"] = str(site.root / STRATEGIES_FOLDER)
     roost = running_roost(site, "--port", str(free_port()), *options, env=env)
     stack.enter_context(roost).ready(site)
     instance = site.read_instance()

@@ -1,7 +1,6 @@
 """Assembly of a site without a broker: the services, the task launcher and the devices."""
 
 import json
-import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -9,10 +8,10 @@ import structlog
 from roost.chassis.effects import Publish
 from roost.chassis.storage.store import STORE_NAME, SqliteReader
 from roost.client.mqtt.connection import silence_logs
-from roost.coordinator.core import strategies
 from roost.coordinator.core.participants import PARTICIPANT, participant_key
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig
+from roost.simulation.custom_strategies import loaded_strategies
 from roost.simulation.device_presence import presence_messages
 from roost.simulation.driver.bus import MessageBus
 from roost.simulation.driver.clock import RunClock
@@ -37,7 +36,11 @@ def local_site(
         bus.publish(Publish(topic, payload, retain=True))
     bindings = find_workload_folders(None).load()
     launcher = TaskLauncher(bus, site, simulation, workers, clock, bindings, _counted_tasks(site))
-    with _temporary_strategies(), closing(launcher), running_services(bus, site, clock):
+    with (
+        loaded_strategies(site.root, simulation),
+        closing(launcher),
+        running_services(bus, site, clock),
+    ):
         yield bus
 
 
@@ -49,16 +52,3 @@ def _counted_tasks(site: StateDir) -> set[str]:
         for key, body in stored
         if any(map(json.loads(body).get, ("accepted", "failed")))
     }
-
-
-@contextmanager
-def _temporary_strategies() -> Iterator[None]:
-    """Unload custom strategies afterwards, so that this process's next run sees their edits."""
-    folders = list(strategies.__path__)
-    try:
-        yield
-    finally:
-        strategies.__path__[:] = folders
-        for name in [name for name in sys.modules if name.startswith(f"{strategies.__name__}.")]:
-            if not str(sys.modules[name].__file__).startswith(tuple(folders)):
-                del sys.modules[name]

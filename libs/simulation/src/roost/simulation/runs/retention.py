@@ -10,6 +10,7 @@ from typing import Final
 from roost.client.errors import UsageError
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import code_folder
+from roost.simulation.custom_strategies import STRATEGIES_FOLDER
 from roost.simulation.runs.locks import is_running, lock_run
 from roost.simulation.runs.record import (
     METRICS_FILE,
@@ -25,7 +26,7 @@ _CHECKPOINT: Final = (
     *("coordinator", "model-server", "manager", "sum-server", "broker", "blobs"),
     *("tasks", "work", "sums", "undo", "clock"),
 )
-_SUMMARY: Final = (RECORD_FILE, METRICS_FILE, SOURCES_FOLDER)
+_SUMMARY: Final = (RECORD_FILE, METRICS_FILE, SOURCES_FOLDER, STRATEGIES_FOLDER)
 
 
 def remove_checkpoint(folder: Path) -> None:

@@ -7,7 +7,9 @@ from typing import Any, Final
 
 from roost.chassis.transfer.blobs import file_sha256
 from roost.simulation.config import SimulationConfig
+from roost.simulation.custom_strategies import strategy_files
 from roost.simulation.runs.record import SOURCES_FOLDER, RunRecord
+from roost.simulation.sources import Sources
 
 _FIELDS: Final = (
     *("args", "devices", "per_round", "rounds", "update_type", "epsilon", "work_s", "slow"),
@@ -32,11 +34,13 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
             for name, file in _named_files(simulation).items()
         },
     }
+    if files := strategy_files(simulation):
+        settings["strategy_code"] = Sources(files=files).digest[:8]
     return dict(json.loads(json.dumps(settings)))
 
 
 def _named_files(simulation: SimulationConfig) -> dict[str, Path]:
-    """Return the custom strategy, and the configuration files that the code or arguments name."""
+    """Return the configuration files that the code or arguments name."""
     words = [*simulation.sources.strings(), *(arg.rpartition("=")[2] for arg in simulation.args)]
     files = [
         (word, folder / word)
@@ -44,9 +48,6 @@ def _named_files(simulation: SimulationConfig) -> dict[str, Path]:
         if word.endswith(_CONFIG_SUFFIXES)
         for folder in (simulation.sources.folder or Path(), Path())
     ]
-    if strategies := os.environ.get("ROOST_STRATEGIES"):
-        name = f"{simulation.strategy.get('strategy')}.py"
-        files.append((name, Path(strategies, name)))
     return {
         name: file
         for name, file in files

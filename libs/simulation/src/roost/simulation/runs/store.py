@@ -16,6 +16,7 @@ from typing import Final
 from roost.client.errors import UsageError
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import MODEL_FOLDER, SimulationConfig
+from roost.simulation.custom_strategies import STRATEGIES_FOLDER, strategy_files
 from roost.simulation.file_sets import write_files
 from roost.simulation.runs.locks import lock_run
 from roost.simulation.runs.record import (
@@ -132,7 +133,13 @@ class RunStore:
                     return RunJournal(folder, record)
             if record.request is not None:
                 reason = "it failed" if record.status == "failed" else record.restart_reason
-                self._note(f"run {record.name} starts again from round 1, because {reason}")
+                earlier = self._root / f"earlier-{secrets.token_hex(3)}-{Path(record.name).name}"
+                self._root.mkdir(exist_ok=True)
+                RunJournal(folder.rename(earlier), record).update(name=earlier.name)
+                self._note(
+                    f"run {record.name} starts again from round 1, because {reason}; its earlier "
+                    f"rounds are now in {earlier}"
+                )
             name = record.name
         elif any(folder.glob("[!.]*")):
             raise UsageError(f"{folder} exists but is not this run; choose another name")
@@ -144,6 +151,8 @@ class RunStore:
         for path in set(folder.iterdir()) - {folder / RECORD_FILE}:
             remove_tree(path)
         write_files(folder / SOURCES_FOLDER, simulation.sources.files)
+        if files := strategy_files(simulation):
+            write_files(folder / STRATEGIES_FOLDER, files)
         return journal
 
 
@@ -153,6 +162,8 @@ def _check_same_run(
     if not resume:
         raise UsageError(f"run {record.name} exists; add --resume, or choose another --name")
     if changes := find_changes(folder, record, simulation):
+        if simulation.rounds != record.settings.get("rounds"):
+            changes.append("a run's number of rounds is fixed when it starts")
         raise UsageError(
             f"cannot resume run {record.name}: {'; '.join(changes)}. Undo the change, or start a "
             "new run under another name"

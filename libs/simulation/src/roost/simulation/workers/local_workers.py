@@ -64,6 +64,7 @@ class LocalWorkers:
         self._checking = threading.Lock()
         self._trainings, self._diagnoses, self._next_check = 0, 0, 1
         self._is_measured = self._should_fork = False
+        self._is_read_only = True
         self._forked_seed: tuple[object] | None = None
 
     def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
@@ -101,6 +102,10 @@ class LocalWorkers:
             if self._should_fork and is_blank and not task.args:
                 return self._check_forks(run, seed)
         may_fork = is_blank and self._forked_seed == (seed,)
+        if may_fork and self._is_read_only and not (self._scripts.stays or changes.exists()):
+            with suppress(UnsafeShortcutError):
+                return run(self._forks.execute_read_only)
+            self._is_read_only = False
         result = run(partial(self._execute_isolated, may_fork=may_fork))
         if not task.args:
             self._measure_loading(result)

@@ -2,6 +2,7 @@
 
 import os
 import threading
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -10,11 +11,12 @@ from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.guest.process import WorkerLimits
 from roost.proplet.runtimes.interface import RunRequest
+from roost.protocol.task.report import FailureReason
 from roost.simulation.workers.device_files import changed_paths
 from roost.simulation.workers.interface import WorkerLostError
-from roost.simulation.workers.script_process import RequestFork
+from roost.simulation.workers.script_process import RequestFork, ScriptProcess
 from roost.simulation.workers.script_workers import ScriptWorker, ScriptWorkers, stage_task
-from roost.train.loaded_fork import TEMPLATE_VARIABLE
+from roost.train.loaded_fork import RELAY_VARIABLE, TEMPLATE_VARIABLE
 from roost.train.reused_worker import REUSE_VARIABLE
 
 
@@ -55,7 +57,7 @@ class ReusedWorkers:
         run = replace(run, stdout=Path(os.devnull))
         outcome = self._scripts.supervise(worker, run, limits, on_progress)
         if worker.process.is_running:
-            if file := next(changed_paths(worker.work / "changes"), None):
+            if file := next(_written(worker), None):
                 worker.stop()
                 raise UnsafeShortcutError(
                     f"it writes /{file.relative_to(worker.work / 'changes')}, which other devices "
@@ -79,6 +81,7 @@ class LoadedForks:
     def __init__(self, scripts: ScriptWorkers) -> None:
         self._scripts = scripts
         self._template: ScriptWorker | None = None
+        self._relays: list[ScriptWorker] = []
         self._lock = threading.Lock()
 
     @property
@@ -100,14 +103,51 @@ class LoadedForks:
         env = scripts.device_environment(device, stage_task(run))
         self._template = template = scripts.start({**env, TEMPLATE_VARIABLE: "1"}, stay=True)
         scripts.supervise(template, run, limits, on_progress)
-        uppers = (upper for _, upper, _ in template.overlays.mounts)
-        if not self.request_fork or any(any(changed_paths(u, folders=True)) for u in uppers):
+        if not self.request_fork or any(_written(template, folders=True)):
             raise UnsafeShortcutError("it starts threads, or opens or writes files, while loading")
         return scripts.run_once(device, run, limits, on_progress, self.request_fork)
 
+    def execute_read_only(
+        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> GuestOutcome:
+        """Run a task in a fork that inherits empty overlays, since mounting new ones is slow.
+
+        Raises:
+            UnsafeShortcutError: If the task left a file or was killed, and so must run again.
+        """
+        scripts = self._scripts
+        env = scripts.device_environment(device, stage_task(run))
+        try:
+            relay = self._relays.pop()
+        except IndexError:
+            if (request_fork := self.request_fork) is None:
+                raise UnsafeShortcutError("its loaded process was killed") from None
+            relay = scripts.start({RELAY_VARIABLE: "1"}, None, request_fork, stay=True)
+        process = ScriptProcess(relay.process.request_fork, {"env": env}, stay=False)
+        worker = ScriptWorker(process, relay.work / "unused", relay.overlays)
+        outcome = scripts.supervise(worker, run, limits, on_progress)
+        if (
+            outcome.killed
+            or outcome.reason is FailureReason.INTERNAL
+            or any(_written(relay, folders=True))
+        ):
+            relay.stop()
+            raise UnsafeShortcutError("it writes files, or was killed")
+        self._relays.append(relay)
+        return outcome
+
     def close(self) -> None:
-        """Stop the process."""
+        """Stop the processes."""
+        while self._relays:
+            self._relays.pop().stop()
         with self._lock:
             if self._template is not None:
                 self._template.stop()
             self._template = None
+
+
+def _written(worker: ScriptWorker, *, folders: bool = False) -> Iterator[Path]:
+    """Yield the paths in a worker's overlays. See `changed_paths`."""
+    for _, upper, _ in worker.overlays.mounts:
+        if os.listdir(upper):  # noqa: PTH208 - this runs after every task
+            yield from changed_paths(upper, folders=folders)
