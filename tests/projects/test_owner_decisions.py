@@ -159,3 +159,14 @@ def test_proplet_stays_awake_until_a_change_is_handled_and_reported(
     assert device.installer.is_busy
     assert device.state(digest) == "ready"
     assert device.installer.is_busy
+
+
+def test_ranks_are_retained_but_need_distributed_code(roost: Roost, device: Device) -> None:
+    """PROJ-007."""
+    roost("program", "approve", device.send({"main.py": "init_process_group()"}), "--ranks", 2)
+    roost("program", "approve", edited := device.send({"other.py": ""}))
+    assert device.store.entries()[edited].command[-3:] == ("--nproc-per-node", "2", "main.py")
+    single = device.send({"main.py": "# init_process_group()"})
+    assert "repeat each other's work" in roost("program", "approve", single).err
+    roost("program", "approve", single, "--ranks", 0)
+    assert device.store.entries()[single].command[1:] == ("main.py",)

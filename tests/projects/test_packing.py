@@ -79,6 +79,8 @@ def test_entry_point(tmp_path: Path, files: dict[str, str], entry: str) -> None:
         ({"requirements.txt": "a --no-binary a"}, "cannot require"),
         ({"requirements.txt": "Roost_Client"}, "never installed from an index"),
         ({"requirements.txt": "-r missing.txt"}, "missing.txt"),
+        ({"requirements.txt": "torch==2.9.0+cpu"}, "write torch==2.9.0 instead"),
+        ({"requirements.txt": "-f download.pytorch.org"}, "require `torch` by name"),
         ({"requirements.txt": "absent"}, "absent"),
     ],
 )

@@ -37,6 +37,7 @@ with fl.round(model, samples=1):
 """
 REPORT = """\
 import alpha, os, signal, sys
+assert not sys.flags.hash_randomization
 print(alpha.VERSION, os.environ["ROOST_PROJECT_DIGEST"], os.listdir(os.environ["ROOST_DATA"]))
 open("main.py", "w").close()
 if sys.argv[1:] == ["wait"]:
@@ -135,7 +136,7 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
 
 
 def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> None:
-    """PROJ-013, PROJ-015."""
+    """PROJ-013, PROJ-015, PROG-015."""
     client, west = connect(state=site / "state"), ("--dir", site / "west")
     write_files(Path("report"), {"main.py": REPORT, "requirements.txt": "alpha"})
     run = (
@@ -237,3 +238,21 @@ def test_late_approval_and_secure_aggregation_on_guarded_data(site: Path, roost:
     with client.wire() as wire:
         (variant,) = model_index(wire).models["masked"].versions[-1].code.variants
     assert (f"sha256:{variant.project}", variant.sources) == (digest, None)
+
+
+@pytest.mark.thorough
+def test_owner_runs_a_project_with_two_ranks(site: Path, roost: Roost) -> None:
+    """PROJ-007."""
+    pytest.importorskip("torch")
+    script = """\
+import torch, roost.train as fl
+torch.distributed.init_process_group("gloo")
+model = torch.nn.Linear(1, 1, bias=False)
+with fl.round(model, samples=2):
+    torch.distributed.all_reduce(model.weight.data.fill_(1))
+torch.distributed.destroy_process_group()
+"""
+    write_files(Path("ranked"), {"fit.py": script, "requirements.txt": "torch"})
+    with request(site, "south", "experiment", "start", "./ranked", "--on", "south", "--rounds", 1):
+        review_and_approve(roost, site / "south", "--python", sys.prefix, "--ranks", 2)
+    assert connect(state=site / "state").models.pull(name="ranked")["weight"].item() == 2

@@ -20,6 +20,7 @@ from roost.site.device import project_approvals
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
 from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_ranks import choose_runner
 from roost.site.device.project_review import describe_changes, describe_requests
 
 dir_option = click.option(
@@ -101,12 +102,25 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     yield from describe_changes(bundle, before)
 
 
-@click.command("approve")
+@click.command(
+    "approve",
+    cls=SectionedCommand,
+    sections={
+        "Execution": "--same-data-policy --ranks --no-sandbox",
+        "Dependencies": "--python --add-missing --index",
+        "Scope": "--on --dir",
+    },
+)
 @click.argument("project", required=False)
 @click.option(
     "--same-data-policy",
     is_flag=True,
     help="Give this version the data policy entries that name the last approved version.",
+)
+@click.option(
+    "--ranks",
+    type=click.IntRange(0, 1024),
+    help="Run it under torchrun with this many processes, one per GPU. 0 turns that off.",
 )
 @_approval_options
 @_scope_options
@@ -121,15 +135,18 @@ def approve(
     """Approve the project that you reviewed, and install it.
 
     PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
-    project retains --python, --add-missing and --index from its last approval.
+    project retains --python, --add-missing, --index and --ranks from its last approval.
     """
     devices, same_policy = _devices(call, proplet, folder), options.pop("same_data_policy")
-    versions = project_approvals.find_reviewed(devices, project)
+    versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
     for version in versions:
         approved, last = version.device.decisions().approved, version.find_last_approved()
         earlier = approved.get(version.digest) or (approved[last.digest] if last else Approval())
         approval, rules = _build_approval(earlier, **options), version.device.proplet.rules
+        approval = approval.model_copy(
+            update={"runner": choose_runner(version, ranks, earlier.runner)}
+        )
         if same_policy and last is not None:
             grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
             copy_grants(rules, grants, [f"sha256:{version.digest}"])
@@ -310,6 +327,11 @@ def _note_data_policy(call: CommandContext, version: Version) -> None:
     grants = read_rules(version.device.proplet.rules)
     for dataset in version.record.datasets:
         own = [grant for grant in grants if grant.mount == dataset]
+        if own and version.record.network:
+            call.out.note(
+                f"warning: with network access, this version can send '{dataset}' anywhere, "
+                "whatever limits the data policy sets"
+            )
         if own and not any(grant.admits(version.digest) for grant in own):
             call.out.note(
                 f"The data policy of {version.device.proplet.name} does not let this version read "

@@ -25,6 +25,7 @@ from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.context import SiteContext
 from roost.site.device import mount_rules
 from roost.site.device.allowed_programs import all_program_files, read_programs
+from roost.site.device.project_approvals import find_devices, find_versions
 
 _EXECUTE_BITS = 0o111
 _MAX_FINDINGS = 5
@@ -39,10 +40,12 @@ def check_programs(call: SiteContext, *more: Path) -> Iterator[Finding]:
     """Check the allowed programs and their sandbox, including any extra program files."""
     try:
         entries = [*_allowed_programs(call, more)]
+        versions = find_versions(find_devices(call.state, None, None), None)
     except UsageError as error:
         yield Finding("programs", PROBLEM, str(error))
         return
     allowed, sandbox_gap = sorted({name for name, _ in entries}), sandbox_unavailable_reason()
+    allowed += sorted({f"project {version}" for version in versions if version.record.entry})
     if not allowed:
         yield passed_finding("programs", success_messages.NO_PROGRAMS)
     elif sandbox_gap is None:

@@ -17,6 +17,11 @@ TRAIN_REQUIREMENTS: Final = ("msgpack>=1.0", "numpy>=1.26", "safetensors>=0.4")
 """The dependencies of `roost.train`. A test compares them with its pyproject.toml."""
 _IGNORED: Final = re.compile(r"(^|\s)#.*|\s--hash[= ]\S+")
 _INCLUDE: Final = re.compile(r"(?:-r\s*|--requirement[=\s]+)(.+)")
+_LOCAL_BUILD: Final = re.compile(r"([\w.-]+\s*==\s*[\w.]+)\+(cpu|cu\d|rocm|xpu)")
+_OWN_BUILD: Final = (
+    "An owner who has a CPU or CUDA build of PyTorch uses it with `roost program approve --python "
+    "ENVIRONMENT --add-missing`"
+)
 _SELF: Final = re.compile(r"(-e\s+)?\./?")
 
 
@@ -31,6 +36,15 @@ def read_requirements(project: ProjectFolder) -> tuple[str, ...]:
         name = re.split(r"[^\w.-]", text)[0].lower().replace("_", "-")
         if name in PROVIDED_PACKAGES:
             continue
+        if build := _LOCAL_BUILD.match(text):
+            raise ProjectError(
+                f"{source}: write {build[1]} instead of {text}; it matches any build. {_OWN_BUILD}"
+            )
+        if "download.pytorch.org" in text:
+            raise ProjectError(
+                f"{source}: delete the line with download.pytorch.org, and require `torch` by "
+                f"name, such as torch>=2.4. {_OWN_BUILD}"
+            )
         if text.startswith("-"):
             raise ProjectError(
                 f"{source}: remove the installer option {re.split('[ =]', text)[0]}; each device's "

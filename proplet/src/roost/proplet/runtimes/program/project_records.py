@@ -22,12 +22,14 @@ class Approval(_Stored):
         python: The interpreter of an existing environment, or None to install all pins.
         add_missing: Whether to install what that environment lacks, without changing it.
         index: The URL of the package index, or None for the proplet's.
+        runner: Python's arguments before the script, which replace the project's launcher.
     """
 
     at: float = 0.0
     python: str | None = None
     add_missing: bool = False
     index: str | None = None
+    runner: tuple[str, ...] = ()
 
 
 class TrustedSigner(_Stored):

@@ -359,6 +359,7 @@ class Program:
             "USER": name,
             "LOGNAME": name,
             "PYTHONUNBUFFERED": "1",  # otherwise progress reports are delayed
+            "PYTHONHASHSEED": "0",  # otherwise devices disagree on the order of a set
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
             **(environ_without_roost() if entry.unconfined else {}),

@@ -116,13 +116,17 @@ class ProjectInstaller:
         store.root.chmod(0o711)  # Without a sandbox, the program's user passes through it.
         launcher = ("-m", manifest.launcher) if manifest.launcher else ()
         return ProjectEntry(
-            command=(str(folder / environments.PYTHON), *launcher, manifest.entry),
+            command=(
+                str(folder / environments.PYTHON),
+                *(approval.runner or launcher),
+                manifest.entry,
+            ),
             folder=str(folder),
             env={"ROOST_PROJECT_DIGEST": f"sha256:{digest}"},
             read=(str(folder), *paths_to_expose(needed, folder)),
             devices=(GPU,) if manifest.gpu else (),
             network=manifest.network,
-            stay=bool(launcher) and sys.platform == "linux",
+            stay=bool(launcher) and not approval.runner and sys.platform == "linux",
             project=manifest.name,
             bundle=str(bundle),
             datasets=manifest.datasets,
