@@ -8,6 +8,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.entities import Proplet
 from roost.client.state.queries import can_run_image, list_proplets
 from roost.protocol.task.presence import Presence
+from roost.protocol.task.projects import project_digest
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.script_names import SCRIPT
@@ -92,6 +93,8 @@ def explain_no_eligible_device(presences: Sequence[Presence], request: TaskReque
 def _fix_hint(request: TaskRequest) -> str:
     if not request.image.startswith(PROGRAM_SCHEME):
         return ""
+    if project_digest(request.image):
+        return "; a device runs a project only after its owner has approved it"
     if request.image == PROGRAM_SCHEME + SCRIPT:
         allow = f"roost program allow {SCRIPT} --script -- sh"
         return f"; the device owner can allow scripts with `{allow}`"
