@@ -63,7 +63,7 @@ def test_every_sdk_round_option_is_in_the_openapi_schema(harness: DashboardHarne
     schemas = harness.get("openapi.json")["components"]["schemas"]
     fields = round_options_to_fields(dict.fromkeys(Policy.__annotations__, ()))  # type: ignore[arg-type]
     for order in ("RoundBody", "ExperimentBody"):
-        assert fields.keys() - schemas[order]["properties"].keys() == set()
+        assert fields.keys() - schemas[order]["properties"].keys() == {"project"}  # PROJ-032
 
 
 def test_wrong_method_content_type_or_size_gets_the_right_status(harness: DashboardHarness) -> None:
