@@ -466,7 +466,7 @@ class Executor:
             self._progress(effect, progress)
 
         throttle = _Throttle(self.clock, send_progress)
-        on_progress = _permitted_progress(ready, throttle.offer)
+        on_progress = _permitted_progress(effect.spec.image, ready.guard, throttle.offer)
         run, stream = ready.run, effect.spec.stream
         resumed = has_checkpoint(run.checkpoint)
         with ExitStack() as stack:
@@ -582,9 +582,9 @@ class _Ready:
     charged: threading.Event = field(default_factory=threading.Event)
 
 
-def _permitted_progress(ready: _Ready, send: OnProgress) -> OnProgress | None:
+def _permitted_progress(image: str, guard: DataGuard, send: OnProgress) -> OnProgress | None:
     """Return a callback that sends the progress that may leave the device; None if none may."""
-    if not ready.guard.withholds_details:
+    if not guard.withholds_details:
         return send
 
     def send_provenance(progress: dict[str, Any]) -> None:
