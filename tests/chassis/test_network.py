@@ -43,6 +43,7 @@ def test_no_proxy_exempts_domains_and_networks(host: str, no_proxy: str, is_exem
 def test_a_password_may_be_percent_encoded_or_not(password: str) -> None:
     proxy = Proxy(f"http://ada:{password}@proxy:3128/")
     assert (proxy.address, proxy.credentials) == (("proxy", 3128), b"ada:a@b/c#:")
+    assert proxy.secret_url == "http://ada:a%40b%2Fc%23:@proxy:3128"
 
 
 @pytest.mark.parametrize(

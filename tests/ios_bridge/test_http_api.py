@@ -148,6 +148,9 @@ def test_download_by_digest_supports_ranges_and_etags(
     assert (whole.status_code, whole.content) == (200, CONTENT)
     assert whole.headers["etag"] == f'"{SHA}"'
     assert "immutable" in whole.headers["cache-control"]
+    assert whole.headers["content-type"] == "application/octet-stream"
+    assert whole.headers["x-content-type-options"] == "nosniff"
+    assert whole.headers["content-security-policy"] == "sandbox"
     part = house.http.get(path + SHA, auth=phone, headers={"range": "bytes=100-199"})
     assert (part.status_code, part.content) == (206, CONTENT[100:200])
     assert part.headers["content-range"] == "bytes 100-199/10000"

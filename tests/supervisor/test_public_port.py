@@ -9,7 +9,13 @@ from roost.client.errors import UsageError
 from roost.site.broker_folder import BrokerFolder
 from roost.site.device_admin import invite
 from roost.site.invitations import InvitationUrl
-from roost.supervisor.public_port import PublicPort, configure_gateway, parse_public_options
+from roost.supervisor.public_port import (
+    PublicPort,
+    configure_gateway,
+    parse_public_options,
+    public_url_warning,
+)
+from roost.supervisor.remote_access import remote_access_warning
 from roost.supervisor.site_options import SiteOptions, resolve_site_settings
 
 from tests.support.secured_broker import WORKLOADS
@@ -67,3 +73,15 @@ def test_invitations_carry_the_public_url(folder: BrokerFolder, url: str) -> Non
     invitation, _ = invite(folder, None, {}, NOW, timedelta(hours=1))
     assert str(invitation).partition("?")[2] == (url and f"via={url}")
     assert InvitationUrl.parse(f"{invitation}\r\n") == invitation
+
+
+def test_a_restart_without_the_public_url_warns(folder: BrokerFolder) -> None:
+    assert public_url_warning(folder, None) is None
+    folder.set_public_url(URL)
+    assert public_url_warning(folder, PUBLIC) is None
+    for warning in (
+        public_url_warning(folder, None),
+        public_url_warning(folder, replace(PUBLIC, url="https://other.example")),
+        remote_access_warning(folder.paths.root),
+    ):
+        assert f"--public-url {URL}" in warning

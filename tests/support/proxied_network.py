@@ -68,6 +68,7 @@ class ProxiedNetwork:
         server: The site's machine, whose home has a certificate from `public_ca`.
         proxy: Squid's machine.
         public_ca: The certificate of a CA that stands in for a public one.
+        inspection_ca: The certificate of the CA with which Squid inspects TLS.
     """
 
     def __init__(self, network: Network, root: Path) -> None:
@@ -87,6 +88,10 @@ class ProxiedNetwork:
         self.public_ca = self._squid / "public-ca.pem"
         self.public_ca.write_bytes(self._authority.certificate)
         self.issue_public_certificate(self.server.home)
+        inspector = certificates.create_ca("inspector", datetime.now(UTC))
+        (self._squid / "inspector.pem").write_bytes(inspector.certificate + inspector.key)
+        self.inspection_ca = self._squid / "inspection-ca.pem"
+        self.inspection_ca.write_bytes(inspector.certificate)
 
     def add_machine(self, name: str, address: str | None = None) -> Machine:
         """Add a machine without proxy settings, by default in the devices' subnet."""
@@ -109,8 +114,6 @@ class ProxiedNetwork:
             [require_program("openssl"), "passwd", "-apr1", "-stdin"], input=PASSWORD.encode()
         )
         (self._squid / "passwords").write_bytes(b"clinic:" + hashed)
-        inspector = certificates.create_ca("inspector", datetime.now(UTC))
-        (self._squid / "inspector.pem").write_bytes(inspector.certificate + inspector.key)
         port = _INSPECTION if inspects else "http_port 3128"
         (self._squid / "squid.conf").write_text(f"{port}\n{rules}\n{_SQUID}")
         self.proxy.start(f"mount -t tmpfs tmpfs /dev/shm; exec {squid} -N -d 1")

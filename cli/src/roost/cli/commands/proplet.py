@@ -179,7 +179,7 @@ def invite(
         f"Valid for {minutes} minutes and one device, which becomes {chosen}. On that device, "
         "run\n\n"
         f"  roost proplet join '{invitation}'\n\nor, in a clone of Roost:\n\n  {command}\n\n"
-        "On a laptop, a Mac or a Windows PC, run `roost work` with the same invitation.\n",
+        "On a laptop, a Mac or a Windows PC, run `roost work` with the same quoted invitation.\n",
     )
     if not device_admin.is_join_server_running(broker.site()):
         call.out.note(

@@ -60,6 +60,8 @@ _STATUS: Final = {
 _BY_NAME: Final = {refusal.name: refusal for refusal in PHONE_REFUSALS}
 _ATTEMPT: Final = re.compile(r"[0-9]{1,16}")
 _NO_STORE: Final = {"cache-control": "no-store"}
+_NEVER_A_PAGE: Final = {"x-content-type-options": "nosniff", "content-security-policy": "sandbox"}
+"""Headers for a task's files, which share the dashboard's origin at a site's public URL."""
 _CACHE_FOREVER: Final = "private, max-age=31536000, immutable"
 
 MAX_UPLOADS: Final = 4
@@ -161,7 +163,7 @@ class PhoneApi:
         if path is None:
             error = RejectedError(NOT_WANTED, f"there is no file {sha256:.64} for phones")
             return _refusal(error, HTTPStatus.NOT_FOUND)
-        headers = {"etag": etag, "cache-control": _CACHE_FOREVER}
+        headers = {"etag": etag, "cache-control": _CACHE_FOREVER, **_NEVER_A_PAGE}
         if etag in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
         return FileResponse(path, headers=headers, media_type="application/octet-stream")

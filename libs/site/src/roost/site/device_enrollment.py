@@ -217,6 +217,8 @@ def _route_settings(invitation: InvitationUrl, environment: Mapping[str, str]) -
     if not invitation.public_url:
         return {}
     settings = {TUNNEL_VARIABLE: invitation.public_url, **proxy_variables(environment)}
+    if (proxy := TunnelRoute(invitation.public_url, environment).find_proxy()) is not None:
+        settings["HTTPS_PROXY"] = proxy.secret_url
     if "HTTPS_PROXY" in settings and (bundle := environment.get("SSL_CERT_FILE")):
         settings["SSL_CERT_FILE"] = str(Path(bundle).absolute())  # for package installation
     return {name: " ".join(value.splitlines()) for name, value in settings.items()}

@@ -46,7 +46,12 @@ from roost.supervisor.processes.child_process import ProcessSpec
 from roost.supervisor.processes.forked_process import preload_modules
 from roost.supervisor.processes.log_sink import LogSink
 from roost.supervisor.processes.supervisor import Supervisor
-from roost.supervisor.public_port import PublicPort, configure_gateway, gateway_program
+from roost.supervisor.public_port import (
+    PublicPort,
+    configure_gateway,
+    gateway_program,
+    public_url_warning,
+)
 from roost.supervisor.remote_access import (
     RemoteAccessSetup,
     enable_remote_access,
@@ -250,9 +255,9 @@ class LocalRoost:
     ) -> RemoteAccessSetup:
         """Store the site's public URL and add its gateway, or report that the URL was dropped."""
         folder, public = BrokerFolder(self.state.broker), self.public
+        if (warning := public_url_warning(folder, public)) is not None:
+            out.note(warning)
         if public is None:
-            if url := folder.site().public_url:
-                out.note(f"devices can no longer connect through {url}: add --public-url {url}")
             folder.set_public_url("")
             return hosted
         address = dashboard.public.getsockname() if dashboard and dashboard.public else None

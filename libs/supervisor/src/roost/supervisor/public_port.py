@@ -91,6 +91,17 @@ def parse_public_options(
     return PublicPort(url, (host, port), scheme == "https", files)
 
 
+def public_url_warning(folder: BrokerFolder, public: PublicPort | None) -> str | None:
+    """Return a warning if the last run had a public URL that this run omits or changes."""
+    url = folder.site().public_url
+    if not url or (public is not None and public.url == url):
+        return None
+    return (
+        f"devices, phones and users that connect through {url} need that URL; to serve it again, "
+        f"restart with --public-url {url}"
+    )
+
+
 def configure_gateway(
     public: PublicPort,
     folder: BrokerFolder,

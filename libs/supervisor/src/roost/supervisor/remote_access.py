@@ -133,9 +133,10 @@ def remote_access_warning(root: Path) -> str | None:
         site = folder.site()
     except RoostError:
         return None  # `roost up --listen` will report the error.
+    public = f" --public-url {site.public_url}" if site.public_url else ""
     return (
         f"remote devices and sites can no longer connect at {site.url}; to accept them, run `roost "
-        f"up --listen {site.listen}:{site.port}`"
+        f"up --listen {site.listen}:{site.port}{public}`"
     )
 
 

@@ -4,7 +4,7 @@ import ipaddress
 import re
 from collections.abc import Mapping
 from typing import Final
-from urllib.parse import unquote_to_bytes, urlsplit
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from roost.chassis.network.errors import TunnelError
 
@@ -84,6 +84,12 @@ class Proxy:
             self.credentials = unquote_to_bytes(login if ":" in login or not login else f"{login}:")
         except ValueError:
             raise TunnelError("HTTPS_PROXY is not a valid proxy URL", remedy) from None
+
+    @property
+    def secret_url(self) -> str:
+        """The URL with percent-encoded credentials, as uv and httpx require it."""
+        login = f"{quote(self.credentials, safe=':')}@" if self.credentials else ""
+        return f"http://{login}{format_address(*self.address)}"
 
     def __str__(self) -> str:
         return f"the proxy {format_address(*self.address)}"
