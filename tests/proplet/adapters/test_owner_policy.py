@@ -9,7 +9,9 @@ import pytest
 from roost.agent.effects import SendOutputs
 from roost.proplet.adapters.data.mounts import find_policies
 from roost.proplet.adapters.data.program_policy import compute_task_digest
-from roost.proplet.adapters.executor import Executor
+from roost.proplet.adapters.executor import Executor, _permitted_progress
+from roost.proplet.core.data_grants import DataAccessGrant
+from roost.proplet.core.data_guard import DataGuard
 from roost.proplet.guest import ModuleCache
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskSpec
@@ -51,11 +53,11 @@ def received(device: Device) -> tuple[dict[str, str], str | None]:
 def test_a_request_cannot_set_or_replace_the_settings(device: Device) -> None:
     """GUEST-051, GUEST-052."""
     device.rule("")
-    assert received(device) == ({"PROPLET_ID": "other"}, None)
+    assert received(device) == ({"PROPLET_ID": "other", "ROOST_REPORTS": "0"}, None)
     second = "[[allow]]\nmount = 'attic'\nimages = ['*']\ntopics = []\nsettings = { b = true }"
     device.rule(f"{SETTINGS}\n{second}")
     env, variable = received(device)
-    assert env == {"ROOST_POLICY": variable, "PROPLET_ID": "p"}
+    assert env == {"ROOST_POLICY": variable, "PROPLET_ID": "p", "ROOST_REPORTS": "0"}
     assert json.loads(variable) == [*POLICY, {"b": True}]
 
 
@@ -245,3 +247,15 @@ def test_the_task_digest_covers_all_but_the_device_id(tmp_path: Path) -> None:
         digest(outputs=[{**NUMBERS, "file": "f"}]),
     ]
     assert len(set(different)) == len(different)
+
+
+def test_only_the_provenance_of_an_allowed_program_leaves_a_secure_sum() -> None:
+    """CODE-003, CODE-004."""
+    sent, project = [], f"program:{'a' * 64}"
+    send = _permitted_progress(project, DataGuard(summed=True), sent.append)
+    for progress in ({"loss": 1}, {"loss": 1, "provenance": {}}, {"provenance": {}}):
+        send(progress)
+    assert sent == [{"provenance": {}}]
+    guarded = DataGuard({"attic": (DataAccessGrant("attic", frozenset("*"), ()),)}, summed=True)
+    assert _permitted_progress(project, guarded, sent.append) is None
+    assert _permitted_progress("file:guest.wasm", DataGuard(summed=True), sent.append) is None

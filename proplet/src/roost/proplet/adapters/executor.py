@@ -64,7 +64,7 @@ from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
-from roost.protocol.task.runtimes import COMPILE_ONLY
+from roost.protocol.task.runtimes import COMPILE_ONLY, PROGRAM_SCHEME
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -591,8 +591,7 @@ def _permitted_progress(image: str, guard: DataGuard, send: OnProgress) -> OnPro
         if progress.keys() == {PROVENANCE}:
             send(progress)
 
-    is_approved = not isinstance(ready.runnable, Guest)
-    return send_provenance if is_approved and ready.guard.allows_reports else None
+    return send_provenance if image.startswith(PROGRAM_SCHEME) and guard.allows_reports else None
 
 
 @dataclass(slots=True)
