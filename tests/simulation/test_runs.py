@@ -10,8 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.client.errors import NotFound, UsageError
+from roost.chassis.effects import Publish
+from roost.client.errors import NotFound, RoostError, UsageError
 from roost.simulation import compare, load_runs, simulate
+from roost.simulation.driver.bus import MessageBus
 from roost.simulation.driver.clock import RunClock
 from roost.simulation.runs.locks import lock_run
 from roost.simulation.runs.record import RunJournal
@@ -86,6 +88,25 @@ def test_interrupted_run_resumes_to_the_same_tensors(
     first, straight = load_runs()
     assert first.model["w"].tobytes() == straight.model["w"].tobytes()
     assert [row["updates"] for row in first.history] == [3] * 4
+
+
+@pytest.mark.system
+def test_run_resumes_if_it_stopped_just_before_a_round(
+    script: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The repeated start request once reached the workers but not the coordinator (PROG-092)."""
+    publish = MessageBus.publish
+
+    def crash(bus: MessageBus, message: Publish) -> None:
+        if message.topic == "fl/rounds/start" and b"try:0002" in message.payload:
+            raise SystemExit("crashed")
+        publish(bus, message)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MessageBus, "publish", crash)
+        with pytest.raises(RoostError, match="the simulation stopped: crashed"):
+            simulate(script, devices=1, rounds=2, name="a", timeout_s=60)
+    assert simulate(script, devices=1, rounds=2, name="a", timeout_s=60).model["w"] == 2
 
 
 @pytest.mark.system

@@ -94,6 +94,8 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         UsageError: If an argument is invalid, or the named run has other code or settings.
         RoostError: If training fails. The message includes the script's own error.
     """
+    if os.name == "nt":
+        raise UsageError("simulated devices need Linux or macOS: run Python in WSL")
     if "ROOST_TASK" in os.environ:
         raise UsageError(
             "simulate() was called by the code that is being simulated; pass it a function, and "

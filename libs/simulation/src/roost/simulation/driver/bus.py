@@ -48,7 +48,7 @@ class MessageBus:
                 if message.payload:
                     self.retained[topic] = replace(received, retain=True)
             handlers = [handler for session in self.sessions for handler in session.handlers(topic)]
-        for handler in handlers:
+        for handler in reversed(handlers):  # The services must see a launch before the launcher.
             handler(received, _TOKEN)
 
     def find_retained(self, topic_filter: str) -> list[ReceivedMessage]:

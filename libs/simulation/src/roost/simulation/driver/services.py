@@ -42,6 +42,7 @@ class _UnsyncedStore(Store):
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
         self._db.execute("PRAGMA synchronous=NORMAL")
+        self.deaths.mark_finished(self.deaths.all())  # A user killed it, not a poison message.
 
 
 class _InlineExecutor:
@@ -120,9 +121,9 @@ def _running(
             runner.end()
 
     with closing(store):
-        runner.begin()
         session.start()
         runner.subscribe(wiring.subscriptions)
+        runner.begin()  # It repeats unfinished effects, whose messages no broker would queue.
         while runner.step():
             pass
         (thread := threading.Thread(target=serve, name=name, daemon=True)).start()
@@ -132,6 +133,8 @@ def _running(
             context.stopping.set()
             runner.stop()
             thread.join()
+            for manifest in context.blob_server.offered():  # This ends its thread.
+                context.blob_server.withdraw(manifest)
 
 
 def _throttled(sync: Callable[[], None]) -> Callable[[], None]:
