@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.effects import Publish
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation import compare, load_runs, simulate
 from roost.simulation.driver.bus import MessageBus
 from roost.simulation.driver.clock import RunClock
@@ -156,6 +157,13 @@ def test_long_run_keeps_its_whole_curve(roost: Callable[..., CommandResult], scr
     Path(script).write_text(STEP + "fl.cache")
     assert roost("try", script, "--devices", 1, "--rounds", 2100, "--state", ".roost").code == 0
     assert [row["loss"] for row in load_runs()[0].history] == list(range(1, 2101))
+
+
+def test_killed_deletion_does_not_block_the_next_one() -> None:
+    for folder in ("work/inner", "work.gone-0/inner"):
+        Path("run", folder).mkdir(parents=True)
+    remove_tree(Path("run/work"))
+    assert not any(Path("run").iterdir())
 
 
 def test_disk_bound_spares_running_and_recent_runs(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -104,6 +104,7 @@ def remove_tree(folder: Path) -> None:
             if entry.is_dir(follow_symlinks=False) and not _is_junction(entry.path):
                 target = f"{folder}.gone-{moved}"
                 moved += 1
+                remove_tree(Path(target))  # A killed process may have left it.
                 _move(entry.path, target)
                 pending.insert(0, target)
             else:

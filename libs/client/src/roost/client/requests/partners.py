@@ -90,8 +90,8 @@ def check_training_partners(
         RoostError: If `check_partners` does, or the request samples devices or gives them
             different amounts of work.
     """
-    presences = list(presences)
-    invited = [presence for presence in presences if presence.proplet_id in request.participants]
+    presences, participants = list(presences), set(request.participants)
+    invited = [presence for presence in presences if presence.proplet_id in participants]
     names = named_partners(invited, mount, request.task_wasm_image)
     if not names:
         return

@@ -17,7 +17,7 @@ class ClientStates:
         for old in list(folder.glob("*.old")):  # The process was killed during `write`.
             if not old.with_suffix("").exists():
                 old.rename(old.with_suffix(""))
-        for leftover in [*folder.glob("*.old"), *folder.glob("*.new")]:
+        for leftover in list(folder.glob("*.*")):
             remove_tree(leftover)
 
     def read(self, device: str) -> Files:
