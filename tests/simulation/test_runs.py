@@ -111,6 +111,14 @@ def test_run_resumes_if_it_stopped_just_before_a_round(
 
 
 @pytest.mark.system
+def test_rejected_run_frees_its_name(script: str) -> None:
+    """Multi-Krum needs five updates, and used to be rejected with any number of devices."""
+    with pytest.raises(RoostError, match="needs at least 5 updates"):
+        simulate(script, devices=2, rounds=1, strategy="multikrum", name="a")
+    assert simulate(script, devices=5, rounds=1, strategy="multikrum", name="a").model["w"] == 1
+
+
+@pytest.mark.system
 def test_run_keeps_its_sources_and_refuses_changes(script: str) -> None:
     """PROG-091, PROG-092."""
 
@@ -136,7 +144,7 @@ def test_runs_are_kept_compared_and_exported(
         options = ("--devices", 1, "--rounds", 2, "--hyperparams", json.dumps({"lr": lr}))
         assert roost("try", "--seeds", 2, script, *options, *at).code == 0
     listed = roost("simulation", "list", "--json", *at).json
-    assert [row["completed"] for row in listed] == [2] * 4
+    assert [row["round"] for row in listed] == [2] * 4
     rows = roost("simulation", "compare", "--picture", "curves.svg", "--json", *at).json
     assert [(row["configuration"], row["seeds"], row["mean"]) for row in rows] == [
         ("lr=1", 2, 3),

@@ -24,7 +24,7 @@ def list_runs(call: CommandContext) -> None:
         {
             "name": run.name,
             "status": run.status,
-            "completed": sum(bool(row.get("model")) for row in run.history),
+            "round": sum(bool(row.get("model")) for row in run.history),
             **{name: run.settings.get(name) for name in ("rounds", "devices", "strategy")},
         }
         for run in load_runs(state=call.state.root)

@@ -13,7 +13,7 @@ from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.coordinator.core import strategies
 from roost.coordinator.core.strategies import Strategy
-from roost.coordinator.core.strategy_loader import add_strategy_directory, strategy_class
+from roost.coordinator.core.strategy_loader import add_strategy_directory, load, strategy_class
 from roost.simulation.config import SimulationConfig
 from roost.simulation.function_script import class_module
 from roost.wire.refusal import RejectedError
@@ -58,6 +58,14 @@ def addresses_clients(simulation: SimulationConfig) -> bool:
     with suppress(KeyError, RejectedError):
         return strategy_class(simulation.strategy["strategy"]).addresses_clients
     return False
+
+
+def fewest_updates(simulation: SimulationConfig) -> int:
+    """Return the number of updates that the strategy needs, or 1 if the strategy is invalid."""
+    fields = simulation.strategy
+    with suppress(RejectedError):
+        return load(fields.get("strategy"), fields.get("strategy_settings")).fewest_updates
+    return 1
 
 
 @contextmanager

@@ -28,7 +28,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
-from roost.simulation.custom_strategies import addresses_clients
+from roost.simulation.custom_strategies import addresses_clients, fewest_updates
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
 from roost.simulation.runs.record import RunJournal, merge_metrics
@@ -164,7 +164,13 @@ def start_simulation(
         run = SimulationRun(out, site, config, connection, connect, journal)
         try:
             yield run
-        except BaseException:
+        except BaseException as error:
+            if (
+                isinstance(error, RoostError)
+                and error.details.get("code")
+                and not run.resumed_after
+            ):
+                journal.update(status="failed")  # The coordinator rejected the request.
             with suppress(RoostError, OSError):
                 run.save_metrics()
             raise
@@ -184,6 +190,8 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
         "k_of_n": simulation.devices_per_round,
         "on_timeout": "aggregate",  # A failed device only loses its own update.
     }
+    if (fewest := fewest_updates(simulation)) > 1:
+        fields["min_updates"] = min(fewest, simulation.devices_per_round)
     if simulation.round_s is None and simulation.update_type != "sum":
         fields["deadline_s"] = _DEADLINE_S
     if simulation.devices_per_round < simulation.devices:

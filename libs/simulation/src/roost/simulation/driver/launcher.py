@@ -190,7 +190,7 @@ class TaskLauncher:
                 messages.append(self._files.output_message(*where, content))
             else:
                 reason = FailureReason.OUTPUT_MISSING
-                text = f"the task succeeded but did not write /out/{output.file} or print to stdout"
+                text = f"the script did not write /out/{output.file} or print to stdout"
         state = _state_message(
             task,
             TaskStatus.FAILED if reason else TaskStatus.SUCCEEDED,
