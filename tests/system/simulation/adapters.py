@@ -141,6 +141,7 @@ class MemoryModels:
         by: object,
         _metrics: object,
         late: Mapping[MemoryPath, StaleUpdateOrigin],
+        **_strategy_inputs: object,
     ) -> AggregationResult:
         """Average updates into a model of the base's form."""
         assert by is None, "the story names no strategy"
