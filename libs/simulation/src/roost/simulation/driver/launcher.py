@@ -95,7 +95,7 @@ class TaskLauncher:
         self._batch_size = 1 if simulation.round_s or simulation.work_s else _BATCH_MESSAGES
         self._devices = defaultdict[str, threading.Lock](threading.Lock)
         self._slots = threading.Semaphore(workers.capacity)
-        # A slowed device sleeps on a thread of its own.
+        # A slowed device sleeps on an extra thread.
         self._threads = ThreadPoolExecutor(workers.capacity + bool(simulation.slow), "device")
         self._closed = threading.Event()
         threading.Thread(target=self._flush_periodically, name="results", daemon=True).start()
