@@ -56,6 +56,8 @@ def cluster(tmp_path, monkeypatch):
         monkeypatch.setenv("RAY_USAGE_STATS_ENABLED", "0")
         monkeypatch.setenv("RAY_TMPDIR", scratch)
         monkeypatch.setenv("HOME", str(tmp_path))  # Both nodes find the token here.
+        # Without this file, Ray queries cloud metadata addresses even if statistics are disabled.
+        (tmp_path / "ray_bootstrap_config.yaml").write_text("{}\n")
         for gpus, (name, address, start) in enumerate(
             (("head", HEAD, START_HEAD), ("other", OTHER, START_OTHER))
         ):
