@@ -1,5 +1,6 @@
 """The examples of custom strategies equal independent loops, on real proplets and simulated."""
 
+import json
 import re
 import runpy
 import shutil
@@ -102,6 +103,7 @@ def run_in_new_process(*args):
     with start(*args) as process:
         output = process.communicate(timeout=300)
     assert process.returncode == 0, output
+    return output
 
 
 @pytest.mark.parametrize("command", COMMANDS, ids=REFERENCES)
@@ -124,3 +126,14 @@ def test_noise_is_secret_but_round_verify_replays_it(train, site):
     assert first["bias"] == second["bias"]
     assert not np.any(first["weights"] == second["weights"])
     run_in_new_process("round", "verify", outcome["round_id"], *site)
+
+
+def test_output_of_a_strategy_stays_out_of_the_json_lines(tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(EXAMPLE, tmp_path / "example"))
+    monkeypatch.setenv("ROOST_STRATEGIES", "server")
+    with Path("server/layerclip.py").open("a") as file:
+        file.write("print('strategy loaded')\n")
+    options = "--json", "--rounds", 1, "--strategy", "layerclip"
+    results, messages = run_in_new_process("try", *options, "train.py")
+    assert [json.loads(line) for line in results.splitlines()]
+    assert "strategy loaded" in messages

@@ -4,7 +4,7 @@ import json
 import shlex
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -165,7 +165,10 @@ def _simulate(
     program = {"model_uri": simulation.name, "task_wasm_image": simulation.image}
     with lock_run(site.root):
         remove_tree(site.root)
-        with simulated_site(call.out, site, simulation, RunJournal()) as connect:
+        with (
+            redirect_stdout(sys.stderr),  # for a custom strategy's output
+            simulated_site(call.out, site, simulation, RunJournal()) as connect,
+        ):
 
             class SimulatedContext(CommandContext):
                 @contextmanager

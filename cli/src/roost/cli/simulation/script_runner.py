@@ -1,5 +1,7 @@
 """`roost try`: following a simulation and printing its rounds."""
 
+import sys
+from contextlib import redirect_stdout
 from dataclasses import dataclass
 
 from roost.cli.output import CommandOutput
@@ -49,7 +51,8 @@ def run_simulation(
         )
         return record.result
     try:
-        with start_simulation(out, site, simulation, journal) as run:
+        # A custom strategy runs in this process, and what it prints is not a result.
+        with redirect_stdout(sys.stderr), start_simulation(out, site, simulation, journal) as run:
             experiment_id = simulation.experiment_id
             with tracking.open(out, run.connect, experiment_id, simulation.hyperparams) as curve:
                 topic = _train(out, run, curve).model
