@@ -51,10 +51,12 @@ def run_simulation(
         )
         return record.result
     try:
-        # A custom strategy runs in this process, and what it prints is not a result.
-        with redirect_stdout(sys.stderr), start_simulation(out, site, simulation, journal) as run:
+        with start_simulation(out, site, simulation, journal) as run:
             experiment_id = simulation.experiment_id
-            with tracking.open(out, run.connect, experiment_id, simulation.hyperparams) as curve:
+            with (
+                redirect_stdout(sys.stderr),  # for a custom strategy's output
+                tracking.open(out, run.connect, experiment_id, simulation.hyperparams) as curve,
+            ):
                 topic = _train(out, run, curve).model
             return run.finish(topic)
     except KeyboardInterrupt:
