@@ -170,3 +170,15 @@ def test_ranks_are_retained_but_need_distributed_code(roost: Roost, device: Devi
     assert "repeat each other's work" in roost("program", "approve", single).err
     roost("program", "approve", single, "--ranks", 0)
     assert device.store.entries()[single].command[1:] == ("main.py",)
+
+
+def test_review_suggests_commands_for_the_same_device(roost: Roost, device: Device) -> None:
+    short = device.send({})[:12]
+    hint = roost("program", "review", "--on", "clinic").err
+    assert f"`roost program approve {short} --on clinic`" in hint
+
+
+def test_data_policy_explains_an_abbreviated_digest(roost: Roost, device: Device) -> None:
+    image, file = f"sha256:{device.send({})[:12]}", device.root / "mounts.toml"
+    refused = roost("data", "allow", "--file", file, "--dataset", "scans", "--image", image)
+    assert "needs all 64" in refused.err

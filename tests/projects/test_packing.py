@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from roost.client.errors import UsageError
 from roost.client.projects.folder import read_project
+from roost.client.projects.lock_file import lock_dependencies
 from roost.client.projects.requirements import TRAIN_REQUIREMENTS, read_requirements
 
 from tests.projects.conftest import pack
@@ -130,3 +131,19 @@ def test_source_distribution_is_never_built(tmp_path: Path, index: PackageIndex)
     with pytest.raises(UsageError, match=r"alpha.*wheels"):
         pack(tmp_path / "study", {"requirements.txt": "alpha"})
     assert set(index.requests) == {"/alpha/"}
+
+
+def test_pin_that_differs_from_the_authors_version_is_reported(
+    tmp_path: Path, index: PackageIndex
+) -> None:
+    """PROJ-005. The resolver falls back to alpha 1.0, because 2.0 needs a source distribution."""
+    index.add("alpha")
+    index.add("alpha", "2.0", requires=["legacy"])
+    index.add_archive("legacy", "legacy-1.0.zip", {"legacy-1.0/setup.py": ""})
+    index.add("beta")
+    used = 'name = "alpha"\nversion = "2.0"\nname = "beta"\nversion = "1.0+cpu"\n'
+    folder = write_files(tmp_path / "study", {"uv.lock": used})
+    for _ in ("resolved", "read from the lock file"):
+        notes: list[str] = []
+        lock_dependencies(folder, ["Alpha", "beta>=1"], "", notes.append)
+        assert notes[-1].startswith("warning: devices will install alpha 1.0 (you use 2.0). ")

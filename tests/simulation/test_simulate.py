@@ -217,3 +217,24 @@ def test_try_runs_exactly_the_packed_files_of_a_project(
     assert load_runs()[0].model["w"] == 12
     Path("project/src/helper.py").write_text("import ignored")
     assert "No module named 'ignored'" in roost("try", "./project", *SMALL).err
+
+
+def test_project_reads_its_local_data_only_through_data_folder(
+    roost: Callable[..., CommandResult],
+) -> None:
+    """PROG-095."""
+    Path("project/data").mkdir(parents=True)
+    data, script = Path("project/data/step.csv"), Path("project/train.py")
+    data.write_text("3")
+    Path("project/requirements.txt").touch()
+    Path("project/helper.py").write_text("def double(x): return 2 * x")
+    script.write_text("step = int(open('./data/step.csv').read())" + TRAIN)
+    failed = roost("try", "./project", *SMALL)
+    assert failed.code != 0
+    assert "'./data/step.csv' is not packed" in failed.out
+
+    load = "import roost.train as fl\nstep = int((fl.data_folder('data') / 'step.csv').read_text())"
+    script.write_text(load + TRAIN)
+    done = roost("try", "./project", *SMALL)
+    assert (done.code, "is not packed" in done.out) == (0, False), done
+    assert load_runs()[0].model["w"] == 12

@@ -29,6 +29,7 @@ DDP_PREAMBLE = """
 import os, torch
 import roost.train as fl
 
+assert os.environ["MASTER_ADDR"] == "127.0.0.1", "the sandbox may not reach the host name"
 net, train_set = torch.nn.Linear(1, 1, bias=False), range(2)
 torch.nn.init.zeros_(net.weight)
 

@@ -23,6 +23,8 @@ from roost.train.tasks import Task
 MAIN = "__main__"
 PROJECT_VARIABLE = "ROOST_PROJECT_DIGEST"
 """Variable with the approved digest of a delivered project, whose files never change."""
+ORIGIN_VARIABLE = "ROOST_PROJECT_ORIGIN"
+"""Variable with the original folder of a simulated project, which runs in a copy without data."""
 _PACKAGE_FOLDERS = frozenset({"site-packages", "dist-packages"})
 
 

@@ -37,7 +37,7 @@ from roost.train.partitioning import (
 )
 from roost.train.private_round import PrivateLoader, PrivateParticipation
 from roost.train.progress_output import reset_progress, warn
-from roost.train.project_sources import PROJECT_SOURCES
+from roost.train.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES
 from roost.train.pytrees import is_tree
 from roost.train.ranks import is_primary_rank
 from roost.train.reference_check import is_unreferenced
@@ -439,13 +439,15 @@ class Trainer:
 
         Args:
             alone: The fallback folder, used standalone or if the device lacks that dataset.
+                In a simulated project, it is relative to the project's original folder.
         """
         if self._tasks.has_tasks and (root := self._current_task().data) is not None:
             folder = root / str(self.settings.get("dataset", "train"))
             if folder.is_dir():
                 self._has_own_data = True
                 return folder
-        return Path(alone)
+        original = Path(self._environ.get(ORIGIN_VARIABLE, ""), alone)
+        return original if os.path.exists(original) else Path(alone)  # noqa: PTH110 - never raises
 
     def version(self) -> int:
         """Return the version number of the round's base model; 0 when run standalone.

@@ -1,5 +1,6 @@
 """`roost program review|approve|trust|distrust`: the owner's decisions about delivered projects."""
 
+import shlex
 import shutil
 import time
 from collections.abc import Iterator
@@ -83,8 +84,9 @@ def review(
     for copy in versions:
         if copy.digest == version.digest:
             copy.device.mark_reviewed(copy.digest)
-    short = version.digest[:SHORT_DIGITS]
-    call.out.note(f"\nRun `roost program approve {short}`, or `roost program forbid {short}`.")
+    scope = [*(("--on", proplet) if proplet else ()), *(("--dir", str(folder)) if folder else ())]
+    target = shlex.join([version.digest[:SHORT_DIGITS], *scope])
+    call.out.note(f"\nRun `roost program approve {target}`, or `roost program forbid {target}`.")
     _note_data_policy(call, version)
     if others := sorted({str(other) for other in pending if other.digest != version.digest}):
         call.out.note(f"Also awaiting approval: {', '.join(others)}")

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from roost.client.projects.folder import read_project
+from roost.client.projects.folder import ProjectFolder, read_project
 from roost.simulation.notebooks import read_notebook
 from roost.simulation.sources import Sources, read_script
 
@@ -18,5 +18,22 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
         project = read_project(path)
         for line in project.describe():
             show(line)
-        return Sources(project.entry, project.files, project=project.name)
+        sources = Sources(project.entry, project.files, project=project.name, origin=project.path)
+        if not sources.mention(rb"data_folder") and (name := _unpacked_path(sources, project)):
+            show(
+                f"{name!r} is not packed, so the script cannot read it, here or on a device; "
+                'locate data with `fl.data_folder("FOLDER")`'
+            )
+        return sources
     return read_notebook(path) if path.suffix.lower() == ".ipynb" else read_script(path)
+
+
+def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:
+    """Return a string of the code that names a path which was left out, or None."""
+    left_out = {Path(name) for name in project.left_out}
+    packed_folders = {folder for name in project.files for folder in Path(name).parents}
+    left_out |= {folder for path in left_out for folder in path.parents} - packed_folders
+    for text in sources.strings():
+        if not left_out.isdisjoint((Path(text), *Path(text).parents)):
+            return text
+    return None

@@ -22,12 +22,14 @@ class Sources:
         files: The contents by relative path.
         folder: The folder of the original files, or None if the run must write them out.
         project: The name of the project, in whose folder the script runs, or None.
+        origin: The project's original folder, which may contain data, or None.
     """
 
     entry: str = ""
     files: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     folder: Path | None = None
     project: str | None = None
+    origin: Path | None = None
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

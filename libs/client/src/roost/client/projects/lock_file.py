@@ -5,12 +5,14 @@ import os
 import re
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
 
+from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
 from roost.client.projects.requirements import PROVIDED_PACKAGES
 from roost.client.projects.selection import LOCK_FILE, read_lines
@@ -34,7 +36,7 @@ def lock_dependencies(
         folder: The project's folder, which receives the lock file.
         requirements: The declared requirements.
         python: The supported Python versions, as a specifier.
-        note: Is told when the lock file is written.
+        note: Receives a note if the lock file is written, or differs from the author's versions.
 
     Raises:
         ProjectError: If the requirements cannot be met with wheels, or the lock file is invalid.
@@ -46,29 +48,41 @@ def lock_dependencies(
     inputs = hashlib.sha256("\n".join([python, *requirements]).encode()).hexdigest()[:16]
     header = f"# Written by Roost for the requirements {inputs}. Delete it to resolve them again."
     lines = read_lines(file) if file.exists() else []
-    if lines[:1] == [header]:
-        return _parse("\n".join(lines))
-    note(f"pinning the dependencies in {file}")
-    earlier = "\n".join(lines)
-    pinned = {pin.name for pin in _parse(earlier)}
-    text = _resolve(requirements, python, "\n".join([earlier, *_used_versions(folder, pinned)]))
-    pins = _parse(text)
-    write_atomic(file, f"{header}\n{text}".encode())
+    pins, used = _parse("\n".join(lines)), _used_versions(folder)
+    if lines[:1] != [header]:
+        note(f"pinning the dependencies in {file}")
+        pinned = {pin.name for pin in pins}
+        preferred = (f"{name}=={version}" for name, version in used if name not in pinned)
+        text = _resolve(requirements, python, "\n".join([*lines, *preferred]))
+        pins = _parse(text)
+        write_atomic(file, f"{header}\n{text}".encode())
+    if differences := ", ".join(_describe_differences(requirements, pins, used)):
+        note(
+            f"warning: devices will install {differences}. Test with the pinned versions, or "
+            "require yours; Roost then pins them or explains why it cannot"
+        )
     return pins
 
 
-def _used_versions(folder: Path, pinned: set[str]) -> list[str]:
+def _describe_differences(
+    requirements: Sequence[str], pins: Sequence[Pin], used: Sequence[tuple[str, str]]
+) -> Iterator[str]:
+    """Describe each declared package that is not pinned to a version that the author uses."""
+    for name in sorted({canonicalize_name(Requirement(text).name) for text in requirements}):
+        pinned = [pin.version.partition("+")[0] for pin in pins if pin.name == name]
+        local = [version for package, version in used if package == name]
+        if pinned and local and set(pinned).isdisjoint(local):
+            yield f"{name} {' or '.join(pinned)} (you use {local[0]})"
+
+
+def _used_versions(folder: Path) -> list[tuple[str, str]]:
     """Return the versions that the author works with: those of uv.lock, or the installed ones."""
     if (lock := folder / "uv.lock").exists():
         versions = _UV_LOCK_ENTRY.findall("\n".join(read_lines(lock)))
     else:
         versions = [(str(package.name), str(package.version)) for package in distributions()]
-    lines = (
-        f"{name}=={version.partition('+')[0]}"
-        for name, version in versions
-        if re.sub(r"[-_.]+", "-", name).lower() not in pinned
-    )
-    return list(filter(_PLAIN_PIN.fullmatch, lines))
+    pairs = ((canonicalize_name(name), version.partition("+")[0]) for name, version in versions)
+    return [pair for pair in pairs if _PLAIN_PIN.fullmatch("==".join(pair))]
 
 
 def _resolve(requirements: Sequence[str], python: str, preferred: str) -> str:

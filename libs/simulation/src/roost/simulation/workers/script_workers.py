@@ -35,6 +35,7 @@ from roost.simulation.script_output_files import (
 from roost.simulation.workers.script_process import ForkServerProcess, RequestFork, ScriptProcess
 from roost.site.state_dir import StateDir
 from roost.train.loaded_fork import TEMPLATE_VARIABLE
+from roost.train.project_sources import ORIGIN_VARIABLE
 from roost.train.stored_sources import SOURCES_VARIABLE
 
 _MB: Final = 1024 * 1024
@@ -288,6 +289,10 @@ def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> 
     if simulation.sources.project:
         paths = str(folder), str(folder / "src"), (environ | env).get("PYTHONPATH")
         env["PYTHONPATH"] = pathsep.join(filter(None, paths))
+    overlaid = {folder, script.parent, Path.home(), *writable_root_folders()}
+    if (origin := simulation.sources.origin) and origin.is_dir():  # A Ray node may lack it.
+        env[ORIGIN_VARIABLE] = str(origin)
+        overlaid.add(origin)
     return ProgramEntry(
         command=(str(python), "-m", "roost.train", str(script), *simulation.args),
         folder=str(folder),
@@ -300,6 +305,6 @@ def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> 
             **env,
         },
         write=(str(site.root), *map(str, shared_cache_folders(Path.home(), environ, folder))),
-        overlay=tuple(map(str, {folder, script.parent, Path.home(), *writable_root_folders()})),
+        overlay=tuple(map(str, overlaid)),
         unconfined=True,
     )

@@ -48,6 +48,11 @@ def image_name_in_rules(image: str) -> str:
     match = _DIGEST.fullmatch(image)
     if match is not None:
         return f"sha256:{match[1]}"
+    if image.startswith("sha256:"):
+        raise UsageError(
+            f"the digest {image} needs all 64 lowercase hexadecimal digits; for a project, "
+            "`roost program review NAME` shows them"
+        )
     if image.startswith("oci://"):
         raise UsageError(
             f"the content of {image} can change: specify the Wasm file's digest (sha256:…), which "

@@ -363,6 +363,8 @@ class Program:
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
             **(environ_without_roost() if entry.unconfined else {}),
+            # torchrun's ranks otherwise connect to the host name, which needs the network.
+            **({"PET_LOCAL_ADDR": "127.0.0.1"} if sandbox and not entry.network else {}),
             **gpu_environment(entry),
             **entry.env,
             **({POLICY_VARIABLE: run.env[POLICY_VARIABLE]} if POLICY_VARIABLE in run.env else {}),
