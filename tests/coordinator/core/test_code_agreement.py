@@ -84,3 +84,13 @@ def test_invalid_report_is_ignored(content):
     """CODE-001."""
     assert Provenance.parse(content) is None
     assert ModelCode.from_label(str(content)) is None
+
+
+def test_library_that_changes_during_an_experiment_is_reported():
+    """CODE-006. The version of a module outside the script's folder is its digest."""
+    world = lively()
+    train(world, "e:0001", code(common="aa", torch="2.9.0"))
+    edited = code(common="bb", torch="2.9.1", yaml="6.0")
+    assert train(world, "e:0002", edited).endswith("than the previous one: common bb (was aa)")
+    assert train(world, "e:0003", edited) is None
+    assert train(world, "f:0001", code(common="cc")) is None

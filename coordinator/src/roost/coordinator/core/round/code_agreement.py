@@ -60,6 +60,9 @@ def code_warnings(context: RoundContext, code: ModelCode | None) -> Iterator[str
         reports = code_reports(context)
         details = "; ".join(_describe_library(name, reports) for name in mixed[:_MAX_SHOWN])
         yield f"library versions differ between the devices: {details}"
+    if previous and (changed := _changed_libraries(previous, code)):
+        details = "; ".join(changed[:_MAX_SHOWN])
+        yield f"this round used other libraries or shared modules than the previous one: {details}"
 
 
 def _previous_code(context: RoundContext) -> ModelCode | None:
@@ -88,11 +91,21 @@ def _unreported(code: ModelCode) -> str:
 
 def _mixed_libraries(code: ModelCode) -> list[str]:
     """Return the libraries whose versions differ in more than the patch level or the build."""
+    return [name for name, versions in code.libraries.items() if len(_minor_versions(versions)) > 1]
+
+
+def _changed_libraries(previous: ModelCode, code: ModelCode) -> list[str]:
+    """Describe the libraries that two rounds both used, but with no minor version in common."""
     return [
-        name
+        f"{name} {'/'.join(versions)} (was {'/'.join(earlier)})"
         for name, versions in code.libraries.items()
-        if _has_several(".".join(version.split(".")[:2]) for version in versions)
+        if (earlier := previous.libraries.get(name))
+        and _minor_versions(versions).isdisjoint(_minor_versions(earlier))
     ]
+
+
+def _minor_versions(versions: Iterable[str]) -> set[str]:
+    return {".".join(version.split(".")[:2]) for version in versions}
 
 
 def _describe_library(name: str, reports: Mapping[str, Provenance | None]) -> str:
