@@ -133,6 +133,19 @@ def test_source_distribution_is_never_built(tmp_path: Path, index: PackageIndex)
     assert set(index.requests) == {"/alpha/"}
 
 
+def test_used_package_without_a_wheel_is_left_to_the_owners(tmp_path, index) -> None:
+    """PROJ-005."""
+    index.add("alpha", requires=["legacy"])
+    index.add_archive("legacy", "legacy-1.0.zip", {"legacy-1.0/setup.py": ""})
+    folder, notes = (
+        write_files(tmp_path / "s", {"uv.lock": 'name = "alpha"\nversion = "1.0"\n'}),
+        [],
+    )
+    assert lock_dependencies(folder, ["alpha"], "", notes.append) == ()
+    assert "legacy" in notes[-1]
+    assert "approve --python" in notes[-1]
+
+
 def test_pin_that_differs_from_the_authors_version_is_reported(
     tmp_path: Path, index: PackageIndex
 ) -> None:

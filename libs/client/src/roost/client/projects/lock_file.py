@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
-from roost.client.projects.requirements import PROVIDED_PACKAGES
+from roost.client.projects.requirements import PROVIDED_PACKAGES, TRAIN_REQUIREMENTS
 from roost.client.projects.selection import LOCK_FILE, read_lines
 from roost.client.state.service_faults import Notify
 from roost.projects.errors import ProjectError
@@ -24,6 +24,8 @@ from roost.projects.uv import run_uv_pip
 _PIN: Final = re.compile(r"([\w.-]+)==([^\s;]+)(?:\s*;\s*(.+))?")
 _UV_LOCK_ENTRY: Final = re.compile(r'^name = "(.+)"\nversion = "(.+)"$', re.MULTILINE)
 _PLAIN_PIN: Final = re.compile(r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?==\d+(\.\d+)*(\.post\d+)?")
+_NO_WHEELS: Final = "no usable wheels"
+"""The words with which uv reports a package that has only a source distribution."""
 _PYTHONS: Final = [f"3.{minor}.{patch}" for minor in range(11, 30) for patch in range(30)]
 
 
@@ -53,7 +55,16 @@ def lock_dependencies(
         note(f"pinning the dependencies in {file}")
         pinned = {pin.name for pin in pins}
         preferred = (f"{name}=={version}" for name, version in used if name not in pinned)
-        text = _resolve(requirements, python, "\n".join([*lines, *preferred]))
+        try:
+            text = _resolve(requirements, python, "\n".join([*lines, *preferred]))
+        except ProjectError as error:
+            if _NO_WHEELS not in str(error) or not _has_all(requirements, used):
+                raise
+            note(
+                f"warning: {error}. The project is sent without pins, so each owner must install "
+                "its requirements, and run `roost program approve --python ENVIRONMENT`"
+            )
+            return ()
         pins = _parse(text)
         write_atomic(file, f"{header}\n{text}".encode())
     if differences := ", ".join(_describe_differences(requirements, pins, used)):
@@ -62,6 +73,13 @@ def lock_dependencies(
             "require yours; Roost then pins them or explains why it cannot"
         )
     return pins
+
+
+def _has_all(requirements: Sequence[str], used: Sequence[tuple[str, str]]) -> bool:
+    """Return whether the author has each required package, which rules out a misspelled name."""
+    declared = map(Requirement, requirements)
+    names = {canonicalize_name(required.name) for required in declared if not required.marker}
+    return names <= {name for name, _ in used} | {Requirement(r).name for r in TRAIN_REQUIREMENTS}
 
 
 def _describe_differences(

@@ -113,7 +113,7 @@ class EnvironmentCache:
             if not unmet.keys() & pins.keys():
                 raise ProjectError(
                     f"the pinned packages do not provide {names}; add that to the project's "
-                    "dependencies, or approve it with another environment"
+                    "dependencies, or approve it with --python and an environment that has it"
                 )
             missing = [pins.pop(name) for name in unmet if name in pins]
             self._install(missing, target, python, approval)
