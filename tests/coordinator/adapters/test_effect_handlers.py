@@ -364,7 +364,7 @@ def test_unexpected_aggregation_error_is_reported_as_a_failure(
 ) -> None:
     """An aggregating round has no other way to finish (ROUND-033)."""
 
-    def average(*_: object) -> str:
+    def average(*_: object, **_options: object) -> str:
         raise MemoryError("40 MB")
 
     harness.retain(BASE, MODELS["json"])
