@@ -238,3 +238,20 @@ def test_project_reads_its_local_data_only_through_data_folder(
     done = roost("try", "./project", *SMALL)
     assert (done.code, "is not packed" in done.out) == (0, False), done
     assert load_runs()[0].model["w"] == 12
+
+
+def test_stored_run_warns_of_changed_data_and_environment(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """PROG-092."""
+    notebook_of()
+    step = "import os\nstep = len(open('data.csv').read() + os.getenv('SUFFIX', ''))"
+    Path("train.py").write_text(step + TRAIN)
+    Path("data.csv").write_text("1")
+    repeat = partial(simulate, "train.py", devices=1, rounds=1, name="a")
+    assert repeat().model == repeat().model
+    assert "warning" not in capsys.readouterr().err
+    Path("data.csv").write_text("12")
+    monkeypatch.setenv("SUFFIX", "3")
+    repeat()
+    assert "$SUFFIX, data.csv changed after run a started" in capsys.readouterr().err

@@ -188,3 +188,37 @@ step = float(data.transform(data.column)) + 0 * fl.shard(rows)[0]
 """
     assert run(body).model["w"] == 300
     assert "warning" not in capsys.readouterr().err
+
+
+def test_cache_is_right_for_a_client_that_no_spot_check_covers(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """PROG-078: environment variables, imports inside the loader, and overlapping arrays."""
+    Path("helper.py").write_text("site = 0")
+    Path("lazy.py").write_text("size = 3000")
+    body = """
+import helper
+
+@fl.cache
+def by_environment():
+    return int(os.environ["SITE"])
+
+@fl.cache
+def by_import():
+    from helper import site
+    return site
+
+@fl.cache
+def with_view():
+    import lazy
+    data = np.zeros(lazy.size)
+    return data, data[:1000]
+
+helper.site = 3 * (fl.partition()[0] == 1 and fl.round_number() == 2)
+os.environ["SITE"] = str(helper.site)
+data, train = with_view()
+data += helper.site
+step = np.array([by_environment(), by_import(), train[0]]) + 1
+"""
+    assert run(body).model["w"].tolist() == [4, 4, 4]
+    assert "warning" not in capsys.readouterr().err

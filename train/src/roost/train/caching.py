@@ -5,7 +5,7 @@ import random
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 from types import FunctionType, ModuleType
@@ -70,15 +70,17 @@ class LoaderCache:
     def call(self, call: functools.partial[Any]) -> Any:
         """Return a copy of a call's stored result, or make the call."""
         name = getattr(call.func, "__qualname__", type(call.func).__name__)
-        key = None if name in self._problems else self._key(call, name)
+        key = None if name in self._problems else self._key(call, name, sys.modules)
         result = call() if key is None else self._look_up(call, name, key)
         if name in self._problems:
             warn(f"@fl.cache cannot cache {name}(), because {self._problems[name]}")
         return result
 
-    def _key(self, call: functools.partial[Any], name: str) -> bytes | None:
+    def _key(
+        self, call: functools.partial[Any], name: str, modules: Collection[str]
+    ) -> bytes | None:
         try:
-            return fingerprint((call, Path.cwd()), self._is_project_file)
+            return fingerprint((call, Path.cwd()), self._is_project_file, modules)
         except Exception as error:  # noqa: BLE001 - pickling runs arbitrary code
             self._problems[name] = f"an argument or a variable that it uses is unpicklable: {error}"
             return None
@@ -111,13 +113,13 @@ class LoaderCache:
                 "fl.settings outside it, and pass their values as arguments"
             )
 
-        before = _random_state()
+        before, modules = _random_state(), set(sys.modules)
         ACCESS_LISTENERS.append(on_access)
         try:
             result = call()
         finally:
             ACCESS_LISTENERS.remove(on_access)
-        if name not in self._problems and self._key(call, name) != key:
+        if name not in self._problems and self._key(call, name, modules) != key:
             self._problems[name] = (
                 "it changes an argument or a variable outside it, such as a random generator"
             )

@@ -3,8 +3,9 @@
 import dis
 import hashlib
 import io
+import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import cached_property, lru_cache
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
@@ -30,8 +31,28 @@ def global_names(code: CodeType) -> tuple[str, ...]:
     return tuple(dict.fromkeys(step.argval for step in steps if step.opname in operations))
 
 
-def fingerprint(value: object, is_project_file: Callable[[str | None], bool]) -> bytes:
+@lru_cache(maxsize=1024)
+def string_constants(code: CodeType) -> tuple[str, ...]:
+    """Return the string literals in code that are valid names."""
+    constants = (value for inner in nested_code(code) for value in inner.co_consts)
+    return tuple(value for value in constants if isinstance(value, str) and value.isidentifier())
+
+
+@lru_cache(maxsize=1024)
+def _imported_names(code: CodeType) -> tuple[str, ...]:
+    steps = (step for inner in nested_code(code) for step in dis.get_instructions(inner))
+    return tuple(step.argval for step in steps if step.opname == "IMPORT_NAME")
+
+
+def fingerprint(
+    value: object, is_project_file: Callable[[str | None], bool], modules: Collection[str]
+) -> bytes:
     """Return a digest that is equal across runs of a script only if the value is.
+
+    Args:
+        value: The value.
+        is_project_file: Returns whether a module's file is the user's own code.
+        modules: The modules that were loaded before the call. Only those can have been modified.
 
     Raises:
         Exception: If something that it refers to cannot be pickled.
@@ -43,7 +64,7 @@ def fingerprint(value: object, is_project_file: Callable[[str | None], bool]) ->
 
     class Pickler(ArrayPickler):
         def reducer_override(self, obj: Any) -> Any:
-            contents = _contents(obj, is_own)
+            contents = _contents(obj, is_own, modules)
             if contents is None:
                 return super().reducer_override(obj)
             return list, (), None, iter(contents)  # The items of a list may refer to the list.
@@ -53,7 +74,9 @@ def fingerprint(value: object, is_project_file: Callable[[str | None], bool]) ->
     return digest.digest()
 
 
-def _contents(obj: Any, is_own: Callable[[str], bool]) -> list[Any] | None:  # noqa: PLR0911 - one per type
+def _contents(  # noqa: PLR0911 - one per type
+    obj: Any, is_own: Callable[[str], bool], modules: Collection[str]
+) -> list[Any] | None:
     """Return the values that identify an object, or None if its pickle does."""
     if isinstance(obj, FunctionType) and is_own(obj.__module__):
         code, scope = obj.__code__, obj.__globals__
@@ -64,7 +87,11 @@ def _contents(obj: Any, is_own: Callable[[str], bool]) -> list[Any] | None:  # n
         place = code.co_filename, code.co_firstlineno, code.co_code, code.co_names
         constants = [value for value in code.co_consts if not isinstance(value, CodeType)]
         defaults = obj.__defaults__, obj.__kwdefaults__
-        return [repr((place, constants)), defaults, vars(obj), variables, cells]
+        environ = [os.environ.get(name) for name in string_constants(code)]
+        imported = [
+            sys.modules[name] for name in _imported_names(code) if is_own(name) and name in modules
+        ]
+        return [repr((place, constants, environ)), defaults, vars(obj), variables, cells, imported]
     if isinstance(obj, ModuleType):
         return [obj.__name__, _attributes(obj) if is_own(obj.__name__) else None]
     if isinstance(obj, type) and is_own(obj.__module__):

@@ -10,6 +10,7 @@ import mmap
 import pickle
 import sys
 from collections.abc import Callable
+from itertools import pairwise
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -52,8 +53,23 @@ def _rebuild_tensor(data: Any, dtype: Any, layout: tuple[Any, ...]) -> Any:
     return torch.empty(0, dtype=dtype, device="cpu").set_(storage, *layout)
 
 
+def _owner(array: Any) -> Any:
+    """Return the array whose memory a view uses, or the array itself."""
+    return array.base if type(array.base) is np.ndarray and array.base.flags.forc else array
+
+
+def _overlapping_owners(arrays: list[Any]) -> set[int]:
+    """Return the ids of the owners of which two of these arrays may share memory."""
+    ordered = sorted(arrays, key=lambda array: (id(_owner(array)), array.ctypes.data))
+    return {
+        id(_owner(first))
+        for first, second in pairwise(ordered)
+        if _owner(first) is _owner(second) and np.may_share_memory(first, second)
+    }
+
+
 def freeze(value: object, file: IO[bytes], reference: Callable[[Any], Any]) -> None:
-    """Write a value to an empty file.
+    """Write a value to an empty file. Arrays that overlap keep sharing their memory.
 
     Args:
         value: The value.
@@ -61,6 +77,7 @@ def freeze(value: object, file: IO[bytes], reference: Callable[[Any], Any]) -> N
         reference: Returns an id for an object that is stored elsewhere, or None to pickle it.
     """
     ranges: list[tuple[int, int]] = []
+    arrays, shared = list[Any](), set[int]()
 
     def append(content: memoryview) -> None:
         file.write(bytes(-file.tell() % _ALIGNMENT))
@@ -76,7 +93,20 @@ def freeze(value: object, file: IO[bytes], reference: Callable[[Any], Any]) -> N
         def persistent_id(self, obj: Any) -> Any:
             return reference(obj)
 
+        def reducer_override(self, obj: Any) -> Any:
+            if type(obj) is not np.ndarray or obj.dtype.kind not in "biufc" or not obj.size:
+                return super().reducer_override(obj)
+            arrays.append(obj)
+            if (owner := _owner(obj)) is obj or id(owner) not in shared:
+                return NotImplemented
+            offset = obj.ctypes.data - owner.ctypes.data
+            return np.ndarray, (obj.shape, obj.dtype, owner, offset, obj.strides)
+
     Pickler(stream := io.BytesIO(), is_inline).dump(value)
+    if shared := _overlapping_owners(arrays):
+        file.truncate(file.seek(0))
+        ranges.clear()
+        Pickler(stream := io.BytesIO(), is_inline).dump(value)
     append(stream.getbuffer())
     index = json.dumps(ranges).encode()
     file.write(index + len(index).to_bytes(_LENGTH_BYTES))
@@ -96,9 +126,9 @@ def thaw(file: IO[bytes], resolve: Callable[[Any], Any]) -> Any:
     return Unpickler(io.BytesIO(stream), buffers=buffers).load()
 
 
-def load_values(scope: dict[str, Any]) -> dict[str, Any]:
+def load_values(scope: dict[str, Any], suffix: str = ".values") -> dict[str, Any]:
     """Return the variables that `simulate` saved beside a generated module, given its globals."""
-    with Path(scope["__file__"]).with_suffix(".values").open("rb") as file:
+    with Path(scope["__file__"]).with_suffix(suffix).open("rb") as file:
         return dict(thaw(file, scope.__getitem__))
 
 

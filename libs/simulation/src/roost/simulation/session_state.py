@@ -7,8 +7,11 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import Final
 
+import numpy as np
+from roost.simulation.definition_source import assignments
+
 _TORCH_FLAGS: Final = ("backends.cudnn.deterministic", "backends.cudnn.benchmark")
-_SCALARS: Final = (bool, int, float, str)
+_SCALARS: Final = (bool, int, float, str, np.number)
 
 
 def library_settings() -> Iterator[str]:
@@ -35,16 +38,34 @@ def changed_constants(files: Mapping[str, bytes]) -> Iterator[str]:
     """Yield a warning for each constant of a project module that differs from its file's."""
     for file, source in files.items():
         module = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-        constants = {}
+        body: list[ast.stmt] = []
         with suppress(SyntaxError):
-            for statement in ast.parse(source).body if module in sys.modules else ():
-                match statement:
-                    case ast.Assign(targets=[ast.Name(id=name)], value=ast.Constant(value=value)):
-                        constants[name] = value
-        for name, value in constants.items():
-            current = getattr(sys.modules[module], name, value)
-            if isinstance(current, _SCALARS) and current != value:
+            body = ast.parse(source).body if module in sys.modules else []
+        for name, expression, current in _assigned_values(body, sys.modules.get(module), module):
+            try:
+                value = ast.literal_eval(expression)
+            except (ValueError, TypeError):
+                continue
+            if isinstance(current, _SCALARS) and np.any(current != value):
                 yield (
-                    f"{module}.{name} is {current!r} here, but devices import {file} afresh, which "
+                    f"{name} is {current!r} here, but devices import {file} afresh, which "
                     f"sets {value!r}; set it inside the function, or pass it in hyperparams"
                 )
+
+
+def _assigned_values(
+    body: list[ast.stmt], owner: object, path: str
+) -> Iterator[tuple[str, ast.expr, object]]:
+    """Yield the name, source and current value of each variable, class attribute and dict item."""
+    for name, statement in assignments(body).items():
+        expression, current = statement.value, getattr(owner, "__dict__", {}).get(name)
+        if isinstance(expression, ast.Dict) and isinstance(current, dict):
+            for key, item in zip(expression.keys, expression.values, strict=True):
+                if isinstance(key, ast.Constant):
+                    yield f"{path}.{name}[{key.value!r}]", item, current.get(key.value)
+        elif expression is not None:
+            yield f"{path}.{name}", expression, current
+    for node in body:
+        if isinstance(node, ast.ClassDef):
+            kind = getattr(owner, node.name, None)
+            yield from _assigned_values(node.body, kind, f"{path}.{node.name}")

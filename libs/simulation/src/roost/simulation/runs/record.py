@@ -25,6 +25,7 @@ class RunRecord(BaseModel):
         started: Its start, in Unix seconds.
         status: `unfinished` while it is running, and after an interruption.
         settings: Everything apart from the code and the data that determines its result.
+        inputs: A stamp of each data file and environment variable that the code names.
         entry: The script's path within the sources.
         request: The experiment request, or None until version 0 exists.
         is_small: Whether a process for each device fits in memory, or None until it is measured.
@@ -41,6 +42,7 @@ class RunRecord(BaseModel):
     started: float = 0.0
     status: Literal["unfinished", "finished", "failed"] = "unfinished"
     settings: dict[str, Any] = {}
+    inputs: dict[str, str] = {}
     entry: str = ""
     request: str | None = None
     is_small: bool | None = None

@@ -2,6 +2,7 @@
 
 import json
 import os
+import zlib
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,6 +33,7 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
         **{
             f"file {name}": file_sha256(file)[:12]
             for name, file in _named_files(simulation).items()
+            if _is_configuration(file)
         },
     }
     if files := strategy_files(simulation):
@@ -39,19 +41,43 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
     return dict(json.loads(json.dumps(settings)))
 
 
+def describe_inputs(simulation: SimulationConfig) -> dict[str, str]:
+    """Return a stamp of each data file and environment variable that the code names."""
+    variables = {
+        # A value may be a secret, which 16 bits do not reveal.
+        f"${name}": f"{zlib.crc32(os.fsencode(os.environ[name])) & 0xFFFF:04x}"
+        for name in set(simulation.sources.strings()) & set(os.environ)
+    }
+    return variables | {
+        name: f"{file.stat().st_size} {file.stat().st_mtime_ns}"
+        for name, file in _named_files(simulation).items()
+        if not _is_configuration(file) and file.suffix != ".py"
+    }
+
+
+def changed_inputs(record: RunRecord, simulation: SimulationConfig) -> list[str]:
+    """Return the data files and variables that differ from a stored run's, except new files."""
+    before, now = record.inputs, describe_inputs(simulation)
+    names = {*before, *(name for name in now if name.startswith("$"))}
+    return sorted(name for name in names if before.get(name) != now.get(name))
+
+
+def _is_configuration(file: Path) -> bool:
+    return file.name.endswith(_CONFIG_SUFFIXES) and file.stat().st_size <= _MAX_CONFIG_BYTES
+
+
 def _named_files(simulation: SimulationConfig) -> dict[str, Path]:
-    """Return the configuration files that the code or arguments name."""
+    """Return the files that the code or arguments name."""
     words = [*simulation.sources.strings(), *(arg.rpartition("=")[2] for arg in simulation.args)]
     files = [
         (word, folder / word)
         for word in words
-        if word.endswith(_CONFIG_SUFFIXES)
         for folder in (simulation.sources.folder or Path(), Path())
     ]
     return {
         name: file
         for name, file in files
-        if os.path.isfile(file) and file.stat().st_size <= _MAX_CONFIG_BYTES  # noqa: PTH113 - any text
+        if os.path.isfile(file)  # noqa: PTH113 - any text
     }
 
 

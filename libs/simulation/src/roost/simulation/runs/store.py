@@ -27,7 +27,12 @@ from roost.simulation.runs.record import (
     read_record,
 )
 from roost.simulation.runs.retention import enforce_disk_bound, remove_checkpoint
-from roost.simulation.runs.settings import describe_settings, find_changes
+from roost.simulation.runs.settings import (
+    changed_inputs,
+    describe_inputs,
+    describe_settings,
+    find_changes,
+)
 
 _NAME: Final = re.compile(r"\w[\w .,=+:-]*")
 _MAX_NAME_BYTES: Final = 200
@@ -130,6 +135,12 @@ class RunStore:
             if record.request is not None and record.status != "failed":
                 _check_same_run(folder, record, simulation, resume=resume)
                 if record.status == "finished" or record.restart_reason is None:
+                    if changed := changed_inputs(record, simulation):
+                        self._note(
+                            f"warning: {', '.join(changed)} changed after run {record.name} "
+                            "started, but its completed rounds are reused; to train from round 1, "
+                            "choose another name"
+                        )
                     return RunJournal(folder, record)
             if record.request is not None:
                 reason = "it failed" if record.status == "failed" else record.restart_reason
@@ -146,7 +157,7 @@ class RunStore:
         enforce_disk_bound(self._root, time.time(), self._note)
         settings, entry = describe_settings(simulation), simulation.sources.entry
         folder.mkdir(parents=True, exist_ok=True)
-        journal = RunJournal(folder)
+        journal = RunJournal(folder, RunRecord(inputs=describe_inputs(simulation)))
         journal.update(name=name, started=time.time(), settings=settings, entry=entry)
         for path in set(folder.iterdir()) - {folder / RECORD_FILE}:
             remove_tree(path)
