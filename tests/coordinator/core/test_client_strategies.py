@@ -116,6 +116,7 @@ def test_random_selection_follows_the_seed(start):
         ({"select": "['x']"}, "returned 'x', which is not in"),
         ({"select": "'aa'"}, "returned 'a' twice"),
         ({"select": "[]"}, "returned 0 clients, but a round needs 1"),
+        ({"configure": "setattr(self, '_count', 1)"}, "self._count would be lost"),
         ({"configure": "{'dataset': 'other'}"}, "cannot change 'dataset'"),
         ({"configure": "{'lr': np.nan}"}, "not JSON compliant"),
         ({"configure": "{'lr': {1}}"}, "returned a set"),

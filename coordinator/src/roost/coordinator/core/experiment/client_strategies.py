@@ -97,6 +97,7 @@ def _plan(experiment: Experiment, sample: tuple[str, ...]) -> Experiment:
         np.random.default_rng(int.from_bytes(client_sampling.random_sort_key(draw, "strategy"))),
     )
     with wrap_strategy_errors(strategy):
+        before = _private_attributes(strategy)
         invited = _select(strategy, plan, _fewest_clients(request, strategy, len(sample)))
         plan = replace(plan, selected=clients(invited))
         overrides = {
@@ -104,6 +105,11 @@ def _plan(experiment: Experiment, sample: tuple[str, ...]) -> Experiment:
             for client in (*plan.selected, *clients(request.reserve or ()))
             if (values := strategy.configure(client, plan))
         }
+        if changed := _private_attributes(strategy) - before:
+            raise ValueError(
+                f"a change to self.{min(changed)[0]} would be lost, because each round has a new "
+                "instance; use `plan.number` and the history in `plan.clients`"
+            )
         # A round that would have waited for Roost's whole sample waits for the whole selection.
         quorum = experiment.quorum if request.at_least else request.k_of_n
         added = len(invited) - len(sample)
@@ -114,6 +120,12 @@ def _plan(experiment: Experiment, sample: tuple[str, ...]) -> Experiment:
         planned = replace(experiment, invited=invited, quorum=quorum, client_hyperparams=overrides)
         RoundStart.decode(lifecycle.build_start_payload(planned))  # It may be too large or deep.
     return planned
+
+
+def _private_attributes(strategy: ClientStrategy) -> set[tuple[str, str]]:
+    """Return the name and text of each attribute that a frozen strategy can still change."""
+    values = vars(strategy) | (strategy.__pydantic_private__ or {})
+    return {(name, repr(value)) for name, value in values.items() if name.startswith("_")}
 
 
 def _fewest_clients(request: ExperimentStart, strategy: ClientStrategy, sample_size: int) -> int:
