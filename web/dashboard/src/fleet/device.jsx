@@ -37,7 +37,7 @@ function StatusCard({ device, load: loads }) {
           ["Reported fault", trouble],
           ["Labels", labelsOf(device).length > 0 && <ul class="inline">{labelsOf(device).map((label) => <li key={label}><a href={`#/devices?label=${encodeId(label)}`}>{labelText(label)}</a></li>)}</ul>],
           ["Data", mounts.map((mount) => (guarded.includes(mount) ? `${mount} (approved programs only)` : mount)).join(", ") || "none"],
-          ["Allowed commands", programs.map((name) => name.replace(/^([0-9a-f]{12})[0-9a-f]{52}$/, "project $1")).join(", ")],
+          ["Allowed commands", programs.map((name) => name.replace(/^([\da-f]{12})[\da-f]{52}$/, "project $1")).join(", ")],
           ["Hardware", device.device_model],
           ["Operating system", device.os],
           ["CPU", [cpus && pluralize(cpus, "core"), arch].filter(Boolean).join(", ")],
