@@ -104,7 +104,8 @@ def remove_tree(folder: Path) -> None:
             if entry.is_dir(follow_symlinks=False) and not _is_junction(entry.path):
                 target = f"{folder}.gone-{moved}"
                 moved += 1
-                remove_tree(Path(target))  # A killed process may have left it.
+                if os.path.lexists(target):  # A killed process left it.
+                    remove_tree(Path(target))
                 _move(entry.path, target)
                 pending.insert(0, target)
             else:
