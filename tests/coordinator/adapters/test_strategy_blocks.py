@@ -73,3 +73,14 @@ def test_noise_cannot_silently_miss_non_trainable_tensors(aggregate):
 def test_missing_secret_or_clients_are_reported(aggregate, strategy, message):
     with pytest.raises(StrategyError, match=message):
         aggregate(strategy)
+
+
+def test_disk_error_is_not_blamed_on_the_strategy(aggregate):
+    """The coordinator retries such a round instead of failing it."""
+
+    class Unreadable(Strategy):
+        def average(self, _block):
+            raise OSError("I/O error")
+
+    with pytest.raises(OSError, match="I/O error"):
+        aggregate(Unreadable())
