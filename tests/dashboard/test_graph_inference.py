@@ -52,6 +52,13 @@ def test_image_text_and_series_models_return_predictions(harness: DashboardHarne
     assert predict(harness, "series", numbers=[2, 2, 2, 2]).json()["value"] == 4
 
 
+def test_a_truncated_text_is_reported() -> None:
+    """DATASET-064."""
+    model = bigram(4, np.zeros((256, 2)), each_position=False, tokenizer={"type": "bytes"})
+    result = predict(harness_with({"mood": model}), "mood", text="great").json()
+    assert result["notes"] == ["the text was truncated to its first 4 tokens"]
+
+
 @pytest.mark.parametrize(("mode", "status"), [("L", 422), ("I;16", 200)])
 def test_a_pixel_range_needs_the_original_image(mode: str, status: int) -> None:
     """A browser reduces a 12-bit image to an almost black one (DATASET-015)."""

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from roost.client.modeling.default_hyperparams import with_model_defaults
 from roost.client.modeling.graph_inference import predict_series
+from roost.client.modeling.sample_inference import predict_sample
 from roost.datasets import (
     DatasetError,
     SeriesOptions,
@@ -57,6 +58,27 @@ def test_text_imported_for_another_tokenizer_is_rejected(tmp_path):
     assert "truncated" in imported.notes[0]
     assert run_on(model, tmp_path / "out").code == 0
     assert "has the tokenizer" in run_on(other, tmp_path / "out").stderr
+
+
+@pytest.mark.parametrize("vector", VECTORS["text_notes"])
+def test_a_prediction_reports_truncation_and_a_literal_padding_token(vector):
+    """DATASET-064."""
+    model = text_model(VECTORS["texts"][vector["tokenizer"]])
+    assert predict_sample(model, {"text": vector["text"]}).get("notes", []) == vector["notes"]
+
+
+def test_an_import_counts_the_texts_with_a_literal_padding_token(tmp_path):
+    """DATASET-064."""
+    (tmp_path / "in/a").mkdir(parents=True)
+    for index, text in enumerate(["a [PAD] [PAD] b", "a", "b [PAD]"]):
+        (tmp_path / f"in/a/{index}.txt").write_text(text)
+    imported = import_text(tmp_path / "in", tmp_path / "out", spec(text_model(VECTORS["texts"][0])))
+    assert "texts from which the model's padding token '[PAD]' was removed: 2" in imported.notes
+
+
+def test_a_text_of_only_padding_is_refused_with_the_cause():
+    with pytest.raises(DatasetError, match="empty after the model's padding token"):
+        prepare_text("[PAD]", spec(text_model(VECTORS["texts"][0])))
 
 
 def test_a_device_that_tokenizes_differently_refuses():

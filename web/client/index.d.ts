@@ -24,6 +24,8 @@ export interface Prediction {
   text: string;
   /** The probability from 0 to 1, or null for a value. */
   confidence: number | null;
+  /** Warnings to show, present if the text was truncated or contained the model's padding token. */
+  notes?: string[];
 }
 
 export type Phase =
@@ -58,6 +60,8 @@ export interface RoostClient {
   /** Report the charger's state in a browser that cannot read it, such as Safari. Hiding the page resets it. */
   setCharging(isCharging: boolean): void;
   pause(): void;
+  /** Warnings about the samples, such as the number of texts that the last round truncated. They may quote a sample. */
+  readonly sampleNotes: string[];
   /** Download the newest version of the invitation's model. Versions up to 2 MB arrive automatically during `train`. */
   updateModel(): Promise<void>;
   /** Run the model on a text, a photo, or readings with one row per line. The most likely result comes first. */

@@ -1,16 +1,21 @@
 """Warnings of `roost model predict` and `roost model pull` for converted models."""
 
+import io
 from dataclasses import replace
 from unittest.mock import Mock
 
+import click
 import numpy as np
 import pytest
-from roost.cli.commands.model_graph_predict import predict
+from roost.cli.commands import model
+from roost.cli.commands.model_graph_predict import predict, write_predictions
+from roost.client.errors import UsageError
 from roost.client.model_download import save_model
 from roost.protocol.round.model import encode_model
 from roost.tables import ReadOptions
 
 from tests.datasets.graphs import bigram
+from tests.support.media_models import series_model
 
 CLASSIFIER = bigram(4, np.zeros((256, 2)), each_position=False, tokenizer={"type": "bytes"})
 TRUNCATED = "texts truncated to their first 4 tokens: 1"
@@ -32,6 +37,31 @@ def test_predict_reports_the_text_that_it_ignores(tmp_path, name, content, given
     notes = []
     predict(Mock(out=Mock(note=notes.append)), CLASSIFIER, [tmp_path / name], given, ReadOptions())
     assert notes == expected
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({"text": "text"}, ["input", "good", "bad"]),
+        ({"id_column": "ticket"}, ["id,input", "007,good", "NA,bad"]),
+    ],
+)
+def test_predict_copies_row_ids_on_request(tmp_path, given, expected):
+    table, out = tmp_path / "new.csv", io.BytesIO()
+    table.write_bytes(b"\xef\xbb\xbfTicket,text\r\n007,good\r\n008,\r\nNA,bad\r\n")
+    predictions = predict(Mock(), CLASSIFIER, [table], {"top": 1, **given}, ReadOptions())
+    write_predictions(predictions, out, as_json=False)
+    assert [row.rsplit(",", 2)[0] for row in out.getvalue().decode().splitlines()] == expected
+
+
+def test_predict_refuses_an_id_column_for_a_time_series(tmp_path):
+    table = tmp_path / "new.csv"
+    table.write_text("flow,heat\n1.5,20.5\n2.5,21.5\n")
+    with (
+        click.Context(model.predict),
+        pytest.raises(UsageError, match="--id-column does not apply"),
+    ):
+        predict(Mock(), series_model(), [table], {"id_column": "flow"}, ReadOptions())
 
 
 @pytest.mark.parametrize("has_config", [False, True])

@@ -197,6 +197,9 @@ def test_packed_example_trains_and_predicts_only_on_an_allowed_origin(
     mislabeled = "[{ text: 'a', label: 'positive' }, { text: 'b', label: 'neutral' }]"
     assert "sample 1: its label “neutral”" in call(f"roost.addSamples({mislabeled})")
     assert call("roost.deleteSamples([roost.samples[0].id]).then(() => roost.samples.length)") == 1
+    assert "truncated" in call("roost.predict('a b c d e')")[0]["notes"][0]
+    garbled = "[{ text: 'cafÃ©', label: 'positive' }]"
+    assert "garbled" in call(f"roost.addSamples({garbled}).then(() => roost.sampleNotes)")[0]
     assert "is enrolled at" in call(f"open('{other}/#t={'a' * 22}')")
     assert call("roost.leave().then(() => [roost.samples, roost.status.model])") == [[], None]
 

@@ -174,6 +174,9 @@ def test_a_pretrained_tokenizer_trains_like_the_python_import(phone: Phone, tmp_
     (tmp_path / "a/1.txt").write_bytes(TEXT.encode())
     import_text(tmp_path, mount(phone), spec)
     assert_trains_like_proplet(phone, f"r-{name}", name)
+    phone.await_text("media-findings", "Texts truncated to their first 16 tokens: 1.")
+    phone.fill("trial-input", "<pad>" + "z" * 15)
+    phone.await_text("trial-notes", "first 16 tokens, and the model's padding token '<pad>' was")
 
 
 def test_incompatible_data_fails_the_task_without_revealing_content(phone: Phone) -> None:

@@ -64,9 +64,11 @@ def test_a_tiny_text_model_learns_with_its_default_settings(user):
     save_text_model(user.home / "sentence-transformers/all-MiniLM-L6-v2")
     assert_predicts(user.does(SHELL["text"]), "card", 0.7)
     assert_serves(user)
-    lines = """'{"text": 5}' '{"text": " "}' '{"image": "x"}'"""
+    lines = """'{"text": 5}' '{"text": " "}' '{"image": "x"}' """
+    lines += f"'{json.dumps({'text': '[PAD]' + ' a' * 63})}'"
     printed = user.does(f"printf '%s\\n' {lines} | roost model answer intents")
     assert re.search(r"invalid `text`.*\n.*is empty.*\n.*takes `text`", printed), printed
+    assert re.search(r"first 64 tokens.*padding token '\[PAD]' was removed", printed), printed
 
 
 @pytest.mark.thorough

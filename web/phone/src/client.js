@@ -131,6 +131,10 @@ export class Client {
     return [...this.media.photos, ...this.media.texts].map((sample) => ({ ...sample }));
   }
 
+  get sampleNotes() {
+    return [...this.media.review("photos").findings, ...this.media.review("words").findings].map(({ text }) => text);
+  }
+
   /** @param {Sample[]} samples */
   addSamples(samples) {
     return this.enqueue(async () => {

@@ -7,7 +7,7 @@ import { readModelInput } from "../src/media/model_input.js";
 import { predictText } from "../src/media/prediction.js";
 import { textFolder } from "../src/media/text_samples.js";
 
-const VECTORS = JSON.parse(readFileSync(new URL("../../../specs/vectors/preprocessing.json", import.meta.url), "utf8")).texts;
+const { texts: VECTORS, text_notes: NOTES } = JSON.parse(readFileSync(new URL("../../../specs/vectors/preprocessing.json", import.meta.url), "utf8"));
 const LENGTH = 16;
 
 // Safari before 16.4 has no lookbehind.
@@ -42,4 +42,20 @@ test("a browser that cannot reproduce the known tokens refuses the model (DATASE
   const prepare = (changes) => textFolder(model(tokenizer, { ...definition, ...changes }), [{ label: "0", text: "a" }]);
   await assert.rejects(prepare({ normalizer: null }), /tokenizes text differently/);
   await assert.rejects(prepare({ pre_tokenizer: { type: "Split", pattern: { Regex: "(?<=a)b" } } }), /cannot run the model's tokenizer/);
+});
+
+test("a prediction reports truncation and a literal padding token as in Python (DATASET-064)", async () => {
+  const predict = ({ tokenizer, definition }, text) => predictText(model(tokenizer, definition), text, [], async () => [{ top: [0] }]);
+  for (const { tokenizer, text, notes } of NOTES) assert.deepEqual((await predict(VECTORS[tokenizer], text))[0].notes ?? [], notes, text);
+  await assert.rejects(predict(VECTORS[0], "[PAD]"), /empty after the model's padding token/);
+  assert.deepEqual((await predict({ tokenizer: { type: "bytes" } }, "a".repeat(LENGTH + 1)))[0].notes, ["the text was truncated to its first 16 tokens"]);
+});
+
+test("training counts the texts that are truncated or contain the padding token (DATASET-064)", async () => {
+  const [{ tokenizer, definition }] = VECTORS;
+  const texts = ["a [PAD] [PAD] b", "a ".repeat(15), "b [PAD]"].map((text) => ({ label: "0", text }));
+  assert.deepEqual((await textFolder(model(tokenizer, definition), texts)).findings.map(({ text }) => text), [
+    "Texts truncated to their first 16 tokens: 1.",
+    "Texts from which the model's padding token '[PAD]' was removed: 2.",
+  ]);
 });

@@ -17,7 +17,7 @@ const SIZES = { F16: 2, F32: 4, F64: 8 };
  * @typedef {{ v: number, inputs: Input[], output: Target }} Schema
  * @typedef {{ weight: Float64Array, bias: Float64Array }} Layer
  * @typedef {{ schema: Schema | null, layers: Layer[] }} Network
- * @typedef {{ text: string, confidence: number | null }} Prediction a prediction and its confidence, from 0 to 1
+ * @typedef {{ text: string, confidence: number | null, notes?: string[] }} Prediction a prediction, its confidence from 0 to 1, and warnings about its input
  */
 
 /** An input field's value is not valid for its column. */

@@ -5,7 +5,8 @@ import { imageLayout, imageSample } from "./image_samples.js";
 import { sizeOf } from "./model_input.js";
 import { parseReadings } from "./pasted_readings.js";
 import { standardize, windowIndex, windowLayout } from "./series_samples.js";
-import { loadEncoder, predictionBatch } from "./text_samples.js";
+import { encodeTexts } from "./text_losses.js";
+import { predictionBatch } from "./text_samples.js";
 import { FIRST_WORD, PADDING, splitWords, wordEncoder } from "./tokenizer.js";
 
 /** @import { Prediction } from "../data/inference.js" */
@@ -97,10 +98,12 @@ export async function predictReadings(model, text, predict) {
  */
 export async function predictText(model, text, ownTexts, predict) {
   const tokenizer = /** @type {TokenizerSpec} */ (model.tokenizer);
-  const tokens = (await loadEncoder(tokenizer))(text);
+  const isClassifier = !model.predictsNextToken || tokenizer.type === "pretrained";
+  const { sequences: [tokens], notes: [notes] } = await encodeTexts(tokenizer, [text], isClassifier ? sizeOf(model.shape) : Infinity);
+  if (tokens.length === 0 && notes.length > 0) throw new InvalidFieldError(`The text is empty after ${notes[0]}. Enter at least one word.`);
   if (tokens.length === 0) return [];
   const [result] = await predict(predictionBatch(model, [tokens]));
-  if (!model.predictsNextToken || tokenizer.type === "pretrained") return describePrediction(model, result);
+  if (isClassifier) return describePrediction(model, result).map((prediction) => (notes.length > 0 ? { ...prediction, notes } : prediction));
   const ranked = (result.top ?? []).map((token, n) => ({ token, confidence: result.probabilities?.[n] ?? 0 })).filter(({ token }) => token !== PADDING);
   if (tokenizer.type === "bytes") return completeWords(model, text, tokens, ranked.slice(0, MAX_SUGGESTIONS), predict);
   const name = tokenizer.type === "hash" ? hashedWords(tokenizer, [...ownTexts, text]) : (/** @type {number} */ token) => tokenizer.words[token - FIRST_WORD];

@@ -36,7 +36,7 @@ function alignWithRust(text, normalizer) {
 }
 
 /** @param {PretrainedSpec} spec @returns {Promise<Encoder>} */
-async function createEncoder({ definition, pad }) {
+async function createEncoder({ definition }) {
   const { Tokenizer } = await import("@huggingface/tokenizers").catch(() => {
     throw new UnsuitableDataError("this phone cannot download the tokenizer library; reload the page");
   });
@@ -45,7 +45,7 @@ async function createEncoder({ definition, pad }) {
     const engine = new Tokenizer({ ...fields, post_processor: null, decoder: null }, {});
     return (text) => {
       const cleaned = normalizeText(text).replace(/\p{Cs}/gu, "\ufffd").replaceAll("\x85", "\n");
-      return engine.encode(alignWithRust(cleaned, fields.normalizer)).ids.filter((/** @type {number} */ token) => token !== pad);
+      return engine.encode(alignWithRust(cleaned, fields.normalizer)).ids;
     };
   } catch (error) {
     throw new UnsuitableDataError(`this browser cannot run the model's tokenizer (${String(error).slice(0, 100)}); ${FIX}`);
@@ -54,13 +54,19 @@ async function createEncoder({ definition, pad }) {
 
 /** Return a function that converts text to tokens, after checking it against the model's known answers. @param {PretrainedSpec} spec */
 export async function pretrainedEncoder(spec) {
-  const key = `${spec.pad}\n${spec.definition}`;
+  const key = spec.definition;
   if (cached?.key !== key) cached = { key, encode: await createEncoder(spec) };
   const { encode } = cached;
-  if (spec.checks.some(([text, tokens]) => String(encode(text)) !== String(tokens))) {
+  if (spec.checks.some(([text, tokens]) => String(encode(text).filter((token) => token !== spec.pad)) !== String(tokens))) {
     throw new UnsuitableDataError(`this browser tokenizes text differently from the machine that converted the model; ${FIX}`);
   }
   return encode;
+}
+
+/** Return a phrase that names the padding token in messages. @param {PretrainedSpec} spec */
+export function describePad({ definition, pad }) {
+  const token = JSON.parse(definition).added_tokens?.find((/** @type {{ id: number }} */ { id }) => id === pad);
+  return `the model's padding token${token ? ` '${token.content}'` : ""}`;
 }
 
 /** Return the first tokens and the special ones, padded on the right. @param {PretrainedSpec} spec @param {number[]} tokens @param {number} length */

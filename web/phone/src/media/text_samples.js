@@ -2,16 +2,13 @@
 
 import { makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf } from "./model_input.js";
-import { pretrainedEncoder, pretrainedSample } from "./pretrained_tokenizer.js";
-import { textEncoder, tokenizerDigest } from "./tokenizer.js";
+import { pretrainedSample } from "./pretrained_tokenizer.js";
+import { encodeTexts } from "./text_losses.js";
+import { tokenizerDigest } from "./tokenizer.js";
 
 /** @import { Batch, Folder } from "./data_folder.js" */
 /** @import { Text } from "./library.js" */
 /** @import { ModelInput } from "./model_input.js" */
-/** @import { TokenizerSpec } from "./tokenizer.js" */
-
-/** Return a function that converts text to tokens. @param {TokenizerSpec} spec */
-export const loadEncoder = async (spec) => (spec.type === "pretrained" ? pretrainedEncoder(spec) : textEncoder(spec));
 
 /** @param {ModelInput} model */
 const hasOutputPerPosition = ({ shape, outputShape }) => sizeOf(outputShape.slice(0, -1)) === sizeOf(shape) && sizeOf(shape) > 1;
@@ -66,11 +63,12 @@ function nextTokenSamples(model, documents) {
 export async function textFolder(model, texts) {
   const { tokenizer, classes, classCount, shape } = model;
   if (tokenizer === null) throw new UnsuitableDataError("this phone offers text, but the model does not take tokens");
-  const encode = await loadEncoder(tokenizer);
   const description = { kind: "text", tokenizer: tokenizerDigest(tokenizer) };
   const stored = { texts: texts.map(({ text }) => text), splitsWords: ["hash", "vocabulary"].includes(tokenizer.type) };
-  if (model.predictsNextToken) return makeFolder(nextTokenSamples(model, texts.map(({ text }) => encode(text))), null, description, stored);
+  if (model.predictsNextToken) return makeFolder(nextTokenSamples(model, (await encodeTexts(tokenizer, stored.texts, Infinity)).sequences), null, description, stored);
   if (classCount === 0) throw new UnsuitableDataError("this phone's texts can train only a classifier or a next-token model");
   const { items, y } = selectLabeled(model, texts, "texts", maxSamples(sizeOf(shape) * Int32Array.BYTES_PER_ELEMENT));
-  return makeFolder(predictionBatch(model, items.map(({ text }) => encode(text))), y, { ...description, classes }, stored);
+  const { sequences, findings } = await encodeTexts(tokenizer, items.map(({ text }) => text), sizeOf(shape));
+  const folder = makeFolder(predictionBatch(model, sequences), y, { ...description, classes }, stored);
+  return { ...folder, findings: [...folder.findings, ...findings] };
 }

@@ -95,24 +95,25 @@ export class PredictionPanel {
     this.isPredicting = true;
     while (this.isStale) {
       this.isStale = false;
-      const [answer, others] = await this.predictions().then(
+      const [answer, others, notes = ""] = await this.predictions().then(
         (predictions) => this.answerText(predictions),
         (error) => [error instanceof InvalidFieldError ? error.message : `Cannot run the model: ${error.message}`, ""],
       );
       byId("trial-said").hidden = answer === "";
       setText(byId("trial-answer"), answer);
       setText(byId("trial-others"), others);
+      showText(byId("trial-notes"), notes && `Note: ${notes}.`);
     }
     this.isPredicting = false;
   }
 
-  /** Return the top prediction and the alternatives as text. @param {Prediction[]} predictions */
+  /** Return the top prediction, the alternatives and the notes as text. @param {Prediction[]} predictions */
   answerText(predictions) {
     if (predictions.length === 0) return ["", ""];
-    const [{ text, confidence }, ...others] = predictions;
+    const [{ text, confidence, notes = [] }, ...others] = predictions;
     const label = this.graphForm.model?.input.predictsNextToken ? "Next" : this.network?.schema?.output.name;
     const rest = others.slice(0, MAX_ALTERNATIVES).map((prediction) => `${prediction.text} (${formatPercent(prediction.confidence ?? 0)})`);
-    return [`${label ? `${label}: ` : ""}${text}${confidence === null ? "" : `, ${formatPercent(confidence)} confidence`}`, rest.join(" · ")];
+    return [`${label ? `${label}: ` : ""}${text}${confidence === null ? "" : `, ${formatPercent(confidence)} confidence`}`, rest.join(" · "), notes.join(", and ")];
   }
 
   /** @returns {Promise<Prediction[]>} */

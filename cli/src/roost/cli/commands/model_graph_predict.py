@@ -2,6 +2,7 @@
 
 import io
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -18,13 +19,13 @@ from roost.client.modeling.graph_inference import DEFAULT_TOP, MAX_TOP, GraphPre
 from roost.datasets import ModelInput, SeriesOptions
 from roost.datasets.directories import walk_files
 from roost.datasets.images import has_image_suffix
-from roost.datasets.text import has_table_suffix, has_text_suffix, read_table_documents
+from roost.datasets.text import Document, has_table_suffix, has_text_suffix, read_table_documents
 from roost.datasets.text_files import detect_encoding, read_chunks
 from roost.protocol.round.model import Model
 from roost.tables import ReadOptions
 
 SECTIONS: Final = {
-    "Graph models": "--prompt --text --top",
+    "Graph models": "--prompt --text --id-column --top",
     "Time series": "--time-column --source --columns --targets --stride --max-gap --fill",
 }
 
@@ -33,6 +34,11 @@ options = combine_options(
         "--prompt", metavar="TEXT", help="Text to classify or continue, instead of a file."
     ),
     data_media.text_column_option,
+    click.option(
+        "--id-column",
+        metavar="COLUMN",
+        help="Column of a table of texts to copy to the output, as `id`.",
+    ),
     click.option(
         "--top",
         type=click.IntRange(1, MAX_TOP),
@@ -46,7 +52,8 @@ options = combine_options(
 
 def pop_options(arguments: dict[str, Any]) -> dict[str, Any]:
     """Remove this module's options from a command's arguments, and return those that were given."""
-    own = {name: value for name in ("prompt", "top") if (value := arguments.pop(name)) is not None}
+    names = ("prompt", "top", "id_column")
+    own = {name: value for name in names if (value := arguments.pop(name)) is not None}
     return own | data_media.pop_options(arguments)
 
 
@@ -74,13 +81,9 @@ def predict(
         results = graph_inference.predict_samples(model, _load_array(paths[0]), top)
         names = range(1, len(results) + 1)
     elif spec.kind == "text" and ("text" in rest or has_table_suffix(paths[0])):
-        column = rest.pop("text", None)
-        rows = (row for path in paths for row in read_table_documents(path, column, reading, notes))
-        cells = ["".join(row.chunks) for row in rows]
-        names = texts = [cell for cell in cells if cell.strip()]
-        if skipped := len(cells) - len(texts):
-            notes.append(f"rows skipped because their text is empty: {skipped}")
-        results = graph_inference.predict_texts(model, texts, top, notes)
+        column, id_column = rest.pop("text", None), rest.pop("id_column", None)
+        tables = (read_table_documents(path, column, reading, notes, id_column) for path in paths)
+        names, results = _predict_rows(model, list(chain.from_iterable(tables)), top, notes)
     elif spec.kind == "text" and not has_image_suffix(paths[0]):
         names = files = _find_files(paths, "text files")
         contents = ("".join(read_chunks(f, detect_encoding(f, reading.encoding))) for f in files)
@@ -89,7 +92,8 @@ def predict(
         names = files = _find_files(paths, "images")
         results = graph_inference.predict_images(model, files, top, notes)
     elif len(paths) == 1 and "text" not in rest:
-        windows, rest = SeriesOptions(**rest), {}
+        unused = {"id_column": rest.pop("id_column")} if "id_column" in rest else {}
+        windows, rest = SeriesOptions(**rest), unused
         results = graph_inference.predict_series(model, paths[0], top, windows, reading, notes)
         names = [result.pop("time") for result in results]
     else:
@@ -99,6 +103,21 @@ def predict(
     for note in notes:
         call.out.note(note)
     return [{"input": str(name), **result} for name, result in zip(names, results, strict=True)]
+
+
+def _predict_rows(
+    model: Model, rows: Sequence[Document], top: int, notes: list[str]
+) -> tuple[list[str], list[GraphPrediction]]:
+    """Return the texts that are not empty, and their predictions with any row ids."""
+    used = [row for row in rows if "".join(row.chunks).strip()]
+    if skipped := len(rows) - len(used):
+        notes.append(f"rows skipped because their text is empty: {skipped}")
+    texts = ["".join(row.chunks) for row in used]
+    results = graph_inference.predict_texts(model, texts, top, notes)
+    return texts, [
+        result if row.row_id is None else {"id": row.row_id, **result}
+        for row, result in zip(used, results, strict=True)
+    ]
 
 
 def _load_array(path: Path) -> Any:
@@ -126,9 +145,10 @@ def write_predictions(
     text = io.TextIOWrapper(out, "utf-8", "replace", newline="", write_through=True)
     for index, prediction in enumerate(predictions):
         header, *rows = _table(prediction)
+        source = {key: prediction[key] for key in ("id", "input") if key in prediction}
         if index == 0:
-            write_rows(text, [["input", *header]])
-        write_rows(text, ([prediction["input"], *row] for row in rows))
+            write_rows(text, [[*source, *header]])
+        write_rows(text, ([*source.values(), *row] for row in rows))
     text.detach()
 
 

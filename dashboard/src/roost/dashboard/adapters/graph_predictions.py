@@ -65,6 +65,7 @@ def predict_graph(version: int, model: Model, body: PredictionInput) -> Predicti
     probabilities = result.get("probabilities", {})
     outputs = result.get("forecast", {"values": result["values"]} if "values" in result else {})
     value = next((result[key] for key in ("class", "next", "anomaly_score") if key in result), "")
+    hints = ["a higher score means more unusual"] if "anomaly_score" in result else []
     return Prediction(
         version=version,
         value=value,
@@ -72,7 +73,7 @@ def predict_graph(version: int, model: Model, body: PredictionInput) -> Predicti
         probabilities=probabilities,
         outputs=outputs,
         unit="",
-        notes=["a higher score means more unusual"] if "anomaly_score" in result else [],
+        notes=[*hints, *result.get("notes", ())],
     )
 
 

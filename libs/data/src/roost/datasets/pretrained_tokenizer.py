@@ -100,22 +100,27 @@ class PretrainedTokenizer(Tokenizer):
     def _engine(self) -> Any:
         engine = _load_engine(self.definition)
         for text, tokens in self.checks:
-            if self._encode_with(engine, text) != list(tokens):
+            if self._without_pad(_encode_with(engine, text)) != list(tokens):
                 raise DatasetError(
                     f"this device tokenizes {text!r} differently from the machine that converted "
                     "the model; install the same version of `tokenizers` on both"
                 )
         return engine
 
-    def _encode_with(self, engine: Any, text: str) -> list[int]:
-        # U+0085 is white space in Rust, but not in JavaScript.
-        text = normalize_text(text).replace("\x85", "\n")
-        tokens = engine.encode(text, add_special_tokens=False).ids
+    def _without_pad(self, tokens: list[int]) -> list[int]:
         return [token for token in tokens if token != self.pad]
 
     def encode(self, text: str) -> list[int]:
-        """Return the tokens of a text, without the prefix and the suffix."""
-        return self._encode_with(self._engine, text)
+        """Return the tokens of a text, without the prefix, the suffix and padding tokens."""
+        return self._without_pad(self.encode_verbatim(text))
+
+    def encode_verbatim(self, text: str) -> list[int]:
+        """Return the tokens of a text, including any padding token that it contains."""
+        return _encode_with(self._engine, text)
+
+    def describe_pad(self) -> str:
+        """Return a phrase that names the padding token in messages."""
+        return f"the model's padding token {self._engine.id_to_token(self.pad)!r}"
 
     def decode(self, token: int, context: str = "") -> str | None:  # noqa: ARG002 - inherited
         """Return a token's entry in the vocabulary, or None for padding and unused ids."""
@@ -129,6 +134,12 @@ class PretrainedTokenizer(Tokenizer):
         """Return a classifier's input: the first tokens and the special ones, then padding."""
         sample = [*self.prefix, *tokens[: self.capacity(window)], *self.suffix]
         return sample + [self.pad] * (window - len(sample))
+
+
+def _encode_with(engine: Any, text: str) -> list[int]:
+    # U+0085 is white space in Rust, but not in JavaScript.
+    text = normalize_text(text).replace("\x85", "\n")
+    return list(engine.encode(text, add_special_tokens=False).ids)
 
 
 def _without_fixed_length(definition: str) -> str:

@@ -15,6 +15,7 @@ from roost.datasets.nested_text import extract_text
 from roost.datasets.previews import preview_text
 from roost.datasets.table_columns import find_column
 from roost.datasets.text_files import detect_encoding, read_chunks
+from roost.datasets.text_losses import TextLosses
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
 from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
 from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_as_text
@@ -38,11 +39,12 @@ _MANY_UNKNOWN: Final = 0.2
 
 
 class Document(NamedTuple):
-    """A text, in pieces that end between words, with its class if it has one."""
+    """A text, in pieces that end between words, with its class and row id if it has them."""
 
     chunks: Iterable[str]
     label: str | None = None
     held_out: bool = False
+    row_id: str | None = None
 
 
 def has_text_suffix(path: Path) -> bool:
@@ -67,7 +69,9 @@ def prepare_text(text: str, model: ModelInput) -> list[int]:
     assert model.tokenizer is not None
     tokens, window = model.tokenizer.encode(text), math.prod(model.shape)
     if not tokens:
-        raise DatasetError("the text is empty; enter at least one word")
+        _, notes = TextLosses(model.tokenizer, window).encode([text])
+        cause = f" after {notes[0]}" if notes else ""
+        raise DatasetError(f"the text is empty{cause}; enter at least one word")
     if not model.predicts_next_token:
         return model.tokenizer.to_sample(tokens, window)
     return tokens[-window:] if model.predicts_each_position else _pad_left(tokens[-window:], window)
@@ -94,7 +98,11 @@ def cut_next_token_samples(
 
 
 def read_table_documents(
-    path: Path, column: str | None, options: ReadOptions, notes: list[str]
+    path: Path,
+    column: str | None,
+    options: ReadOptions,
+    notes: list[str],
+    id_column: str | None = None,
 ) -> Iterator[Document]:
     """Yield the text of each row, with the class in the column `options.label` if that is set.
 
@@ -103,6 +111,7 @@ def read_table_documents(
         column: The text column; None selects the only column of words besides the label.
         options: How to read the file.
         notes: Receives the number of rows without a label.
+        id_column: The column that identifies the rows, or None.
 
     Raises:
         TableError: If the file is not a table, or the columns are missing or ambiguous.
@@ -117,15 +126,18 @@ def read_table_documents(
 
     with open_as_text(path, options.sheet, format_nested=format_nested) as table:
         options = _detect_single_column(table, column, options)
-        hinted = replace(options, label=options.label or column or "")  # identifies the header
+        hinted = replace(
+            options, label=options.label or column or id_column or ""
+        )  # finds the header
         form = detect_format(table, hinted, thorough=True, only=frozenset())
         if questions := [q for q in form.questions if "--header" in q.options]:
             raise AmbiguousTableError(path.name, questions)
         label = find_column(form, options.label) if options.label else None
+        key = None if id_column is None else find_column(form, id_column)
         candidates = [
             form.name(at)
             for at, candidate in enumerate(form.columns)
-            if candidate.kind in ("words", "text") and at != label
+            if candidate.kind in ("words", "text") and at not in (label, key)
             if candidate.name not in options.leave_out
         ]
         if column is None and len(candidates) != 1:
@@ -137,12 +149,13 @@ def read_table_documents(
         for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
+                row_id = None if key is None else block[key][row]
                 if label is None:
-                    yield Document([content])
+                    yield Document([content], row_id=row_id)
                 elif _is_unlabeled(cells[label][row], form.columns[label]):
                     unlabeled += 1
                 else:
-                    yield Document([content], class_name(cells[label][row]))
+                    yield Document([content], class_name(cells[label][row]), row_id=row_id)
     notes += map(str, (*repeated_header_notes(form.layout), *marker_notes(form.columns)))
     if unlabeled:
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
@@ -297,23 +310,28 @@ class _DocumentEncoder:
         self.tokenizer, self._window, self._each_position = tokenizer, window, each_position
         size = tokenizer.size
         self._type = "B" if size <= BYTE_TOKENS else "h" if size <= _INT16_TOKENS else "i"
-        self._tokens = self._unknown = self._empty = self._truncated = 0
+        self._tokens = self._unknown = self._empty = 0
+        self._losses = TextLosses(tokenizer, window)
+
+    def _count_unknown(self, tokens: list[int]) -> None:
+        self._tokens += len(tokens)
+        self._unknown += tokens.count(UNKNOWN) if self.tokenizer.words else 0
 
     def _encode(self, chunks: Iterable[str]) -> Iterator[int]:
         for chunk in chunks:
             tokens = self.tokenizer.encode(chunk)
-            self._tokens += len(tokens)
-            self._unknown += tokens.count(UNKNOWN) if self.tokenizer.words else 0
+            self._count_unknown(tokens)
             yield from tokens
 
     def samples(self, document: Document) -> Iterator["array[int]"]:
-        tokens, window = self._encode(document.chunks), self._window
+        window = self._window
         samples: Iterable[list[int]]
         if document.label is None:
+            tokens = self._encode(document.chunks)
             samples = cut_next_token_samples(tokens, window, each_position=self._each_position)
         else:
-            start = list(islice(tokens, window + 1))
-            self._truncated += len(start) > self.tokenizer.capacity(window)
+            start, _ = self._losses.encode(document.chunks)
+            self._count_unknown(start)
             samples = [self.tokenizer.to_sample(start, window)] if start else []
         is_empty = True
         for sample in samples:
@@ -324,8 +342,7 @@ class _DocumentEncoder:
     def notes(self) -> Iterator[str]:
         if self._empty:
             yield f"texts skipped because they are empty or too short: {self._empty}"
-        if self._truncated:
-            yield f"texts truncated to their first {self._window} tokens: {self._truncated}"
+        yield from self._losses.summarize()
         if self._unknown > _MANY_UNKNOWN * self._tokens:
             yield f"{self._unknown / self._tokens:.0%} of the words are not in the vocabulary"
 

@@ -33,6 +33,7 @@ from roost.datasets.series import (
     window_starts,
 )
 from roost.datasets.series_rows import NO_SOURCE
+from roost.datasets.text_losses import TextLosses
 from roost.protocol.round.model import Model
 from roost.tables import ReadOptions
 
@@ -101,26 +102,30 @@ def predict_texts(
 ) -> list[GraphPrediction]:
     """Predict each text's class or next token. See `predict_samples`.
 
-    `notes` receives the number of texts that are too long for a classifier.
+    A classifier's prediction has the key `notes` if its text was truncated or contained the padding
+    token. The argument `notes` receives the numbers of these texts.
 
     Raises:
         DatasetError: If the model does not take text, or a text is empty.
     """
     spec = ModelInput.from_metadata(model.metadata)
-    predictions, truncated, window = [], 0, math.prod(spec.shape)
+    predictions, losses = [], None
+    if spec.tokenizer and not spec.predicts_next_token:
+        losses = TextLosses(spec.tokenizer, math.prod(spec.shape))
     for batch in _batches([texts] if isinstance(texts, str) else texts, spec):
         samples = [prepare_text(text, spec) for text in batch]
-        if notes is not None and spec.tokenizer and not spec.predicts_next_token:
-            capacity = spec.tokenizer.capacity(window)
-            truncated += sum(len(spec.tokenizer.encode(text)) > capacity for text in batch)
         lines: dict[int, GraphPrediction] = {}
         for length in set(map(len, samples)):  # Prompts are not padded.
             rows = [row for row, sample in enumerate(samples) if len(sample) == length]
             x = np.array([samples[row] for row in rows], np.int32)
             lines.update(zip(rows, _run(model, x, top), strict=True))
-        predictions += [_describe(spec, lines[row], top, text) for row, text in enumerate(batch)]
-    if notes is not None and truncated:
-        notes.append(f"texts truncated to their first {window} tokens: {truncated}")
+        for row, text in enumerate(batch):
+            prediction = _describe(spec, lines[row], top, text)
+            if losses and (text_notes := losses.encode([text])[1]):
+                prediction["notes"] = text_notes
+            predictions.append(prediction)
+    if notes is not None and losses:
+        notes += losses.summarize()
     return predictions
 
 
