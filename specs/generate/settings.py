@@ -8,6 +8,7 @@ from typing import Any, Final
 from pydantic import SecretStr
 from pydantic.fields import FieldInfo
 from roost.site.service_registry import service_names
+from roost.site.shared.membership import PASSPHRASE_VARIABLE
 
 from specs.generate.tables import EMPTY, markdown
 
@@ -25,6 +26,16 @@ BY_ROOST: Final = frozenset(
 _INTRODUCTION: Final = (
     "Services are configured with environment variables. An invalid value stops the service at "
     "startup, with an error that\nnames the variable."
+)
+_HEADER: Final = ("Variable", "Default", "Description")
+_PASSPHRASE: Final = (
+    f"`{PASSPHRASE_VARIABLE}`",
+    EMPTY,
+    (
+        "[encrypts the CA key in PostgreSQL]"
+        "(../guides/operations/high-availability.md#encrypt-the-ca-key-in-postgresql); "
+        "at least 16 characters"
+    ),
 )
 _SET_BY_ROOST: Final = (
     "`roost up`, `roost broker setup` and `roost proplet join` write these. You need them only "
@@ -55,6 +66,7 @@ def settings_page() -> str:
         parts += [f"## {service}", _table(_user_settings(own))]
     fields = {name: f for cls in classes.values() for name, f in cls.model_fields.items()}
     set_by_roost = {name: field for name, field in fields.items() if name in BY_ROOST}
+    parts += ["## roost up", markdown(_HEADER, [_PASSPHRASE])]
     parts += ["## Set by Roost", _SET_BY_ROOST, _table(set_by_roost)]
     return "\n\n".join(part.strip() for part in parts) + "\n"
 
@@ -103,7 +115,7 @@ def _table(fields: Mapping[str, FieldInfo]) -> str:
         (f"`{_PREFIX}{name.upper()}`", _default(field), field.description or "")
         for name, field in fields.items()
     )
-    return markdown(("Variable", "Default", "Description"), rows)
+    return markdown(_HEADER, rows)
 
 
 def _default(field: FieldInfo) -> str:

@@ -56,7 +56,7 @@ def test_a_stale_file_fails_with_a_diff(copy: Path, capsys: pytest.CaptureFixtur
     changes = {
         "task-protocol.md": ("| `boot_id` | id |", "| `queued` | `dispatched` |"),
         "round-protocol.md": ("| 320 | `duplicate` |",),
-        "../docs/reference/settings.md": ("`ROOST_BROKER`",),
+        "../docs/reference/settings.md": ("`ROOST_BROKER`", "`ROOST_CA_PASSPHRASE`"),
         "../cli/COMMANDS.md": ("Usage: roost data dictionary publish",),
         "generated/schemas/Report.json": ('"boot_id"',),
     }

@@ -164,6 +164,9 @@ def test_constant_terms_separation_and_non_convergence_are_reported(awkward, mon
     with pytest.raises(RoostError, match=r"'blood' has categories besides A, O.*--levels"):
         awkward.glm(DATA, "age ~ blood")
     assert len(awkward.glm(DATA, "age ~ blood", levels={"blood": ["O", "A", "AB"]}).rows()) == 3
+    listed = awkward.glm(DATA, "age ~ blood", levels={"blood": ["A", "AB", "O"]}).rows()
+    monkeypatch.setattr(awkward, "dictionary_levels", {"blood": ("O", "A", "B", "AB")})
+    assert awkward.glm(DATA, "age ~ blood").rows() == listed
     result = awkward.glm(DATA, "age ~ hospice", by="died")
     assert {row["group"] for row in result.rows()} == {"1"}
     assert "0: no estimates: hospice is constant" in str(result)

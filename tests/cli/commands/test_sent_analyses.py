@@ -65,3 +65,10 @@ def test_users_who_share_an_id_are_not_merged(sent):
 def test_a_query_that_is_too_large_to_record_is_flagged(sent):
     [line] = sent({"optional": ["x" * 40_000]})
     assert "warning: a query was not recorded" in line
+
+
+def test_a_name_that_was_only_looked_up_is_not_listed_as_a_column(sent):
+    lookup = {"op": "discover", "levels": False, "columns": ["end - start"]}
+    [line] = sent(lookup, {"op": "discover", "levels": True, "columns": ["end", "start"]})
+    assert "columns: end, start;" in line
+    assert "discover(columns=['end - start'])" in line

@@ -40,7 +40,9 @@ def describe_queries(queries: Iterable[Any]) -> str:
                 parts["derived"].append(f"{symbol} = {text}")
             derived[name] = _Expression(symbols.get(text, text))
         rest = _substitute(rest, derived)
-        parts["columns"] += _columns(rest)
+        # A lookup without categories asks whether a name, such as `a / b`, is a column at all.
+        is_lookup = query.get("op") == "discover" and query.get("levels") is False
+        parts["columns"] += _columns({**rest, "columns": []} if is_lookup else rest)
         parts["table"].append(_format(rest.pop("data", "?")))
         parts["filter"].append(_join(rest.pop("where", []), " and ") or "all rows")
         operation = _format(rest.pop("op", "?"))

@@ -77,6 +77,11 @@ class Column:
             f"--levels '{self.name}=A,B'"
         )
 
+    def with_levels(self, levels: Sequence[str]) -> "Column":
+        """Return the column with these categories, if they extend the ones that it has."""
+        is_extension = set(levels) > set(self.levels or ())
+        return replace(self, levels=_sort_levels(levels)) if is_extension else self
+
     def require_numeric(self) -> None:
         """Raise `UsageError` if the column holds words."""
         if self.kind == WORDS and not (self.levels and all(map(is_number, self.levels))):

@@ -287,7 +287,7 @@ def levels_in_use(study: Study, factors: Sequence[Factor]) -> dict[str, list[str
     columns = [
         Column(name, WORDS, levels=tuple(level_value(factor, level) for level in factor.intervals))
         if factor.intervals
-        else study.column(name)
+        else study.factor_column(name)
         for name, factor in by_column.items()
     ]
     counts = count_rows(study, [Grid.of_categories(column) for column in columns])

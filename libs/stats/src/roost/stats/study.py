@@ -1,6 +1,6 @@
 """One analysis as a sequence of secure sums over an unchanging cohort."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
@@ -97,7 +97,14 @@ class Study:
         comparison_obstacle: Why the comparison cannot select the analysed rows; empty if it can.
     """
 
-    def __init__(self, analysis: str, options: Options, policies: Policies, summer: Summer) -> None:
+    def __init__(
+        self,
+        analysis: str,
+        options: Options,
+        policies: Policies,
+        summer: Summer,
+        dictionary_levels: Callable[[], Mapping[str, Sequence[str]]] = dict,
+    ) -> None:
         self.analysis, self.options, self.policies = analysis, options, policies
         self.columns: dict[str, Column] = {}
         self.derived: dict[str, Derived] = {}
@@ -114,6 +121,7 @@ class Study:
         self._has_withheld = False
         self._counted: set[str] = set()
         self._summer = summer
+        self._dictionary_levels = dictionary_levels
         self._clauses = [clause for text in options.filters for clause in parse_filter(text)]
         if sum(map(len, self._clauses)) > MAX_CONDITIONS:
             raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
@@ -249,6 +257,13 @@ class Study:
     def column(self, name: str) -> Column:
         """Return a column that every device has and that can be pooled."""
         return self._require_column(name, on_every_device=True)
+
+    def factor_column(self, name: str) -> Column:
+        """Return a column, including the data dictionary's categories that no device named."""
+        column = self.column(name)
+        if column.kind != WORDS or name in self.options.levels:
+            return column
+        return column.with_levels(self._dictionary_levels().get(name, ()))
 
     def condition(self, condition: Condition) -> dict[str, Any]:
         """Translate a condition for the guest, and note categories that no device named."""

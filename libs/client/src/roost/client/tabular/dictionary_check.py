@@ -4,8 +4,10 @@ A device that requires secure aggregation cannot report that a model lacks its c
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 
-from roost.client.errors import NotFound, UsageError
+from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary
 from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.task.presence import Presence
@@ -26,23 +28,47 @@ def check_model_categories(
     Raises:
         UsageError: If the model would ignore a column on every device.
     """
-    tags = {(p.mount_tags or {}).get(mount, "") for p in presences if mount in p.mounts}
+    tags = _table_tags(presences, mount)
     for tag in sorted(tags):
-        reference = tag.partition(" ")[0]
-        if "@" not in reference or not REFERENCE.fullmatch(reference):
-            continue
-        try:
-            dictionary = fetch_dictionary(context.wire, reference, context.timeout_s)
-        except NotFound:
-            continue
-        if conformance_tag(dictionary) == tag:  # A deleted dictionary's name can be reused.
+        if dictionary := _fetch_tagged(context.wire, tag, context.timeout_s):
             _compare_inputs(context, schema, dictionary, is_shared=len(tags) == 1)
+
+
+def fetch_shared_categories(
+    wire: BrokerConnection, presences: Iterable[Presence], mount: str, timeout_s: float
+) -> dict[str, tuple[str, ...]]:
+    """Return each column's categories; empty unless all tables share an available dictionary."""
+    tags = _table_tags(presences, mount)
+    with suppress(RoostError):
+        if len(tags) == 1 and (dictionary := _fetch_tagged(wire, tags.pop(), timeout_s)):
+            return _categories(dictionary)
+    return {}
+
+
+def _table_tags(presences: Iterable[Presence], mount: str) -> set[str]:
+    return {(p.mount_tags or {}).get(mount, "") for p in presences if mount in p.mounts}
+
+
+def _fetch_tagged(wire: BrokerConnection, tag: str, timeout_s: float) -> DataDictionary | None:
+    reference = tag.partition(" ")[0]
+    if "@" not in reference or not REFERENCE.fullmatch(reference):
+        return None
+    try:
+        dictionary = fetch_dictionary(wire, reference, timeout_s)
+    except NotFound:
+        return None
+    # A deleted dictionary's name can be reused.
+    return dictionary if conformance_tag(dictionary) == tag else None
+
+
+def _categories(dictionary: DataDictionary) -> dict[str, tuple[str, ...]]:
+    return {c.name: c.levels for c in dictionary.columns if c.kind == "words"}
 
 
 def _compare_inputs(
     context: QueryContext, schema: Schema, dictionary: DataDictionary, *, is_shared: bool
 ) -> None:
-    categories = {c.name: c.levels for c in dictionary.columns if c.kind == "words"}
+    categories = _categories(dictionary)
     for column in schema.inputs:
         levels = categories.get(column.name, ())
         known = set(map(normalized_spelling_key, column.words))
