@@ -64,3 +64,16 @@ def test_a_private_request_shows_categories_that_came_from_a_sample(source):
     schema = Schema((InputColumn("sex", "words", words=("F", "M")),), OutputColumn("y"), source)
     notices = "\n".join(disclosure_notices({"update_type": "sum", "sum_of": 3}, schema))
     assert ("'sex' ('F', 'M')" in notices) == (source is SchemaSource.PUBLIC)
+
+
+def test_a_request_with_noise_states_that_other_spellings_go_undetected():
+    column = InputColumn("sex", "words", words=("F", "M"))
+    schema = Schema((column,), OutputColumn("y"), SchemaSource.PUBLIC)
+    assert "cannot detect" in disclosure_notices({"epsilon": 3}, schema)[-1]
+
+
+@pytest.mark.usefixtures("prepare")
+@pytest.mark.parametrize(("other", "expected"), [(TAG, {"sex": ("Female", "Male")}), ("", {})])
+def test_categories_are_shared_only_if_all_tables_have_the_dictionary(other, expected):
+    presences = [Mock(mounts=("t",), mount_tags={"t": tag}) for tag in (TAG, other)]
+    assert dictionary_check.fetch_shared_categories(Mock(), presences, "t", 1) == expected

@@ -1,5 +1,6 @@
 """What effects do outside; on real files and an in-memory broker."""
 
+import hashlib
 import os
 from dataclasses import replace
 from unittest.mock import Mock, call
@@ -430,3 +431,15 @@ def test_aggregation_reuses_the_page_cache_and_writes_back_early(
         call.add([harness.spool.path(spool), base]),
     ]
     hint.assert_called()
+
+
+def test_models_with_the_same_initial_tensors_keep_their_metadata(harness: AdapterHarness) -> None:
+    payload = update("r", {"w": [3.0]}, 1)
+    spool = said(harness, "fml/updates", payload, properties=SOURCE).arrival.spool
+    for name in ("first", "second"):
+        content = safetensors_model({"w": np.ones(1, "<f4")}, schema=name)
+        topic, sha256 = f"fl/models/{name}_v0", hashlib.sha256(content).hexdigest()
+        harness.retain(topic, content)
+        effect = Average("r", topic, model_digest(content), (SpooledUpdate(spool, 1),))
+        (event,) = harness.perform(replace(effect, base_sha256=sha256))
+        assert harness.models.layout(event.digest).metadata["schema"] == name

@@ -265,3 +265,13 @@ def test_training_on_a_table_without_a_label_names_the_fix(fleet, roost):
     assert result.code != 0
     assert "has no label" in result.err
     assert "--label COLUMN" in result.err
+
+
+def test_secure_aggregation_warns_of_a_sample_with_other_spellings(fleet, roost):
+    """TABLE-018."""
+    give(fleet, "spelled", *[table()] * 3)
+    Path("sample.csv").write_text(table(rows=8).replace("zoster", "Z").replace("asthma", "A"))
+    connect(state=fleet.state.root).models.init("sample.csv", name="spelled")
+    result = train(fleet, roost, "spelled", *SUM)
+    assert result.code == 0, result.err
+    assert re.search(r"warning: .*'diagnosis' \('A', 'Z'\).*model init --table", result.out)

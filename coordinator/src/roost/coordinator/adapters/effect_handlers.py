@@ -12,6 +12,7 @@ from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.server import BlobServer
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.model_publisher import ModelPublisher
+from roost.coordinator.adapters.untrained_categories import find_untrained_categories
 from roost.coordinator.adapters.update_downloader import UpdateDownloader
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.adapters.wall_clock import make_clock_reader
@@ -95,8 +96,10 @@ class EffectHandlers:
             )
         ]
 
-    def _ensure_cached(self, for_id: str, model_uri: str, digest: str) -> None:
-        if not self._models.has(digest):
+    def _ensure_cached(
+        self, for_id: str, model_uri: str, digest: str, sha256: str | None = None
+    ) -> None:
+        if not self._models.has(digest, sha256):
             into = self._models.incoming_path(for_id)
             self._fetcher.fetch_payload(model_uri, FETCH_TIMEOUT_S, into, link=True)
             self._models.add_fetched_file(into, digest)
@@ -112,7 +115,7 @@ class EffectHandlers:
         base, averaging, resumed = effect.base_digest, effect.averaging, None
         try:
             self._spool.fetch(update.spool for update in effect.updates)
-            self._ensure_cached(effect.round_id, effect.model_uri, base)
+            self._ensure_cached(effect.round_id, effect.model_uri, base, effect.base_sha256)
             for older in late.values():
                 self._ensure_cached(effect.round_id, older.model_uri, older.digest)
             for update in effect.updates:
@@ -136,6 +139,9 @@ class EffectHandlers:
                 clients=effect.clients,
                 secret=averaging.secret if averaging else "",
             )
+            untrained = find_untrained_categories(
+                self._models.path(base), self._models.path(result.digest)
+            )
         except RejectedError as error:
             detail = error.detail
             if error.refusal is NOT_FINITE:
@@ -156,7 +162,7 @@ class EffectHandlers:
         unchanged = tuple(effect.updates[index].spool for index in result.unchanged)
         changed = private_attributes(strategy) - before if strategy else set()
         lost = min(changed)[0] if changed else None
-        fields = (result.digest, resumed, result.non_trainable, unchanged, lost)
+        fields = (result.digest, resumed, result.non_trainable, unchanged, lost, untrained)
         return [AggregationSucceeded(self._clock(), effect.round_id, *fields)]
 
     def drop_spools(self, effect: DropSpools) -> Iterable[Any]:

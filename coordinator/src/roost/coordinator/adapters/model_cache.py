@@ -5,6 +5,7 @@ and the file is hard-linked. A crash could tear that write, so the unlabelled he
 to the file, as ``{digest}.header``.
 """
 
+import hashlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -114,14 +115,21 @@ class ModelCache:
         """Return the temporary path that a model is fetched to before `add_fetched_file`."""
         return self._working / f"fetch.{for_id}"
 
-    def has(self, model_digest: str) -> bool:
-        """Return whether a model is cached, and touch it so that a pending cleanup spares it."""
+    def has(self, model_digest: str, sha256: str | None = None) -> bool:
+        """Return whether a model is cached, and touch it so that a pending cleanup spares it.
+
+        With `sha256`, the whole file must match. Models with the same shape and seed start with
+        the same tensors, but an aggregate must inherit the metadata of its own base model.
+        """
         try:
             self._files.fetch(self.path(model_digest))
             self._touch(self.path(model_digest))
         except FileNotFoundError:
             return False
-        return True
+        if sha256 is None:
+            return True
+        with self.path(model_digest).open("rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest() == sha256
 
     def _touch(self, path: Path) -> None:
         """Mark a cached model file as recently used, so that cleanup spares it.

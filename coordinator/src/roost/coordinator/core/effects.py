@@ -102,7 +102,8 @@ class Average:
     """Aggregate a round's spooled updates, in the given order, into a new model.
 
     Results in `AggregationSucceeded` or `AggregationFailed`. ``clients`` holds the sender of each
-    update for a strategy, and is empty under secure aggregation.
+    update for a strategy, and is empty under secure aggregation. ``base_sha256`` is the digest of
+    the base model's file if that is a version 0, whose tensors other models may share.
     """
 
     round_id: str
@@ -111,6 +112,7 @@ class Average:
     updates: tuple[SpooledUpdate, ...]
     averaging: StrategyConfig | None = None
     clients: tuple[str, ...] = ()
+    base_sha256: str | None = None
 
     lane = "average"  # One aggregation at a time, to bound memory use.
     ahead = True

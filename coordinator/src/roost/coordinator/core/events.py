@@ -230,6 +230,15 @@ class BaseModelUnavailable(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class UntrainedCategories:
+    """The categories of one input column that a round did not train."""
+
+    column: str
+    categories: tuple[str, ...]
+    is_whole_column: bool
+
+
+@dataclass(frozen=True, slots=True)
 class AggregationSucceeded(Event):
     """The result of a successful `Average`: the aggregated model is on disk.
 
@@ -241,6 +250,7 @@ class AggregationSucceeded(Event):
         non_trainable: The number of non-trainable tensors in the model.
         unchanged: The spool files of the updates that changed no trainable tensor.
         lost_attribute: An attribute that the strategy changed on itself, or None.
+        untrained: The categories of a public sample whose weights got no gradient.
     """
 
     round_id: str
@@ -249,6 +259,7 @@ class AggregationSucceeded(Event):
     non_trainable: int | None = None
     unchanged: tuple[str, ...] = ()
     lost_attribute: str | None = None
+    untrained: tuple[UntrainedCategories, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

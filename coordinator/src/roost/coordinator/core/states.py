@@ -68,6 +68,7 @@ class Policy:
         reserve_after_s: Seconds to wait for enough responses before calling the reserve.
         deadline_s: The deadline of the round's tasks, up to which transfers may extend the
             timeout, or None if it equals the timeout.
+        is_compressed: Whether updates are I8 or top-k, which drop small changes.
     """
 
     k: int = 0
@@ -85,6 +86,7 @@ class Policy:
     reserve: tuple[str, ...] = ()
     reserve_after_s: float = 0.0
     deadline_s: float | None = None
+    is_compressed: bool = False
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
@@ -104,6 +106,7 @@ class Policy:
             reserve=policy.reserve or (),
             reserve_after_s=policy.reserve_after_s or timeout_s / 2,
             deadline_s=deadline_s,
+            is_compressed=str(policy.update_type).startswith(("I8", "topk")),
         )
 
     @property
@@ -249,6 +252,7 @@ class Round:
         short_copy: Whether devices fetch the quantized copy of the base model.
         non_trainable: The number of non-trainable tensors in the model, or None if not checked.
         lost_attribute: An attribute that the strategy changed on itself, or None.
+        category_warning: The warning about categories that it did not train, or None.
         privacy: The privacy spend including this round, or None if there is no guarantee.
         carried: The part of that spend incurred by other rounds with the same base model.
         called: The reserve proplets that were called.
@@ -290,6 +294,7 @@ class Round:
     short_copy: bool = False
     non_trainable: int | None = None
     lost_attribute: str | None = None
+    category_warning: str | None = None
     privacy: Spent | None = None
     carried: Mechanisms = ()
     called: tuple[ReserveCallRecord, ...] = ()

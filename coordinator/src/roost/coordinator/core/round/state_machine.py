@@ -56,6 +56,7 @@ from roost.coordinator.core.round.task_tracking import (
     request_missing_data,
     schedule_missing_data_check_by,
 )
+from roost.coordinator.core.round.training_warnings import untrained_categories_warning
 from roost.coordinator.core.round.update_validation import (
     count_refusal,
     receive_evaluation,
@@ -284,6 +285,8 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
     )
     findings = {"resumed": event.resumed, "non_trainable": event.non_trainable}
     context.update_round(publication=publication, lost_attribute=event.lost_attribute, **findings)
+    warning = untrained_categories_warning(event.untrained, round_.base.version, round_.policy)
+    context.update_round(category_warning=warning)
     for proplet_id, participant in context.participants() if event.unchanged else ():
         if participant.accepted and participant.accepted.spool in event.unchanged:
             context.update_participant(proplet_id, unchanged=True)

@@ -89,9 +89,10 @@ def _aggregating(context: RoundContext) -> None:
     )
     senders = (name for name, participant in context.participants() if participant.accepted)
     clients = tuple(senders) if averaging and share is None else ()
-    context.emit(
-        Average(round_.round_id, round_.model_uri, round_.base.digest, updates, averaging, clients)
-    )
+    listed = context.index.find(round_.model_uri) if context.index else None
+    sha256 = listed.sha256 if listed and listed.version == 0 else None
+    inputs = (round_.model_uri, round_.base.digest, updates, averaging, clients, sha256)
+    context.emit(Average(round_.round_id, *inputs))
     _close(context)
 
 
@@ -124,6 +125,7 @@ def _completed(context: RoundContext) -> None:
         unchanged_parameters_warning(context),
         non_finite_warning(context),
         lost_state_warning(context),
+        context.round.category_warning,
     ]
     warnings += secure_aggregation_limits.warnings(context)
     message = (

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from statistics import median_low
 from typing import Final
 
+from roost.coordinator.core.events import UntrainedCategories
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
     ACCEPTED,
@@ -18,7 +19,7 @@ from roost.coordinator.core.round.reports import (
     total_samples,
 )
 from roost.coordinator.core.secure_aggregation import get_secure_sum
-from roost.coordinator.core.states import PublishedRoundOutcome
+from roost.coordinator.core.states import Policy, PublishedRoundOutcome
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     Evaluation,
@@ -253,4 +254,28 @@ def lost_state_warning(context: RoundContext) -> str | None:
     return name and (
         f"the strategy changed self.{name}, but the next round has a new instance: keep arrays in "
         "`block.state`, and count rounds with `block.rounds`"
+    )
+
+
+def untrained_categories_warning(
+    untrained: tuple[UntrainedCategories, ...], base_version: int, policy: Policy
+) -> str | None:
+    """Return a warning about a public sample's categories that no device seems to have, if any.
+
+    A sample may list more categories than the devices have, so only the first round names them,
+    unless a whole column is affected (TABLE-018).
+    """
+    columns = [
+        f"{item.column!r:.60} "
+        f"({abbreviate_names([f'{name!r:.40}' for name in item.categories], _MAX_NAMES_SHOWN)})"
+        for item in sorted(untrained, key=lambda item: not item.is_whole_column)
+        if item.is_whole_column or base_version == 0
+    ]
+    if not columns or policy.is_compressed:
+        return None
+    return (
+        "the model learned nothing from these categories of its public sample: "
+        f"{abbreviate_names(columns, _MAX_NAMES_SHOWN)}. Devices treat other spellings as missing "
+        "values; if theirs differ, correct the sample and build a new model with "
+        "`roost model init --table`"
     )

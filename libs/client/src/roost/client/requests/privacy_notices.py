@@ -156,20 +156,25 @@ def disclosure_notices(request: Mapping[str, Any], schema: Schema | None) -> lis
     if schema is not None and schema.output.classes:
         lines.append(rare_class_notice(schema))
     if schema is not None and schema.source is SchemaSource.PUBLIC:
-        lines += _sample_category_notices(schema)
+        lines += _sample_category_notices(schema, has_noise=protection.has_noise)
     return lines
 
 
-def _sample_category_notices(schema: Schema) -> list[str]:
+def _sample_category_notices(schema: Schema, *, has_noise: bool) -> list[str]:
     columns = [
         f"{column.name!r} ({abbreviate_names([*map(repr, column.words)], _MAX_NAMES_SHOWN)})"
         for column in schema.inputs
         if column.words
     ]
+    detection = (
+        "With noise, Roost cannot detect this"
+        if has_noise
+        else "A round warns only of categories that no device has"
+    )
     notice = (
         f"the model has the sample's categories for {abbreviate_names(columns, _MAX_NAMES_SHOWN)}. "
-        "Devices treat any other spelling as missing and do not report it; Roost compares the "
-        "spellings only for tables imported with --dictionary"
+        f"Devices treat any other spelling as missing. {detection}, so confirm the spellings with "
+        "the owners, or have them import with --dictionary"
     )
     return [notice] if columns else []
 
