@@ -92,6 +92,16 @@ def test_invalid_project_is_explained(tmp_path: Path, files: dict[str, str], mes
         pack(tmp_path / "study", files)
 
 
+def test_folder_with_only_setup_py_names_the_file_to_add(tmp_path: Path) -> None:
+    write_files(tmp_path, {"setup.py": "setup(install_requires=['alpha'])", "report.py": ""})
+    with pytest.raises(
+        UsageError, match=r"setup\.py: create .*requirements\.txt .*install_requires"
+    ):
+        read_project(tmp_path)
+    project = read_project(write_files(tmp_path, {"requirements.txt": "alpha"}))
+    assert (project.entry, read_requirements(project)) == ("report.py", ("alpha",))
+
+
 def test_requirements_as_people_save_them(tmp_path: Path) -> None:
     text = (
         "b >= 1 \\\r\n --hash=sha256:00 # why\r\n-r more.txt\r\nroost @ file:///roost\r\n-e .\r\n"

@@ -14,11 +14,15 @@ from .device import ScriptTask
 def test_project_cannot_name_two_data_folders(tmp_path: Path, variable: str) -> None:
     """Devices would evaluate on their training data, unlike the simulation."""
     trainer = Trainer({**ScriptTask(tmp_path).environ, variable: "set"})
+    is_deployed = variable == PROJECT_VARIABLE
+    if is_deployed:
+        (tmp_path / "data/train").mkdir()
     assert trainer.data_folder("data/train") == trainer.data_folder("./data/train/")
     with pytest.raises(UsageError, match="same folder for 'data/train' and 'data/test'"):
         trainer.data_folder("data/test")
     trainer.reset()
-    assert trainer.data_folder("data/test") == Path("data/test")
+    expected = tmp_path / "data/train" if is_deployed else Path("data/test")
+    assert trainer.data_folder("data/test") == expected
 
 
 def test_script_that_names_two_data_folders_is_warned(
@@ -39,3 +43,24 @@ def test_deployed_project_does_not_replace_a_missing_dataset(tmp_path: Path) -> 
         trainer.data_folder("sample")
     (tmp_path / "data/heart").mkdir()
     assert trainer.data_folder("sample") == tmp_path / "data/heart"
+
+
+def test_deployed_project_without_a_dataset_does_not_use_its_sample(tmp_path: Path) -> None:
+    environ, sample = ScriptTask(tmp_path).environ, tmp_path / "sample"
+    sample.mkdir()
+    assert Trainer(environ).data_folder(sample) == sample
+    assert Trainer({**environ, ORIGIN_VARIABLE: str(tmp_path)}).data_folder("sample") == sample
+    trainer = Trainer({**environ, PROJECT_VARIABLE: "set"})
+    with pytest.raises(UsageError, match="add --dataset NAME"):
+        trainer.data_folder(sample)
+    (tmp_path / "data/train").mkdir()
+    assert trainer.data_folder(sample) == tmp_path / "data/train"
+
+
+def test_project_that_runs_as_a_task_gets_its_only_dataset(tmp_path: Path) -> None:
+    trainer = Trainer({**ScriptTask(tmp_path).environ, PROJECT_VARIABLE: "set"})
+    (tmp_path / "data/scans").mkdir()
+    assert trainer.data_folder("sample") == tmp_path / "data/scans"
+    (tmp_path / "data/notes").mkdir()
+    with pytest.raises(UsageError, match="needs one dataset"):
+        trainer.data_folder("sample")

@@ -444,11 +444,14 @@ class Trainer:
 
         Raises:
             UsageError: If a project names two fallback folders (other scripts get a warning), or
-                was sent to a device that lacks the named dataset.
+                was sent to a device that lacks the dataset, which is ``train`` by default.
         """
         self._check_single_fallback(Path(alone))
         if self._tasks.has_tasks and (root := self._current_task().data) is not None:
             folder = root / str(self.settings.get("dataset", "train"))
+            if PROJECT_VARIABLE in self._environ and "dataset" not in self.settings:
+                mounts = list(root.glob("*"))  # `roost task run --dataset` sets no hyperparameter.
+                folder = mounts[0] if len(mounts) == 1 else folder
             if folder.is_dir():
                 self._has_own_data = True
                 return folder
@@ -456,6 +459,11 @@ class Trainer:
             raise UsageError(
                 f"this device has no dataset {dataset!r} that the project may read; its owner can "
                 "check the name with `roost data list`, or leave the device out with --on"
+            )
+        if PROJECT_VARIABLE in self._environ:
+            raise UsageError(
+                "fl.data_folder needs one dataset, but the request does not select one and the "
+                "default, 'train', is not available here; add --dataset NAME (in Python, `data`)"
             )
         original = Path(self._environ.get(ORIGIN_VARIABLE, ""), alone)
         return original if os.path.exists(original) else Path(alone)  # noqa: PTH110 - never raises

@@ -21,6 +21,7 @@ _IMPORTS_TRAIN: Final = re.compile(
     re.MULTILINE,
 )
 _IMPORT: Final = re.compile(rb"^[ \t]*(?:import|from) ([^#\n]*)", re.MULTILINE)
+_CALLS_DATA_FOLDER: Final = re.compile(rb"^[^#\n]*\bdata_folder\(", re.MULTILINE)
 _NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
 _MAX_NAMES_SHOWN: Final = 20
 
@@ -61,6 +62,12 @@ class ProjectFolder:
     settings: ProjectSettings
     pyproject: Mapping[str, Any]
 
+    @property
+    def uses_data_folder(self) -> bool:
+        """Whether a script appears to call `fl.data_folder`. The call may never run."""
+        scripts = (content for name, content in self.files.items() if name.endswith(".py"))
+        return any(map(_CALLS_DATA_FOLDER.search, scripts))
+
     def describe(self) -> Iterator[str]:
         """Yield lines that list the packed files, and the others grouped by reason."""
         yield f"packed: {', '.join(self.files)}"
@@ -81,6 +88,12 @@ def read_project(folder: Path) -> ProjectFolder:
         raise UsageError(f"{folder} is not a folder; specify the project's folder")
     config = path / "pyproject.toml"
     if not config.is_file() and not (path / "requirements.txt").is_file():
+        if (path / "setup.py").is_file():
+            raise UsageError(
+                f"{folder} is not a project, because Roost does not run setup.py: create "
+                f"{folder / 'requirements.txt'} with the packages of `install_requires`, one per "
+                "line, or leave that file empty if there are none"
+            )
         raise UsageError(
             f"{folder} is not a project: add a pyproject.toml or a requirements.txt, which may be "
             "empty"

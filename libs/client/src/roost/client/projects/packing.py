@@ -45,6 +45,7 @@ class PackedProject:
         bundle: The archive.
         signature: Its signature in DER, or None.
         approval_timeout_s: How long to wait for the owners.
+        uses_data_folder: Whether its code appears to call `fl.data_folder`.
     """
 
     name: str
@@ -52,6 +53,7 @@ class PackedProject:
     bundle: bytes = field(repr=False)
     signature: bytes | None
     approval_timeout_s: float
+    uses_data_folder: bool
 
     @property
     def image(self) -> str:
@@ -122,7 +124,9 @@ def pack_project(
     signed = (
         None if key is None else sign(key, ImageDigests(digest_to_sign(digest)), None).signature
     )
-    packed = PackedProject(folder.name, digest, bundle, signed, project.approval_timeout_s)
+    packed = PackedProject(
+        folder.name, digest, bundle, signed, project.approval_timeout_s, folder.uses_data_folder
+    )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")
     for line in folder.describe():

@@ -83,6 +83,8 @@ def deliver_for_training(
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
     note = tell or _print_note
     packed = pack_project(project, [str(dataset)], note, must_train=True)
+    if packed.uses_data_folder:
+        _warn_missing_dataset(note, str(dataset), devices)
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     deliver_project(wire, packed, progress, note)
     ready = set(progress.ready)
@@ -107,6 +109,25 @@ def _check_before_review(fields: RequestFields) -> None:
     }
     kind = ExperimentStart if "experiment_id" in fields else RoundStart
     build_request(kind, {"participants": ["device"], "k_of_n": 1, "rounds": 1, **preview})
+
+
+def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Presence]) -> None:
+    """Warn before the review, since another dataset needs another approval.
+
+    It is not an error yet, because owners may add the data when they approve the project.
+    """
+    lacking = {
+        name: device.mounts
+        for name, device in devices.items()
+        if device.status is PresenceStatus.ONLINE and dataset not in device.mounts
+    }
+    if lacking:
+        offered = sorted({mount for mounts in lacking.values() for mount in mounts})
+        note(
+            f"warning: there is no dataset {dataset!r} on {format_names(sorted(lacking))}, so "
+            "fl.data_folder will fail there. Ask the owners to add it, or select another with "
+            f"--dataset (in Python, `data`); available: {format_names(offered) or 'none'}"
+        )
 
 
 def _prefer_online(devices: dict[str, Presence], needed: int) -> dict[str, Presence]:
