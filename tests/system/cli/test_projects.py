@@ -108,6 +108,7 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
         for name in DEVICES:
             review_and_approve(roost, site / name, "--python", sys.prefix, "--add-missing")
     assert "study_v2 from 3 updates" in "".join(output)
+    assert "no dataset" not in "".join(output)
 
     write_files(Path("study"), {"src/study/settings.py": "STEP = 10\n"})
     with request(site, ", ".join(DEVICES), *start, "--at-least", 2) as output:
@@ -256,3 +257,39 @@ torch.distributed.destroy_process_group()
     with request(site, "south", "experiment", "start", "./ranked", "--on", "south", "--rounds", 1):
         review_and_approve(roost, site / "south", "--python", sys.prefix, "--ranks", 2)
     assert connect(state=site / "state").models.pull(name="ranked")["weight"].item() == 2
+
+
+@pytest.mark.thorough
+def test_experiment_without_a_dataset_never_trains_on_packed_data(site: Path, roost: Roost) -> None:
+    """PROG-095."""
+    script = """\
+import numpy, roost.train as fl
+step, weights = int((fl.data_folder("sample") / "step.txt").read_text()), numpy.zeros(1)
+print("step", step)
+with fl.round([weights], samples=1):
+    weights += step
+"""
+    settings = 'tool.roost.include = ["sample/step.txt"]'
+    write_files(
+        Path("sampled"), {"fit.py": script, "sample/step.txt": "1", "pyproject.toml": settings}
+    )
+    write_files(site / "north", {"data/scans/step.txt": "7"})
+    north, at = ("--dir", site / "north"), ("--state", site / "state")
+    start = ("experiment", "start", "./sampled", "--on", "north", "--rounds", 1, *at)
+    assert roost("program", "trust", "site", "--python", sys.prefix, *north).code == 0
+    try:
+        without_model = roost(*start)
+        trained = roost(*start, "--dataset", "scans")
+        with_model = roost(*start)
+        task = roost("task", "run", "./sampled", "--on", "north", "--dataset", "scans", *at)
+    finally:
+        roost("program", "distrust", "site", *north)
+    for failed in (without_model, with_model):
+        assert failed.code != 0
+        assert "warning: there is no dataset 'train' on north" in failed.out + failed.err
+        assert "add --dataset NAME" in failed.out + failed.err
+    assert trained.code == 0, trained
+    assert "no dataset" not in trained.out + trained.err
+    (weights,) = connect(state=site / "state").models.pull(name="sampled").values()
+    assert weights.item() == 7
+    assert "step 7" in task.out, task
