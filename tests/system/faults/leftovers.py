@@ -268,6 +268,9 @@ def _blobs(
         if ids and not (made_eternal and ids["owner"] in PROPLETS):
             have.setdefault((ids["owner"], ids["sha256"]), set()).add(topic)
     for owner, sha256 in sorted(have.keys() - wanted - allowed):
-        yield f"blob {owner}/{sha256}: {len(have[owner, sha256])} topics"
+        # A killed broker restores outputs that were discarded after it saved; they must expire.
+        may_expire = owner in PROPLETS and not deadlines_passed
+        if not (may_expire and all(map(fleet.broker.has_saved, have[owner, sha256]))):
+            yield f"blob {owner}/{sha256}: {len(have[owner, sha256])} topics"
     for owner, sha256 in sorted(wanted - have.keys()):
         yield f"the broker lacks blob {owner}/{sha256}"

@@ -114,6 +114,11 @@ class Broker(Life):
         super().start()
         assert wait_open(self.address, self.port, DEADLINE_S), self.said()
 
+    def has_saved(self, topic: str) -> bool:
+        """Return whether a topic is in the saved store, which the broker restores after a kill."""
+        store = self.folder / "store" / "mosquitto.db"
+        return store.exists() and topic.encode() in store.read_bytes()
+
     def save(self) -> None:
         """Let it write its memory down now: what comes later is lost with a kill."""
         assert self.process is not None
