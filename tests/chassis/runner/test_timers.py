@@ -53,6 +53,15 @@ def test_rescheduling_keeps_the_heap_bounded() -> None:
     assert timers.due(20_000.0, 100) == [(9_999.0, "a")]
 
 
+def test_cleared_timers_behind_an_earlier_one_do_not_accumulate() -> None:
+    timers = Timers({str(number): float(number) for number in range(1000)})
+    for number in range(1, 2000):
+        timers.clear(str(number))
+        timers.set(str(number + 999), number + 999.0)
+        assert len(timers._heap) < 1200
+    assert timers.due(2000.0, 100) == [(0.0, "0"), (2000.0, "2000")]
+
+
 def test_due_timers_are_returned_earliest_first_in_bounded_batches() -> None:
     timers = Timers({f"{number:03d}": float(number) for number in range(100)})
     seen = []

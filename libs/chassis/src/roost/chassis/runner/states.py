@@ -8,6 +8,8 @@ from typing import Any, Final
 from roost.chassis.core import Key
 
 _SPARE: Final = 64
+_MAX_ENTRIES_PER_TIMER: Final = 1.125
+"""The heap is rebuilt when the entries of cleared timers have grown it by this factor."""
 _ON_DISK: Final = object()
 """The placeholder for a dormant entity, whose state is only in the store."""
 
@@ -108,7 +110,7 @@ class Timers:
         """Set or reschedule a timer."""
         self._at[key] = at
         heapq.heappush(self._heap, (at, key))
-        if len(self._heap) > 2 * len(self._at) + _SPARE:
+        if len(self._heap) > _MAX_ENTRIES_PER_TIMER * len(self._at) + _SPARE:
             self._renew()
 
     def clear(self, key: str) -> bool:
