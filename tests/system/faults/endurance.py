@@ -32,6 +32,9 @@ from .resource_growth import Sample, find_problems, format_table, take_sample
 RESULTS: Final = Path(__file__).parents[3] / "benchmarks" / "endurance.md"
 CYCLE_TASKS: Final = 1000
 ROUNDS: Final = 15
+ROUND_TIMEOUT_S: Final = 30
+"""A proplet stores a round's files until this deadline. With the default of five minutes, which
+spans several cycles, its disk use would follow the machine's speed."""
 BUSY_PROPLETS: Final = ("proplet-1", "proplet-2")
 LAUNCHES: Final = (CYCLE_TASKS - 2 * 3 * ROUNDS) // len(BUSY_PROPLETS)
 CONCURRENT_LAUNCHES: Final = 16
@@ -86,10 +89,11 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
              "train.py"], cwd=project, check=True,
         )  # fmt: skip
         pids = {name: pid for name, pid in site["pids"].items() if name != "readiness"}
+        rounds = ("--rounds", ROUNDS, "--round-time", ROUND_TIMEOUT_S)
         for cycle in range(1, cycles + 1):
             run_minimal_tasks(port, image, cycle)
             for options in (("--update-type", "sum"), ("--program", "script")):
-                answer("experiment", "start", "--rounds", ROUNDS, *options, *at)
+                answer("experiment", "start", *rounds, *options, *at)
             yield take_sample(cycle * CYCLE_TASKS, state.root, {**pids, "roost up": site["pid"]})
 
 

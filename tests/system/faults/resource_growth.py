@@ -120,8 +120,6 @@ def format_table(samples: Sequence[Sample]) -> str:
         f"Memory is anonymous resident memory. Growth is the median slope from {WARM_UP_TASKS:,} "
         f"tasks on, and counts\nas level up to {MAX_BYTES_PER_TASK} bytes per task. The "
         "[records of rounds and sums](../docs/concepts/fault-tolerance.md)\nkeep growing below "
-        "that threshold. The manager stores launch keys permanently. A proplet stores a round's "
-        "files for\nfive minutes, so its disk use rises if rounds get faster: use an idle "
-        "machine.\n"
+        "that threshold. The manager stores launch keys permanently.\n"
     )
     return "\n".join([legend, *(f"| {' | '.join(row)} |" for row in rows)])
