@@ -111,6 +111,11 @@ def task_key(device: str, task_id: str) -> str:
     return f"{device}/{task_id}" if device else task_id
 
 
+def is_finished(held: HeldTask) -> bool:
+    """Return whether a task needs no more work, so that a full agent may forget it."""
+    return not held.phase.is_listed
+
+
 def find_oldest_finished(tasks: Iterable[HeldTask]) -> HeldTask | None:
     """Return the task that a full agent forgets, of tasks in arrival order; None if none may go."""
-    return next((held for held in tasks if not held.phase.is_listed), None)
+    return next(filter(is_finished, tasks), None)

@@ -16,7 +16,7 @@ from roost.agent.events import (
 )
 from roost.agent.lifecycle import report_running
 from roost.agent.reports import reject_at_capacity
-from roost.agent.task import AgentIdentity, HeldTask, Phase
+from roost.agent.task import AgentIdentity, HeldTask, Phase, is_finished
 from roost.chassis.core import (
     Connected,
     DeadLettered,
@@ -82,7 +82,7 @@ class PropletCore:
     )
     volatile: frozenset[str] = frozenset({LINK, OPEN})
     dormant: Mapping[str, Callable[[HeldTask], bool]] = field(
-        default_factory=lambda: {TASK: _is_finished}
+        default_factory=lambda: {TASK: is_finished}
     )
     migrations: tuple[Migration, ...] = MIGRATIONS
     effects: tuple[type[Any], ...] = (Execute, StopGuest, PutOff, SendOutputs, Discard, Sweep)
@@ -201,7 +201,7 @@ class PropletCore:
         """Forget the oldest finished tasks until another fits; False if none does (TASK-240)."""
         tasks = changes.all(TASK)  # After a change, this would read every task from disk.
         excess = max(0, len(tasks) + 1 - MAX_HELD_TASKS)
-        evicted = list(islice(filter(_is_finished, tasks.values()), excess))
+        evicted = list(islice(filter(is_finished, tasks.values()), excess))
         for held in evicted:
             self._step(DeadlinePassed(at, held.task_id), changes)
             changes.emit(ClearTimer(held.timer_key(DEADLINE_TIMER)))
@@ -281,10 +281,6 @@ class PropletCore:
             "draining": changes.draining,
         }
         return changes.link.fill_presence(self.base_presence).model_copy(update=changed_fields)
-
-
-def _is_finished(held: HeldTask) -> bool:
-    return not held.phase.is_listed
 
 
 def _restore_tasks(changes: Changes) -> None:
