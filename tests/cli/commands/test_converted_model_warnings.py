@@ -27,6 +27,8 @@ TRUNCATED = "texts truncated to their first 4 tokens: 1"
         ("new.csv", "id,text\n1,good\n2,bad\n", {"text": "text"}, []),
         ("new.csv", "id,text\n1,good\n2,\n3,bad\n", {"text": "text"},
          ["rows skipped because their text is empty: 1"]),
+        ("new.csv", "id,text\n1,good\n2,\ufeff\n3,bad\n", {"text": "text"},
+         ["rows skipped because their text is empty: 1"]),
         ("new.csv", "id,text\n1,good\n2,great\n", {"text": "text"}, [TRUNCATED]),
         ("new.txt", "great", {}, [TRUNCATED]),
         ("unused", "", {"prompt": "great"}, [TRUNCATED]),
@@ -52,6 +54,13 @@ def test_predict_copies_row_ids_on_request(tmp_path, given, expected):
     predictions = predict(Mock(), CLASSIFIER, [table], {"top": 1, **given}, ReadOptions())
     write_predictions(predictions, out, as_json=False)
     assert [row.rsplit(",", 2)[0] for row in out.getvalue().decode().splitlines()] == expected
+
+
+def test_predict_names_an_empty_file(tmp_path):
+    (tmp_path / "a.txt").write_text("good")
+    (tmp_path / "b.txt").touch()
+    with pytest.raises(UsageError, match=r"b\.txt has no text"):
+        predict(Mock(), CLASSIFIER, [tmp_path], {}, ReadOptions())
 
 
 def test_predict_refuses_an_id_column_for_a_time_series(tmp_path):

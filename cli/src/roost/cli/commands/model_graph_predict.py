@@ -86,7 +86,7 @@ def predict(
         names, results = _predict_rows(model, list(chain.from_iterable(tables)), top, notes)
     elif spec.kind == "text" and not has_image_suffix(paths[0]):
         names = files = _find_files(paths, "text files")
-        contents = ("".join(read_chunks(f, detect_encoding(f, reading.encoding))) for f in files)
+        contents = (_read_text(file, spec, reading.encoding) for file in files)
         results = graph_inference.predict_texts(model, contents, top, notes)
     elif paths[0].is_dir() or has_image_suffix(paths[0]) or spec.kind == "image":
         names = files = _find_files(paths, "images")
@@ -109,7 +109,8 @@ def _predict_rows(
     model: Model, rows: Sequence[Document], top: int, notes: list[str]
 ) -> tuple[list[str], list[GraphPrediction]]:
     """Return the texts that are not empty, and their predictions with any row ids."""
-    used = [row for row in rows if "".join(row.chunks).strip()]
+    spec = ModelInput.from_metadata(model.metadata)
+    used = [row for row in rows if _has_tokens("".join(row.chunks).strip(), spec)]
     if skipped := len(rows) - len(used):
         notes.append(f"rows skipped because their text is empty: {skipped}")
     texts = ["".join(row.chunks) for row in used]
@@ -118,6 +119,19 @@ def _predict_rows(
         result if row.row_id is None else {"id": row.row_id, **result}
         for row, result in zip(used, results, strict=True)
     ]
+
+
+def _has_tokens(text: str, spec: ModelInput) -> bool:
+    spec.require_kind("text")
+    assert spec.tokenizer is not None
+    return bool(spec.tokenizer.encode(text))
+
+
+def _read_text(file: Path, spec: ModelInput, encoding: str | None) -> str:
+    text = "".join(read_chunks(file, detect_encoding(file, encoding)))
+    if not _has_tokens(text, spec):
+        raise UsageError(f"{file} has no text that the model can read; remove it from the input")
+    return text
 
 
 def _load_array(path: Path) -> Any:
