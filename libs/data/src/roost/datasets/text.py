@@ -19,9 +19,10 @@ from roost.datasets.text_losses import TextLosses
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
 from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
 from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_as_text
+from roost.tables.files.layout_detection import Layout
 from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
 from roost.tables.importing.quality_checks import marker_notes, repeated_header_notes
-from roost.tables.inference.reader import apply_missing_markers, detect_format
+from roost.tables.inference.reader import TableFormat, apply_missing_markers, detect_format
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
 from roost.tables.stored_checks import format_names
 
@@ -36,6 +37,8 @@ _TABLE_SUFFIXES: Final = (
 _INT16_TOKENS: Final = 1 << 15
 _PREVIEWED_TEXTS: Final = 3
 _MANY_UNKNOWN: Final = 0.2
+_NO_SEPARATOR: Final = "\x1f"
+"""A control character that prose lacks, so that each row is one cell."""
 
 
 class Document(NamedTuple):
@@ -146,7 +149,7 @@ def read_table_documents(
         text = find_column(form, column or candidates[0])
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
-        for block in form.source.iter_row_blocks(form.layout):
+        for block in form.source.iter_row_blocks(_keep_first_texts(form, text)):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
                 row_id = None if key is None else block[key][row]
@@ -161,6 +164,14 @@ def read_table_documents(
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
 
 
+def _keep_first_texts(form: TableFormat, text: int) -> Layout:
+    """Return a layout that does not take texts above answers such as "yes" or "10" for units."""
+    layout = form.layout
+    if any(c.kind not in ("words", "text") for at, c in enumerate(form.columns) if at != text):
+        return layout
+    return replace(layout, skipped=layout.skipped - layout.unit_rows, unit_rows=0)
+
+
 def _describe_nested(column: str, *, has_text: bool) -> str:
     if has_text:
         return f"column {column!r} has nested values, of which only the text is used"
@@ -171,20 +182,21 @@ def _describe_nested(column: str, *, has_text: bool) -> str:
 
 
 def _detect_single_column(table: Path, column: str | None, options: ReadOptions) -> ReadOptions:
-    """Keep spaces and commas from splitting the texts, if the header has only the text column."""
+    """Keep any separator from splitting the texts, if the header has only the text column."""
     if options.separator or options.label or options.header is False:
         return options
     start = next(read_chunks(table, options.encoding or find_encoding(table)))
     first, _, rest = start.strip().partition("\n")
     name = first.strip('" ').casefold()
     is_header = name == column.casefold() if column else name.isidentifier()
+    lines = rest.splitlines()
     if (
         not is_header
-        or "\t" in rest
+        or 2 * sum("\t" in line for line in lines) > len(lines)
         or (not column and " " not in rest.lstrip().partition("\n")[0])
     ):
         return options
-    return replace(options, separator="tab", header=True)
+    return replace(options, separator=_NO_SEPARATOR, header=True)
 
 
 def _is_unlabeled(cell: str, column: Column) -> bool:

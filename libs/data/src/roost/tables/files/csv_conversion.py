@@ -22,6 +22,8 @@ _READERS: Final = (
     (rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*"|\[\s*\{\s*")', json_rows),
 )
 """The reader for each pattern of leading bytes."""
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
+"""Half of a character, such as an emoji that JavaScript truncated. JSON allows it, unlike UTF-8."""
 
 
 @contextmanager
@@ -93,4 +95,5 @@ def _format_cell(cell: Any) -> str:
     if isinstance(cell, dt.timedelta):
         minutes, seconds = divmod(cell.total_seconds(), 60)
         return f"{int(minutes // 60)}:{int(minutes % 60):02}:{seconds:09.6f}"
-    return str(cell)
+    text = str(cell)
+    return text if text.isascii() else _SURROGATE.sub("\ufffd", text)

@@ -87,6 +87,7 @@ class Layout:
         fixed: The column positions, or None if cells are split at the separator.
         literal_quotes: Whether quotes are ordinary characters that never join cells or lines.
         repeated: The copies of the header to skip; None if there are none.
+        unit_rows: The number of skipped rows below the names.
     """
 
     separator: str
@@ -97,6 +98,7 @@ class Layout:
     fixed: FixedWidth | None = None
     literal_quotes: bool = False
     repeated: RepeatedHeader | None = None
+    unit_rows: int = 0
 
 
 def split_rows(text: str, separator: str, *, literal_quotes: bool = False) -> list[list[str]]:
@@ -223,7 +225,7 @@ def find_header(
     if len({*names} - {""}) < sum(map(bool, names)):
         joined = zip(names, units, *more, strict=True)  # pandas' names of several levels
         names, units = tuple(" ".join(filter(None, levels)) for levels in joined), ("",) * width
-    return Layout(separator, names, units, data)
+    return Layout(separator, names, units, data, unit_rows=data - names_at - 1)
 
 
 def strip_comment_mark(

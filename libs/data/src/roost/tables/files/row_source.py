@@ -108,14 +108,15 @@ class RowSource:
                         rows = _reader(itertools.chain(lines, file), layout)
                         parsed = list(itertools.islice(rows, step))
                         if not quotes_checked and _lines_read(rows, 0) > len(parsed):
-                            self._check_quotes(layout)
-                            quotes_checked = True
+                            quotes_checked = _may_join_rows(parsed, layout)
+                            if quotes_checked:
+                                self._check_quotes(layout)
                         block = _columns(parsed, layout)
                     if block:
                         yield block
             except csv.Error as error:
-                # With other separators, an unclosed quote suggests a truncated file.
-                if layout.separator in "\t|" or "end of data" not in str(error):
+                # With these separators, an unclosed quote suggests a truncated file.
+                if layout.separator not in ",;" or "end of data" not in str(error):
                     self._check_quotes(layout)
                 raise self._malformed_row_error(layout) from error
 
@@ -209,6 +210,22 @@ def _reader(lines: Iterable[str], layout: Layout) -> Iterator[list[str]]:
     csv.field_size_limit(MAX_CELL_LENGTH)
     spaces = layout.separator == " "
     return csv.reader(lines, delimiter=layout.separator, skipinitialspace=spaces, strict=True)
+
+
+def _may_join_rows(rows: Iterable[list[str]], layout: Layout) -> bool:
+    """Return whether well-formed cells that span lines may result from stray quotes.
+
+    Prose contains commas and semicolons, so its lines can resemble rows. With those separators,
+    only a pair of ditto marks counts: two quotes that each fill a cell.
+    """
+    if len(layout.names) == 1:
+        return False
+    boundaries = f"{layout.separator}\r\n"
+    return layout.separator not in ",;" or any(
+        ("\n" in cell or "\r" in cell) and cell[0] in boundaries and cell[-1] in boundaries
+        for row in rows
+        for cell in row
+    )
 
 
 def _lines_read(rows: Iterator[list[str]], default: int) -> int:
