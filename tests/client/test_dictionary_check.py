@@ -12,18 +12,23 @@ from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 
-FIELDS = [{"name": "sex", "categories": ["Female", "Male"]}]
+FIELDS = [
+    {"name": "sex", "categories": ["Female", "Male"]},
+    {"name": "age", "type": "number", "unit": "years"},
+    {"name": "y", "type": "number"},
+]
 STUDY = replace(parse_table_schema({"fields": FIELDS}), reference="trial@0")
 TAG = conformance_tag(STUDY)
+AGE = InputColumn("age")
 
 
 @pytest.fixture
 def prepare(monkeypatch):
     monkeypatch.setattr(dictionary_check, "fetch_dictionary", Mock(return_value=STUDY))
 
-    def prepare_request(*words, tags=(TAG,)):
+    def prepare_request(*words, tags=(TAG,), age=AGE, label="y"):
         column = InputColumn("sex", "words" if words else "yes/no", words=words)
-        metadata = {"schema": Schema((column, InputColumn("age")), OutputColumn("y")).to_json()}
+        metadata = {"schema": Schema((column, age), OutputColumn(label)).to_json()}
         presences = [
             Presence.model_construct(proplet_id="a", mounts=("t",), mount_tags={"t": tag})
             for tag in tags
@@ -46,9 +51,26 @@ def test_a_model_that_would_ignore_a_column_is_rejected(prepare):
         prepare("F", "M")
 
 
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"age": InputColumn("age (y)")}, "needs the column 'age (y)', but trial@0 has 'sex', "),
+        ({"label": "died"}, "needs the column 'died'"),
+        ({"age": replace(AGE, unit="days")}, "'age' in days, but trial@0 has years"),
+        ({"age": InputColumn("age", "words", words=("old",))}, "trial@0 has the type number"),
+        ({"age": InputColumn("sex")}, "--words 'sex'"),
+    ],
+)
+def test_a_model_that_no_table_fits_is_rejected(prepare, change, message):
+    with pytest.raises(UsageError) as failure:
+        prepare("Female", "Male", **change)
+    assert message in str(failure.value)
+    assert message in prepare("Female", "Male", tags=(TAG, ""), **change)
+
+
 def test_other_differences_are_reported(prepare):
     assert "lacks the categories 'Male' of 'sex'" in prepare("Female")
-    assert "--words 'sex'" in prepare()
+    assert prepare("Female", "Male", age=replace(AGE, unit="years")) == ""
     assert "'F', 'M' in 'sex'" in prepare("F", "M", tags=(TAG, ""))
     assert prepare("female", "male") == ""
 

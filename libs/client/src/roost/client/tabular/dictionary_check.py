@@ -1,10 +1,11 @@
-"""Comparing a model's categories with the data dictionary of the devices' tables (DICT-016).
+"""Comparing a model's columns with the data dictionary of the devices' tables (DICT-016).
 
 A device that requires secure aggregation cannot report that a model lacks its categories.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
@@ -15,23 +16,30 @@ from roost.tables import Schema
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.public_columns import DataDictionary
+from roost.tables.schemas.schema import InputColumn, OutputColumn
 from roost.wire.name_lists import abbreviate_names
 
 _NAMES_SHOWN = 8
 
 
-def check_model_categories(
+def check_model_columns(
     context: QueryContext, presences: Iterable[Presence], mount: str, schema: Schema
 ) -> None:
-    """Warn of categories that the tables' published dictionaries have and a model's inputs lack.
+    """Warn of differences between a model's columns and the tables' published dictionaries.
 
     Raises:
-        UsageError: If the model would ignore a column on every device.
+        UsageError: If the model fits no table, or would ignore a column on every device.
     """
     tags = _table_tags(presences, mount)
     for tag in sorted(tags):
         if dictionary := _fetch_tagged(context.wire, tag, context.timeout_s):
-            _compare_inputs(context, schema, dictionary, is_shared=len(tags) == 1)
+            for problem in chain(
+                _compare_columns(schema, dictionary),
+                _compare_categories(context, schema, dictionary),
+            ):
+                if len(tags) == 1:
+                    raise UsageError(problem)
+                context.tell(f"warning: {problem}")
 
 
 def fetch_shared_categories(
@@ -65,9 +73,30 @@ def _categories(dictionary: DataDictionary) -> dict[str, tuple[str, ...]]:
     return {c.name: c.levels for c in dictionary.columns if c.kind == "words"}
 
 
-def _compare_inputs(
-    context: QueryContext, schema: Schema, dictionary: DataDictionary, *, is_shared: bool
-) -> None:
+def _compare_columns(schema: Schema, dictionary: DataDictionary) -> Iterator[str]:
+    """Yield the differences in names, units and types for which a device rejects the model."""
+    fields = {field.name: field for field in dictionary.columns}
+    categorical = {column.name for column in schema.inputs if column.kind == "words"}
+    columns: list[InputColumn | OutputColumn] = [*schema.inputs, schema.output]
+    for column in columns:
+        if (field := fields.get(column.name)) is None:
+            needed, actual = f"the column {column.name!r}", _quote(fields)
+        elif column.unit and field.unit and column.unit != field.unit:
+            needed, actual = f"{column.name!r} in {column.unit}", field.unit
+        elif column.name in categorical and field.kind != "words":
+            needed, actual = f"categories in {column.name!r}", f"the type {field.kind}"
+        else:
+            continue
+        yield (
+            f"the model needs {needed}, but {dictionary.reference} has {actual}; run `roost model "
+            "init --table` with a sample that has the dictionary's column names, types and units"
+        )
+
+
+def _compare_categories(
+    context: QueryContext, schema: Schema, dictionary: DataDictionary
+) -> Iterator[str]:
+    """Yield a problem for each input that lacks all its categories, and warn if it lacks some."""
     categories = _categories(dictionary)
     for column in schema.inputs:
         levels = categories.get(column.name, ())
@@ -82,14 +111,11 @@ def _compare_inputs(
             )
             continue
         expected = _quote(column.words) if known else f"the type {column.kind}"
-        problem = (
+        yield (
             f"the model expects {expected} in {column.name!r}, "
             f"but {dictionary.reference} has {_quote(levels)}; run `roost model init --table` "
             f"with a sample that has these categories, and with --words {column.name!r}"
         )
-        if known and is_shared:
-            raise UsageError(problem)
-        context.tell(f"warning: {problem}")
 
 
 def _quote(names: Iterable[str]) -> str:

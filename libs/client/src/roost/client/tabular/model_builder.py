@@ -31,7 +31,7 @@ from roost.client.tabular.device_queries import (
     query_devices,
 )
 from roost.client.tabular.dictionaries import describe_conformance
-from roost.client.tabular.dictionary_check import check_model_categories
+from roost.client.tabular.dictionary_check import check_model_columns
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelFormat
@@ -140,7 +140,7 @@ def prepare_tabular_request(
             if metadata is None and version is not None:
                 metadata = fetch_header(wire, version, survey.timeout_s).metadata
         if conformance and metadata and "schema" in metadata:
-            check_model_categories(survey, presences, mount, schema_from_json(metadata["schema"]))
+            check_model_columns(survey, presences, mount, schema_from_json(metadata["schema"]))
         if "participants" in request:
             return request
         fitting = _find_compatible_devices(
