@@ -151,6 +151,26 @@ def test_unfittable_model_error_names_the_reason_and_terms(
     assert failure.value.details == {"reason": reason, "terms": terms}
 
 
+def test_the_advice_for_a_rare_category_works_under_the_default_policy(awkward, monkeypatch):
+    awkward.settings = {name: {"min_subset": 5} for name in awkward.names}
+    monkeypatch.setattr(awkward, "dictionary_levels", {"blood": ("O", "A", "AB")})
+    with pytest.raises(RoostError, match=r"Combine categories.*I\(blood in"):
+        awkward.glm(DATA, "age ~ blood", min_count=10)
+    result = str(awkward.glm(DATA, "age ~ I(blood in ('A', 'AB', 'X'))", min_count=10))
+    assert "'AB' is not a known" not in result
+    assert "'X' is not a known" in result
+
+
+@pytest.mark.parametrize(
+    ("levels", "warns"), [(["A", "Zero"], True), (["A"], False), (["a", "o", "AB"], False)]
+)
+def test_levels_that_seem_misspelled_are_reported(awkward, levels, warns):
+    awkward.settings = {}
+    notes = " ".join(awkward.describe(DATA, ["blood"], levels={"blood": levels}).notes)
+    assert ("Warning: the levels" in notes) == warns
+    assert ("include 'Zero', which no device named, but omit 'O'" in notes) == warns
+
+
 def test_constant_terms_separation_and_non_convergence_are_reported(awkward, monkeypatch):
     awkward.settings = {}
     with pytest.raises(FitError, match="beds is constant"):

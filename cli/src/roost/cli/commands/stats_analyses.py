@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from roost.stats.results import Result
 
 ANALYSES: Final[list[click.Command]] = []
+_LIST_ITEM: Final = re.compile(r"""\s*(?:"([^"]*)"\s*|'([^']*)'\s*|([^,]*))(?:,|$)""")
 """The commands, in the order in which they are defined."""
 _SECTIONS: Final = {
     "Cohort": "--dataset --where --by --on --per-device",
@@ -60,7 +62,8 @@ _SHARED: Final = combine_options(
         "--levels",
         multiple=True,
         metavar="COLUMN=A,B",
-        help="Categories of a column, the reference first. Can be repeated.",
+        help="Categories of a column, the reference first. Quote any that contain a comma. "
+        "Can be repeated.",
     ),
     click.option(
         "--bounds",
@@ -172,7 +175,8 @@ def _analysis(run: Callable[..., Result]) -> Callable[..., Result]:
 
 
 def _split(text: str) -> list[str]:
-    return [name.strip() for name in text.split(",") if name.strip()]
+    """Split a comma-separated list, whose items may be quoted."""
+    return [name for groups in _LIST_ITEM.findall(text) if (name := "".join(groups).strip())]
 
 
 def _parse_numbers(option: str, texts: Sequence[str]) -> list[float]:

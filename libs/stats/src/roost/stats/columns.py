@@ -10,13 +10,15 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.client.errors import UsageError
-from roost.tables.parsing.categories import canonical_spellings
+from roost.tables.parsing.categories import CategoryLookup, canonical_spellings
+from roost.wire.name_lists import abbreviate_names
 
 OTHER: Final = "(other)"
 """The label of the categories that have no name in an analysis."""
 WORDS, YES_NO, NUMBER, EMPTY, UNKNOWN = "words", "yes/no", "number", "empty", "unknown"
 _DIGITS: Final = {"no": "0", "yes": "1"}
 _MAX_CODES: Final = 200
+_NAMES_SHOWN: Final = 8
 
 
 @dataclass(frozen=True)
@@ -82,6 +84,17 @@ class Column:
         is_extension = set(levels) > set(self.levels or ())
         return replace(self, levels=_sort_levels(levels)) if is_extension else self
 
+    def misspelling_warning(self, listed: Sequence[str]) -> str:
+        """Return a warning if a list both adds and omits categories; otherwise an empty string."""
+        named = self.levels or ()
+        added, omitted = _quote_absent(listed, named), _quote_absent(named, listed)
+        if not (self.kind == WORDS and added and omitted):
+            return ""
+        return (
+            f"Warning: the levels of {self.name!r} include {added}, which no device named, but "
+            f"omit {omitted}. Check the spelling; in --levels, quote a category that has a comma."
+        )
+
     def require_numeric(self) -> None:
         """Raise `UsageError` if the column holds words."""
         if self.kind == WORDS and not (self.levels and all(map(is_number, self.levels))):
@@ -90,6 +103,12 @@ class Column:
     def axis(self) -> dict[str, Any]:
         """Return the guest's categorical axis for this column."""
         return {"column": self.name, "levels": list(self.require_levels())}
+
+
+def _quote_absent(levels: Sequence[str], known: Sequence[str]) -> str:
+    lookup = CategoryLookup(known)
+    absent = [repr(level) for level in levels if lookup.index_of(level) is None]
+    return abbreviate_names(absent, _NAMES_SHOWN)
 
 
 def is_number(text: str) -> bool:

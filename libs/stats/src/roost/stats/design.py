@@ -318,17 +318,18 @@ def _check_levels(study: Study, column: Column, groups: Sequence[Counts]) -> lis
     names = [*column.require_levels(), OTHER]
     rows = {name: [c.cells[index].rows for c in groups] for index, name in enumerate(names)}
     used = [name for name in names[:-1] if any(rows[name])]
-    select = f'--where "{column.name} in (…)"'
+    combine = f"categories with a term such as I({column.name} in ('A', 'B'))"
+    caveat = "By default, devices refuse a --where that excludes only a few people"
     if withheld := [name for name in names if None in rows[name]]:
         raise RoostError(
             f"cannot fit the model: a category of {column.name!r} has fewer than "
-            f"{study.options.min_count} people (one of {', '.join(withheld)}). Select the others "
-            f"with {select}, or lower --min-count"
+            f"{study.options.min_count} people (one of {', '.join(withheld)}). Combine "
+            f"{combine}, or lower --min-count. {caveat}"
         )
     if any(rows[OTHER]):
         raise RoostError(
             f"cannot fit the model: {column.name!r} has categories besides {', '.join(used)} that "
             f"are unlisted or too rare for any device to name. List all with --levels "
-            f"'{column.name}=A,B,C', or exclude the rare ones with {select}"
+            f"'{column.name}=A,B,C', or combine {combine}. {caveat}"
         )
     return used

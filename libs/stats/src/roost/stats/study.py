@@ -187,10 +187,7 @@ class Study:
         elif everything or needed:
             self.columns = self._discover(self._allowed_columns() if everything else needed)
         self._add_compared(self.columns)
-        for name, levels in self.options.levels.items():
-            if name in self.columns:
-                named = tuple(map(str, levels))
-                self.columns[name] = replace(self.columns[name], kind=WORDS, levels=named)
+        self._apply_listed_levels()
         unused = {*self.options.levels, *self.options.bounds} - self.columns.keys()
         for name in sorted(unused) if self.options.sample is None else ():
             self.note(f"The levels or bounds of {name!r} are unused: no such column was read.")
@@ -266,10 +263,11 @@ class Study:
         return column.with_levels(self._dictionary_levels().get(name, ()))
 
     def condition(self, condition: Condition) -> dict[str, Any]:
-        """Translate a condition for the guest, and note categories that no device named."""
+        """Translate a condition for the guest, and note unknown categories."""
         column = self.column(condition.column)
-        for value in condition.unknown_levels(column):
-            known = abbreviate_names(column.levels or (), _NAMES_SHOWN) or "none"
+        declared = self.factor_column(column.name) if condition.unknown_levels(column) else column
+        for value in condition.unknown_levels(declared):
+            known = abbreviate_names(declared.levels or (), _NAMES_SHOWN) or "none"
             self.note(f"{value!r} is not a known category of {column.name!r} (known: {known}).")
         return condition.to_query(column)
 
@@ -373,6 +371,14 @@ class Study:
         )
         notes = tuple(sorted(self.notes, key=lambda note: not note.startswith("Warning")))
         return Result(self.analysis, title, cohort, to_json_types(tables), notes, details)
+
+    def _apply_listed_levels(self) -> None:
+        for name, levels in self.options.levels.items():
+            if name in self.columns:
+                named = tuple(map(str, levels))
+                if warning := self.columns[name].misspelling_warning(named):
+                    self.note(warning)
+                self.columns[name] = replace(self.columns[name], kind=WORDS, levels=named)
 
     def _labels(self, position: int, group: str | None) -> dict[str, str]:
         labels = {"device": self.policies.devices[position]} if self.options.per_device else {}
