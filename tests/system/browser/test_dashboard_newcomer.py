@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -33,13 +34,18 @@ _IS_READ = (
 )
 
 
-@pytest.fixture(scope="module")
-def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    """Show the page of a new Roost whose machine plays three devices."""
-    folder = tmp_path_factory.mktemp("newcomer")
+@contextmanager
+def open_new_site(folder: Path) -> Iterator[Browser]:
+    """Open the dashboard of a new site with three local devices."""
     options = ["--proplets", 3, "--port", free_port(), "--dashboard-port", 0]
     with chromium(folder) as browser, up(StateDir.at(folder / "state"), *options) as ready:
         browser.open(ready["dashboard"])
+        yield browser
+
+
+@pytest.fixture(scope="module")
+def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    with open_new_site(tmp_path_factory.mktemp("newcomer")) as browser:
         yield browser
 
 
@@ -124,20 +130,6 @@ def test_digits_demo_trains_predicts_and_resumes_from_the_best_version(page: Bro
     page.when(_RESULT)
 
 
-@pytest.mark.thorough
-def test_dp_experiment_warns_about_few_rows_and_charts_epsilon(page: Browser) -> None:
-    page.click("start")
-    page.when(SAID, "[data-testid=start-go]", "Start with")
-    page.click("noisy")
-    fill(page, rounds="3", epsilon="2")
-    page.click("start-go")
-    page.when(SAID, "main .warning", "are too few for this epsilon")
-    page.when(SAID, "[data-testid=far]", "Finished")
-    page.when(_BEGAN, "0")
-    page.when("document.querySelector('.chart path.spent').getAttribute('d').split('L').length > 2")
-    assert 1 < float(page.when(_SPENT)) <= 2
-
-
 def test_uploaded_program_runs_once_on_a_schedule_and_as_a_service(page: Browser) -> None:
     page.click("to-tasks")
     page.click("run")
@@ -161,10 +153,38 @@ def test_uploaded_program_runs_once_on_a_schedule_and_as_a_service(page: Browser
     page.when(SAID, "#task", "Cancelled")
 
 
+@pytest.fixture(scope="module")
+def used_page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    """Repeat the tests above on another site, because the release check does not select them."""
+    folder = tmp_path_factory.mktemp("used")
+    with open_new_site(folder) as page:
+        test_uploaded_table_trains_a_model_that_predicts(page, folder)
+        test_digits_demo_trains_predicts_and_resumes_from_the_best_version(page)
+        test_uploaded_program_runs_once_on_a_schedule_and_as_a_service(page)
+        yield page
+
+
+@pytest.mark.thorough
+def test_dp_experiment_warns_about_few_rows_and_charts_epsilon(used_page: Browser) -> None:
+    page = used_page
+    visit(page, "experiments/further")
+    page.click("start")
+    page.when(SAID, "[data-testid=start-go]", "Start with")
+    page.click("noisy")
+    fill(page, rounds="3", epsilon="2")
+    page.click("start-go")
+    page.when(SAID, "main .warning", "are too few for this epsilon")
+    page.when(SAID, "[data-testid=far]", "Finished")
+    page.when(_BEGAN, "0")
+    page.when("document.querySelector('.chart path.spent').getAttribute('d').split('L').length > 2")
+    assert 1 < float(page.when(_SPENT)) <= 2
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize(("width", "scheme"), [(1440, "light"), (390, "dark"), (320, "light")])
-def test_every_view_is_accessible(page: Browser, width: int, scheme: str) -> None:
-    """Run axe-core and overflow checks on the state left by the earlier tests."""
+def test_every_view_is_accessible(used_page: Browser, width: int, scheme: str) -> None:
+    """Run axe-core and overflow checks on a site with experiments, models and tasks."""
+    page = used_page
     if not AXE.exists():
         pytest.skip("SKIPPED LOUDLY: axe-core is not installed: npm ci, in web")
     page.devtools(
@@ -191,6 +211,7 @@ def test_every_view_is_accessible(page: Browser, width: int, scheme: str) -> Non
     }.items():  # fmt: skip
         visit(page, address)
         look(address, shown)
+    visit(page, "tasks")
     for button in ("run", "start"):
         page.click(button)
         page.when("document.querySelector('dialog form')")
