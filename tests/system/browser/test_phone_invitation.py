@@ -31,6 +31,11 @@ pytestmark = pytest.mark.system
 Roost = Callable[..., CommandResult]
 GUIDES = ROOT / "docs/guides/devices"
 EXAMPLE = ROOT / "web/client/example/index.html"
+_RUN_MODULE = """
+globalThis.link = arguments[0];
+const script = document.createElement("script");
+document.head.append(Object.assign(script, { type: "module", text: arguments[1] }));
+"""
 _CALL = """
 const done = arguments[0];
 import("roost-web-client").then(async ({ open }) => { const roost = await open(); return CODE; })
@@ -202,6 +207,15 @@ def test_packed_example_trains_and_predicts_only_on_an_allowed_origin(
     assert "garbled" in call(f"roost.addSamples({garbled}).then(() => roost.sampleNotes)")[0]
     assert "is enrolled at" in call(f"open('{other}/#t={'a' * 22}')")
     assert call("roost.leave().then(() => [roost.samples, roost.status.model])") == [[], None]
+
+    (snippet,) = re.findall(r"```js\n(.*?)```", (GUIDES / "javascript.md").read_text(), re.DOTALL)
+    link = invite_as_documented(roost, site, "javascript.md")
+    chromium.open(allowed)
+    chromium.run(_RUN_MODULE, link, snippet + "globalThis.client = roost;")
+    chromium.when("globalThis.client?.status.phase === 'waiting'")
+    site.start_round("guide", ["ben"], model_uri="fl/models/sentiment_v1")
+    chromium.when("client.status.model === 'fl/models/sentiment_v2'")
+    assert call("roost.predict('Great service')")[0]["text"] == "positive"
 
 
 @pytest.mark.thorough
