@@ -7,6 +7,7 @@ from typing import Final
 import pytest
 
 EVERY_S: Final = 10.0
+ERROR_LINES: Final = 5
 
 
 class Progress:
@@ -44,9 +45,12 @@ class Progress:
             self._tell(f"{self._done * 100 // max(self._total, 1):>3} % of {self._total:,} tests")
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Nobody wants to wait for the end to see what is red."""
+        """Report a failure and its cause immediately, since a run can take an hour."""
         if report.failed:
             self._tell(f"FAILED {report.nodeid}")
+            errors = [line for line in report.longreprtext.splitlines() if line.startswith("E ")]
+            for line in errors[:ERROR_LINES]:
+                self._tell(f"{line:.200}")
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_report_teststatus(self, report: pytest.TestReport) -> tuple[str, str, str] | None:
