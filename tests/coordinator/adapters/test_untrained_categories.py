@@ -1,4 +1,4 @@
-"""A round warns of a public sample's categories that no device has (TABLE-018)."""
+"""A round warns of a public sample's categories that no device has (TABLE-020)."""
 
 import numpy as np
 import pytest

@@ -268,7 +268,7 @@ def test_training_on_a_table_without_a_label_names_the_fix(fleet, roost):
 
 
 def test_secure_aggregation_warns_of_a_sample_with_other_spellings(fleet, roost):
-    """TABLE-018."""
+    """TABLE-020."""
     give(fleet, "spelled", *[table()] * 3)
     Path("sample.csv").write_text(table(rows=8).replace("zoster", "Z").replace("asthma", "A"))
     connect(state=fleet.state.root).models.init("sample.csv", name="spelled")

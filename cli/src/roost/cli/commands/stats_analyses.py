@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from roost.stats.results import Result
 
 ANALYSES: Final[list[click.Command]] = []
-_LIST_ITEM: Final = re.compile(r"""\s*(?:"([^"]*)"\s*|'([^']*)'\s*|([^,]*))(?:,|$)""")
 """The commands, in the order in which they are defined."""
+_LIST_ITEM: Final = re.compile(r"""\s*(?:"([^"]*)"\s*|'([^']*)'\s*|([^,]*))(?:,|$)""")
 _SECTIONS: Final = {
     "Cohort": "--dataset --where --by --on --per-device",
     "Public categories and bounds": "--levels --bounds --sample",

@@ -1,4 +1,4 @@
-"""Finding the categories of a public sample that a round did not train (TABLE-018).
+"""Finding the categories of a public sample that a round did not train (TABLE-020).
 
 A category that no device has is an input that is always 0, so its weights get no gradient. Only
 the published versions are compared, so the result reveals nothing more about a device.

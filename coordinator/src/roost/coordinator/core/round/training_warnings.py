@@ -263,7 +263,7 @@ def untrained_categories_warning(
     """Return a warning about a public sample's categories that no device seems to have, if any.
 
     A sample may list more categories than the devices have, so only the first round names them,
-    unless a whole column is affected (TABLE-018).
+    unless a whole column is affected (TABLE-020).
     """
     columns = [
         f"{item.column!r:.60} "
