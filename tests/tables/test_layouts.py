@@ -122,8 +122,9 @@ def test_unaligned_values_with_spaces_are_rejected(tmp_path: Path, text: str) ->
         (",", ["fine", '"new" seal', "fine"]),
         ("\t", ["fine"] * 1600 + ['"new" seal']),
         (",", ["fine", '"', '"', 'pipe 5"']),
+        (",", ['"a', "fine", 'pipe 5"']),
     ],
-    ids=["inside", "unclosed", "ditto", "pair", "comma", "late", "comma ditto"],
+    ids=["inside", "unclosed", "ditto", "pair", "comma", "late", "comma ditto", "comma pair"],
 )
 def test_stray_quotes_are_part_of_their_cells(
     tmp_path: Path, separator: str, remarks: list[str]

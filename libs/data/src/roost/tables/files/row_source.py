@@ -18,6 +18,7 @@ from roost.tables.files.layout_detection import (
     FixedWidth,
     Layout,
     RepeatedHeader,
+    is_number,
     split_rows_ignoring_quotes,
 )
 from roost.tables.parsing.categories import normalize_nfc
@@ -215,17 +216,25 @@ def _reader(lines: Iterable[str], layout: Layout) -> Iterator[list[str]]:
 def _may_join_rows(rows: Iterable[list[str]], layout: Layout) -> bool:
     """Return whether well-formed cells that span lines may result from stray quotes.
 
-    Prose contains commas and semicolons, so its lines can resemble rows. With those separators,
-    only a pair of ditto marks counts: two quotes that each fill a cell.
+    Prose contains commas and semicolons, so its lines can resemble rows. Those separators need
+    further evidence.
     """
     if len(layout.names) == 1:
         return False
-    boundaries = f"{layout.separator}\r\n"
-    return layout.separator not in ",;" or any(
-        ("\n" in cell or "\r" in cell) and cell[0] in boundaries and cell[-1] in boundaries
-        for row in rows
-        for cell in row
-    )
+    separator = layout.separator
+    return separator not in ",;" or any(_has_stray_quotes(row, separator) for row in rows)
+
+
+def _has_stray_quotes(row: Sequence[str], separator: str) -> bool:
+    """Return whether a row lies between ditto marks, or its lines continue a numeric column."""
+    multiline = [cell for cell in row if "\n" in cell or "\r" in cell]
+    if not multiline:
+        return False
+    boundaries = f"{separator}\r\n"
+    if any(cell[0] in boundaries and cell[-1] in boundaries for cell in multiline):
+        return True
+    lines = [line.split(separator) for line in separator.join(row).splitlines() if line]
+    return any(all(map(is_number, column)) for column in zip(row, *lines, strict=False))
 
 
 def _lines_read(rows: Iterator[list[str]], default: int) -> int:
