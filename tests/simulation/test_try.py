@@ -19,7 +19,10 @@ from roost.cli.simulation.script_runner import _RoundReporter
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.proplet.runtimes.program.overlay_filesystem import unsupported_overlays
+from roost.proplet.runtimes.program.overlay_filesystem import (
+    overlay_upper_directory,
+    unsupported_overlays,
+)
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.protocol.round.messages import RoundComplete, RoundStatus
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -314,3 +317,15 @@ def test_shared_output_files_are_reported_if_overlays_are_unsupported(
         said = capsys.readouterr().err
         assert ("best.pt" in said and "(no rights)" in said) == bool(shared)
         assert "train.py" not in said
+
+
+def test_bytecode_of_a_package_is_not_reported_as_written(tmp_path, capsys):
+    site = StateDir.at(tmp_path / ".roost")
+    changes = overlay_upper_directory(
+        script_output_files.device_changes_folder(site, "a"), tmp_path
+    )
+    for name in ("common/layers/__pycache__/a.pyc", "plots/loss.png"):
+        (changes / name).parent.mkdir(parents=True)
+        (changes / name).touch()
+    script_output_files.report_written_files(CommandOutput(), site, ["a"], 0, tmp_path)
+    assert capsys.readouterr().out.endswith("per device: plots\n")

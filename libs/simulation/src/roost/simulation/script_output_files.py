@@ -112,10 +112,18 @@ def report_written_files(
 
 
 def _files(folder: Path) -> list[str]:
-    """Return the names in a folder, except `__pycache__`."""
+    """Return the names in a folder, except folders that hold only bytecode."""
     if not folder.is_dir():
         return []
-    return [entry.name for entry in folder.iterdir() if entry.name != "__pycache__"]
+    return [entry.name for entry in folder.iterdir() if not _is_bytecode(entry)]
+
+
+def _is_bytecode(path: Path) -> bool:
+    """Return whether a path is `__pycache__`, or a folder that contains nothing else."""
+    if path.name == "__pycache__":
+        return True
+    children = [] if path.is_symlink() else list(path.glob("*"))
+    return bool(children) and all(map(_is_bytecode, children))
 
 
 def _files_elsewhere(data: Path, changes: Path) -> list[str]:
