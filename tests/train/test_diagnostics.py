@@ -28,9 +28,9 @@ def test_a_constant_seed_in_the_block_is_reported(
     warns: bool,
 ) -> None:
     """A repeated round and `fl.seed()` cause no warning."""
-    for number in rounds:
+    for experiment, number in enumerate(rounds):
         run_round(
-            ScriptTask(tmp_path / "t", BASE, number),
+            ScriptTask(tmp_path / "t", BASE, number, env={"ROUND_ID": f"{experiment}:{number}"}),
             {"w": np.zeros(1)},
             lambda fl: library.seed(seed or fl.seed()),
         )

@@ -244,7 +244,7 @@ class Participation:
         same = find_unchanged(base, new)
         self._warn_if_unchanged(new, same, fixed)
         if self._task.privacy is None and not self._is_diagnosed:
-            warn_if_reseeded(self._seeds_file, self._task.seed)
+            warn_if_reseeded(self._seeds_file, self._task.seed, self._task.ancestry.rounds)
         self._submitted_checksums = {
             name: quick_checksum(new[name])
             for name in new
