@@ -420,6 +420,20 @@ def test_warm_process_runs_consecutive_tasks_with_their_own_files_and_limits(
     assert [path.name for path in (tmp_path / "state/programs").iterdir()] == ["homes"]
 
 
+def test_replaced_mount_folder_gets_a_new_process(tmp_path: Path) -> None:
+    """A sandbox would continue to show the folder that was moved away (PROG-041)."""
+    program, data = python(tmp_path, STAYS, stay=True), tmp_path / "scans"
+    data.mkdir()
+    progress: list[object] = []
+    for is_replaced in (False, False, True):
+        if is_replaced:
+            data.rename(tmp_path / "withdrawn")
+            data.mkdir()
+        run(program, tmp_path, progress.append, mounts={"scans": data})
+    program.programs.warm_pool.evict_stale({})
+    assert progress == [{"turn": 1}, {"turn": 2}, {"turn": 1}]
+
+
 def test_warm_process_is_evicted_on_entry_change_or_idle_timeout(tmp_path: Path) -> None:
     """PROG-041."""
     program = python(tmp_path, STAYS, stay=True)

@@ -4,6 +4,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -306,9 +307,18 @@ class Program:
                 "displaced by newer versions"
             )
 
+    def _fingerprint(self, run: RunRequest) -> int:
+        """Return a value that changes when a running process would see outdated files."""
+        inodes = set()
+        for name, folder in run.mounts.items():
+            with suppress(OSError):  # A sandbox keeps showing a folder that was replaced.
+                status = folder.stat()
+                inodes.add((name, status.st_dev, status.st_ino))
+        return hash((files_fingerprint(self.entry), frozenset(inodes)))
+
     def _assign_worker(self, run: RunRequest) -> tuple[ProgramWorker, TaskPaths]:
         """Assign an attempt to an idle process, or start a new one."""
-        loaded, fingerprint = self.programs.warm_pool, files_fingerprint(self.entry)
+        loaded, fingerprint = self.programs.warm_pool, self._fingerprint(run)
         policy = run.env.get(POLICY_VARIABLE)
         while (
             # An idle process cannot take piped input: its stdin is already set to empty.
@@ -328,7 +338,7 @@ class Program:
         user = resolve_user(self.account, self.entry)
         place = Workspace.create(self.programs.folder, self.account, user, run.mounts)
         try:
-            task, fingerprint = place.stage_task(run, 1), files_fingerprint(self.entry)
+            task, fingerprint = place.stage_task(run, 1), self._fingerprint(run)
             command = self.command(place, run, task)
             if run.piped is not None:
                 command = replace(command, stdin=run.piped.stdin, stay=False)

@@ -26,7 +26,7 @@ class ProgramWorker:
         mounts: The data that it can read. A task with other mounts gets another process.
         workspace: Its directories.
         process: The process.
-        fingerprint: A fingerprint of the overlaid directories when the process started.
+        fingerprint: A fingerprint of the overlaid directories and mounts when the process started.
         tasks: The number of tasks it has been given.
         idle_since: The time at which its last task finished.
         policy: The owner's settings in its environment. Other settings need another process.
