@@ -71,10 +71,12 @@ def _is_configuration(file: Path) -> bool:
 def _named_paths(simulation: SimulationConfig) -> list[tuple[str, Path]]:
     """Return each string of the code and the arguments, with the paths that it could mean."""
     words = [*simulation.sources.strings(), *(arg.rpartition("=")[2] for arg in simulation.args)]
+    origin = simulation.sources.origin
+    folders = (origin,) if origin else (simulation.sources.folder or Path(), Path())
     return [
         (word, Path(word).expanduser() if word.startswith("~/") else folder / word)
         for word in words
-        for folder in (simulation.sources.folder or Path(), Path())
+        for folder in folders
     ]
 
 
