@@ -239,6 +239,28 @@ def test_project_reads_its_local_data_only_through_data_folder(
     assert (done.code, "is not packed" in done.out) == (0, False), done
     assert load_runs()[0].model["w"] == 12
 
+    assert "changed after" not in roost("try", "--resume", "./project", *SMALL).err
+    data.write_text("40")
+    assert "data/ changed after" in roost("try", "--resume", "./project", *SMALL).err
+
+
+def test_client_hyperparameters_reach_the_code_before_the_round(roost, monkeypatch):
+    """CODE-012. The process that created version 0 also receives the first round."""
+    notebook_of()
+    step = "import roost.train as fl\nstep = fl.settings.get('step', 1)"
+    Path("train.py").write_text(step + TRAIN)
+    Path("mine").mkdir()
+    Path("mine/configuring.py").write_text(
+        "from roost.coordinator.core.strategies import ClientStrategy\n"
+        "class Configuring(ClientStrategy):\n"
+        "    def configure(self, client, plan):\n"
+        "        return {'step': 5}\n"
+    )
+    monkeypatch.setenv("ROOST_STRATEGIES", "mine")
+    done = roost("try", "train.py", "--devices=1", "--rounds=1", "--strategy=configuring")
+    assert done.code == 0, done
+    assert load_runs()[0].model["w"] == 10
+
 
 def test_stored_run_warns_of_changed_data_and_environment(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

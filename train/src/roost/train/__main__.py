@@ -12,6 +12,7 @@ import signal
 import sys
 import threading
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 
@@ -127,6 +128,10 @@ def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shard
     if TEMPLATE_VARIABLE in os.environ:
         fork_after_loading(project)
     else:
+        if TaskSource(os.environ).stays_loaded:
+            start = ProcessStart.capture(is_launched=True)
+            environ = {**start.environ, _FORK_SERVER_VARIABLE: ""}
+            PROJECT_SOURCES.allow_restart(replace(start, environ=environ))
         record_load_time(lambda: _trainer.has_joined, is_common=shards)
     _run_as_main(script, source, shards=shards)
 

@@ -55,6 +55,15 @@ class ProjectSources:
         if self not in sys.meta_path:
             sys.meta_path.insert(sys.meta_path.index(PathFinder), self)
 
+    def allow_restart(self, start: ProcessStart) -> None:
+        """Enable `restart` in a simulation, which does not track sources."""
+        self._start = start
+
+    def restart(self, variables: Mapping[str, str]) -> None:
+        """Run the script afresh for the task in ``variables``. Return only if it has no file."""
+        if self._start is not None:
+            self._start.restart(variables, needs_snapshot=False)
+
     def track_running_script(self, task: Task) -> None:
         """Start tracking in a script that Python runs directly, which is already partly loaded."""
         main = sys.modules[MAIN]
@@ -83,7 +92,7 @@ class ProjectSources:
             task: The task.
             variables: The environment variables that describe it; None for the first task.
         """
-        if self._start is None or PROJECT_VARIABLE in os.environ:
+        if self._start is None or not self.script or PROJECT_VARIABLE in os.environ:
             return
         self._snapshot = SourceSnapshot.for_task(task, os.environ)
         self._pinned = self._snapshot.read() if self._snapshot else {}

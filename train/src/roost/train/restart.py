@@ -1,4 +1,4 @@
-"""Restarting a training process for its current task, when it has loaded the wrong sources."""
+"""Restarting a training process for its current task, when its sources or inputs are stale."""
 
 import os
 import subprocess

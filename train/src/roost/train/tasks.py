@@ -126,6 +126,12 @@ class Task:
         return seed_of(key, self.env.get("PROPLET_ID", ""))
 
     @property
+    def experiment(self) -> str | None:
+        """The id of the task's experiment; None if it belongs to none."""
+        experiment, separator, _ = self.env.get("ROUND_ID", "").partition(":")
+        return experiment if separator else None
+
+    @property
     def is_evaluation(self) -> bool:
         """Whether the task only evaluates the model."""
         return self.args[:1] == ("evaluate",)

@@ -48,6 +48,7 @@ from roost.train.scikit import (
     on_first_fit,
     restore_partial_fit,
 )
+from roost.train.setup_inputs import SetupInputs
 from roost.train.shard_agreement import warn_if_devices_disagree
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
 from roost.train.tensors import as_views
@@ -83,17 +84,24 @@ _LATE_EVALUATE_MESSAGE = (
 class Settings(Mapping[str, Any]):
     """The hyperparameters of the current round; empty when the script runs standalone."""
 
-    def __init__(self, told: Callable[[], Mapping[str, Any]]) -> None:
+    def __init__(
+        self,
+        told: Callable[[], Mapping[str, Any]],
+        on_read: Callable[[str | None], None] = lambda _name: None,
+    ) -> None:
+        self._on_read = on_read
         self._get_values = told
         self._read = set[str]()
 
     def __getitem__(self, name: str) -> Any:
         """Return a hyperparameter. Use ``settings.get(name, default)`` to also run standalone."""
         self._read.add(name)
+        self._on_read(name)
         return self._get_values()[name]
 
     def __iter__(self) -> Iterator[str]:
         """Yield the names."""
+        self._on_read(None)
         return iter(self._get_values())
 
     def forget_reads(self) -> None:
@@ -121,6 +129,7 @@ class Settings(Mapping[str, Any]):
 
     def __len__(self) -> int:
         """Return the number of hyperparameters."""
+        self._on_read(None)
         return len(self._get_values())
 
     def __repr__(self) -> str:
@@ -147,7 +156,7 @@ class Trainer:
         self._environ = environ
         self._on_task = on_task
         self._is_primary = is_primary_rank(environ)
-        self.settings = Settings(self._settings)
+        self.settings = Settings(self._settings, self._record_setting)
         self.reset()
 
     def reset(self) -> None:
@@ -170,7 +179,8 @@ class Trainer:
         self._first_labels: object = None
         self._initial_model = InitialModel()
         self._initial_local = InitialModel()
-        self._is_looping = self.has_joined = False
+        self._setup = SetupInputs()
+        self._is_looping = self._has_trained = self.has_joined = False
         self.settings.forget_reads()
 
     @property
@@ -363,6 +373,7 @@ class Trainer:
         Args:
             otherwise: The value to return in rounds without a step budget, and when run standalone.
         """
+        self._record("steps", lambda task: task.env.get("STEPS"))
         return (self._current_task().steps.take_all() if self._tasks.has_tasks else 0) or otherwise
 
     def log(self, **metrics: Any) -> None:
@@ -446,6 +457,12 @@ class Trainer:
             UsageError: If a project names two fallback folders (other scripts get a warning), or
                 was sent to a device that lacks the dataset, which is ``train`` by default.
         """
+        folder = self._find_data_folder(alone)
+        if not self.has_joined:
+            self._setup.record_folder(folder)
+        return folder
+
+    def _find_data_folder(self, alone: str | Path) -> Path:
         self._check_single_fallback(Path(alone))
         if self._tasks.has_tasks and (root := self._current_task().data) is not None:
             folder = root / str(self.settings.get("dataset", "train"))
@@ -486,6 +503,7 @@ class Trainer:
 
         Version numbers continue after ``--fresh``, so use ``round_number`` for schedules.
         """
+        self._record("version", lambda task: task.version)
         return self._current_task().version if self._tasks.has_tasks else 0
 
     def round_number(self) -> int:
@@ -494,6 +512,7 @@ class Trainer:
         Use it for schedules, such as ``lr = 0.1 * 0.95 ** (round_number() - 1)``. It restarts with
         ``--fresh``, follows a rollback, and does not count failed rounds.
         """
+        self._record("round", lambda task: task.ancestry.rounds)
         return self._current_task().ancestry.rounds + 1 if self._tasks.has_tasks else 1
 
     def seed(self) -> int:
@@ -505,6 +524,8 @@ class Trainer:
         if not self._tasks.has_tasks:
             return 0
         task = self._current_task()
+        # An evaluation's seed also suits the next round, which then needs no restart.
+        self._record("seed", lambda task: (task.ancestry.rounds, task.privacy is None))
         return task.seed % 2**31 if task.privacy is None else secrets.randbits(31)
 
     def has_test_set(self) -> bool:
@@ -513,6 +534,7 @@ class Trainer:
         This is True if the experiment names the device with ``--test-on``, and False standalone.
         Check it in the function passed to ``evaluate``, which otherwise uses only held-out data.
         """
+        self._record("test set", lambda task: task.has_test_set)
         return self._tasks.has_tasks and self._current_task().has_test_set
 
     def finish(self) -> None:
@@ -547,17 +569,35 @@ class Trainer:
     def _settings(self) -> Mapping[str, Any]:
         return self._current_task().settings if self._tasks.has_tasks else {}
 
+    def _record(self, name: str, read: Callable[[Task], object]) -> None:
+        """Record a value of the task if the script reads it before its first round."""
+        if self._tasks.has_tasks and not self.has_joined:
+            self._setup.record_value(name, read, self._current_task())
+
+    def _record_setting(self, name: str | None) -> None:
+        """Record a hyperparameter as in `_record`. None stands for the list of their names."""
+        if name is None:
+            self._record("settings", lambda task: sorted(task.settings))
+        else:
+            self._record(f"settings.{name}", lambda task: task.settings.get(name))
+
     def _next_task(self) -> Task | None:
         """Advance to the next task and return it, or None if there are no more."""
         self.has_joined = True
         notify_access()
         if self._task is None:
             self._task = self._tasks.first()
+            # The launcher has seeded the setup code with this hyperparameter.
+            self._setup.record_value(
+                "settings.seed", lambda task: task.settings.get("seed"), self._task
+            )
             return self._task
         previous, self._task = self._task, self._tasks.next()
         if self._task is not None:
             if not previous.wants_initial_model:  # its warnings are shown with the first round
                 reset_progress()
+            if self._setup.are_stale(previous, self._task, has_trained=self._has_trained):
+                PROJECT_SOURCES.restart(self._tasks.variables)
             PROJECT_SOURCES.begin(self._task, self._tasks.variables)
             self._on_task(self._task)
         return self._task
@@ -610,6 +650,7 @@ class Trainer:
             self._last = None
             self._participation = join(task)
             if self._participation is not None:
+                self._has_trained = True
                 return
             self._submitted = True
         if self._last is not None and model is not self._last_model:
