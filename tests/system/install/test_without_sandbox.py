@@ -22,7 +22,7 @@ def test_quick_proplet_tests_pass_without_bubblewrap(tmp_path: Path) -> None:
     (tmp_path / "bwrap").unlink(missing_ok=True)
     which = ("--part", "quick", "tests/proplet", "tests/system/cli/test_smoke.py")
     ran = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", *which],
+        [sys.executable, "-m", "pytest", "-q", "--no-skips", *which],
         cwd=ROOT,
         env={**os.environ, "PATH": str(tmp_path)},
         capture_output=True,
@@ -30,4 +30,3 @@ def test_quick_proplet_tests_pass_without_bubblewrap(tmp_path: Path) -> None:
         check=False,
     )
     assert ran.returncode == 0, ran.stdout
-    assert "bubblewrap does not work here" in ran.stdout
