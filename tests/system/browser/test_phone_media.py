@@ -246,7 +246,8 @@ def test_recorded_storage_restores_data_model_and_history(phone: Phone) -> None:
     invitation = RECORDED.with_name("invitation-1.json").read_text()
     browser.call("POST", "/execute/async", {"script": _RESTORE, "args": [invitation]})
     browser.open(phone.site.bridge.url)
-    phone.await_text("text-label", "happy")
+    # WebKit's innerText omits the options of a select element.
+    browser.when("document.querySelector('select#text-label')?.textContent.includes('happy')")
 
 
 @pytest.mark.thorough
