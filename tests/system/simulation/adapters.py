@@ -108,12 +108,16 @@ class MemoryModels:
         """Return where a model is fetched to."""
         return self._disk.path(f"{self._folder}/working/fetch.{for_id}")
 
-    def has(self, model_digest: str) -> bool:
+    def has(self, model_digest: str, sha256: str | None = None) -> bool:
         """Tell whether a model is here, and keep it from being tidied away just now."""
         if not self.path(model_digest).exists():
             return False
         self.path(model_digest).touch()
-        return True
+        return sha256 in (None, hashlib.sha256(self.path(model_digest).read_bytes()).hexdigest())
+
+    def untrained_categories(self, _base: str, _result: str) -> tuple[()]:
+        """Return none, because simulated models have no table schema."""
+        return ()
 
     def add_fetched_file(self, path: MemoryPath, model_digest: str) -> None:
         """Keep a fetched file under its digest."""

@@ -12,7 +12,6 @@ from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.server import BlobServer
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.model_publisher import ModelPublisher
-from roost.coordinator.adapters.untrained_categories import find_untrained_categories
 from roost.coordinator.adapters.update_downloader import UpdateDownloader
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.adapters.wall_clock import make_clock_reader
@@ -139,9 +138,7 @@ class EffectHandlers:
                 clients=effect.clients,
                 secret=averaging.secret if averaging else "",
             )
-            untrained = find_untrained_categories(
-                self._models.path(base), self._models.path(result.digest)
-            )
+            untrained = self._models.untrained_categories(base, result.digest)
         except RejectedError as error:
             detail = error.detail
             if error.refusal is NOT_FINITE:

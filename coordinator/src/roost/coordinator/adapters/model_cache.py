@@ -20,7 +20,9 @@ from roost.coordinator.adapters.aggregation import AggregationResult, aggregate_
 from roost.coordinator.adapters.model_labelling import LABEL_ROOM, copy_with_label, label_in_place
 from roost.coordinator.adapters.strategy_states import StrategyStateStore
 from roost.coordinator.adapters.tensor_files import StaleUpdateStep
+from roost.coordinator.adapters.untrained_categories import find_untrained_categories
 from roost.coordinator.adapters.update_spool import reset_directory
+from roost.coordinator.core.events import UntrainedCategories
 from roost.coordinator.core.participants import StaleUpdateOrigin
 from roost.coordinator.core.strategies import Strategy
 from roost.coordinator.core.tensor_shapes import Tensors
@@ -130,6 +132,10 @@ class ModelCache:
             return True
         with self.path(model_digest).open("rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest() == sha256
+
+    def untrained_categories(self, base: str, result: str) -> tuple[UntrainedCategories, ...]:
+        """Return the categories that were not trained between two models, given their digests."""
+        return find_untrained_categories(self.path(base), self.path(result))
 
     def _touch(self, path: Path) -> None:
         """Mark a cached model file as recently used, so that cleanup spares it.
