@@ -10,6 +10,7 @@ import datetime as dt
 import json
 import os
 import queue
+import signal
 import subprocess
 import sys
 import tempfile
@@ -17,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+import psutil
 from paho.mqtt.client import CallbackAPIVersion, Client, MQTTv5
 from roost.protocol.task.topics import LAUNCH, STATE
 from roost.site.state_dir import StateDir
@@ -72,6 +74,12 @@ def run_minimal_tasks(port: int, image: str, cycle: int) -> None:
         client.loop_stop()
 
 
+def save_broker_store(pid: int) -> None:
+    """Have Mosquitto save now. Its first autosave, after 30 minutes, would look like growth."""
+    if (broker := psutil.Process(pid)).name() == "mosquitto":
+        broker.send_signal(signal.SIGUSR1)
+
+
 def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
     """Run the workload on a new site, and yield its resource use after each cycle."""
     state, port = StateDir.at(folder / "state"), free_port()
@@ -92,6 +100,7 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
         rounds = ("--rounds", ROUNDS, "--round-time", ROUND_TIMEOUT_S)
         for cycle in range(1, cycles + 1):
             run_minimal_tasks(port, image, cycle)
+            save_broker_store(pids["broker"])
             for options in (("--update-type", "sum"), ("--program", "script")):
                 answer("experiment", "start", *rounds, *options, *at)
             yield take_sample(cycle * CYCLE_TASKS, state.root, {**pids, "roost up": site["pid"]})
