@@ -43,8 +43,9 @@ async function createEncoder({ definition }) {
   try {
     const fields = JSON.parse(definition);
     const engine = new Tokenizer({ ...fields, post_processor: null, decoder: null }, {});
+    const nextLine = fields.normalizer?.clean_text ? "" : "\n";
     return (text) => {
-      const cleaned = normalizeText(text).replace(/\p{Cs}/gu, "\ufffd").replaceAll("\x85", "\n");
+      const cleaned = normalizeText(text).replace(/\p{Cs}/gu, "\ufffd").replaceAll("\x85", nextLine);
       return engine.encode(alignWithRust(cleaned, fields.normalizer)).ids;
     };
   } catch (error) {

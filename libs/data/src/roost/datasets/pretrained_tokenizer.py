@@ -137,8 +137,9 @@ class PretrainedTokenizer(Tokenizer):
 
 
 def _encode_with(engine: Any, text: str) -> list[int]:
-    # U+0085 is white space in Rust, but not in JavaScript.
-    text = normalize_text(text).replace("\x85", "\n")
+    # U+0085 is white space in Rust, but not in JavaScript. BERT's normalizer removes it in both.
+    next_line = "" if getattr(engine.normalizer, "clean_text", False) else "\n"
+    text = normalize_text(text).replace("\x85", next_line)
     return list(engine.encode(text, add_special_tokens=False).ids)
 
 
