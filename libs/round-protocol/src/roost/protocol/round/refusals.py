@@ -39,7 +39,7 @@ NOT_MEASURED: Final = Refusal(
 NO_SUM: Final = Refusal(
     311,
     "no_sum",
-    "Start a new round once all devices are online, or list the online ones in `participants`.",
+    "Fix the failed or offline devices, or omit them from `participants`, and start a new round.",
 )
 MODEL_TOO_LARGE: Final = Refusal(
     312, "model_too_large", "Raise that limit or invite other devices, and use a new id."
