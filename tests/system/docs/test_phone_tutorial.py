@@ -33,6 +33,8 @@ STROKES = (
 )  # fmt: skip
 NEW_THREE = "21 30 50 61 62 53 44 54 65 66 67 58 38 27"
 ELEMENT = "document.querySelector(`[data-testid=${args[0]}]`)"
+#: At night, a charging phone is listed as preferred instead of eligible.
+NOON = "Date.prototype.getHours = () => 12"
 
 
 def draw(browser: Browser, pad: str, stroke: str) -> None:
@@ -59,6 +61,7 @@ def test_phone_trains_on_drawings_and_recognizes_a_new_one(learner, chromium, pi
         ROOST_PHONE_PORT=str(port),
         ROOST_PHONE_URL=f"http://127.0.0.1:{port}",
     )
+    chromium.devtools("Page.addScriptToEvaluateOnNewDocument", source=NOON)
     ports = {"roost up": f"roost up --port {free_port()}"}
     # The drawings depend on the browser's antialiasing.
     tutorial = Tutorial(Page("phones.md"), learner, ports, tolerance=0.03)
