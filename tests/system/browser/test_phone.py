@@ -32,6 +32,10 @@ const field = document.querySelector(`[data-testid=trial-field][name=${arguments
 field.value = arguments[1];
 field.dispatchEvent(new Event("input", { bubbles: true }));
 """
+_CONTROL_POSITIONS = """
+const top = (selector) => document.querySelector(selector).getBoundingClientRect().top;
+return ["#pause", "#power"].map((selector) => Math.round(top(selector) - top("main")));
+"""
 SCREEN = "document.querySelector('[data-testid=screen-text]').dataset.wake"
 PROGRESS = "document.querySelector('[data-testid=progress]').getAttribute('aria-valuenow')"
 
@@ -82,6 +86,23 @@ def test_phone_paused_mid_round_produces_the_same_update_as_a_proplet(phone: Pho
     phone.browser.when("document.querySelector('[data-outcome=\"sent\"]') !== null")
     assert update == on_a_proplet(phone, order)
     assert_base_is_measured(outcome, json.loads(update))
+
+
+def test_controls_stay_in_place_when_the_status_changes(phone: Phone) -> None:
+    """Regression: the last round's summary moved Pause under a tap meant for the charger switch."""
+    site, browser, round_id = phone.site, phone.browser, f"layout-{phone.device}"
+    phone.plug_in()
+    phone.hold_end()
+    site.start_round(round_id, [phone.device])
+    browser.await_phase("working")
+    positions = browser.run(_CONTROL_POSITIONS)
+    phone.let_end()
+    site.operator.wait(f"fl/rounds/{round_id}/complete")
+    for battery, phase in ((80, "waiting"), (15, "standby"), (80, "waiting")):
+        phone.tell(battery=battery)
+        browser.await_phase(phase)
+        assert browser.run(_CONTROL_POSITIONS) == positions, phase
+        assert browser.text("last-round").startswith("Last round: ")
 
 
 def test_graph_model_update_is_byte_identical_to_wasmtime(phone: Phone) -> None:

@@ -64,7 +64,8 @@ export class View {
     // Announce once per phase; otherwise a screen reader would read every progress update.
     setText(byId("spoken"), phase === "working" ? headline : `${headline}. ${detail}`);
     const [last] = state.history;
-    showText(byId("last-round"), phase === "waiting" && last !== undefined ? `Last round: ${entryText(last)}. ${last.detail ?? ""}` : "");
+    // Shown in every phase: hiding it during a round would move the controls below it.
+    showText(byId("last-round"), last === undefined ? "" : `Last round: ${entryText(last)}. ${last.detail ?? ""}`);
     const { activeElement } = document;
     const [start, pause] = [byId("start"), byId("pause")];
     start.hidden = !STARTABLE_PHASES.has(phase);
