@@ -126,7 +126,7 @@ def format_report(samples: list[Sample]) -> str:
 def main() -> int:
     """Run the test, write the page, and return 1 unless resource use has leveled off."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--tasks", type=int, default=36_000, help="default: %(default)s")
+    parser.add_argument("--tasks", type=int, default=60_000, help="default: %(default)s")
     parser.add_argument("--dry", action="store_true", help="do not write the page")
     args = parser.parse_args()
     os.environ["ROOST_MDNS"] = "off"
