@@ -4,6 +4,7 @@ import asyncio
 import base64
 import socket
 import ssl
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -39,6 +40,8 @@ def outwait(monkeypatch: pytest.MonkeyPatch) -> Outwait:
     ahead = 0.0
     for where, other in ((phone_api, "STALL_TIMEOUT_S"), (mqtt_proxy, "_CONNECT_TIMEOUT_S")):
         monkeypatch.setattr(where, other, 1e6)
+    # Uvicorn prefers uvloop, which Flax installs and which would ignore this clock.
+    monkeypatch.setitem(sys.modules, "uvloop", None)
     monkeypatch.setattr(asyncio.BaseEventLoop, "time", lambda _loop: time.monotonic() + ahead)
 
     def read(line: socket.socket) -> bytes:
