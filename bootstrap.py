@@ -355,6 +355,7 @@ def coverage(args: "list[str]") -> None:
     run_together(
         ("env", "COVERAGE_FILE=.coverage.unit", *pytest, "--part", "unit", *ON_ALL_CORES),
         ("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
+        (BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_ALL_CORES),
     )
     run(BIN / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
     run(BIN / "coverage", "report")

@@ -60,7 +60,7 @@ def test_every_part_of_the_suite_is_run_by_a_documented_job(name, parts):
     assert jobs == re.findall(r"^job_(\w+)\(\)", script, re.MULTILINE)
     covered = set(re.findall(r"test_part (\w+)", script))
     if "target coverage" in script:
-        covered |= {"unit", "properties"}
+        covered |= {"unit", "properties", "libraries"}
     if "target swift" in script:
         covered.add("swift")
     assert covered == set(parts)

@@ -13,7 +13,13 @@ import pytest
 TESTS = Path(__file__).parents[1]
 
 #: `unit` runs in parallel and `properties` in one process; together they decide the coverage.
-CI_PARTS = ("unit", "properties", "integration", "system", "docs")
+CI_PARTS = ("unit", "properties", "libraries", "integration", "system", "docs")
+
+#: Prefixes of the paths whose fast tests form `libraries`. They test neither a core nor a protocol,
+#: so they run without coverage measurement, which would take half as long again.
+_LIBRARY_PATHS = (
+    "client_wasm/graph/", "client_wasm/stats/", "datasets/", "stats/", "tables/", "train/",
+)  # fmt: skip
 
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
 _RELEASE_PATHS = {
@@ -34,7 +40,9 @@ def part_of(path: str, marks: AbstractSet[str]) -> str:
         parts = (part for part, paths in _RELEASE_PATHS.items() if path.startswith(paths))
         return next(parts, "extended")
     if not marks & {"slow", "system"}:
-        return "properties" if "hypothesis" in marks else "unit"
+        if "hypothesis" in marks:
+            return "properties"
+        return "libraries" if path.startswith(_LIBRARY_PATHS) else "unit"
     if path.startswith(("examples/", "system/docs/", "system/install/")):
         return "docs"
     return "system" if path.startswith("system/") else "integration"
@@ -53,7 +61,7 @@ def _is_in_part(item: pytest.Item, part: str) -> bool:
     if part != "quick":
         return own_part == part
     needs_more = "extra" in marks or "make_broker" in getattr(item, "fixturenames", ())
-    is_light = "smoke" in marks or (own_part == "unit" and not needs_more)
+    is_light = "smoke" in marks or (own_part in ("unit", "libraries") and not needs_more)
     return is_light and item.path in quick_files()
 
 
