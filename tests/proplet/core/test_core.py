@@ -390,3 +390,23 @@ def test_compiling_is_reported_and_takes_a_run_slot(slow_download: bool) -> None
     assert (report["status"], report["message"]) == ("accepted", "compiling its image")
     assert of(decision, ClearTimer) == [ClearTimer("retry/t")]
     assert of(made.do(start("next")), Execute) == []
+
+
+def test_repeated_start_reports_running_only_after_the_guest_has_started():
+    """TASK-031: after `running`, the manager would not replace a refused guest (TASK-113)."""
+    one = world()
+
+    def repeat_start(attempt):
+        return [report["status"] for report in published(one.do(start("t", attempt)), "report")]
+
+    for attempt in (1, 2):
+        one.do(start("t", attempt))
+        assert repeat_start(attempt) == ["accepted"]
+        one.do(GuestStarted(1.0, "t", attempt - 1))
+        one.do(GuestCompiling(1.0, "t", attempt))
+        assert repeat_start(attempt) == ["accepted"]
+        one.do(GuestStarted(1.0, "t", attempt))
+        assert repeat_start(attempt) == ["running"]
+    one.do(GuestEnded(2.0, "t", 2, DONE))
+    assert repeat_start(2) == ["succeeded"]
+    assert not one.all("started")

@@ -9,12 +9,13 @@ from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import (
     DEADLINE_TIMER,
     DeadlinePassed,
+    GuestStarted,
     RetryDue,
     StartRequested,
     TaskScheduled,
     timer_to_event,
 )
-from roost.agent.lifecycle import report_running
+from roost.agent.lifecycle import report_accepted, report_running
 from roost.agent.reports import reject_at_capacity
 from roost.agent.task import AgentIdentity, HeldTask, Phase, is_finished
 from roost.chassis.core import (
@@ -42,7 +43,7 @@ from roost.proplet.core.events import (
 from roost.proplet.core.lifecycle import LIFE, is_awaiting_files, report_preparing
 from roost.proplet.core.migrations import MIGRATIONS, TASK
 from roost.proplet.core.service_restarts import is_service
-from roost.proplet.core.state_changes import DRAINING, LINK, OPEN, Changes
+from roost.proplet.core.state_changes import DRAINING, LINK, OPEN, STARTED, Changes
 from roost.proplet.core.states import Draining
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, RunningTask
@@ -80,7 +81,7 @@ class PropletCore:
     kinds: Mapping[str, type[Any]] = field(
         default_factory=lambda: {TASK: HeldTask, DRAINING: Draining}
     )
-    volatile: frozenset[str] = frozenset({LINK, OPEN})
+    volatile: frozenset[str] = frozenset({LINK, OPEN, STARTED})
     dormant: Mapping[str, Callable[[HeldTask], bool]] = field(
         default_factory=lambda: {TASK: is_finished}
     )
@@ -138,6 +139,9 @@ class PropletCore:
                 changes.link = replace(changes.link, serving=tasks)
             case StartRequested():
                 self._start(event, changes)
+            case GuestStarted():
+                self._step(event, changes)
+                changes.mark_started(event.task_id, event.attempt)
             case _:
                 self._step(event, changes)
 
@@ -160,7 +164,13 @@ class PropletCore:
 
     def _step(self, event: Any, changes: Changes) -> None:
         before = changes.task(event.task_id)
-        step = LIFE.step(before, event, self.identity)
+        if isinstance(event, StartRequested) and changes.is_starting(event.task_id, event.attempt):
+            # The owner's policy may still refuse the image. After a `running` report, the manager
+            # would not try another one (TASK-113).
+            assert before is not None
+            step = report_accepted(before, event, self.identity)
+        else:
+            step = LIFE.step(before, event, self.identity)
         if step.held != before:
             changes.put_task(event.task_id, step.held)
         connected = changes.link.connected

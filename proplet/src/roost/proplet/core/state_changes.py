@@ -12,6 +12,8 @@ from roost.proplet.core.states import ConnectionState, Draining
 LINK: Final = "link"
 OPEN: Final = "open"
 """An index of the tasks that the manager is waiting for, rebuilt at each start."""
+STARTED: Final = "started"
+"""For each running task whose program this process has started, the attempt number."""
 DRAINING: Final = "draining"
 _BROKER: Final = "broker"
 _THIS: Final = "this"
@@ -38,6 +40,23 @@ class Changes(pending_changes.PendingChanges):
         """Store a task, or delete it if ``held`` is None."""
         self.put(TASK, task_id, held)
         self.put(OPEN, task_id, held if held is not None and held.phase.is_listed else None)
+        if (held is None or held.phase is not Phase.RUNNING) and self.get(STARTED, task_id):
+            self.put(STARTED, task_id, None)
+
+    def mark_started(self, task_id: str, attempt: int) -> None:
+        """Record that an attempt's program has started, unless the attempt has ended meanwhile."""
+        if self.is_starting(task_id, attempt):
+            self.put(STARTED, task_id, attempt)
+
+    def is_starting(self, task_id: str, attempt: int) -> bool:
+        """Return whether an attempt has been scheduled, but its program has not started yet."""
+        held = self.task(task_id)
+        return (
+            held is not None
+            and (held.attempt, held.phase) == (attempt, Phase.RUNNING)
+            and held.service is None  # Otherwise it is a service that has run before.
+            and self.get(STARTED, task_id) != attempt
+        )
 
     def preparing(self) -> int:
         """Count the tasks that are taking long to fetch their image and inputs.
