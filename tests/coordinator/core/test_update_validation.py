@@ -12,7 +12,7 @@ from roost.protocol.round.refusals import BAD_UPDATE, BLOB_UNAVAILABLE, NOT_FINI
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 
-from tests.coordinator.world import World
+from tests.coordinator.world import DIGEST, World
 
 REFUSALS = [
     ({"num_samples": 0}, "bad_samples"),
@@ -50,6 +50,15 @@ def test_update_with_reordered_columns_is_rejected() -> None:
     world.happen_update(replace(world.arrival("b"), columns="weight, redness"))
     world.happen_update(replace(world.arrival("c"), columns="weight, colour"))
     assert world.outcome().verdicts == dict.fromkeys("abc", "accepted")
+
+
+def test_update_from_a_model_with_another_digest_is_rejected() -> None:
+    world = World()
+    world.open(k=1)
+    world.happen_update(replace(world.arrival("a"), base_digest="1234" * 16))
+    assert "loaded a model with digest 123412341234, but" in world.state().last_refusal
+    world.happen_update(replace(world.arrival("b"), base_digest=DIGEST))
+    assert world.outcome().verdicts == {"a": "wrong_base", "b": "accepted", "c": "missing"}
 
 
 def test_the_cap_on_samples_is_inclusive() -> None:
