@@ -15,7 +15,9 @@ _REPEAT_S = 60
 _SETTINGS = pytest.StashKey[Settings]()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("--timeout") is not None:
+        return  # A marker would override the option.
     for item in items:
         marks = {mark.name for mark in item.iter_markers()}
         # The first user of the graph engine compiles it, and on a new machine its C library too.
