@@ -21,6 +21,11 @@ NEEDS = {
     "flax_digits": ("flax", "optax"),
     "scikit_digits": ("sklearn",),
 }
+#: Other recipes cover PyTorch, Keras and JAX in CI.
+THOROUGH = ("lightning_digits", "keras_digits on jax")
+CASES = [
+    pytest.param(name, marks=pytest.mark.thorough if name in THOROUGH else ()) for name in NEEDS
+]
 
 
 def start(name: str, given: ScriptTask, *args: str) -> subprocess.CompletedProcess[str]:
@@ -48,7 +53,7 @@ def tiny_model(folder: Path) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", NEEDS)
+@pytest.mark.parametrize("name", CASES)
 def test_recipe_creates_a_model_that_another_device_trains(tmp_path: Path, name: str) -> None:
     lacking = [each for each in NEEDS[name] if importlib.util.find_spec(each) is None]
     if lacking:

@@ -79,6 +79,7 @@ def test_history_and_audit_show_the_code_and_rounds_warn(site, roost, tmp_path, 
     assert f"code {usual} on proplet-1, proplet-2, proplet-3" in roost("audit", "--json", *site).out
 
 
+@pytest.mark.thorough
 def test_two_ranks_train_one_update(site, roost, tmp_path):
     """CODE-020. Each step halves the distance to 4, the mean of the ranks' targets."""
     tmp_path.chmod(0o755)

@@ -33,7 +33,7 @@ pytestmark = [
 ]
 #: Fleets by what their broker does when it is killed; that of the first one never is.
 LIVES, FORGETS, REMEMBERS = "broker lives", "broker forgets", "broker remembers"
-BROKEN: Final = (FORGETS, REMEMBERS)
+BROKEN: Final = (FORGETS, pytest.param(REMEMBERS, marks=pytest.mark.thorough))
 
 
 class Scene:
