@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from roost.chassis.core import Connected, Disconnected, TimerFired
 from roost.model_server.core.effects import (
@@ -212,6 +212,7 @@ def test_an_upgrade_evicts_no_version_to_save_space() -> None:
 
 
 @given(st.lists(st.integers(1, 150), max_size=12), st.integers(1, 5))
+@example([2, 11, 88, 10], 2)  # The last version makes room for the first one again.
 def test_the_broker_never_holds_much_more_than_the_budget(sizes: list[int], keep: int) -> None:
     """The newest version is retained whenever it fits (MODEL-060)."""
     core = CoreHarness(keep)

@@ -81,18 +81,23 @@ def reconcile(changes: PendingChanges) -> None:
         for digest, blob in wanted.items()
         if digest not in stored or not stored[digest].complete
     ]
-    # Make room first, unless a blob is so small that its readers' latency matters more.
-    small = changes.get(*BUDGET) // _OVERLAP_DIVISOR
-    _offer(changes, [blob for blob in missing if blob.manifest.size <= small])
+    # Make room first, except for blobs so small in total that their readers' latency matters more.
+    overlap, postponed = changes.get(*BUDGET) // _OVERLAP_DIVISOR, []
+    for blob in missing:
+        if blob.manifest.size <= overlap:
+            overlap -= blob.manifest.size
+            _offer(changes, blob)
+        else:
+            postponed.append(blob)
     if unwanted := [chunks.manifest for digest, chunks in stored.items() if digest not in wanted]:
         _withdraw(changes, unwanted)
-    _offer(changes, [blob for blob in missing if blob.manifest.size > small])
+    for blob in postponed:
+        _offer(changes, blob)
 
 
-def _offer(changes: PendingChanges, blobs: list[_Blob]) -> None:
-    for blob in blobs:
-        changes.put(KIND, blob.manifest.digest, RetainedChunks(blob.manifest, complete=True))
-        changes.emit(OfferBlob(blob.version, blob.quantized))
+def _offer(changes: PendingChanges, blob: _Blob) -> None:
+    changes.put(KIND, blob.manifest.digest, RetainedChunks(blob.manifest, complete=True))
+    changes.emit(OfferBlob(blob.version, blob.quantized))
 
 
 def _withdraw(changes: PendingChanges, manifests: list[Manifest]) -> None:
