@@ -14,16 +14,20 @@ from pathlib import Path
 from typing import IO, Any
 
 import pytest
+from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection
 from roost.protocol.round.messages import CoordinatorState, ModelIndex
 from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.site.broker import BrokerLaunchPlan
+from roost.site.mosquitto import find_mosquitto
 from roost.supervisor.processes.child_process import REPORT_FD
 from roost.supervisor.readiness import IMAGES_VARIABLE, PROPLETS_VARIABLE
 from roost.wire.blob import BLOB_MANIFEST
 
 from tests.conftest import Mosquitto
+from tests.support.enrolled_devices import command
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
 
@@ -121,3 +125,33 @@ def test_invalid_broker_url_exits_without_a_traceback(tmp_path):
     with started_with("mqtt://127.0.0.1:port", tmp_path) as process:
         [line] = process.stderr
         assert (process.wait(), line[:7]) == (2, "error: ")
+
+
+DELAY_JOIN_SERVER = """
+import os, sys
+if "roost.site.join_server" in sys.orig_argv and not os.path.exists({flag!r}):
+    os._exit(1)
+"""
+
+
+@pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed")
+@pytest.mark.slow
+def test_up_is_not_ready_before_its_join_server(tmp_path):
+    """An invitation must work as soon as `roost up --listen` reports that it is ready."""
+    flag, port = tmp_path / "may-start", free_port(others=2)
+    (tmp_path / "sitecustomize.py").write_text(DELAY_JOIN_SERVER.format(flag=str(flag)))
+    options = ["--state", tmp_path / "state", "--proplets", 0, "--port", free_port()]
+    options += ["--listen", f"127.0.0.1:{port}"]
+    env = {**os.environ, "PYTHONPATH": str(tmp_path)}
+    with command("up", "--json", "--forked", *options, env=env) as process:
+        try:
+            exits = 0
+            while (event := json.loads(process.stdout.readline())).get("event") != "ready":
+                exits += event.get("event") == "ended"
+                if exits == 4:  # With the restart delays, all other services are up by now.
+                    flag.touch()
+            assert is_port_open("127.0.0.1", port + 2, DEADLINE_S)
+            assert event["missing"] == []
+        finally:
+            process.terminate()
+            process.communicate(timeout=DEADLINE_S)

@@ -26,6 +26,7 @@ from roost.site.broker_folder import BrokerFolder
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.reporting import Reporter
 from roost.site.service_registry import always_started_services
+from roost.site.settings import local_connect_address
 from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
 from roost.site.shared.membership import PASSPHRASE_VARIABLE
 from roost.site.state_dir import StateDir
@@ -314,6 +315,10 @@ class LocalRoost:
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener
         )
         extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
+        if any(program.name == "join" for program in extra_programs):
+            site = BrokerFolder(self.state.broker).site()
+            join = {"ROOST_DESK_JOIN": f"{local_connect_address(site.listen)}:{site.join_port}"}
+            extra_env["readiness"] = {**extra_env.get("readiness", {}), **join}
         if self.slow is not None and self.proplets:
             extra_env[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
         services = [

@@ -20,6 +20,7 @@ with gc_paused_for_imports():
     from roost.chassis.ports import AckToken
     from roost.chassis.received_message import ReceivedMessage
     from roost.client.errors import NoBroker, RoostError, UsageError
+    from roost.client.mqtt.broker_discovery import is_port_open
     from roost.client.mqtt.connection import BrokerConnection, decode_received, image_reference
     from roost.client.state.queries import list_rounds, model_index, online_proplets
     from roost.client.wasm_images import publish_image
@@ -47,6 +48,8 @@ PHONE_VARIABLE = "ROOST_DESK_PHONE"
 """The environment variable that names the phone to invite if none is paired yet."""
 SITE_VARIABLE = "ROOST_DESK_SITE"
 """The environment variable that names the broker's folder, used to certify that phone."""
+JOIN_VARIABLE = "ROOST_DESK_JOIN"
+"""The environment variable with the HOST:PORT of the join server to wait for, if there is one."""
 _READY_WAIT_S = 60.0
 _INVITED_MINUTES = 60.0
 _RETRY_S = (0.2, 5.0)
@@ -123,11 +126,14 @@ def _wait_until_ready(connection: BrokerConnection, expected: list[str]) -> dict
     start, timeout = time.monotonic(), StartupTimeout(os.getppid(), _READY_WAIT_S)
     connection.subscribe(*_SERVICES)
     seen: set[str] = set()
+    join_host, _, join_port = os.environ.get(JOIN_VARIABLE, "").rpartition(":")
     while True:
         seen |= _live_topics(connection, accept_retained=time.monotonic() - start > _SETTLE_S)
         online = online_proplets(connection)
         missing = [service for topic, service in _SERVICES.items() if topic not in seen]
         missing += [name for name in expected if name not in online]
+        if join_port and not is_port_open(join_host, int(join_port)):
+            missing.append("join")
         if not missing or timeout.has_expired():
             break
     connection.unsubscribe(*_SERVICES)
