@@ -66,7 +66,7 @@ def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
     told = world.outcome("e:0007")
     assert told.work == {
         "a": Work(steps=390, taken=390, seconds=40, next_steps=390),
-        "b": Work(steps=79, update_scale=2, taken=79, seconds=40.5, next_steps=78),
+        "b": Work(steps=78, update_scale=2, taken=78, seconds=40.0, next_steps=78),
     }
     assert told.message is None
 

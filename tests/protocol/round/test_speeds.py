@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from roost.protocol.round.device_speeds import (
     estimate_steps,
@@ -57,6 +57,7 @@ def test_task_duration_converges_to_the_budget_without_overshooting(
 
 
 @given(st.floats(0, 2), st.floats(1e-3, 0.3))
+@example(1.875, 0.296875)
 def test_estimate_adapts_to_a_fivefold_slowdown_within_two_rounds(
     fixed_s: float, step_s: float
 ) -> None:
@@ -67,6 +68,7 @@ def test_estimate_adapts_to_a_fivefold_slowdown_within_two_rounds(
 
 
 @given(st.floats(0, 100), st.floats(0, 20), st.floats(1e-3, 1))
+@example(10.0, 0.0, 0.015625)
 def test_estimate_recovers_from_a_slow_first_task(
     more_s: float, fixed_s: float, step_s: float
 ) -> None:

@@ -50,7 +50,8 @@ def update_speed(
     before: Speed | None, steps: int, seconds: float, *, finished: bool = True
 ) -> Speed:
     """Return a device's speed record, updated with the timing of one more task."""
-    seconds = max(_MIN_DURATION_S, round(seconds, 3))
+    # Round up to milliseconds, so that a short task does not overstate the speed.
+    seconds = max(_MIN_DURATION_S, math.ceil(round(seconds * 1000, 6)) / 1000)
     fewest, shortest = (before.fewest_steps, before.shortest_s) if before else (steps, seconds)
     if finished:
         fewest, shortest = min(fewest, steps), min(shortest, seconds)
@@ -76,9 +77,9 @@ def estimate_steps(speed: Speed | None, work_s: float) -> int:
         linear = (
             speed.steps + (work_s - speed.seconds) * (speed.steps - speed.fewest_steps) / extra_s
         )
-        steps = min(
-            max(linear, proportional / _MAX_ESTIMATE_RATIO), proportional * _MAX_ESTIMATE_RATIO
-        )
+        # After an overrun, more than the proportional steps would imply a negative overhead.
+        most = proportional if speed.seconds > work_s else proportional * _MAX_ESTIMATE_RATIO
+        steps = min(max(linear, proportional / _MAX_ESTIMATE_RATIO), most)
     # Round small increases up, or a device with a large overhead would never get more steps.
     rounded = math.ceil(steps) if speed.steps < steps < INITIAL_STEPS else round(steps)
     return min(max(1, rounded), MAX_STEPS)
