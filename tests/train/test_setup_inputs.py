@@ -1,5 +1,10 @@
 """A loaded script never trains with values that its setup code read for another task."""
 
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
 import numpy as np
 import pytest
 
@@ -63,3 +68,66 @@ def test_loop_restarts_only_for_an_experiment_with_other_inputs(tmp_path, task):
         process.give(task("b:0001", unread=1))
         assert train(process, task("c:0001", lr=5)) == [5, 1, 1]
         assert process.end()[0].count("setting up") == 2
+
+
+LOOP = """
+import os, pathlib, sqlite3
+import numpy as np
+import roost.train as fl
+
+print("setting up")
+model = {"w": np.zeros(3)}
+value = READ
+for _ in fl.rounds(model, samples=1):
+    model["w"][:] = value
+    WRITE
+"""
+
+
+def add_row():
+    with closing(sqlite3.connect("data/db")) as database, database:
+        database.execute("create table if not exists t (n)")
+        database.execute("insert into t values (1)")
+
+
+@pytest.mark.parametrize("command", [("train.py",), ("-m", "roost.train", "train.py")])
+@pytest.mark.parametrize(
+    ("read", "change"),
+    [
+        ('np.loadtxt("data/x")', lambda: Path("data/x").write_text("2")),
+        ('len(list(pathlib.Path("data").glob("x*")))', lambda: Path("data/x2").touch()),
+        ('sqlite3.connect("data/db").execute("select sum(n) from t").fetchone()[0]', add_row),
+    ],
+    ids=["file", "folder", "database"],
+)
+def test_loop_restarts_if_data_outside_data_folder_changed(tmp_path, task, command, read, change):
+    """CODE-012."""
+    add_row()
+    (tmp_path / "train.py").write_text(LOOP.replace("READ", read).replace("WRITE", ""))
+    with loaded(command, task("a:0001")) as process:
+        process.await_done()
+        assert train(process, task("b:0001")) == [1, 1, 1]
+        change()
+        assert train(process, task("b:0002", number=2)) == [1, 1, 1]
+        assert train(process, task("c:0001")) == [2, 2, 2]
+        assert process.end()[0].count("setting up") == 2
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        'pathlib.Path("data/x").write_text("22")',
+        'pathlib.Path("data/y").write_text("22"); os.replace("data/y", "data/x")',
+    ],
+    ids=["in place", "renamed"],
+)
+def test_loop_stays_loaded_after_it_rewrites_a_file_that_it_read(tmp_path, task, write):
+    """CODE-012."""
+    read = '(fl.version() * 0 + np.loadtxt("data/x"), open("/proc/uptime").read())[0]'
+    (tmp_path / "train.py").write_text(LOOP.replace("READ", read).replace("WRITE", write))
+    first = task("one")
+    with loaded(("train.py",), first) as process:
+        process.await_done()
+        shutil.rmtree(tmp_path / "one")
+        assert train(process, task("two")) == [1, 1, 1]
+        assert process.end()[0].count("setting up") == 1

@@ -81,6 +81,7 @@ elif _trainer.is_in_task:
     atexit.register(_printing.finish)
     if not _is_launcher and "ROOST_FORK_SERVER" not in os.environ:
         PROJECT_SOURCES.track_running_script(TaskSource(os.environ).first())
+        _trainer.watch_setup_files()
 
 round = _trainer.round  # noqa: A001 - called as fl.round
 rounds = _trainer.rounds

@@ -86,7 +86,9 @@ def _run_task(script: Path, project: ScriptProject, package: str = "") -> None:
         source = _read(script)
     if not package:  # The analysis cannot follow a script's relative imports.
         _check_joins(script, source, project)
-    _run_as_main(script, source, shards=calls_shard(script, source, project), package=package)
+    shards = calls_shard(script, source, project)
+    _trainer.watch_setup_files()
+    _run_as_main(script, source, shards=shards, package=package)
 
 
 def _preload(script: Path, source: bytes, project: ScriptProject) -> bool:

@@ -10,19 +10,25 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from roost.train.setup_files import MAX_CHECKED_PATHS, SetupFiles
 from roost.train.tasks import Task
 
-_MAX_SCANNED_PATHS = 100_000
 _FILE_CLOCK_LAG_S = 0.01
 """File times come from a coarser clock than `time.time`."""
 
 
 class SetupInputs:
-    """The task values and data folders that a script's setup code has read."""
+    """The task values, data folders and files that a script's setup code has read."""
 
     def __init__(self) -> None:
         self._values: dict[str, tuple[Callable[[Task], object], str]] = {}
         self._folders: dict[Path, float] = {}
+        self._files: SetupFiles | None = None
+
+    def watch_files(self, files: SetupFiles) -> None:
+        """Start recording the files that the setup reads."""
+        self._files = files
+        files.watch()
 
     def record_value(self, name: str, read: Callable[[Task], object], task: Task) -> None:
         """Record that the setup depends on ``read(task)``."""
@@ -45,12 +51,14 @@ class SetupInputs:
             return True
         if task.experiment and is_same_experiment:
             return False
+        if self._files is not None and self._files.have_changed():
+            return True
         return any(_may_have_changed(*entry) for entry in self._folders.items())
 
 
 def _may_have_changed(folder: Path, since: float) -> bool:
     """Return whether a folder's contents changed after a Unix time, or are too many to check."""
-    remaining = _MAX_SCANNED_PATHS
+    remaining = MAX_CHECKED_PATHS
     for parent, _, files in os.walk(folder, followlinks=True):
         remaining -= len(files) + 1
         if remaining < 0:

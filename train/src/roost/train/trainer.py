@@ -48,6 +48,7 @@ from roost.train.scikit import (
     on_first_fit,
     restore_partial_fit,
 )
+from roost.train.setup_files import SetupFiles
 from roost.train.setup_inputs import SetupInputs
 from roost.train.shard_agreement import warn_if_devices_disagree
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
@@ -182,6 +183,13 @@ class Trainer:
         self._setup = SetupInputs()
         self._is_looping = self._has_trained = self.has_joined = False
         self.settings.forget_reads()
+
+    def watch_setup_files(self) -> None:
+        """Record the files that the script reads before its first round, if it stays loaded."""
+        if self._tasks.has_tasks and self._tasks.stays_loaded:
+            names = ("ROOST_TASK", "ROOST_IN", "ROOST_OUT", "ROOST_CHECKPOINT")
+            ignored = filter(None, map(self._environ.get, names))
+            self._setup.watch_files(SetupFiles(lambda: not self.has_joined, ignored))
 
     @property
     def is_in_task(self) -> bool:
