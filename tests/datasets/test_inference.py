@@ -30,6 +30,16 @@ def test_next_words_exclude_padding_and_the_unknown_word():
     assert [[*p["probabilities"]] for p in predictions] == [["be"], ["to"], ["be"]]
 
 
+def test_a_truncated_prompt_is_reported():
+    """DATASET-064."""
+    model = bigram(3, np.zeros((4, 4)), tokenizer={"type": "vocabulary", "words": ["to", "be"]})
+    notes = []
+    fits, longer = predict_texts(model, ["not to be", "or not to be"], notes=notes)
+    assert "notes" not in fits
+    assert longer["notes"] == ["the text was truncated to its last 3 tokens"]
+    assert notes == ["texts truncated to their last 3 tokens: 1"]
+
+
 def test_series_predictions_give_forecasts_in_original_units_and_anomaly_scores(tmp_path):
     file = write(tmp_path, minutes(range(3)))
     scaling = {"columns": ["a", "b"], "mean": [0, 100], "scale": [1, 2]}

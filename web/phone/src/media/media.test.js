@@ -124,6 +124,13 @@ test("next words are named by the vocabulary, by the phone's texts, or byte by b
   assert.deepEqual(await names({ type: "bytes" }, 256, "the c", spell), ["cat"]);
 });
 
+test("a truncated prompt is reported as in Python (DATASET-064)", async () => {
+  const notes = async (tokenizer, size, text) => (await predictText(model([4], [4, size], { tokenizer }), text, [], async (batch) => Array(batch.values.length).fill({ top: [4], probabilities: [1] })))[0].notes;
+  assert.equal(await notes(WORDS, 6, "a b c a"), undefined);
+  assert.deepEqual(await notes(WORDS, 6, "a b c a b"), ["the text was truncated to its last 4 tokens"]);
+  assert.deepEqual(await notes({ type: "bytes" }, 256, "the c"), ["the text was truncated to its last 4 tokens"]);
+});
+
 test("readings are scaled like training windows, and forecasts are scaled back (PHONE-064)", async () => {
   const forecaster = model([2, 2], [1], { columns: ["a", "b"], targets: ["b"], mean: [0, 10], scale: [1, 2] }, "mse");
   const last = async ({ values }) => [{ values: [values[3] + 1] }];

@@ -99,11 +99,27 @@ export async function predictReadings(model, text, predict) {
 export async function predictText(model, text, ownTexts, predict) {
   const tokenizer = /** @type {TokenizerSpec} */ (model.tokenizer);
   const isClassifier = !model.predictsNextToken || tokenizer.type === "pretrained";
-  const { sequences: [tokens], notes: [notes] } = await encodeTexts(tokenizer, [text], isClassifier ? sizeOf(model.shape) : Infinity);
+  const length = sizeOf(model.shape);
+  const { sequences: [tokens], notes: [notes] } = await encodeTexts(tokenizer, [text], isClassifier ? length : Infinity);
   if (tokens.length === 0 && notes.length > 0) throw new InvalidFieldError(`The text is empty after ${notes[0]}. Enter at least one word.`);
   if (tokens.length === 0) return [];
   const [result] = await predict(predictionBatch(model, [tokens]));
-  if (isClassifier) return describePrediction(model, result).map((prediction) => (notes.length > 0 ? { ...prediction, notes } : prediction));
+  const predictions = isClassifier ? describePrediction(model, result) : await nextWords(model, text, tokens, ownTexts, result, predict);
+  if (!isClassifier && tokens.length > length) notes.push(`the text was truncated to its last ${length} tokens`);
+  return predictions.map((prediction) => (notes.length > 0 ? { ...prediction, notes } : prediction));
+}
+
+/**
+ * Name the likely next tokens of a text.
+ * @param {ModelInput} model
+ * @param {string} text
+ * @param {number[]} tokens
+ * @param {string[]} ownTexts
+ * @param {GuestPrediction} result
+ * @param {Predict} predict
+ */
+async function nextWords(model, text, tokens, ownTexts, result, predict) {
+  const tokenizer = /** @type {Exclude<TokenizerSpec, { type: "pretrained" }>} */ (model.tokenizer);
   const ranked = (result.top ?? []).map((token, n) => ({ token, confidence: result.probabilities?.[n] ?? 0 })).filter(({ token }) => token !== PADDING);
   if (tokenizer.type === "bytes") return completeWords(model, text, tokens, ranked.slice(0, MAX_SUGGESTIONS), predict);
   const name = tokenizer.type === "hash" ? hashedWords(tokenizer, [...ownTexts, text]) : (/** @type {number} */ token) => tokenizer.words[token - FIRST_WORD];

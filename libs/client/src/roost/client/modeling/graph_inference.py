@@ -102,16 +102,17 @@ def predict_texts(
 ) -> list[GraphPrediction]:
     """Predict each text's class or next token. See `predict_samples`.
 
-    A classifier's prediction has the key `notes` if its text was truncated or contained the padding
-    token. The argument `notes` receives the numbers of these texts.
+    A prediction has the key `notes` if its text was truncated or contained the padding token.
+    The argument `notes` receives the numbers of these texts.
 
     Raises:
         DatasetError: If the model does not take text, or a text is empty.
     """
     spec = ModelInput.from_metadata(model.metadata)
     predictions, losses = [], None
-    if spec.tokenizer and not spec.predicts_next_token:
-        losses = TextLosses(spec.tokenizer, math.prod(spec.shape))
+    if spec.tokenizer:
+        window = math.prod(spec.shape)
+        losses = TextLosses(spec.tokenizer, window, keeps_end=spec.predicts_next_token)
     for batch in _batches([texts] if isinstance(texts, str) else texts, spec):
         samples = [prepare_text(text, spec) for text in batch]
         lines: dict[int, GraphPrediction] = {}
