@@ -64,3 +64,13 @@ def test_only_other_columns_reveal_a_second_header_row(tmp_path, content):
     (tmp_path / "survey.csv").write_text(content)
     rows = read_table_documents(tmp_path / "survey.csv", "text", ReadOptions(), [])
     assert [row.chunks for row in rows] == [["too slow"], ["yes"], ["no"]]
+
+
+@pytest.mark.parametrize(("name", "is_reported"), [("texts.csv", True), ("texts.jsonl", False)])
+def test_quotes_that_may_have_joined_texts_are_reported_only_for_text_files(
+    tmp_path, name, is_reported
+):
+    read_back(tmp_path / name, ["text"], ["good service", "too slow\nmy screen is 15", "fine"])
+    notes = []
+    list(read_table_documents(tmp_path / name, "text", ReadOptions(), notes))
+    assert any("lines 3 to 4 are read as one row" in note for note in notes) == is_reported

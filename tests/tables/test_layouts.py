@@ -169,3 +169,29 @@ def test_unsupported_format_is_named_in_the_error(tmp_path: Path, start: bytes, 
     """The error suggests exporting the table as CSV."""
     with pytest.raises(TableError, match=f"is an? {name} .*CSV"):
         taken(tmp_path, start, "k")
+
+
+JOINED = 'remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n'
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("separator", ",;")
+def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end):
+    """The file is valid CSV with three rows, but was probably meant to have five."""
+    done = taken(tmp_path, JOINED.replace(",", separator).replace("\n", end).encode(), "k")
+    assert done.rows == 3
+    assert "lines 3 to 5 are read as one row" in str(done.notes[0])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '"remark","k"\n"fine","x"\n"good","y"\n',
+        'remark,k\n5" pipe,x\n6" pipe,y\n',
+        JOINED.replace('"a,y', '"a'),
+        JOINED + '"well, maybe",x\n',
+    ],
+    ids=["all quoted", "inches", "incomplete line", "quoted separator"],
+)
+def test_intended_quotes_are_not_reported(tmp_path, text):
+    assert not any("one row" in note.text for note in taken(tmp_path, text, "k").notes)

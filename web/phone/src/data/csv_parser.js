@@ -4,6 +4,7 @@ import { InvalidTableError } from "./import_errors.js";
 import { isMissing, isNumber } from "./cell_values.js";
 
 const SEPARATORS = [",", ";", "\t", "|"];
+const LINE_END = /\r\n|\r|\n/;
 const SAMPLE_SIZE = 1 << 18; // characters sampled to detect the separator
 /** Magic numbers of binary formats, with the advice to show for each. @type {[string, string][]} */
 const BINARY_FORMATS = [
@@ -54,7 +55,7 @@ class CsvReader {
       const end = this.text.indexOf('"', this.at + 1);
       if (end < 0) throw new InvalidTableError(`line ${this.line}: a quote is not closed`);
       const part = this.text.slice(this.at + 1, end);
-      this.line += part.split("\n").length - 1;
+      this.line += part.split(LINE_END).length - 1;
       cell += part;
       this.at = end + 1;
       if (this.text[this.at] !== '"') return cell;
@@ -73,6 +74,7 @@ class CsvReader {
   /** @returns {Row | null} */
   row() {
     if (this.at >= this.text.length) return null;
+    const firstLine = this.line;
     const cells = [this.cell()];
     while (this.text[this.at] === this.separator) {
       this.at++;
@@ -85,18 +87,18 @@ class CsvReader {
     if (match === null) throw new InvalidTableError(`line ${line}: unexpected text after a closing quote`);
     this.at += match[0].length;
     this.line += 1;
-    return { cells: cells.map((cell) => cell.trim()), line };
+    return { cells: cells.map((cell) => cell.trim()), firstLine, line };
   }
 }
 
-/** @typedef {{ cells: string[], line: number }} Row */
+/** @typedef {{ cells: string[], firstLine: number, line: number }} Row */
 
 /** @param {string} text @param {string} separator @returns {Row[]} the non-blank rows */
 function parseRows(text, separator) {
   const isNonBlank = (/** @type {Row} */ { cells }) => cells.some((cell) => cell !== "");
   if (!text.includes('"')) {
-    const lines = text.split(/\r\n|\r|\n/);
-    return lines.map((line, n) => ({ cells: line.split(separator).map((cell) => cell.trim()), line: n + 1 })).filter(isNonBlank);
+    const lines = text.split(LINE_END);
+    return lines.map((line, n) => ({ cells: line.split(separator).map((cell) => cell.trim()), firstLine: n + 1, line: n + 1 })).filter(isNonBlank);
   }
   const reader = new CsvReader(text, separator);
   const rows = [];
@@ -130,6 +132,20 @@ function scoreSeparator(text, separator) {
   const others = SEPARATORS.filter((candidate) => candidate !== separator);
   const isClean = (/** @type {string} */ cell) => isNumber(cell) || !others.some((candidate) => cell.includes(candidate));
   return (frequency / rows.length) * (cells.filter(isClean).length / cells.length);
+}
+
+/**
+ * Return a note if a quoted cell spans lines that would all be complete rows without quoting.
+ * @param {string} text
+ * @param {string} separator
+ * @param {Row[]} rows
+ */
+export function joinedLineNotes(text, separator, rows) {
+  const joined = rows.find(({ firstLine, line }) => line > firstLine);
+  if (joined === undefined) return [];
+  const lines = text.split(LINE_END).slice(rows[0].firstLine - 1).filter((line) => line.trim() !== "");
+  if (lines.some((line) => line.split(separator).length !== joined.cells.length)) return [];
+  return [`Lines ${joined.firstLine} to ${joined.line} were read as one row, because a pair of quotes spans them. If they are separate rows, remove these quotes and check the file for others.`];
 }
 
 /**

@@ -1,7 +1,7 @@
 // Table import. Follows the rules of `roost data import`, but supports fewer formats. Ambiguous or unsupported content
 // is put to the user as a question, or rejected with a message that names it.
 
-import { mostFrequent, splitRows, decodeText } from "./csv_parser.js";
+import { joinedLineNotes, mostFrequent, splitRows, decodeText } from "./csv_parser.js";
 import { detectDecimalSeparator } from "./decimal_separator.js";
 import { InvalidTableError, AmbiguousTableError } from "./import_errors.js";
 import { askAboutIdentifiers, exposureNotes, leakageNotes } from "./identifiers.js";
@@ -55,6 +55,7 @@ export function openTable(bytes, answers = {}) {
   if (duplicate !== undefined) throw new InvalidTableError(`duplicate column ‘${duplicate}’`);
   const columns = names.map((name, at) => ({ name, unit: units[at], cells: data.map(({ cells }) => cells[at]) }));
   const notes = titles.length > 0 ? [`Skipped the text above the table: ${quoted(titles)}.`] : [];
+  notes.push(...joinedLineNotes(text, separator, data));
   const nonAscii = names.find((name) => /[^\0-\x7f]/.test(name));
   if (isGuessed && nonAscii !== undefined) notes.push(`The file is not UTF-8: if ‘${nonAscii}’ looks wrong, save it as UTF-8.`);
   return { separator, notes, columns: columns.filter((column, at) => !isIgnorable(column, names, at, notes)) };

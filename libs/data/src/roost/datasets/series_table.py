@@ -27,6 +27,7 @@ from roost.datasets.table_columns import find_column
 from roost.datasets.writer import class_name
 from roost.tables import Column, ImportNote, ReadOptions, open_as_text
 from roost.tables.importing.quality_checks import (
+    joined_line_notes,
     marker_notes,
     repeated_header_notes,
     sentinel_notes,
@@ -141,6 +142,7 @@ def read_series(
         label = find_column(form, options.label) if options.label else None
         wanted = [find_column(form, name) for name in columns]
         clock = _find_time_columns(form, time, {*wanted, label}, options.leave_out)
+        file_notes += joined_line_notes(form, path)
         notes = [str(note) for note in (*file_notes, *repeated_header_notes(form.layout))]
         wanted = wanted or _find_numeric_columns(sink, {*clock, label}, options.leave_out, notes)
     names = columns or [form.name(at) for at in wanted]

@@ -21,7 +21,11 @@ from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, op
 from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_as_text
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
-from roost.tables.importing.quality_checks import marker_notes, repeated_header_notes
+from roost.tables.importing.quality_checks import (
+    joined_line_notes,
+    marker_notes,
+    repeated_header_notes,
+)
 from roost.tables.inference.reader import TableFormat, apply_missing_markers, detect_format
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
 from roost.tables.stored_checks import format_names
@@ -149,7 +153,9 @@ def read_table_documents(
         text = find_column(form, column or candidates[0])
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
-        for block in form.source.iter_row_blocks(_keep_first_texts(form, text)):
+        form = replace(form, layout=_keep_first_texts(form, text))
+        notes += map(str, joined_line_notes(form, path))
+        for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
                 row_id = None if key is None else block[key][row]

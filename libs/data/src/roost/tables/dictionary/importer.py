@@ -18,6 +18,7 @@ from roost.tables.folder import TAG, has_person_ids, install_table, staging_dire
 from roost.tables.importing.imported_table import StoredTable
 from roost.tables.importing.importer import ID_DROPPED, normalize_options
 from roost.tables.importing.label_column import PredictionType
+from roost.tables.importing.quality_checks import joined_line_notes
 from roost.tables.importing.table_writer import TableWriter
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_format, feed_rows
 from roost.tables.parsing.columns import Column, ColumnKind
@@ -67,6 +68,7 @@ def import_with_dictionary(
         form = detect_format(text, options, thorough=True, only=frozenset(), known=known)
         if form.questions:
             raise AmbiguousTableError(path.name, form.questions)
+        notes += joined_line_notes(form, path)
         mapper = TableMapper(form, dictionary, stored, answers, options)
         mapper.write(converted)
         if mapper.report.questions or mapper.report.mismatches:

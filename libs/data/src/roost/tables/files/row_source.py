@@ -158,19 +158,46 @@ class RowSource:
                     count, first_line = count + 1, first_line or _lines_read(rows, line)
         return RepeatedHeader(header, count, first_line) if count else None
 
+    def find_joined_lines(self, layout: Layout) -> tuple[int, int] | None:
+        """Return the first and last line of the first row that stray quotes may have joined.
+
+        Return None if no row spans lines, or if the file needs its quotes to form complete rows.
+        """
+        if not (self._has_unpaired_quote() and self._is_complete_without_quotes(layout)):
+            return None
+        with self._open() as file, suppress(csv.Error):  # Reading the rows reports the error.
+            rows = _reader(file, layout)
+            _skip(rows, layout.skipped)
+            for line, _ in enumerate(rows, _lines_read(rows, 0) + 1):
+                if (last := _lines_read(rows, line)) > line:
+                    return line, last
+        return None
+
+    def _has_unpaired_quote(self) -> bool:
+        """Return whether a line has an odd number of quotes, without parsing the file."""
+        with self._open() as file:
+            while text := file.read(1 << 16) + file.readline():
+                if '"' in text and any(line.count('"') % 2 for line in text.splitlines()):
+                    return True
+        return False
+
     def _check_quotes(self, layout: Layout) -> None:
-        """Raise `StrayQuotesError` if every line is a complete row when quotes are ignored."""
+        """Raise `StrayQuotesError` if the file can be read with literal quotes."""
+        if self._is_complete_without_quotes(layout):
+            raise StrayQuotesError(f"{self.path.name} has quotes that do not enclose a cell")
+
+    def _is_complete_without_quotes(self, layout: Layout) -> bool:
+        """Return whether a file that uses quoting has a complete row on every line without it."""
         if layout.literal_quotes or layout.separator == " ":
-            return
+            return False
         with self._open() as file:
             lines = filter(str.strip, itertools.islice(file, layout.skipped, None))
-            if all(
+            return all(
                 line.count(layout.separator) + 1 == len(layout.names)
                 and len(line) <= MAX_CELL_LENGTH
                 and '\\"' not in line  # an escaped quote is no literal one
                 for line in lines
-            ):
-                raise StrayQuotesError(f"{self.path.name} has quotes that do not enclose a cell")
+            )
 
     def _open(self) -> TextIO:
         return self.path.open(newline="", encoding=self.encoding, errors="replace")

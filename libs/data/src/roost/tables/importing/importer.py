@@ -15,6 +15,7 @@ from roost.tables.files.csv_conversion import open_as_text
 from roost.tables.folder import has_person_ids, install_table, staging_directory
 from roost.tables.importing.imported_table import ImportedTable, StoredTable
 from roost.tables.importing.label_column import PredictionType
+from roost.tables.importing.quality_checks import joined_line_notes
 from roost.tables.importing.table_writer import TableWriter
 from roost.tables.inference.reader import MISSING_ID_POLICIES, ReadOptions, read_table
 from roost.tables.parsing.categories import normalize_nfc
@@ -93,7 +94,7 @@ def import_table(
         staging_directory(folder) as staging,
     ):
         with closing(TableWriter(Path(staging), answers, keep_totals=keep_totals)) as writer:
-            read_table(text, answers, writer)
+            file_notes += joined_line_notes(read_table(text, answers, writer), path)
             imported = writer.finish(predict)
         install_table(Path(staging), folder)
     return replace(imported, notes=(*file_notes, *imported.notes, *id_notes))
