@@ -153,7 +153,8 @@ class World:
                 "code": ModelCode.from_label(effect.code),
             }
             self.versions.append(entry.model_copy(update=said))
-            if effect.parent_evaluation:
+            known = self.versions[effect.parent].evaluation if effect.parent_evaluation else {}
+            if effect.parent_evaluation.get("num_samples", 0) > known.get("num_samples", 0):
                 measured = {"evaluation": effect.parent_evaluation}
                 self.versions[effect.parent] = self.versions[effect.parent].model_copy(
                     update=measured

@@ -159,6 +159,24 @@ def test_degraded_aggregate_is_reported_by_the_next_round() -> None:
     assert world.outcome("r4").worse_than is None, "it got better by itself"
 
 
+@pytest.mark.parametrize("was_evaluated", [True, False])
+def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated: bool) -> None:
+    """Every version is bad on the new data, so an older one is no remedy (ROUND-060)."""
+    world = lively()
+    for number in (1, 2, 3):
+        run(world, f"r{number}", GOOD, GOOD)
+    if was_evaluated:
+        evaluation = {**GOOD, "num_samples": 50}
+        world.versions[3] = world.versions[3].model_copy(update={"evaluation": evaluation})
+        world.index()
+    base = 3
+    for round_id in ("r4", "r5", "r6"):
+        world.order(round_id, ("a", "b"), 1, model_uri=world.versions[base].topic)
+        finish(world, round_id, BAD, BAD)
+        base = world.outcome(round_id).worse_than
+        assert base == (3 if was_evaluated else 2)
+
+
 def test_evaluations_from_different_devices_are_not_compared() -> None:
     """Regression: client sampling caused a false warning every few rounds (ROUND-060)."""
     world = lively()

@@ -79,12 +79,12 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
         return None
     parent = versions.get(base.parent) if base.parent is not None else None
     pairs = list(_paired_evaluations(context, base.publish_id))
-    if parent is not None and pairs:
+    if parent is not None and pairs and not _was_trained_before(context, base, versions):
         earlier, now = (mean_evaluation(evaluations) for evaluations in zip(*pairs, strict=True))
-        change = describe_degradation(
-            earlier, now, int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES]))
-        )
-        if change is not None:
+        count = int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES]))
+        change = describe_degradation(earlier, now, count)
+        # If the same weights once scored much better, the data has changed and not the model.
+        if change is not None and describe_degradation(base.evaluation, now, count) is None:
             message = f"the base model {base.topic} is much worse than {parent.topic}: {change}"
             return _degradation(context, parent, message)
     before = base.metrics or base_evaluation(context)
@@ -101,6 +101,18 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
         f"training results are far worse than the base model's held-out results: {change}"
         f"{_describe_outliers(context)}. The learning rate may be too high, or the training data "
         "may have outliers; the next evaluation will show whether the model is worse",
+    )
+
+
+def _was_trained_before(
+    context: RoundContext, base: ModelVersion, versions: Mapping[int, ModelVersion]
+) -> bool:
+    """Return whether an earlier round has already compared the base model with its parent."""
+    return any(
+        version.parent == base.version
+        and version.publish_id != context.round.round_id
+        and not is_rollback_publish_id(version.publish_id)
+        for version in versions.values()
     )
 
 
