@@ -40,6 +40,7 @@ from roost.client.models import (
     check_model_name,
     create_model,
     delegate_versioning_to_coordinator,
+    describe_affected_experiments,
     find_version,
     publish_initial_version,
     publish_new_model,
@@ -462,6 +463,8 @@ def rollback(call: CommandContext, version: str, name: str) -> int:
             call.out.result(newest.model_dump(mode="json"), message)
             return 0
         published = roll_back(connection, old, name, call.timeout_s)
+        for note in describe_affected_experiments(connection, published):
+            call.out.note(note)
     call.out.result(
         published.model_dump(mode="json"), f"{published.topic} has the content of {old.topic}"
     )

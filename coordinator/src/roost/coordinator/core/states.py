@@ -418,6 +418,8 @@ class Experiment:
         client_hyperparams: That strategy's overrides for the current round, by participant.
         wide_devices: The participants known to support secure aggregation's wide encoding, each
             with the round that first showed it.
+        restored_uri: The version that a user's rollback created, from which the next round starts.
+            None if there was no rollback since the last round was requested.
     """
 
     experiment_id: str
@@ -458,6 +460,7 @@ class Experiment:
     clients: Mapping[str, Client] | None = None
     client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     wide_devices: Mapping[str, str] = field(default_factory=dict)
+    restored_uri: str | None = None
 
     @property
     def rounds_ended(self) -> int:
@@ -481,12 +484,14 @@ class Rollback:
         model_uri: The topic of the old version.
         publication: The new version that is being published.
         ready: Whether the old version's content has been fetched.
+        redirects_experiment: Whether a running experiment must continue from the new version.
     """
 
     rollback_id: str
     model_uri: str
     publication: ModelPublication
     ready: bool = False
+    redirects_experiment: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
-from roost.client.state.queries import model_index
+from roost.client.state.queries import experiment_states, model_index
 from roost.protocol.round.floats import BF16
 from roost.protocol.round.messages import (
     MODEL_NAME_PATTERN,
@@ -38,6 +38,7 @@ from roost.protocol.round.topics import (
     MODEL_ADOPT,
     MODEL_INDEX,
     MODEL_ROLLBACK,
+    model_name,
 )
 from roost.wire.blob import INLINE_LIMIT
 
@@ -320,6 +321,21 @@ def roll_back(
         "no new version was published; are the coordinator and the model server running?",
     )
     return created[0]
+
+
+def describe_affected_experiments(wire: BrokerConnection, restored: ModelVersion) -> list[str]:
+    """Return a note for each unfinished experiment on the model of a rollback's new version."""
+    return [
+        f"experiment {state.experiment_id} continues from {restored.topic}"
+        if state.waits
+        else f"experiment {state.experiment_id} has an open round, which still publishes a version "
+        f"from the earlier weights; any later round continues from {restored.topic}. To keep that "
+        f"as the latest version, run `roost experiment stop {state.experiment_id}`, then roll back "
+        "again after the round"
+        for state in experiment_states(wire)
+        if not state.state.final
+        and model_name(state.model_topic or "") == model_name(restored.topic)
+    ]
 
 
 def _raise_if_refused(name: str, state: CoordinatorState, before: CoordinatorState | None) -> None:

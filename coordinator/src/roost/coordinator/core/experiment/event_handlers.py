@@ -254,8 +254,10 @@ def _retry_waiting(
 
 def _apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
     after, effects = assign_steps(changes, plan_clients(changes, change, at))
-    last = fedbuff.last_training_round(changes, after, at) if after.status.final else None
-    if last is not None:
+    before: Experiment | None = changes.get("experiment", after.experiment_id)
+    is_redirected = before is not None and before.restored_uri != after.restored_uri
+    last = fedbuff.last_training_round(changes, after, at)
+    if last is not None and (after.status.final or is_redirected):
         fedbuff.cancel_stragglers(last)
     changes.put("experiment", after.experiment_id, after)
     changes.emit(*effects)

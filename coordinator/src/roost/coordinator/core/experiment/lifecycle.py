@@ -162,6 +162,9 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
         round_id_of(experiment, experiment.rounds_ended + 1),
     )
     after = replace(experiment, current_round=round_id, invited=(), client_hyperparams={})
+    if after.restored_uri is not None:
+        after = replace(after, model_uri=after.restored_uri, restored_uri=None, best=None)
+        after = replace(after, in_vain=0, busy=(), in_use=())
     if after.awaits_storage:
         if reason := _storage_wait_reason(after, order, at, fleet):
             return replace(after, message=reason), (_retry_timer(after, at),)

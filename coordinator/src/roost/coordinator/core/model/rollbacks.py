@@ -21,10 +21,13 @@ from roost.protocol.round.topics import model_name
 _MAX_VERSIONS_SHOWN = 10
 
 
-def on_rollback_requested(changes: StateChanges, event: RollbackRequested) -> None:
+def on_rollback_requested(
+    changes: StateChanges, event: RollbackRequested, *, is_automatic: bool = False
+) -> None:
     """Start a model rollback, which republishes an old version under a new version number.
 
-    Nothing is republished if the latest version already has that content.
+    Nothing is republished if the latest version already has that content. A running experiment
+    continues from the new version, unless the rollback `is_automatic` after a bad round.
     """
     request = event.request
     if request.rollback_id is not None and _is_duplicate(changes, request.rollback_id):
@@ -58,7 +61,8 @@ def on_rollback_requested(changes: StateChanges, event: RollbackRequested) -> No
     if done or same:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id, latest=line.latest))
         return
-    changes.put("rollback", rollback_id, _rollback(changes, rollback_id, request.name, old))
+    rollback = _rollback(changes, rollback_id, request.name, old)
+    changes.put("rollback", rollback_id, replace(rollback, redirects_experiment=not is_automatic))
     changes.emit(FetchModel(rollback_id, old.topic, old.digest))
     changes.emit(note("rollback.started", rollback_id=rollback_id, version=old.version))
 
@@ -69,9 +73,8 @@ def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
     index: ModelIndex | None = changes.get("index", "")
     line = index.models.get(name) if index else None
     if line is not None and line.latest == round_.version and round_.worse_than is not None:
-        on_rollback_requested(
-            changes, RollbackRequested(at, RollbackRequest(name=name, version=round_.worse_than))
-        )
+        request = RollbackRequest(name=name, version=round_.worse_than)
+        on_rollback_requested(changes, RollbackRequested(at, request), is_automatic=True)
 
 
 def _is_duplicate(changes: StateChanges, request_id: str) -> bool:
@@ -149,6 +152,15 @@ def advance_rollbacks(changes: StateChanges, at: float) -> None:
         changes.put("rollback", rollback_id, None)
         changes.emit(versioning.clear_retry_timer(rollback.publication), DropOutgoing(rollback_id))
         changes.emit(note("rollback.completed", rollback_id=rollback_id, model=version.topic))
+        if rollback.redirects_experiment:
+            _redirect_experiment(changes, version.topic)
+
+
+def _redirect_experiment(changes: StateChanges, topic: str) -> None:
+    """Make the experiment that trains a version's model continue from that version (EXP-024)."""
+    for id_, experiment in list(changes.all("experiment").items()):
+        if not experiment.status.final and model_name(experiment.model_uri) == model_name(topic):
+            changes.put("experiment", id_, replace(experiment, restored_uri=topic))
 
 
 def _advance_publication(
