@@ -58,6 +58,32 @@ def test_tables_with_different_column_order_and_delimiter_train_and_predict(
         ]
 
 
+def test_unused_columns_and_different_magnitudes_are_reported(
+    running: RunningRoost, roost: Roost
+) -> None:
+    """TABLE-021."""
+    rows = [(n % 5 + 1, f"0.{n % 7},{('apple', 'pear')[n % 2]}") for n in range(12)]
+    first = "weight,redness,kind\n" + "".join(f"{weight},{rest}\n" for weight, rest in rows)
+    second = "Size,weight,redness,kind\n"
+    second += "".join(f"{weight % 2}.5,{weight}0,{rest}\n" for weight, rest in rows)
+    give(running, roost, "apart-units", first, second)
+    answer = learn(running, roost, "apart-units")
+    assert answer.code == 0, answer.err
+    assert "too few devices have them: 'Size' (proplet-2)." in answer.err
+    assert "devices: 'weight' (about 31 on proplet-2, against a median of 3.1)." in answer.err
+
+
+def test_rollback_redirects_a_scheduled_experiment(running: RunningRoost, roost: Roost) -> None:
+    """EXP-024."""
+    give(running, roost, "yearly", ATTIC, CELLAR)
+    assert learn(running, roost, "yearly").code == 0
+    schedule = ["--id", "leap", "--data", "yearly", "--at", "0 0 29 2 *", "--detach"]
+    assert roost("experiment", "start", *schedule, *running.at).code == 0
+    answer = roost("model", "rollback", 1, "--name", "yearly", *running.at)
+    assert roost("experiment", "stop", "leap", *running.at).code == 0
+    assert "experiment leap continues from fl/models/yearly_v4" in answer.err
+
+
 def test_evaluation_device_is_excluded_from_training(running: RunningRoost, roost: Roost) -> None:
     give(running, roost, "tested", ATTIC, CELLAR)
     for _ in range(2):

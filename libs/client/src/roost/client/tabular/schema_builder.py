@@ -18,6 +18,7 @@ from roost.client.tabular.device_queries import (
     query_devices,
     sum_column_statistics,
 )
+from roost.client.tabular.table_disagreements import describe_disagreements
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
@@ -158,14 +159,7 @@ class SchemaBuilder:
             schema, left_out = merge_schemas({name: tables[name] for name in sorted(tables)})
         except TableError as problem:
             raise RoostError(str(problem)) from problem
-        for name, why in replies.problems.items():
-            tell(f"{name} is left out: {why}")
-        for name, why in left_out.items():
-            tell(f"{name} is left out: it {why}")
-        if any("has no column" in why for why in left_out.values()):
-            tell("to train without a column, import it with --leave-out on the other devices")
-        if replies.refused:
-            tell(f"to include devices whose owners forbid this, {self._use_sample}")
+        self._report_left_out(replies, left_out)
         fitting = [name for name in participants if name in tables and name not in left_out]
         if unfiltered := [name for name in fitting if _is_from_released_guest(tables[name])]:
             tell(
@@ -173,6 +167,8 @@ class SchemaBuilder:
                 "an earlier training guest: `roost data allow --renew` on the device allows the "
                 "current one"
             )
+        for warning in describe_disagreements(schema, {name: tables[name] for name in fitting}):
+            tell(warning)
         schema = self._without_rare(schema, [tables[name] for name in fitting])
         if test_on not in participants and test_on in online_proplets(self.survey.wire):
             schema = self._with_test_classes(schema, str(test_on))
@@ -181,6 +177,20 @@ class SchemaBuilder:
         source = SchemaSource.ROUNDED if self.protection.has_noise else SchemaSource.SECURE_SUM
         schema = replace(schema, source=source)
         return schema, self._with_known_classes(schema, fitting)
+
+    def _report_left_out(self, replies: TableQueryReplies, left_out: Mapping[str, str]) -> None:
+        tell = self.survey.tell
+        for name, why in replies.problems.items():
+            tell(f"{name} is left out: {why}")
+        for name, why in left_out.items():
+            tell(f"{name} is left out: it {why}")
+        if any("has no column" in why for why in left_out.values()):
+            tell(
+                "if a column has another name there, rename it and import the file again; "
+                "to train without a column, import it with --leave-out on the other devices"
+            )
+        if replies.refused:
+            tell(f"to include devices whose owners forbid this, {self._use_sample}")
 
     def _without_rare(self, schema: Schema, tables: Sequence[Mapping[str, Any]]) -> Schema:
         """Drop columns whose categories were all withheld as rare, and report what is missing."""
