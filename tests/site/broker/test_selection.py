@@ -87,6 +87,21 @@ def test_startup_waits_for_an_orphaned_broker_to_exit(
         assert plan_broker(kind, port, state) == plan
 
 
+def test_startup_stops_an_orphaned_mosquitto(state: StateDir) -> None:
+    """A Mosquitto that has switched users gets no signal when its supervisor is killed."""
+    if find_mosquitto() is None:
+        pytest.skip("mosquitto is not installed")
+    port = free_port()
+    plan = plan_broker("mosquitto", port, state)
+    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as orphan, state.locked():
+        try:
+            assert wait_open(plan.host, port, 60)
+            assert plan_broker("mosquitto", port, state) == plan
+            assert orphan.wait(60) == 0
+        finally:
+            orphan.kill()
+
+
 def test_inaccessible_port_owner_is_identified_by_user(tmp_path: Path) -> None:
     """Another user's process shows its socket's uid and nothing else."""
     (tmp_path / "net").mkdir()

@@ -3,10 +3,13 @@
 `auto` selects mosquitto if it is installed, and otherwise reports a fallback to the embedded one.
 """
 
+import os
 import re
+import signal
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from roost.chassis.settings import split_broker_url
@@ -142,11 +145,14 @@ def _require_free_port(port: int, own: StateDir) -> None:
     holder = find_port_owner(port)
     if holder is not None and holder.pid is not None and _state_dir_in(holder.command) == own:
         # We hold the folder's lock, so this broker's supervisor was killed. It is saving its store.
+        if holder.command.endswith("mosquitto.conf"):  # Switching users cancels the death signal.
+            with suppress(OSError):
+                os.kill(holder.pid, signal.SIGTERM)
         _wait_for_exit(holder.pid)
         holder = find_port_owner(port)
     if holder is None and not is_port_open("127.0.0.1", port):
         return
-    if holder is not None and (other := _running_owner(holder.command)) is not None:
+    if holder is not None and (other := _running_owner(holder.command)) and other != own:
         pid = other.running_pid()
         raise NoBroker(
             f"port {port} is in use by the Roost in {other.root} (pid {pid}); stop it with Ctrl-C "
