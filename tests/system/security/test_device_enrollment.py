@@ -170,7 +170,7 @@ def test_printed_run_command_works_with_spaces_in_the_path(
     _, out, _ = roost("proplet", "join", line, "--dir", "my board")
     told = next(each for each in out.splitlines() if each.startswith("Run it:"))
     shown = told.removeprefix("Run it:").replace(
-        "-m roost.proplet", "-c 'import os;print(*os.environ)'"
+        "-m roost.updater", "-c 'import os;print(*os.environ)'"
     )
     ran = subprocess.run(["sh", "-c", shown], capture_output=True, text=True, check=False, env={})
     assert (ran.returncode, ran.stderr) == (0, "")

@@ -227,7 +227,7 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
     )
     roost = shlex.quote(str(Path(sys.executable).with_name("roost")))
     programs = shlex.quote(str(Path(settings["ROOST_DATA_DIR"], "programs.toml")))
-    run_command = f"set -a; . {file}; {python} -m roost.proplet"
+    run_command = f"set -a; . {file}; {python} -m roost.updater"
     call.out.result(
         {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
         f"This device is now the proplet {joined.name}, and can log in at "
