@@ -39,6 +39,19 @@ const isValue = (/** @type {string} */ cell) => isNumber(cell) || (parseDate(cel
  */
 export function openTable(bytes, answers = {}) {
   const { text, isGuessed } = decodeText(bytes);
+  const { table, names, data } = parseTable(text, answers);
+  table.notes.push(...joinedLineNotes(text, table.separator, data));
+  const nonAscii = names.find((name) => /[^\0-\x7f]/.test(name));
+  if (isGuessed && nonAscii !== undefined) table.notes.push(`The file is not UTF-8: if ‘${nonAscii}’ looks wrong, save it as UTF-8.`);
+  return table;
+}
+
+/**
+ * Parse text into a table, and also return its header and data rows.
+ * @param {string} text
+ * @param {Answers} answers
+ */
+export function parseTable(text, answers) {
   const { separator, rows } = splitRows(text);
   const [width] = mostFrequent(rows.map(({ cells }) => cells.length));
   const { names, units, data, titles } = findHeader(rows, width, answers.header, /^\s*"/.test(text));
@@ -55,10 +68,7 @@ export function openTable(bytes, answers = {}) {
   if (duplicate !== undefined) throw new InvalidTableError(`duplicate column ‘${duplicate}’`);
   const columns = names.map((name, at) => ({ name, unit: units[at], cells: data.map(({ cells }) => cells[at]) }));
   const notes = titles.length > 0 ? [`Skipped the text above the table: ${quoted(titles)}.`] : [];
-  notes.push(...joinedLineNotes(text, separator, data));
-  const nonAscii = names.find((name) => /[^\0-\x7f]/.test(name));
-  if (isGuessed && nonAscii !== undefined) notes.push(`The file is not UTF-8: if ‘${nonAscii}’ looks wrong, save it as UTF-8.`);
-  return { separator, notes, columns: columns.filter((column, at) => !isIgnorable(column, names, at, notes)) };
+  return { table: { separator, notes, columns: columns.filter((column, at) => !isIgnorable(column, names, at, notes)) }, names, data };
 }
 
 /**

@@ -4,7 +4,7 @@ import { isMissing, isNumber, parseNumber } from "../data/cell_values.js";
 import { detectDecimalSeparator } from "../data/decimal_separator.js";
 import { AmbiguousTableError, InvalidTableError } from "../data/import_errors.js";
 import { InvalidFieldError } from "../data/inference.js";
-import { openTable } from "../data/table_import.js";
+import { parseTable } from "../data/table_import.js";
 import { UnsuitableDataError } from "./model_input.js";
 import { SOURCE_NAME } from "./recordings.js";
 import { selectColumns, spellingKey } from "./series_columns.js";
@@ -54,7 +54,7 @@ function readByName(lines, model, size) {
   const hasSpaces = size.columns > 1 && !SEPARATOR.test(lines[0]) && !SEPARATOR.test(lines[1]?.replaceAll(",", "") ?? "");
   const separator = lines.some((line) => line.includes(",")) ? "\t" : ",";
   const text = lines.map((line) => (hasSpaces ? line.trim().replace(/\s+/g, separator) : line)).join("\n");
-  const table = openTable(new TextEncoder().encode(text), { header: true });
+  const { table } = parseTable(text, { header: true });
   const keys = model.columns?.map(spellingKey) ?? [];
   const used = table.columns.filter((column) => keys.includes(spellingKey(column.name)) || mayHoldTimes(column)); // others must not raise questions
   const sources = table.columns.filter((column) => !used.includes(column) && SOURCE_NAME.test(column.name));
