@@ -82,6 +82,7 @@ for _ in fl.rounds(model, samples=1):
     model["w"][:] = value
     WRITE
 """
+COUNT = '.execute("select sum(n) from t").fetchone()[0]'
 
 
 def add_row():
@@ -96,9 +97,11 @@ def add_row():
     [
         ('np.loadtxt("data/x")', lambda: Path("data/x").write_text("2")),
         ('len(list(pathlib.Path("data").glob("x*")))', lambda: Path("data/x2").touch()),
-        ('sqlite3.connect("data/db").execute("select sum(n) from t").fetchone()[0]', add_row),
+        (f'sqlite3.connect("data/db"){COUNT}', add_row),
+        (f'sqlite3.connect("file:data/%64b?mode=ro", uri=True){COUNT}', add_row),
+        ('int(open("data/x", "r+").read())', lambda: Path("data/x").write_text("2")),
     ],
-    ids=["file", "folder", "database"],
+    ids=["file", "folder", "database", "database URI", "read-write file"],
 )
 def test_loop_restarts_if_data_outside_data_folder_changed(tmp_path, task, command, read, change):
     """CODE-012."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import unquote, urlsplit
 
 MAX_CHECKED_PATHS: Final = 100_000
 """With more paths than this, the data is assumed to have changed."""
@@ -50,13 +51,14 @@ class SetupFiles:
     def _record(self, event: str, args: tuple[Any, ...], caller: str) -> None:
         if event == "os.rename":
             self._signatures.pop(_absolute(args[1]), None)
-        elif event == "open" and args[2] & (os.O_WRONLY | os.O_RDWR):
+        elif event == "open" and args[2] & (os.O_WRONLY | os.O_TRUNC | os.O_EXCL):
             self._signatures.pop(_absolute(args[0]), None)
         elif self._is_in_setup() and "importlib" not in caller:  # CODE-011 covers modules.
-            path = _absolute("." if args[0] is None else args[0])
-            self._add(path)
-            if event == "sqlite3.connect":  # New rows may be only in the write-ahead log.
-                self._add(f"{path}-wal")
+            name = os.fsdecode("." if args[0] is None else args[0])
+            if event == "sqlite3.connect":
+                name = unquote(urlsplit(name).path) if name.startswith("file:") else name
+                self._add(_absolute(f"{name}-wal"))  # New rows may be only in the write-ahead log.
+            self._add(_absolute(name))
 
     def _add(self, path: str) -> None:
         is_new = path not in self._signatures and len(self._signatures) <= MAX_CHECKED_PATHS
