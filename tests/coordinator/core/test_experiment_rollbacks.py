@@ -9,9 +9,9 @@ from .test_fedbuff import Async
 from .test_scheduled_rounds import nightly, show
 
 
-def finish(world, start):
+def finish(world, start, **fields):
     update = world.arrival("a", start.round_id)
-    return world.happen_update(replace(update, base_model_uri=start.model_uri))
+    return world.happen_update(replace(update, base_model_uri=start.model_uri, **fields))
 
 
 def test_open_round_finishes_and_the_next_one_trains_the_restored_version():
@@ -59,3 +59,17 @@ def test_earlier_rollback_does_not_redirect_a_later_experiment():
     (first,) = deliver(world, begin(world, model_uri=world.versions[1].topic))
     (second,) = deliver(world, finish(world, first))
     assert (first.model_uri, second.model_uri) == (world.versions[1].topic, world.versions[3].topic)
+
+
+def test_open_round_on_the_rejected_version_does_not_stop_the_experiment_early():
+    """EXP-024."""
+    world = lively()
+    effects = begin(world, rounds=9, until={"patience": 2})
+    for loss in (1.0, 2.0, 3.0):
+        (start,) = deliver(world, effects)
+        if loss == 3.0:
+            roll_back(world, 0)
+        effects = finish(world, start, metrics={"loss": loss})
+    (start,) = deliver(world, effects)
+    assert start.model_uri == world.versions[-2].topic
+    assert deliver(world, finish(world, start, metrics={"loss": 4.0}))

@@ -328,10 +328,10 @@ def describe_affected_experiments(wire: BrokerConnection, restored: ModelVersion
     return [
         f"experiment {state.experiment_id} continues from {restored.topic}"
         if state.waits
-        else f"experiment {state.experiment_id} has an open round, which still publishes a version "
-        f"from the earlier weights; any later round continues from {restored.topic}. To keep that "
-        f"as the latest version, run `roost experiment stop {state.experiment_id}`, then roll back "
-        "again after the round"
+        else f"experiment {state.experiment_id} has an open round, which may still publish a "
+        f"version from the earlier weights; any later round continues from {restored.topic}. "
+        f"To keep that as the latest version, run `roost experiment stop {state.experiment_id}`, "
+        "then roll back again after the round"
         for state in experiment_states(wire)
         if not state.state.final
         and model_name(state.model_topic or "") == model_name(restored.topic)

@@ -389,6 +389,8 @@ def _advance(
     )
     if kind := _next_evaluation(due, after):
         return _request_evaluation(after, kind, at)
+    if after.restored_uri is not None:  # The metrics describe the version that was rolled back.
+        after, metrics = replace(after, in_vain=0), {}
     after, reached = early_stopping.check_stopping_criteria(after, metrics, at)
     if after.rounds_ended == after.rounds or reached is not None:
         message = (
