@@ -70,7 +70,7 @@ def test_unused_columns_and_different_magnitudes_are_reported(
     answer = learn(running, roost, "apart-units")
     assert answer.code == 0, answer.err
     assert "too few devices have them: 'Size' (proplet-2)." in answer.err
-    assert "devices: 'weight' (about 31 on proplet-2, against a median of 3.1)." in answer.err
+    assert "devices: 'weight' (about 31 on proplet-2, 3.1 on proplet-1)." in answer.err
 
 
 def test_rollback_redirects_a_scheduled_experiment(running: RunningRoost, roost: Roost) -> None:

@@ -63,7 +63,8 @@ def _compare_magnitudes(columns: _Tables) -> str:
     device = max(magnitudes, key=lambda name: _ratio(magnitudes[name], typical))
     if _ratio(magnitudes[device], typical) < _MAGNITUDE_RATIO:
         return ""
-    return f"about {magnitudes[device]:.3g} on {device}, against a median of {typical:.3g}"
+    other = next(name for name, magnitude in magnitudes.items() if magnitude == typical)
+    return f"about {magnitudes[device]:.3g} on {device}, {typical:.3g} on {other}"
 
 
 def _ratio(first: float, second: float) -> float:
