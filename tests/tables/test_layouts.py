@@ -176,10 +176,12 @@ JOINED = 'remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n'
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("separator", ",;")
-def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end):
-    """The file is valid CSV with three rows, but was probably meant to have five."""
-    done = taken(tmp_path, JOINED.replace(",", separator).replace("\n", end).encode(), "k")
-    assert done.rows == 3
+@pytest.mark.parametrize("last", ["good", '"well, maybe"', '"two\nlines"'])
+def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end, last):
+    """The file is valid CSV with four rows, but was probably meant to have six."""
+    text = f"{JOINED}{last},x\n".replace(",", separator).replace("\n", end)
+    done = taken(tmp_path, text.encode(), "k")
+    assert done.rows == 4
     assert "lines 3 to 5 are read as one row" in str(done.notes[0])
 
 
@@ -189,9 +191,9 @@ def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end)
         '"remark","k"\n"fine","x"\n"good","y"\n',
         'remark,k\n5" pipe,x\n6" pipe,y\n',
         JOINED.replace('"a,y', '"a'),
-        JOINED + '"well, maybe",x\n',
+        JOINED + '"two\nlines",x\n' * 2,
     ],
-    ids=["all quoted", "inches", "incomplete line", "quoted separator"],
+    ids=["all quoted", "inches", "incomplete line", "mostly prose"],
 )
 def test_intended_quotes_are_not_reported(tmp_path, text):
     assert not any("one row" in note.text for note in taken(tmp_path, text, "k").notes)

@@ -87,11 +87,11 @@ class CsvReader {
     if (match === null) throw new InvalidTableError(`line ${line}: unexpected text after a closing quote`);
     this.at += match[0].length;
     this.line += 1;
-    return { cells: cells.map((cell) => cell.trim()), firstLine, line };
+    return { cells: cells.map((cell) => cell.trim()), firstLine, line, ...(line > firstLine && { rawCells: cells }) };
   }
 }
 
-/** @typedef {{ cells: string[], firstLine: number, line: number }} Row */
+/** @typedef {{ cells: string[], firstLine: number, line: number, rawCells?: string[] }} Row `rawCells` are the untrimmed cells of a row that spans lines */
 
 /** @param {string} text @param {string} separator @returns {Row[]} the non-blank rows */
 function parseRows(text, separator) {
@@ -135,16 +135,19 @@ function scoreSeparator(text, separator) {
 }
 
 /**
- * Return a note if a quoted cell spans lines that would all be complete rows without quoting.
- * @param {string} text
+ * Return a note if a quoted cell spans lines that would all be complete rows without its quotes.
+ * Prose can look like that by chance, so there is no note if most of the rows that span lines do not.
  * @param {string} separator
  * @param {Row[]} rows
  */
-export function joinedLineNotes(text, separator, rows) {
-  const joined = rows.find(({ firstLine, line }) => line > firstLine);
-  if (joined === undefined) return [];
-  const lines = text.split(LINE_END).slice(rows[0].firstLine - 1).filter((line) => line.trim() !== "");
-  if (lines.some((line) => line.split(separator).length !== joined.cells.length)) return [];
+export function joinedLineNotes(separator, rows) {
+  const multiline = rows.filter(({ firstLine, line }) => line > firstLine);
+  const suspects = multiline.filter(({ rawCells = [] }) => {
+    const lines = rawCells.map((cell) => (LINE_END.test(cell) ? cell : "x")).join(separator).split(LINE_END);
+    return lines.every((line) => line.trim() === "" || line.split(separator).length === rawCells.length);
+  });
+  const [joined] = suspects;
+  if (joined === undefined || 2 * suspects.length < multiline.length) return [];
   return [`Lines ${joined.firstLine} to ${joined.line} were read as one row, because a pair of quotes spans them. If they are separate rows, remove these quotes and check the file for others.`];
 }
 

@@ -40,7 +40,7 @@ const isValue = (/** @type {string} */ cell) => isNumber(cell) || (parseDate(cel
 export function openTable(bytes, answers = {}) {
   const { text, isGuessed } = decodeText(bytes);
   const { table, names, data } = parseTable(text, answers);
-  table.notes.push(...joinedLineNotes(text, table.separator, data));
+  table.notes.push(...joinedLineNotes(table.separator, data));
   const nonAscii = names.find((name) => /[^\0-\x7f]/.test(name));
   if (isGuessed && nonAscii !== undefined) table.notes.push(`The file is not UTF-8: if ‘${nonAscii}’ looks wrong, save it as UTF-8.`);
   return table;

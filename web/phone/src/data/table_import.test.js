@@ -25,7 +25,7 @@ for (const { name, text, label, said: given = {}, asks, refused, inputs, output,
 
 test("quotes that may have joined rows are reported", () => {
   const text = 'remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n';
-  for (const variant of [text, text.replaceAll(",", "\t"), text.replaceAll("\n", "\r\n"), text.replaceAll("\n", "\r")]) {
+  for (const variant of [text, text.replaceAll(",", "\t"), text.replaceAll("\n", "\r\n"), text.replaceAll("\n", "\r"), `${text}"well, maybe",x\n`]) {
     assert.match(openTable(bytesOf(variant)).notes.join(), /Lines 3 to 5 were read as one row/);
   }
   assert.deepEqual(openTable(bytesOf(text.replace('"a,y', '"a'))).notes, []);

@@ -161,17 +161,23 @@ class RowSource:
     def find_joined_lines(self, layout: Layout) -> tuple[int, int] | None:
         """Return the first and last line of the first row that stray quotes may have joined.
 
-        Return None if no row spans lines, or if the file needs its quotes to form complete rows.
+        Each line of that row would be a complete row without the quotes. Prose can look like that
+        by chance, so return None if most of the rows that span lines do not.
         """
-        if not (self._has_unpaired_quote() and self._is_complete_without_quotes(layout)):
+        if layout.literal_quotes or layout.separator == " " or not self._has_unpaired_quote():
             return None
+        first, balance = None, 0
         with self._open() as file, suppress(csv.Error):  # Reading the rows reports the error.
             rows = _reader(file, layout)
             _skip(rows, layout.skipped)
-            for line, _ in enumerate(rows, _lines_read(rows, 0) + 1):
-                if (last := _lines_read(rows, line)) > line:
-                    return line, last
-        return None
+            last = _lines_read(rows, 0)
+            for row in rows:
+                start, last = last + 1, _lines_read(rows, 0)
+                if last > start and _are_lines_complete_rows(row, layout):
+                    first, balance = first or (start, last), balance + 1
+                elif last > start:
+                    balance -= 1
+        return first if balance >= 0 else None
 
     def _has_unpaired_quote(self) -> bool:
         """Return whether a line has an odd number of quotes, without parsing the file."""
@@ -182,22 +188,18 @@ class RowSource:
         return False
 
     def _check_quotes(self, layout: Layout) -> None:
-        """Raise `StrayQuotesError` if the file can be read with literal quotes."""
-        if self._is_complete_without_quotes(layout):
-            raise StrayQuotesError(f"{self.path.name} has quotes that do not enclose a cell")
-
-    def _is_complete_without_quotes(self, layout: Layout) -> bool:
-        """Return whether a file that uses quoting has a complete row on every line without it."""
+        """Raise `StrayQuotesError` if every line is a complete row when quotes are ignored."""
         if layout.literal_quotes or layout.separator == " ":
-            return False
+            return
         with self._open() as file:
             lines = filter(str.strip, itertools.islice(file, layout.skipped, None))
-            return all(
+            if all(
                 line.count(layout.separator) + 1 == len(layout.names)
                 and len(line) <= MAX_CELL_LENGTH
                 and '\\"' not in line  # an escaped quote is no literal one
                 for line in lines
-            )
+            ):
+                raise StrayQuotesError(f"{self.path.name} has quotes that do not enclose a cell")
 
     def _open(self) -> TextIO:
         return self.path.open(newline="", encoding=self.encoding, errors="replace")
@@ -262,6 +264,13 @@ def _has_stray_quotes(row: Sequence[str], separator: str) -> bool:
         return True
     lines = [line.split(separator) for line in separator.join(row).splitlines() if line]
     return any(all(map(is_number, column)) for column in zip(row, *lines, strict=False))
+
+
+def _are_lines_complete_rows(row: Sequence[str], layout: Layout) -> bool:
+    """Return whether each line of a row has all cells if the quotes that span lines are ignored."""
+    text = layout.separator.join(cell if "\n" in cell or "\r" in cell else "x" for cell in row)
+    lines = filter(str.strip, text.replace("\r", "\n").split("\n"))
+    return all(line.count(layout.separator) + 1 == len(layout.names) for line in lines)
 
 
 def _lines_read(rows: Iterator[list[str]], default: int) -> int:
