@@ -104,6 +104,9 @@ def _beyond_schema(name: str, value: Mapping[str, Any]) -> bool:
     """Judge what JSON Schema cannot say: one source for each input, topics that can be sent."""
     task = value.get("task", {}) if name == "StartTask" else value
     if name in ("StartTask", "TaskRequest"):
+        images = task["image"].split(" ")
+        if len(images) > 8 or max(map(len, images)) > 640:  # TASK-112
+            return False
         for item in task.get("inputs") or ():
             sources = ("topic", "blob", "text", "base64")
             if sum(item.get(source) is not None for source in sources) != 1:

@@ -4,6 +4,7 @@ A decoder answers with what it read or with a numbered refusal, never with anoth
 accepts what the oracle finds acceptable, and nothing else.
 """
 
+import json
 import random
 import time
 from collections.abc import Callable
@@ -16,6 +17,7 @@ from roost.protocol.round.model import ModelFormat, digest, parse_model
 from roost.protocol.round.model_label import read_label
 from roost.protocol.round.tensorfile import digest_file, read_layout
 from roost.protocol.round.update import parse_update
+from roost.protocol.task.request import TaskRequest
 from roost.wire.json import MAX_DEPTH, dump_compact, read_object
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
@@ -67,6 +69,17 @@ def test_message_is_accepted_only_when_valid_under_its_schema(
         assert (found is not None) == expected, payload
     if found is not None:
         assert kind.decode(found.encode()) == found, "what was read can be written again"
+
+
+@pytest.mark.parametrize(
+    ("lengths", "is_valid"), [([640] * 8, True), ([641], False), ([10] * 9, False)]
+)
+def test_oracle_and_decoder_agree_on_the_limits_of_an_image_list(lengths, is_valid) -> None:
+    """The JSON Schema limits only the total length (TASK-112)."""
+    images = " ".join("file:".ljust(length, "x") for length in lengths)
+    payload = json.dumps({"task_id": "t", "image": images}).encode()
+    assert oracle.message("TaskRequest", payload) is is_valid
+    assert (read(TaskRequest.decode, payload) is not None) is is_valid
 
 
 def test_oracle_rejects_unknown_tensor_fields() -> None:
