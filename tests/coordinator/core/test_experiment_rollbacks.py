@@ -73,3 +73,14 @@ def test_open_round_on_the_rejected_version_does_not_stop_the_experiment_early()
     (start,) = deliver(world, effects)
     assert start.model_uri == world.versions[-2].topic
     assert deliver(world, finish(world, start, metrics={"loss": 4.0}))
+
+
+def test_finished_experiment_is_not_changed():
+    """EXP-024."""
+    world = lively()
+    (start,) = deliver(world, begin(world, rounds=1))
+    finish(world, start)
+    before = world.states.get("experiment", "e")
+    roll_back(world, 0)
+    assert len(world.versions) == 3
+    assert world.states.get("experiment", "e") == before
