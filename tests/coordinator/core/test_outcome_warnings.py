@@ -165,10 +165,11 @@ def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated
     world = lively()
     for number in (1, 2, 3):
         run(world, f"r{number}", GOOD, GOOD)
-    if was_evaluated:
-        evaluation = {**GOOD, "num_samples": 50}
-        world.versions[3] = world.versions[3].model_copy(update={"evaluation": evaluation})
-        world.index()
+    # An evaluation on more samples replaces the recorded one, as when the data has grown.
+    number, samples = (3, 50) if was_evaluated else (2, 10)
+    update = {"evaluation": {**GOOD, "num_samples": samples}}
+    world.versions[number] = world.versions[number].model_copy(update=update)
+    world.index()
     base = 3
     for round_id in ("r4", "r5", "r6"):
         world.order(round_id, ("a", "b"), 1, model_uri=world.versions[base].topic)
