@@ -1,5 +1,6 @@
 """A service's files in an object store: commits, the cache, outages and garbage collection."""
 
+import itertools
 import random
 import shutil
 import threading
@@ -31,6 +32,7 @@ class Process:
     def __init__(self, folder, store, objects=None, *, is_state_shared=True):
         self.folder, self._store, self.is_leader = folder / "files", store, True
         self.folder.mkdir(parents=True, exist_ok=True)
+        self._clock = itertools.count(step=GRACE_S)
         if objects is None:
             self.storage = FileStorage(folder, PATTERNS, is_state_shared=is_state_shared)
         else:
@@ -67,9 +69,9 @@ class Process:
         self.storage.mark_owner()
 
     def collect_garbage(self):
-        """Sweep before and after the grace period."""
-        self.sweeper.sweep(0)
-        self.sweeper.sweep(GRACE_S)
+        """Sweep before and after the grace period, on a monotonic clock as the service does."""
+        self.sweeper.sweep(next(self._clock))
+        self.sweeper.sweep(next(self._clock))
 
 
 @pytest.fixture
@@ -245,6 +247,29 @@ def test_deleted_object_is_swept_only_after_commit_and_grace_period(start, objec
     process.sweeper.sweep(1000 + GRACE_S - 1)
     assert len(objects.contents) == 1
     process.sweeper.sweep(1000 + GRACE_S)
+    assert objects.contents == {}
+
+
+def test_an_upload_that_finishes_between_two_sweeps_is_swept_later(start, objects):
+    """OBJ-009. The file is deleted during its upload, so no index ever lists the object."""
+    process, arrived, release = start("a"), threading.Event(), threading.Event()
+    listings = itertools.count(1)
+
+    def interleave(operation, _key):
+        if operation == "put":
+            arrived.set()
+            assert release.wait(DEADLINE_S)
+        elif operation == "keys" and next(listings) == 2:
+            release.set()
+            process.files._finish_uploads()
+
+    objects.on_request = interleave
+    process.write("1", b"one")
+    assert arrived.wait(DEADLINE_S)
+    process.files.delete(process.folder / "1")
+    process.collect_garbage()
+    assert [*objects.contents.values()] == [b"one"]
+    process.collect_garbage()
     assert objects.contents == {}
 
 
