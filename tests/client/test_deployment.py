@@ -132,6 +132,15 @@ def test_predict_on_a_file_or_dataframe_matches_the_cli(
     frame = pd.read_csv(file, sep=";", decimal=",")
     assert models.predict(frame, name="berries") == answers
 
+    file.write_text('note,weight,redness\n"ripe,,\nsize 5",0.2,0.9\nfine,0.3,0.8\n')
+    joined = "lines 2 to 3 are read as one row"
+    assert joined in roost("model", "predict", file, "--name", "berries", *running.at).err
+    with pytest.warns(UserWarning, match=joined) as caught:
+        answers = models.predict(file, name="berries")
+    assert caught[0].filename == __file__
+    # A DataFrame's rows are unambiguous, so it causes no warning.
+    assert models.predict(pd.read_csv(file), name="berries") == answers
+
 
 def test_long_experiment_curve_includes_every_round(broker: BrokerLaunchPlan, roost: Roost) -> None:
     """Some brokers cap a wildcard's retained messages."""

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from roost.client.formatting.text_table import to_json_line
-from roost.client.modeling.inference import predict_record, predict_rows, require_schema
+from roost.client.modeling.inference import predict, predict_record, predict_rows, require_schema
 from roost.client.models import publish_next_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.model import parse_model
@@ -127,3 +127,16 @@ def test_formulas_in_the_input_are_escaped_in_the_predictions(tmp_path: Path) ->
     predict_rows(model, tmp_path / "new.csv", ReadOptions(), out)
     (row,) = csv.DictReader(io.StringIO(out.getvalue().decode()))
     assert row["'@note"] == "'=1+1"
+
+
+def test_unknown_categories_and_skipped_headers_are_reported(tmp_path: Path) -> None:
+    model, file = parse_model(base64.b64decode(CASES["models"][0]["model"])), tmp_path / "new.csv"
+    file.write_text("".join(f"{','.join(row)}\n" for row in [CASES["columns"], *CASES["rows"]]) * 2)
+    notes, csv_notes = list[str](), list[str]()
+    assert len(predict(model, file, ReadOptions(), notes)) == 8
+    assert predict_rows(model, file, ReadOptions(), io.BytesIO(), notes=csv_notes) == 8
+    assert csv_notes == notes
+    assert notes == [
+        "rows skipped because they repeat the header: 1, first on line 6",
+        "the model does not know 'blue' in column 'colour'; it matches no category",
+    ]

@@ -238,3 +238,9 @@ def test_a_label_that_is_a_missing_value_marker_is_named_and_can_be_kept(tmp_pat
     assert "--not-missing 'k=none'" in "".join(read_series(file, ReadOptions(label="k")).notes)
     options = ReadOptions(label="k", not_missing=frozenset({"k=none"}))
     assert read_series(file, options).labels == ["walk", "none", "run"]
+
+
+def test_quotes_that_may_have_joined_rows_are_reported(tmp_path):
+    rows = ["1,ok", "2,ok", '3,"loose', ',pipe 5"', "5,ok"]
+    series = read_series(write(tmp_path, rows, "a,remark"), ReadOptions(), ["a"])
+    assert any("lines 4 to 5 are read as one row" in note for note in series.notes)

@@ -3,7 +3,9 @@
 import json
 
 import pytest
-from roost.tables import PublicColumn, PublicColumns, TableError
+from roost.tables import PublicColumn, PublicColumns, ReadOptions, TableError
+from roost.tables.dictionary.importer import import_with_dictionary
+from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
 from roost.tables.dictionary.units import find_conversion
@@ -89,3 +91,13 @@ def test_choices_without_any_codes_are_their_own_codes(tmp_path):
     file.write_text(REDCAP.replace("high dose", "high | low"), "utf-8")
     with pytest.raises(TableError, match="must be 'CODE, LABEL': 'low'"):
         read_dictionary(file)
+
+
+def test_quotes_that_may_have_joined_rows_of_an_export_are_reported(tmp_path):
+    file = tmp_path / "export.csv"
+    file.write_text('remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n')
+    study = parse_table_schema({"fields": [{"name": "k", "categories": ["x", "y"]}]})
+    table = import_with_dictionary(
+        file, tmp_path / "data", study, MappingAnswers(), ReadOptions(), confirm=lambda _: None
+    )
+    assert "lines 3 to 5 are read as one row" in str(table.notes[0])

@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import openpyxl
 import pytest
+from roost.datasets.text import read_table_documents
 from roost.tables import AmbiguousTableError, ReadOptions, TableError, import_table
 
 pytestmark = pytest.mark.extra
@@ -157,6 +158,14 @@ def test_durations_error_cells_and_hidden_rows_are_imported(tmp_path: Path) -> N
     found = np.load(tmp_path / "data" / "features.npy")
     np.testing.assert_allclose(found, [[25.5, 8.25, 3], [0.5, 9.75, np.nan]])
     assert "1 hidden row is also read" in str(done.notes[0])
+
+
+def test_hidden_rows_of_text_are_reported(tmp_path: Path) -> None:
+    rows = [["text", "k"], ["too slow", "x"], ["filtered out", "y"]]
+    file = rewritten(sheet_of(tmp_path, rows), b'<row r="3"', b'<row r="3" hidden="1"')
+    notes: list[str] = []
+    assert len([*read_table_documents(file, "text", ReadOptions(), notes)]) == 2
+    assert "1 hidden row is also read" in notes[0]
 
 
 def test_hidden_sheet_is_ignored_unless_requested(tmp_path: Path) -> None:

@@ -404,7 +404,7 @@ def predict(
     with call.connect() as connection:
         version = find_version(connection, name, which)
         model = open_for_inference(connection, version, call.timeout_s)
-    unknown: dict[str, str] = {}
+    notes: list[str] = []
     options = build_parse_options(reading)
     with convert_table_errors(*paths), open_output_file(output) as out:
         if model.metadata.get("architecture") == GRAPH:
@@ -414,11 +414,9 @@ def predict(
         elif given or len(paths) > 1:
             raise UsageError(f"{version.topic} is not a graph model; specify only one table")
         else:
-            rows = predict_rows(model, paths[0], options, out, unknown)
-    for column, word in unknown.items():
-        call.out.note(
-            f"the model does not know {word!r} in column {column!r}; it matches no category"
-        )
+            rows = predict_rows(model, paths[0], options, out, notes=notes)
+    for note in notes:
+        call.out.note(note)
     if str(output) != "-":
         call.out.result(
             {"file": str(output), "rows": rows, **version.model_dump(mode="json")},

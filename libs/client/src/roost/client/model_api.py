@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -410,6 +411,8 @@ class Models:
     ) -> list[Prediction]:
         """Run inference with a tabular model and return a prediction for each row.
 
+        Unknown categories cause a warning, as do a file's hidden, joined or skipped rows.
+
         Args:
             table: A pandas DataFrame or a file: CSV, or Excel or Parquet if a reader is installed.
             which: The version, as for `pull`.
@@ -421,8 +424,13 @@ class Models:
             TableError: If the file is not a table, or lacks one of the model's input columns.
         """
         model = self.pull(which, name).model
+        notes: list[str] = []
         with _as_file(table, answers) as (file, reading):
-            return predict(model, file, reading)
+            is_file = isinstance(table, str | Path)
+            predictions = predict(model, file, reading, notes, check_quotes=is_file)
+        for note in notes:
+            warnings.warn(note, stacklevel=2)
+        return predictions
 
 
 def push_model(

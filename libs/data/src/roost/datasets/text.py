@@ -18,7 +18,14 @@ from roost.datasets.text_files import detect_encoding, read_chunks
 from roost.datasets.text_losses import TextLosses
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
 from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
-from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_as_text
+from roost.tables import (
+    AmbiguousTableError,
+    Column,
+    ImportNote,
+    ReadOptions,
+    TableError,
+    open_as_text,
+)
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
 from roost.tables.importing.quality_checks import (
@@ -117,7 +124,7 @@ def read_table_documents(
         path: The table.
         column: The text column; None selects the only column of words besides the label.
         options: How to read the file.
-        notes: Receives the number of rows without a label.
+        notes: Receives findings about the file, such as the number of rows without a label.
         id_column: The column that identifies the rows, or None.
 
     Raises:
@@ -131,7 +138,8 @@ def read_table_documents(
         nested[name] = nested.get(name) or bool(content)
         return content or ""
 
-    with open_as_text(path, options.sheet, format_nested=format_nested) as table:
+    file_notes: list[ImportNote] = []
+    with open_as_text(path, options.sheet, file_notes, format_nested=format_nested) as table:
         options = _detect_single_column(table, column, options)
         hinted = replace(
             options, label=options.label or column or id_column or ""
@@ -154,7 +162,7 @@ def read_table_documents(
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
         form = replace(form, layout=_keep_first_texts(form, text))
-        notes += map(str, joined_line_notes(form, path))
+        notes += map(str, (*file_notes, *joined_line_notes(form, path)))
         for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):

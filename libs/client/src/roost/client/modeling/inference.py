@@ -2,7 +2,8 @@
 
 import io
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
@@ -14,6 +15,7 @@ from roost.client.modeling.architectures import compute_scores
 from roost.client.modeling.trainable_models import dense_layers
 from roost.protocol.round.model import Model
 from roost.tables import (
+    ImportNote,
     OutputColumn,
     ReadOptions,
     Schema,
@@ -22,10 +24,14 @@ from roost.tables import (
     open_as_text,
     schema_from_json,
 )
+from roost.tables.files.row_source import Block
+from roost.tables.importing.quality_checks import joined_line_notes, repeated_header_notes
+from roost.tables.inference.reader import TableFormat
 
 _PLACES: Final = 3
 
 Floats = NDArray[np.floating[Any]]
+_EncodedBlocks = Iterator[tuple[Block, list[list[float]]]]
 
 
 class Prediction(NamedTuple):
@@ -71,11 +77,20 @@ def require_schema(model: Model) -> Schema:
     return schema_from_json(text)
 
 
-def predict(model: Model, file: Path, answers: ReadOptions) -> list[Prediction]:
-    """Return a prediction for each row of a table. See `predict_rows` for arguments and errors."""
+def predict(
+    model: Model,
+    file: Path,
+    answers: ReadOptions,
+    notes: list[str] | None = None,
+    *,
+    check_quotes: bool = True,
+) -> list[Prediction]:
+    """Return a prediction for each row of a table. See `predict_rows` for arguments and errors.
+
+    Set `check_quotes` to False if the file's quoting is known to be correct.
+    """
     schema = require_schema(model)
-    with open_as_text(file, answers.sheet) as table:
-        _, blocks = encode_table(table, schema, answers)
+    with _open_table(file, schema, answers, None, notes, check_quotes=check_quotes) as (_, blocks):
         return [
             prediction
             for _, inputs in blocks
@@ -89,6 +104,7 @@ def predict_rows(
     answers: ReadOptions,
     out: BinaryIO,
     unknown: dict[str, str] | None = None,
+    notes: list[str] | None = None,
 ) -> int:
     """Write a table's rows as CSV, each with the model's prediction appended.
 
@@ -99,6 +115,7 @@ def predict_rows(
         out: Receives UTF-8 CSV with the input's separator. If the input was not plain UTF-8, the
             output starts with a byte order mark, which the spreadsheet that wrote it will need.
         unknown: Receives an example of an unknown category for each column that has one.
+        notes: Receives messages about unknown categories, and about hidden, joined or skipped rows.
 
     Returns:
         The number of rows.
@@ -106,8 +123,9 @@ def predict_rows(
     Raises:
         TableError: If the file is not a table, or lacks one of the model's input columns.
     """
-    with open_as_text(file, answers.sheet) as table:
-        return _predict(model, table, answers, out, unknown)
+    schema = require_schema(model)
+    with _open_table(file, schema, answers, unknown, notes) as (form, blocks):
+        return _write_predictions(model, schema, form, blocks, out)
 
 
 def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, object]:
@@ -173,11 +191,34 @@ def _softmax(scores: Floats) -> Floats:
     return probabilities
 
 
-def _predict(
-    model: Model, file: Path, answers: ReadOptions, out: BinaryIO, unknown: dict[str, str] | None
+@contextmanager
+def _open_table(
+    file: Path,
+    schema: Schema,
+    answers: ReadOptions,
+    unknown: dict[str, str] | None,
+    notes: list[str] | None,
+    *,
+    check_quotes: bool = True,
+) -> Iterator[tuple[TableFormat, _EncodedBlocks]]:
+    """Yield a table's format and encoded rows, and add to `notes` once the block has read them."""
+    file_notes: list[ImportNote] = []
+    unknown = {} if unknown is None else unknown
+    with open_as_text(file, answers.sheet, file_notes) as table:
+        form, blocks = encode_table(table, schema, answers, unknown)
+        yield form, blocks
+        if notes is not None:
+            joined = joined_line_notes(form, file) if check_quotes else ()
+            notes += map(str, (*file_notes, *joined, *repeated_header_notes(form.layout)))
+            notes += (
+                f"the model does not know {word!r} in column {column!r}; it matches no category"
+                for column, word in unknown.items()
+            )
+
+
+def _write_predictions(
+    model: Model, schema: Schema, form: TableFormat, blocks: _EncodedBlocks, out: BinaryIO
 ) -> int:
-    schema = require_schema(model)
-    form, blocks = encode_table(file, schema, answers, unknown)
     encoding = "utf-8" if form.source.encoding == "utf-8" else "utf-8-sig"
     text = io.TextIOWrapper(out, encoding=encoding, newline="", write_through=True)
     separator = form.layout.separator
