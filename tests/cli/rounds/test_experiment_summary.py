@@ -1,5 +1,7 @@
 """What an experiment's summary says about its best version, its epsilon and the baseline."""
 
+from unittest.mock import Mock
+
 import numpy as np
 import pytest
 from roost.cli.commands import experiment, model
@@ -14,8 +16,10 @@ from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentState,
     ExperimentStatus,
+    MeasureOn,
     ModelIndex,
     ModelLine,
+    RoundComplete,
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
@@ -38,6 +42,40 @@ def summary(monkeypatch, capsys):
         return capsys.readouterr().out
 
     return show
+
+
+def north_round(verdict, **fields):
+    fields = {"outcome": RoundStatus.COMPLETED, **fields}
+    return RoundComplete(
+        round_id="e:0001", verdicts={"south": "accepted", "north": verdict}, **fields
+    )
+
+
+DIVERGED = north_round("task failed: training diverged")
+
+
+@pytest.mark.parametrize(
+    ("rounds", "is_named"),
+    [
+        ([DIVERGED, north_round("missing"), DIVERGED], True),
+        ([DIVERGED, north_round("accepted", measure_on=MeasureOn.HELD_OUT)], True),
+        ([DIVERGED, north_round("accepted", outcome=RoundStatus.FAILED)], True),
+        ([DIVERGED, north_round("accepted")], False),
+        ([DIVERGED, north_round("missing", staleness={"north": 1})], False),
+        ([north_round("not_asked")], False),
+    ],
+    ids=["always", "only evaluated", "in a failed round", "once", "stale update", "not sampled"],
+)
+def test_a_device_that_failed_and_never_contributed_is_named(monkeypatch, capsys, rounds, is_named):
+    end = ExperimentState(
+        experiment_id="e", state=ExperimentStatus.COMPLETED, rounds=3, rounds_completed=3
+    )
+    monkeypatch.setattr(experiment, "experiment_changes", Mock(return_value=[*rounds, end]))
+    monkeypatch.setattr(experiment, "describe_failures", Mock(return_value=[]))
+    monkeypatch.setattr(experiment, "WarningReporter", Mock())
+    monkeypatch.setattr(experiment, "_model_history", Mock(return_value=None))
+    assert experiment._follow(Mock(out=CommandOutput()), Mock(), "e", Mock()) == 0
+    assert ("used no update from north;" in capsys.readouterr().err) == is_named
 
 
 def scored(accuracy):

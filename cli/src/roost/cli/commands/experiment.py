@@ -13,7 +13,7 @@ from roost.cli.project_options import PROJECT_SECTION, pop_project, project_opti
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows
 from roost.cli.rounds.curve_export import CurveDestinations, export_options
-from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
+from roost.cli.rounds.experiment_summary import Contributions, best_version, epsilon_breakdown
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.rounds.progress import (
     format_best_version,
@@ -284,6 +284,8 @@ def _follow(
     assert latest is not None
     code = _report_outcome(call, connection, latest, rounds.last_message)
     curve.status = "FAILED" if code else "FINISHED"
+    if warning := rounds.contributions.warning():
+        call.out.note(warning)
     if rounds.has_no_metrics:
         call.out.note(
             "No device reported any metrics. In the script, call `fl.log(loss=…)` to report them, "
@@ -296,6 +298,7 @@ class _RoundReporter:
     """A reporter that prints one line for each round of an experiment.
 
     Attributes:
+        contributions: The devices that failed or contributed in the printed rounds.
         has_no_metrics: Whether updates arrived, but none of them had metrics.
         last_message: The message of the last round that was printed.
     """
@@ -305,6 +308,7 @@ class _RoundReporter:
         self._warned = WarningReporter(call.out, connection)
         self._evaluated: set[str | None] = set()
         self._had_metrics: list[bool] = []
+        self.contributions = Contributions()
         self.last_message = ""
 
     @property
@@ -313,6 +317,7 @@ class _RoundReporter:
 
     def report(self, complete: RoundComplete) -> None:
         self.last_message = complete.message or ""
+        self.contributions.add(complete)
         faults = describe_failures(self._connection, complete)
         # Do not repeat a version's evaluation when it is the base of the next round.
         is_new = complete.measure_on is not None or complete.base_model not in self._evaluated
