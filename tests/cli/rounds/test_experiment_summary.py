@@ -7,6 +7,7 @@ import pytest
 from roost.cli.commands import experiment, model
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.comparison import comparison_rows
+from roost.cli.rounds.experiment_summary import Contributions
 from roost.cli.rounds.progress import format_evaluation, format_metrics, format_metrics_percent
 from roost.client.state.entity_summaries import RoundResult
 from roost.coordinator.core.model.privacy_spend import compose_spend
@@ -178,3 +179,10 @@ def test_a_comparison_of_experiments_shows_the_baseline(prefix):
     )
     row = {"round": 1, "seconds": 1, f"{prefix}accuracy": 0.8, f"{prefix}baseline_accuracy": 0.75}
     assert comparison_rows([(end, [row])])[0]["majority class"] == 0.75
+
+
+def test_the_count_of_uninvited_updates_is_not_named_as_a_device():
+    contributions = Contributions()
+    verdicts = {"south": "accepted", "(uninvited)": "1 refused"}
+    contributions.add(DIVERGED.model_copy(update={"verdicts": verdicts}))
+    assert contributions.warning() is None

@@ -1,5 +1,6 @@
 """An experiment's final summary: its best version, privacy spending and failing devices."""
 
+import re
 from typing import Final
 
 from roost.client.formatting.quantities import format_count
@@ -15,7 +16,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
 from roost.protocol.task import accounting
-from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN
 
 _MAX_NAMES_SHOWN: Final = 5
 
@@ -37,7 +38,9 @@ class Contributions:
 
     def warning(self) -> str | None:
         """Name the devices that failed and never contributed; None if there are none."""
-        if not (absent := sorted(self._failed - self._accepted)):
+        # The verdicts also count the updates of uninvited devices, under a key that is not an id.
+        devices = {name for name in self._failed if re.fullmatch(ID_PATTERN, name)}
+        if not (absent := sorted(devices - self._accepted)):
             return None
         names = abbreviate_names(absent, _MAX_NAMES_SHOWN)
         return f"warning: these rounds used no update from {names}; see the failures above"
