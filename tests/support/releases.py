@@ -6,14 +6,26 @@ from pathlib import Path
 
 import pytest
 
-RELEASE = "d25cc5a"
+RELEASES = {
+    "f7e1246": "0.1.0",
+    "aaa6c3a": "0.1.0",
+    "d25cc5a": "0.2.0",
+    "74215343": "0.2.0",
+    "800f087e": "0.3.0",
+}
+"""The version of each released commit, oldest first."""
+*_, LAST_RELEASE = RELEASES
 
 
-def export_release(folder: Path, *members: str) -> str:
-    """Export workspace members of the last release, and return the PYTHONPATH that selects them."""
+def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str:
+    """Export workspace members of a release, and return the PYTHONPATH that selects them.
+
+    Without `members`, export the whole repository.
+    """
     archive, sources = folder / "release.tar", [f"{member}/src" for member in members]
-    command = ["git", "archive", "-o", str(archive), RELEASE, *sources]
+    command = ["git", "archive", "-o", str(archive), release, *sources]
     if subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode:
-        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {RELEASE}")
+        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {release}")
     subprocess.run(["tar", "-xf", str(archive), "-C", str(folder)], check=True)
-    return os.pathsep.join(str(folder / source) for source in sources)
+    paths = [folder / source for source in sources]
+    return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))

@@ -95,7 +95,8 @@ def test_reference_page_lists_every_public_module() -> None:
     page = (ROOT / "docs" / "reference" / "public-api.md").read_text(encoding="utf-8")
     lines = [*ENTRY_POINTS, *(line for each in RELEASES for line in _lines(each))]
     modules = {line.partition(":")[0] for line in lines}
-    others = {name for name in modules if not name.startswith(("roost.client.", "roost.train."))}
+    with_own_page = ("roost.client.", "roost.stats.", "roost.train.")
+    others = {name for name in modules if not name.startswith(with_own_page)}
     assert {name for name in others if f"`{name}`" not in page} == set()
 
 

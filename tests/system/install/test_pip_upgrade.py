@@ -1,4 +1,4 @@
-"""The upgrade guide's pip commands replace 0.2.0 with the checked-out commit."""
+"""The upgrade guide's pip commands replace the last release with the checked-out commit."""
 
 import re
 import shlex
@@ -8,11 +8,12 @@ import sys
 import pytest
 from roost.chassis.version import VERSION
 
+from tests.support.releases import LAST_RELEASE, RELEASES
 from tests.support.uv import ROOT, uv
 
 pytestmark = [pytest.mark.slow, pytest.mark.system]
 
-PREVIOUS = "74215343"
+
 PRINT_VERSION = "from roost.chassis.version import roost_version; print(roost_version())"
 
 
@@ -29,9 +30,9 @@ def test_pip_upgrade_installs_this_version_with_its_commit(package, tmp_path):
     python = tmp_path / "bin/python"
     uv(["venv", "--python", sys.executable, tmp_path])
     uv(["pip", "install", "--python", python, "pip", "hatchling"])
-    previous, head = run("git", "rev-parse", PREVIOUS, "HEAD").split()
-    for commit, expected in ((previous, "0.2.0"), (head, f"{VERSION}+g{head[:8]}")):
+    previous, head = run("git", "rev-parse", LAST_RELEASE, "HEAD").split()
+    for commit, version in ((previous, RELEASES[LAST_RELEASE]), (head, VERSION)):
         words = shlex.split(command.replace("URL", f"{ROOT.as_uri()}@{commit}"))
         run(python, "-m", *words, "--no-deps", "--no-index", "--no-build-isolation",
             "--no-compile", "--no-cache-dir")  # fmt: skip
-        assert run(python, "-I", "-c", PRINT_VERSION) == expected
+        assert run(python, "-I", "-c", PRINT_VERSION) == f"{version}+g{commit[:8]}"
