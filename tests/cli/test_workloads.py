@@ -1,7 +1,6 @@
 """Which folder of workload bindings a command takes, and how packaged ones are kept up to date."""
 
 import json
-import re
 import shutil
 from pathlib import Path
 
@@ -173,29 +172,3 @@ def test_check_of_an_invalid_binding_fails_with_its_line(
     assert "a.toml:1: unknown key 'x'" in capsys.readouterr().out
     (tmp_path / "a.toml").write_text("")
     assert main(["workload", "check", str(tmp_path)]) == 0
-
-
-@pytest.mark.parametrize("name", [LEARNING, "rounds.toml"])
-@pytest.mark.parametrize("newer", [r"\[\[launch.reject]]\nwhen.*\nreason.*\n", "confirm_charges.*"])
-def test_a_copy_of_an_earlier_round_binding_gets_a_warning(
-    folder: Path, name: str, newer: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Earlier releases required the copy, and after an upgrade it hides the built-in file."""
-    text = (BUILT_IN / LEARNING).read_text()
-    (folder / name).write_text(text)
-    assert not any(
-        "earlier" in warning for warning in startup_warnings(find_workload_folders(None))
-    )
-    (folder / name).write_text(re.sub(newer, "", text))
-    [warning] = [
-        line for line in startup_warnings(find_workload_folders(None)) if "earlier" in line
-    ]
-    assert str(folder / name) in warning
-    monkeypatch.setattr(
-        service_health, "active_workload_folders", lambda _: find_workload_folders(None)
-    )
-    assert [found.found for found in service_health.check_outdated_bindings(StateDir(folder))] == [
-        warning
-    ]
-    (folder / name).unlink()
-    assert startup_warnings(find_workload_folders(None)) == []

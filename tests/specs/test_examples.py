@@ -47,7 +47,7 @@ def test_schedule_example_is_valid() -> None:
 
 def test_service_example_is_valid() -> None:
     """BIND-031."""
-    *_, text = blocks(WORKLOADS, "toml")
+    (text,) = (block for block in blocks(WORKLOADS, "toml") if "[[service]]" in block)
     (rule,) = check([read_binding("display.toml", text.encode())]).services
     assert rule.name == "display"
 

@@ -138,7 +138,7 @@ def test_binding_that_would_ignore_the_hyperparameters_is_reported(start):
     world = lively()
     world.happen(RoundStartsRejected(world.now, {}, lacks_client_hyperparams=True))
     assert not start(configure="{'lr': 1}", world=world)[1]
-    assert "federated-learning.toml is from an earlier release" in world.experiment("e").message
+    assert "would ignore per-client hyperparameters" in world.experiment("e").message
 
 
 @pytest.mark.parametrize(

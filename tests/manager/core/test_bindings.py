@@ -320,7 +320,7 @@ def test_check_reports_errors_from_every_file(tmp_path: Path) -> None:
     (tmp_path / "d.toml").write_text(MINIMAL)
     found = [str(problem) for problem in check(tmp_path)]
     assert found == [
-        "a.toml:1: unknown key 'x'; known: launch, forward, schedule, service",
+        "a.toml:1: unknown key 'x'; known: launch, forward, schedule, service, extends",
         "b.toml:1: this forward creates a loop: a/+ -> a/b",
         "c.toml:1: cannot be read: Is a directory",
     ]

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from roost.manager.bindings import Binding, Bindings, InvalidBindingsError, load
+from roost.manager.bindings import Bindings, InvalidBindingsError, LoadedFolder, load_folder
 from roost.manager.core.bindings.validation import check as check_rules
 
 
@@ -33,36 +33,39 @@ class BindingLayers:
         """
         return self.resolve()[0]
 
-    def resolve(self) -> tuple[Bindings, dict[str, str]]:
-        """Merge user and built-in workload bindings; also return why built-in files were skipped.
+    def resolve(self) -> tuple[Bindings, list[str]]:
+        """Merge user and built-in workload bindings; also return warnings about them.
 
-        A user's file replaces the built-in file of the same name. A built-in file that cannot be
-        combined with the user's files, such as with a renamed copy of it, is left out.
+        A user's file replaces the built-in file that it extends or is named after. A built-in file
+        that cannot be combined with the user's files, such as with a renamed copy, is left out.
 
         Raises:
             InvalidBindingsError: If a folder has an invalid file.
         """
         if self.builtin is None or len(self.paths) == 1:
-            return load(self.folder), {}
-        files = list(load(self.folder).files) if self.folder.exists() else []
-        replaced = {binding.file for binding in files}
-        conflicts = {}
-        for binding in _load_builtin(self.builtin):
-            if binding.file in replaced:
+            own = load_folder(self.folder, {})
+            return own.bindings, list(own.warnings)
+        builtin = _load_builtin(self.builtin)
+        if not self.folder.exists():
+            return builtin.bindings, list(builtin.warnings)
+        own = load_folder(self.folder, builtin.documents)
+        files, warnings = list(own.bindings.files), [*own.warnings, *builtin.warnings]
+        for binding in builtin.bindings.files:
+            if binding.file in own.replaced:
                 continue
             try:
                 check_rules([binding, *files])
             except InvalidBindingsError as error:
-                conflicts[binding.file] = str(error.problems[0])
+                warnings.append(f"the built-in {binding.file} is not loaded: {error.problems[0]}")
             else:
                 files.append(binding)
-        return Bindings(tuple(sorted(files, key=lambda binding: binding.file))), conflicts
+        return Bindings(tuple(sorted(files, key=lambda binding: binding.file))), warnings
 
 
-def _load_builtin(folder: Path) -> tuple[Binding, ...]:
+def _load_builtin(folder: Path) -> LoadedFolder:
     """Read the built-in workload binding files, reporting errors with each file's full path."""
     try:
-        return load(folder).files
+        return load_folder(folder, {})
     except InvalidBindingsError as error:
         problems = (replace(problem, file=str(folder / problem.file)) for problem in error.problems)
         raise InvalidBindingsError(problems) from error

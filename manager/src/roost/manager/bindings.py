@@ -1,20 +1,52 @@
 """Loading and validation of a folder of workload bindings (TOML files), without a broker."""
 
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
+from roost.manager.binding_history import read_binding_history
+from roost.manager.core.bindings.documents import Table
 from roost.manager.core.bindings.model import (
     Binding,
     BindingProblem,
     Bindings,
     InvalidBindingsError,
 )
-from roost.manager.core.bindings.parser import read_binding
+from roost.manager.core.bindings.parser import parse_binding
+from roost.manager.core.bindings.source import BindingSource
 from roost.manager.core.bindings.validation import check as check_rules
 
-__all__ = ["Binding", "BindingProblem", "Bindings", "InvalidBindingsError", "binding_files", "load"]
+__all__ = [
+    "Binding",
+    "BindingProblem",
+    "Bindings",
+    "InvalidBindingsError",
+    "LoadedFolder",
+    "binding_files",
+    "load",
+    "load_folder",
+]
 
 _LEFTOVERS = ("._", ".#")
 """Prefixes of the metadata files of macOS and the lock files of Emacs."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedFolder:
+    """The valid bindings of one folder.
+
+    Attributes:
+        bindings: The rules in effect.
+        documents: The documents that another folder's files can extend, by file name.
+        replaced: The names of the folder's files and of those that they extend.
+        warnings: A message for each copy of a built-in file that could not be upgraded.
+    """
+
+    bindings: Bindings
+    documents: Mapping[str, Table]
+    replaced: frozenset[str]
+    warnings: tuple[str, ...]
 
 
 def binding_files(folder: Path) -> list[Path]:
@@ -32,22 +64,70 @@ def load(folder: Path) -> Bindings:
     Raises:
         InvalidBindingsError: If there are problems; lists all of them with file and line.
     """
+    return load_folder(folder, {}).bindings
+
+
+def load_folder(folder: Path, builtin: Mapping[str, Table]) -> LoadedFolder:
+    """Load a folder like `load`. Its files may also extend the documents in `builtin`."""
     if not folder.is_dir():
         text = "the folder of workload bindings does not exist; create it, or set ROOST_WORKLOADS"
         raise InvalidBindingsError([BindingProblem(str(folder), 1, text)])
-    files: list[Binding] = []
+    sources: dict[str, BindingSource] = {}
+    files: dict[str, Binding] = {}
     problems: list[BindingProblem] = []
     for path in binding_files(folder):
-        try:
-            files.append(read_binding(path.name, path.read_bytes()))
-        except OSError as error:
-            problems.append(BindingProblem(path.name, 1, f"cannot be read: {error.strerror}"))
-        except InvalidBindingsError as error:
-            problems.extend(error.problems)
-    try:
-        bindings = check_rules(files)
-    except InvalidBindingsError as error:
-        problems.extend(error.problems)
+        with _collect(problems, path.name):
+            source = sources[path.name] = BindingSource.read(path.name, path.read_bytes())
+            if not source.extends:
+                files[path.name] = parse_binding(source)
+    warnings = _upgrade_copies(sources, files)
+    documents = {name: sources[name].document for name in files}
+    installed = {name: versions[-1] for name, versions in read_binding_history().items()}
+    bases = {**installed, **builtin, **documents}
+    extended = {name: str(source.extends) for name, source in sources.items() if source.extends}
+    files = {name: binding for name, binding in files.items() if name not in extended.values()}
+    for name in extended:
+        with _collect(problems, name):
+            files[name] = parse_binding(sources[name].extended(bases))
+    with _collect(problems, str(folder)):
+        bindings = check_rules(files[name] for name in sorted(files))
     if problems:
         raise InvalidBindingsError(problems)
-    return bindings
+    return LoadedFolder(bindings, documents, frozenset({*sources, *extended.values()}), warnings)
+
+
+def _upgrade_copies(
+    sources: dict[str, BindingSource], files: dict[str, Binding]
+) -> tuple[str, ...]:
+    """Upgrade the copies of built-in files in place, and return a warning for each failure.
+
+    A copy that would become invalid stays as written, so that an upgrade never stops the manager.
+    """
+    warnings = []
+    for name in files:
+        source = sources[name].upgraded(read_binding_history().values())
+        if source is sources[name]:
+            continue
+        try:
+            binding = parse_binding(source)
+            check_rules((files | {name: binding}).values())
+        except InvalidBindingsError as error:
+            warnings.append(
+                f"{name} ignores newer request fields, because it cannot be merged with the "
+                f"current built-in binding: {error.problems[0]}. Rewrite it with `extends`, or add "
+                "`extends = false` to use it as written"
+            )
+        else:
+            sources[name], files[name] = source, binding
+    return tuple(warnings)
+
+
+@contextmanager
+def _collect(problems: list[BindingProblem], file: str) -> Iterator[None]:
+    """Add the block's errors to `problems` instead of raising them."""
+    try:
+        yield
+    except OSError as error:
+        problems.append(BindingProblem(file, 1, f"cannot be read: {error.strerror}"))
+    except InvalidBindingsError as error:
+        problems.extend(error.problems)

@@ -19,7 +19,6 @@ from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
 from roost.site.workload_folders import (
     DEFAULT_FOLDER,
     active_workload_folders,
-    binding_conflict_warnings,
     describe_binding_folders,
     find_workload_folders,
     missing_round_binding_warning,
@@ -60,7 +59,7 @@ def check(call: CommandContext, folder: str | None) -> int:
     directory = layers.folder
     call.out.note(describe_binding_folders(layers.paths))
     try:
-        bindings, conflicts = layers.resolve()
+        bindings, warnings = layers.resolve()
     except InvalidBindingsError as invalid:
         problems = [{"file": p.file, "line": p.line, "problem": p.text} for p in invalid.problems]
         call.out.result({"folder": str(directory), "problems": problems}, str(invalid))
@@ -82,7 +81,7 @@ def check(call: CommandContext, folder: str | None) -> int:
             for warning in find_misleading_steps(rule.schedule.cron):
                 call.out.note(f"warning: {binding.file}: schedule '{rule.name}': {warning}")
     _note_skipped(call, directory)
-    for warning in binding_conflict_warnings(conflicts):
+    for warning in warnings:
         call.out.note(warning)
     if folder is None:
         _warn_of_unused(call, layers.paths, rows)

@@ -30,7 +30,7 @@ from roost.doctor.models_and_backups import check_broker_retention
 from roost.doctor.stuck_rounds import check_stuck_rounds
 from roost.doctor.suspended_processes import check_process_suspended
 from roost.protocol.round.messages import CoordinatorState
-from roost.protocol.round.topics import COORDINATOR_STATE, ROUND_EVALUATE, ROUND_START
+from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
 from roost.site.broker import parse_broker_url
@@ -43,11 +43,7 @@ from roost.site.broker.feature_probe import FEATURES, find_missing_features
 from roost.site.context import SiteContext
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
-from roost.site.workload_folders import (
-    active_workload_folders,
-    missing_round_binding_warning,
-    outdated_binding_warnings,
-)
+from roost.site.workload_folders import missing_round_binding_warning
 
 # Services start one after another, which takes a while on a busy machine.
 _STARTS_WITHIN = timedelta(minutes=1)
@@ -102,8 +98,6 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
             )
     if state is not None:
         yield from _check_workloads(state)
-        if call.broker is None:
-            yield from check_outdated_bindings(call.state)
     yield from check_broker_retention(index)
     yield from _last_rejections(
         {
@@ -186,27 +180,12 @@ def explain_service_not_running(state: StateDir, name: str) -> Finding:
 
 
 def _check_workloads(state: WorkloadsState) -> Iterator[Finding]:
-    """Report workload bindings that the manager rejected or that predate the installed release."""
+    """Report workload bindings that the manager rejected, or the lack of one for rounds."""
     if state.refused:
         yield Finding("workloads", PROBLEM, state.refused)
     topics = {topic for binding in state.bindings for topic in binding.launches}
     if warning := missing_round_binding_warning(topics):
         yield Finding("workloads", WARNING, warning)
-    if ROUND_START.template in topics and ROUND_EVALUATE.template not in topics:
-        yield Finding(
-            "workloads",
-            WARNING,
-            "the manager's federated-learning.toml is from an earlier release, so participants "
-            "cannot evaluate models; copy the current one there, then run `roost workload reload`",
-        )
-
-
-def check_outdated_bindings(state: StateDir) -> Iterator[Finding]:
-    """Report the running `roost up`'s workload bindings copied from an earlier release."""
-    if (layers := active_workload_folders(state)) is not None:
-        yield from (
-            Finding("workloads", WARNING, text) for text in outdated_binding_warnings(layers)
-        )
 
 
 def _check_broker_features(url: str, *, is_external: bool) -> Iterator[Finding]:

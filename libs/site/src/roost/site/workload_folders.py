@@ -97,46 +97,12 @@ def describe_binding_folders(folders: Sequence[str]) -> str:
 def startup_warnings(layers: BindingLayers) -> list[str]:
     """Return the warnings about workload bindings that `roost up` prints at startup."""
     try:
-        bindings, conflicts = layers.resolve()
+        bindings, warnings = layers.resolve()
     except InvalidBindingsError:
         return []
     topics = [rule.topic for rule in bindings.launches]
     missing = filter(None, [missing_round_binding_warning(topics)])
-    return [*binding_conflict_warnings(conflicts), *missing, *outdated_binding_warnings(layers)]
-
-
-def outdated_binding_warnings(layers: BindingLayers) -> list[str]:
-    """Return a warning if rounds use a workload binding copied from an earlier release."""
-    try:
-        bindings = layers.load()
-    except InvalidBindingsError:
-        return []
-    source = (_builtin_folder(None) or DEFAULT_FOLDER) / "federated-learning.toml"
-    warnings = []
-    for binding in bindings.files:
-        rules = [rule for rule in binding.launches if rule.topic == ROUND_START.template]
-        file = layers.folder / binding.file
-        if layers.builtin is not None and not file.exists():
-            file = layers.builtin / binding.file
-        if not all(rule.rejections for rule in rules):
-            warnings.append(
-                f"{file} has no [[launch.reject]], like the bindings of earlier releases. With "
-                "those, secure aggregation is less precise, and a device can charge its privacy "
-                f"budget for an invalid round. Replace the file with {source}, reapply your "
-                "changes, and run `roost workload reload`"
-            )
-        elif not all(rule.confirm_charges for rule in rules):
-            warnings.append(
-                f"{file} has no `confirm_charges = true`, like the bindings of earlier releases, "
-                "so a device can charge its privacy budget for an invalid round. Add that line "
-                "below each [[launch]], and run `roost workload reload`"
-            )
-    return warnings
-
-
-def binding_conflict_warnings(conflicts: dict[str, str]) -> list[str]:
-    """Return a warning for each built-in workload binding that a user's file displaces."""
-    return [f"the built-in {file} is not loaded: {reason}" for file, reason in conflicts.items()]
+    return [*warnings, *missing]
 
 
 def missing_round_binding_warning(launch_topics: Collection[str]) -> str | None:

@@ -29,9 +29,9 @@ from roost.protocol.round.topics import ROUND_START
 from roost.wire.refusal import RejectedError, sanitize_text
 from roost.wire.requester import attributed_topic
 
-_OLD_BINDING: Final = (
-    "the manager's federated-learning.toml is from an earlier release and would ignore per-client "
-    "hyperparameters; replace it with the current one and run `roost workload reload`"
+_IGNORED_BY_BINDING: Final = (
+    "the manager's binding would ignore per-client hyperparameters; upgrade the manager, and use "
+    "the built-in HYPERPARAMS of federated-learning.toml"
 )
 
 
@@ -73,7 +73,7 @@ def plan_clients(
     except (StrategyError, RejectedError) as error:
         return lifecycle.fail(experiment, sanitize_text(str(error)))
     if planned.client_hyperparams and changes.get("unbound", CLIENT_HYPERPARAMS):
-        return lifecycle.fail(experiment, _OLD_BINDING)
+        return lifecycle.fail(experiment, _IGNORED_BY_BINDING)
     return planned, lifecycle.publish_round_start(planned, at)
 
 

@@ -3,10 +3,9 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from hashlib import sha256
 from typing import Any, Final
 
-from roost.chassis.toml import InvalidTomlError, Path, find_line, read_toml
+from roost.chassis.toml import Path, find_line
 from roost.manager.core.bindings.launch_expansion import encode_service_request
 from roost.manager.core.bindings.model import (
     Binding,
@@ -23,6 +22,7 @@ from roost.manager.core.bindings.model import (
     TemplateObject,
     TemplateScalar,
 )
+from roost.manager.core.bindings.source import BindingSource
 from roost.manager.core.bindings.string_templates import (
     Template,
     TemplateError,
@@ -35,7 +35,7 @@ from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.refusal import RejectedError
 
-_FILE_KEYS: Final = ("launch", "forward", "schedule", "service")
+_FILE_KEYS: Final = ("launch", "forward", "schedule", "service", "extends")
 _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
 _LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject", "confirm_charges")
 _FORWARD_KEYS: Final = ("from", "to")
@@ -109,11 +109,12 @@ def read_binding(file: str, content: bytes) -> Binding:
     Raises:
         InvalidBindingsError: If the file has problems; omits those that ``validation`` checks.
     """
-    try:
-        document, lines = read_toml(content)
-    except InvalidTomlError as error:
-        raise InvalidBindingsError([BindingProblem(file, error.line, error.text)]) from None
-    reader = _Reader(file, lines)
+    return parse_binding(BindingSource.read(file, content))
+
+
+def parse_binding(source: BindingSource) -> Binding:
+    """Parse a decoded binding file, with the same errors as `read_binding`."""
+    document, reader = source.document, _Reader(source.file, source.lines)
     launches = tuple(reader.launch(*entry) for entry in reader.tables(document, "launch"))
     forwards = tuple(reader.forward(*entry) for entry in reader.tables(document, "forward"))
     schedules = [reader.schedule(*entry) for entry in reader.tables(document, "schedule")]
@@ -122,8 +123,8 @@ def read_binding(file: str, content: bytes) -> Binding:
     if reader.problems:
         raise InvalidBindingsError(reader.problems)
     return Binding(
-        file,
-        sha256(content).hexdigest(),
+        source.file,
+        source.sha256,
         launches,
         forwards,
         tuple(filter(None, schedules)),
