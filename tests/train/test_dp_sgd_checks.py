@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,9 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.filterwarnings("ignore:Full backward hook", "ignore::DeprecationWarning"),
 ]
+# These tests need forked probes. The first backward pass of a process decides whether autograd
+# starts threads, so run it before any test calls `torch.export`; see test_autograd_threads.py.
+torch.ones((), requires_grad=True).backward()
 ROWS, LENGTH, WORDS = 300, 8, 5
 Loss = Callable[[Any, Any, Any], Any]
 
@@ -341,3 +345,20 @@ def test_probes_leave_no_trace_in_files_or_output(tmp_path, capfd):
     assert (tmp_path / "open.csv").read_text() == "header\n" + "step\n" * 5
     assert (tmp_path / "appended.csv").read_text() == "step\n" * 5
     assert capfd.readouterr().out.count("step\n") == 5
+
+
+@pytest.mark.parametrize(("caught", "message"), [((), ": repeated rows"), (ValueError, "")])
+def test_exception_in_a_probe_is_shown(tmp_path, caught, message):
+    """The message of an exception that the script catches stays on the device."""
+    run = Run(tmp_path)
+
+    def body(loader):
+        for x, y in loader:
+            with suppress(caught):
+                if len(x.unique(dim=0)) < len(x):
+                    raise ValueError("repeated rows")
+                run.step(plain, (x, y))
+
+    with pytest.raises(UsageError, match=rf"raised ValueError at \S+_checks.py:\d+{message}$"):
+        run.loop(body)
+    assert "update" not in outputs(run.given)

@@ -1,7 +1,7 @@
 """Run a script's loop body on a probe batch, to see its per-sample gradients without training.
 
 The loss exists only in the loop body. On Linux a forked copy of the process runs it and exits at
-``optimizer.step()``, so the script notices nothing. Elsewhere, and on accelerators, the probe is an
+``optimizer.step()``, so the script notices nothing. Where a fork cannot train, the probe is an
 extra batch of the loop, after which the model, the optimizer and its schedulers are restored.
 """
 
@@ -25,6 +25,7 @@ from typing import Any, NoReturn
 
 import numpy as np
 from roost.train.debugging import ignore_breakpoints
+from roost.train.dp_probe_errors import ExceptionRecorder
 from roost.train.dp_probe_modes import constant_randomness, traced_parameters
 from roost.train.model_files import Array
 from roost.train.per_sample_gradients import SampleGradients
@@ -32,6 +33,8 @@ from roost.train.seeds import seed_all
 
 Sketch = dict[str, Array]
 """For each tensor's name, a linear projection of its per-sample gradients, one row per sample."""
+_Report = tuple[str | None, Sketch | None, bool, str | None]
+"""A fork's failed check, gradients, whether they have low precision, and the script's exception."""
 _WIDTH = 1021
 _PERTURBATION = 0.02
 """Noise on the parameters of a probe: zero weights would hide the gradients behind them."""
@@ -55,6 +58,7 @@ class ProbeSteps:
 
     Attributes:
         rows: The size of the probe batch that the script is working on; None outside a probe.
+        script_error: The exception that ended the last forked probe before its step, or None.
     """
 
     def __init__(
@@ -70,7 +74,9 @@ class ProbeSteps:
         self._forks = can_fork(module)
         self._parent: Connection | None = None
         self._sketch: Sketch | None = None
+        self._exceptions = ExceptionRecorder()
         self.rows: int | None = None
+        self.script_error: str | None = None
 
     def run(
         self, make_batch: Callable[[], Any], rows: int, seed: int, perturbation: int
@@ -84,7 +90,7 @@ class ProbeSteps:
             perturbation: Seeds the noise on the parameters.
         """
         if self._forks and (report := self._fork()) is not None:
-            failure, sketch, self._gradients.is_low_precision = report
+            failure, sketch, self._gradients.is_low_precision, self.script_error = report
             return self._fail(failure) if failure else sketch
         with ExitStack() as stack:
             stack.callback(self.exit_if_forked)
@@ -103,6 +109,7 @@ class ProbeSteps:
             stack.enter_context(traced_parameters(self._gradients, parameters, self._fail))
             self.rows, self._sketch = rows, None
             yield batch
+            self._exceptions.mark_handled()
         return self._sketch
 
     def finish(self, parameters: Sequence[Any]) -> None:
@@ -117,11 +124,12 @@ class ProbeSteps:
         """In a forked copy, report the outcome and exit before any more of the script runs."""
         if self._parent is not None:
             try:
-                self._parent.send((failure, self._sketch, self._gradients.is_low_precision))
+                error = self._exceptions.describe() if self._sketch is None else None
+                self._parent.send((failure, self._sketch, self._gradients.is_low_precision, error))
             finally:
                 os._exit(0)
 
-    def _fork(self) -> tuple[str | None, Sketch | None, bool] | None:
+    def _fork(self) -> _Report | None:
         """Fork a child process to run a trial step, and return the result that it reports.
 
         Return None in the child, and if there was no working child.
@@ -140,12 +148,14 @@ class ProbeSteps:
             atexit.register(self.exit_if_forked)
             _isolate(writer.fileno())
             self._torch.set_num_threads(1)  # the parent's thread pool does not exist here
+            self._exit_unless_autograd_works()
+            self._exceptions.start()
             return None
         writer.close()
         try:
             with reader, suppress(EOFError, OSError):
                 if reader.poll(_TIMEOUT_S):
-                    report: tuple[str | None, Sketch | None, bool] = reader.recv()
+                    report: _Report = reader.recv()
                     return report
         finally:
             with suppress(OSError):  # a script that ignores SIGCHLD has no child to wait for
@@ -153,6 +163,16 @@ class ProbeSteps:
                 os.waitpid(child, 0)
         self._forks = False
         return None
+
+    def _exit_unless_autograd_works(self) -> None:
+        """In a fork, exit without a report if the parent has started autograd's threads.
+
+        CUDA builds do so even without a GPU, after `torch.export` or `torch.compile`.
+        """
+        try:
+            self._torch.ones((), device="cpu", requires_grad=True).backward()
+        except RuntimeError:
+            os._exit(1)
 
     @contextmanager
     def _restored(self) -> Iterator[None]:

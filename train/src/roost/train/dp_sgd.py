@@ -169,7 +169,8 @@ class DpSgdSteps:
         if self._failure is not None:
             raise UsageError(self._failure)
         if self._independence is None or not self._independence.is_checked:
-            raise UsageError(_UNCHECKED)
+            error = self._probes.script_error
+            raise UsageError(f"{_UNCHECKED}. A test batch raised {error}" if error else _UNCHECKED)
 
     def check_unchanged(self) -> None:
         """Check that the model has not changed since the last step.

@@ -30,6 +30,7 @@ _FORK_SAFE_CUDA_ENV = {"PYTORCH_NVML_BASED_CUDA_CHECK": "1"}
 _GPU_DEVICE_FILES = ("/dev/nvidia-uvm", "/dev/kfd")
 """Device files that a process has open while it uses an NVIDIA or AMD GPU."""
 _OPEN_FILES = Path("/proc/self/fd")
+_THREADS = Path("/proc/self/task")
 
 
 def preload_imports(script: Path, source: bytes, project: ScriptProject) -> None:
@@ -50,8 +51,17 @@ def is_fork_unsafe() -> bool:
                 open_files.append(str(descriptor.readlink()))
     return (
         threading.active_count() > 1 or bool(getattr(jax, "_backends", None))
-        or any(gpu in open_files for gpu in _GPU_DEVICE_FILES)
+        or any(gpu in open_files for gpu in _GPU_DEVICE_FILES) or _has_autograd_threads()
     )  # fmt: skip
+
+
+def _has_autograd_threads() -> bool:
+    """Return whether PyTorch has started the native threads that break `backward()` in a fork."""
+    for name_file in _THREADS.glob("*/comm"):
+        with suppress(OSError):  # the thread has exited
+            if name_file.read_bytes().startswith(b"pt_autograd"):
+                return True
+    return False
 
 
 class ImportRecorder:
