@@ -109,9 +109,22 @@ def test_states_of_abandoned_runs_are_bounded(tmp_path: Path) -> None:
     assert len([*(tmp_path / PROPLET / "m.earlier").iterdir()]) == 2
 
 
-@pytest.mark.parametrize("keep", ["persnal*", ("personal.bias", "personal")])
+@pytest.mark.parametrize(
+    "keep",
+    [
+        "persnal*",
+        ("personal.bias", "personal"),
+        "Personal.*",
+        "eprsonal.*",
+        "oersonal.*",
+        "*.bais",
+        "personal_bias",
+        "module.personal.*",
+        "head.*,personal.*",
+    ],
+)
 @pytest.mark.parametrize("has_base", [False, True])
-def test_an_unmatched_keep_pattern_fails_before_anything_is_sent(
+def test_a_misspelled_keep_pattern_fails_before_anything_is_sent(
     tmp_path: Path, keep: Any, has_base: bool
 ) -> None:
     """The error suggests the intended name."""
@@ -119,6 +132,17 @@ def test_an_unmatched_keep_pattern_fails_before_anything_is_sent(
     with pytest.raises(UsageError, match=r"matches no tensor.*names are 'personal\.bias'"):
         run_round(ScriptTask(tmp_path / "t", model if has_base else None), model, id, keep=keep)
     assert not [*(tmp_path / "t/out").iterdir()]
+
+
+@pytest.mark.parametrize(
+    "keep", ["*.running_*", "*bn*", "bn1.weight", "*norm*", "decoder.*", "fc3.*"]
+)
+def test_a_keep_pattern_for_another_architecture_only_warns(tmp_path, keep, capsys) -> None:
+    names = ("ln1.weight", "transformer.encoder.weight", "fc2.bias")
+    model = {name: np.zeros(1) for name in names}
+    run_round(ScriptTask(tmp_path / "t", model), model, id, keep=keep)
+    assert (tmp_path / "t/out/update").exists()
+    assert f"keep pattern {keep!r} matches no tensor" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("is_counted", [True, False])

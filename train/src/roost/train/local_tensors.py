@@ -11,6 +11,7 @@ from roost.train.ancestry import Ancestry
 from roost.train.dtypes import BF16, widen
 from roost.train.errors import NonFiniteError, UsageError
 from roost.train.model_files import open_model, read_metadata, write_model
+from roost.train.pattern_typos import find_intended_names
 from roost.train.progress_output import warn
 from roost.train.tasks import experiment_of
 from roost.train.tensors import AnyTensors, Array, Tensor, Views, as_tensor, as_views, to_arrays
@@ -65,18 +66,24 @@ class LocalTensors:
         return any(fnmatchcase(name, pattern) for pattern in self._patterns)
 
     def check_patterns(self, names: Sequence[str]) -> None:
-        """Check that each pattern matches one of the model's tensor names.
+        """Warn about each pattern that matches none of the model's tensor names.
 
         Raises:
-            UsageError: If one does not, since the tensors that it was meant for would be sent.
+            UsageError: If it is a near miss, since the tensors that it was meant for would be sent.
         """
         for pattern in self._patterns:
-            if not any(fnmatchcase(name, pattern) for name in names):
-                closest = ", ".join(map(repr, get_close_matches(pattern, names, cutoff=0)))
+            if any(fnmatchcase(name, pattern) for name in names):
+                continue
+            problem = (
+                f"keep pattern {pattern!r} matches no tensor of the model, so it keeps nothing on "
+                "the device"
+            )
+            if intended := find_intended_names(pattern, names):
+                closest = ", ".join(map(repr, get_close_matches(pattern, intended, cutoff=0)))
                 raise UsageError(
-                    f"keep pattern {pattern!r} matches no tensor of the model, so it keeps nothing "
-                    f"on the device; correct or remove it. The closest names are {closest}"
+                    f"{problem}; correct or remove it. The closest names are {closest}"
                 )
+            warn(problem)
 
     def read(self, own: AnyTensors) -> dict[str, Array]:
         """Read the tensors that ``open`` returns into memory."""
