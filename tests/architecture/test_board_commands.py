@@ -18,7 +18,7 @@ OTHER_COMMANDS = (
     "audit", "broker", "backup", "restore", "store", "clean",
 )  # fmt: skip
 
-SCRIPT = """
+HIDE_PACKAGES = """
 import sys
 from importlib.metadata import packages_distributions
 
@@ -26,17 +26,18 @@ missing, commands = sys.argv[1].split(), sys.argv[2:]
 for module, names in packages_distributions().items():
     if any(name.lower() in missing for name in names):
         sys.modules[module] = None
-
-import roost
-from pathlib import Path
-from roost.chassis.version import SERVER_PACKAGES
-
-omitted = {name.removeprefix("roost.") for name in SERVER_PACKAGES}
-roost.__path__ = [p for p in roost.__path__ if not any(Path(p, n).exists() for n in omitted)]
-
+"""
+SCRIPT = f"""{HIDE_PACKAGES}
 from roost.cli.app import main
 
 print("failed:", *(name for name in commands if main([name, "--help"])))
+"""
+IMPORT_MODULES = f"""{HIDE_PACKAGES}
+for name in commands:
+    try:
+        __import__(name)
+    except SystemExit as error:
+        print(name, error)
 """
 
 
@@ -67,15 +68,23 @@ def test_an_unknown_command_is_reported_without_the_server_dependencies(word, hi
 
 
 @pytest.mark.system
-def test_command_that_needs_an_omitted_service_names_the_full_package() -> None:
-    argv = [sys.executable, "-c", SCRIPT, "", "try", "task", "model", "experiment"]
-    result = subprocess.run(argv, capture_output=True, text=True, check=True)
-    assert result.stdout.splitlines()[-1] == "failed: try"
-    assert "needs the full roost package" in result.stderr
+def test_services_start_as_in_0_2_0_or_name_the_full_package() -> None:
+    """`roost store move` reads the settings of every service."""
+    missing = " ".join(dependencies(".") - dependencies("deploy/board"))
+    working = ["manager.__main__", "sum_server.__main__", "site.join_server", "cli.readiness",
+               "coordinator.settings", "client.stats.formulas"]  # fmt: skip
+    others = [
+        f"{name}.__main__" for name in ("coordinator", "model_server", "dashboard", "ios_bridge")
+    ]
+    modules = [f"roost.{name}" for name in working + others]
+    argv = [sys.executable, "-c", IMPORT_MODULES, missing, *modules]
+    lines = subprocess.check_output(argv, text=True).splitlines()
+    assert [line.split()[0] for line in lines] == modules[len(working) :]
+    assert all('pip install "roost @ git+URL"' in line for line in lines)
 
 
-def test_up_without_the_coordinator_names_the_fix_before_starting_anything(capsys, monkeypatch):
-    monkeypatch.setitem(sys.modules, "roost.coordinator", None)
+def test_up_without_server_dependencies_names_the_fix_before_starting(capsys, monkeypatch):
+    monkeypatch.setitem(sys.modules, "msgpack", None)
     monkeypatch.setattr("roost.cli.commands.up.LocalRoost", None)
     assert main(["up"]) == 1
     assert 'pip install "roost @ git+URL"' in capsys.readouterr().err

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from roost.chassis.version import SERVER_PACKAGES
 from roost.site.service_registry import SERVICES
 
 from .task_side import ROOT
@@ -119,11 +118,11 @@ def test_root_distribution_includes_all_members_and_their_dependencies() -> None
     assert [line for line, name in whole.items() if line not in needed[name]] == []
 
 
-def test_board_distribution_omits_server_packages_and_dependencies() -> None:
+def test_board_distribution_has_the_same_packages_and_fewer_dependencies() -> None:
     board = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     included = board["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
-    members = [member for member in MEMBERS if packages_of(member).isdisjoint(SERVER_PACKAGES)]
-    assert included == {f"../../{m.relative_to(ROOT)}/src/roost": "roost" for m in members}
+    packages = WHOLE["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
+    assert included == {f"../../{folder}": "roost" for folder in packages}
     assert set(board["project"]["dependencies"]) < set(WHOLE["project"]["dependencies"])
 
 

@@ -17,7 +17,8 @@ from typing import Any
 
 import click
 from roost.chassis.import_gc import gc_paused_for_imports
-from roost.chassis.version import SERVER_PACKAGES, roost_version
+from roost.chassis.server_imports import explain_missing_package
+from roost.chassis.version import roost_version
 from roost.cli import platform_guards
 from roost.cli.command_suggestions import drop_hidden_flags, suggest_command
 from roost.cli.output import CommandOutput
@@ -79,11 +80,6 @@ _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in se
 _NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "user", "team", "backup", "restore", "store"}
 _OK, _INTERRUPTED = 0, 130
 _LINUX_ONLY = {"doctor"}
-# The two packages share files, so removing or upgrading one breaks the other.
-_FULL_PACKAGE = (
-    "the full roost package instead of roost-board: run `pip uninstall roost roost-board`, then "
-    '`pip install "roost @ git+URL"` with the URL of the repository'
-)
 
 
 class _OutputClosed(Exception):  # noqa: N818 - not an error
@@ -229,14 +225,8 @@ def _as_cli_error(error: ModuleNotFoundError | OSError) -> RoostError | None:
     """Convert an error that the user can fix to a `RoostError`; return None for a bug in Roost."""
     if isinstance(error, OSError):
         return error.filename and RoostError(f"{error.filename}: {error.strerror}")
-    if error.name in SERVER_PACKAGES:
-        return RoostError(f"this command needs {_FULL_PACKAGE}")
-    if error.name is None or error.name.startswith("roost."):
-        return None
-    return RoostError(
-        f"this command needs the Python package {error.name}, which is not installed; install "
-        f"it, or install {_FULL_PACKAGE}"
-    )
+    message = explain_missing_package(error.name)
+    return RoostError(message) if message else None
 
 
 def _show_error(error: RoostError, *, as_json: bool) -> int:

@@ -4,9 +4,9 @@ import sys
 from functools import partial
 from typing import Final
 
-from roost.chassis.import_gc import gc_paused_for_imports
+from roost.chassis.server_imports import server_imports
 
-with gc_paused_for_imports():
+with server_imports():
     from roost.chassis.service import (
         PeriodicTask,
         ServiceComponents,

@@ -5,9 +5,9 @@ import uuid
 from collections.abc import Mapping
 from typing import Any, Final
 
-from roost.chassis.import_gc import gc_paused_for_imports
+from roost.chassis.server_imports import server_imports
 
-with gc_paused_for_imports():
+with server_imports():
     from roost.agent.effects import Discard, SendOutputs
     from roost.chassis.effects import Publish
     from roost.chassis.errors import ChassisError

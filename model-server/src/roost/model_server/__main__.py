@@ -3,9 +3,9 @@
 import itertools
 import sys
 
-from roost.chassis.import_gc import gc_paused_for_imports
+from roost.chassis.server_imports import server_imports
 
-with gc_paused_for_imports():
+with server_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.model_server.adapters.audit import audit
     from roost.model_server.adapters.effect_handlers import EffectHandlers

@@ -1,7 +1,7 @@
 """`roost up`: run a complete Roost on this machine."""
 
 from collections.abc import Mapping
-from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -148,7 +148,8 @@ def up(call: CommandContext, **options: Any) -> int:
     devices can enroll: invite one with `roost proplet invite`. With --phones, phones can enroll:
     this command invites the first, and `roost phone invite` invites more.
     """
-    import_module("roost.coordinator")  # On roost-board, fail before any process starts.
+    if find_spec("msgpack") is None:  # On roost-board, fail before any process starts.
+        raise ModuleNotFoundError(name="msgpack")
     alerts = _alert_settings(
         COMMAND=options.pop("alert_command"),
         URL=options.pop("alert_url"),

@@ -17,8 +17,6 @@ _PACKAGE_IN_CLONE = Path("libs/chassis/src/roost/chassis")
 _COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _SERVER_DISTRIBUTIONS = ("roost-chassis", "roost")
 """A clone installs each workspace member; a release bundles them in one distribution."""
-SERVER_PACKAGES = ("roost.coordinator", "roost.dashboard", "roost.sum_server")
-"""The packages that `roost-board` omits."""
 
 
 def roost_version() -> str:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-import numpy as np
 from roost.client.errors import UsageError
 
 MAX_DEGREE: Final = 6
@@ -101,6 +100,8 @@ def _column_names(value: Any, key: str = "") -> Iterator[str]:
 
 def natural_spline(name: str, source: Derived | str, knots: Sequence[float]) -> list[Derived]:
     """Return the basis of R's `ns`. `knots` ascend, and include the two boundary knots."""
+    import numpy as np  # noqa: PLC0415 - roost-board has no NumPy
+
     points = np.array(knots)
     splines = importlib.import_module("scipy.interpolate").BSpline(
         np.pad(points, 3, mode="edge"), np.eye(len(points) + 2)[:, 1:], 3

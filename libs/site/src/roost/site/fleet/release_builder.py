@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import roost
-from roost.chassis.version import SERVER_PACKAGES, release_name
+from roost.chassis.version import release_name
 from roost.client.errors import RoostError
 from roost.protocol.task.release import PYTHON, Package, Release
 
@@ -73,13 +73,11 @@ def build_release(folder: Path, platforms: Collection[str]) -> Release:
 
 
 def _roost_files() -> Iterator[tuple[str, bytes]]:
-    """Yield the path and content of every file of Roost that a device needs."""
+    """Yield the path and content of every file in the `roost` namespace package."""
     for part in roost.__path__:
         for file in Path(part).rglob("*"):
-            path = file.relative_to(part)
-            is_omitted = "__pycache__" in path.parts or f"roost.{path.parts[0]}" in SERVER_PACKAGES
-            if file.is_file() and not is_omitted:
-                yield f"roost/{path}", file.read_bytes()
+            if file.is_file() and "__pycache__" not in file.parts:
+                yield f"roost/{file.relative_to(part)}", file.read_bytes()
 
 
 def _dependency_packages(folder: Path, kind: str) -> Iterator[Package]:
