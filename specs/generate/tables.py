@@ -33,7 +33,7 @@ def topic_table(topics: Iterable[Topic]) -> str:
         (
             f"`{topic.template}`",
             ", ".join(topic.writers),
-            ", ".join(topic.readers),
+            ", ".join(topic.readers) + (" (viewers: `…/redacted`)" if topic.redact else ""),
             "yes" if topic.retained else "no",
             _payload(topic),
             topic.about,

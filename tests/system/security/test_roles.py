@@ -61,7 +61,8 @@ def test_viewer_reads_states_but_not_updates(
     for topic in PRIVATE:
         witness.publish(topic)
     witness.publish("fl/rounds/r1/state")
-    assert viewer.until("fl/rounds/r1/state") == []
+    witness.publish("fl/rounds/r1/state/redacted")
+    assert viewer.until("fl/rounds/r1/state/redacted") == []
     assert viewer.publish("proplets/eye/presence") == NOT_AUTHORIZED
     assert viewer.publish(f"blobs/eye/{SHA}/0") == NOT_AUTHORIZED
     assert viewer.publish("replies/eye/launch") == 0

@@ -18,7 +18,7 @@ with server_imports():
     from roost.coordinator.core.handle import CoordinatorCore
     from roost.coordinator.core.strategy_loader import add_strategy_directory
     from roost.coordinator.settings import CoordinatorSettings
-    from roost.protocol.round.topics import OPERATOR
+    from roost.protocol.round.topics import OPERATOR, TOPICS
 
 _WORKERS: Final = 24
 """Concurrent effects. Downloads must leave enough for aggregating and publishing."""
@@ -57,6 +57,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         performers=performers.table(),
         workers=_WORKERS,
         before_commit=spool.unsynced.sync_all,
+        topics=TOPICS,
     )
 
 

@@ -30,11 +30,6 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         ge=1,
         description="maximum number of unfinished tasks; further launches are rejected",
     )
-    generated_acl: bool = Field(
-        default=False,
-        description="the broker enforces the ACL that Roost generates, so reject a secure sum "
-        "whose total it would refuse; `roost up --listen` and `roost broker setup` set it",
-    )
     alert_command: str | None = Field(
         default=None,
         description="shell command that sends an alert when a device is offline or reports a "

@@ -9,6 +9,7 @@ with gc_paused_for_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.transport import MqttTransport
+    from roost.protocol.task.topics import TOPICS
     from roost.sum_server.adapters.audit import audit
     from roost.sum_server.adapters.masked_input_downloader import WORKERS, MaskedInputDownloader
     from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
@@ -63,6 +64,7 @@ def build(settings: SumServerSettings, context: ServiceContext) -> ServiceCompon
         },
         workers=WORKERS,
         before_commit=files.unsynced.sync_all,
+        topics=TOPICS,
     )
 
 

@@ -4,6 +4,7 @@ import queue
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from copy import copy
 from itertools import islice
 from math import inf
 from typing import Annotated, Final
@@ -16,7 +17,8 @@ from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.shared_connection import SharedConnectionFactory
-from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel
+from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel, redact
+from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
 from roost.wire.topic import matches
 
@@ -64,6 +66,7 @@ class LiveReadModel:
         self._requested_topics: list[str] = []
         self._listeners: set[Callable[[], None]] = set()
         self._was_connected = False
+        self._redacted: ReadModel | None = None
         session.subscribe(FILTERS, self._on_message)
 
     @property
@@ -76,6 +79,18 @@ class LiveReadModel:
         """Lock the read model and yield it."""
         with self._lock:
             yield self._site
+
+    def for_viewers(self) -> "LiveReadModel":
+        """Return a view that contains nothing that tasks printed, so that no route can reveal it.
+
+        It shares the lock, the change feed and the listeners. Its data is copied on first use.
+        """
+        with self._lock:
+            if self._redacted is None:
+                self._redacted = self._site.redacted()
+            view = copy(self)
+            view._site = self._redacted  # noqa: SLF001 - the same class
+            return view
 
     def wait_for_retained(self) -> bool:
         """Wait for all retained messages. Return False if the broker is unreachable or too slow."""
@@ -120,10 +135,11 @@ class LiveReadModel:
         elif self._session.connected:
             self._age += 1
         self._swept_at = now
+        unseen = self._before if self._age == _SWEEPS_UNTIL_SYNCED else -inf
         with self._lock:
-            self._record_changes(
-                self._site.expire(now, self._before if self._age == _SWEEPS_UNTIL_SYNCED else -inf)
-            )
+            if self._redacted is not None:
+                self._redacted.expire(now, unseen)
+            self._record_changes(self._site.expire(now, unseen))
             gaps = list(islice(self._site.missing_topics(), _MAX_GAPS)) if self._age == 1 else []
         for topic in self._requested_topics:
             self._session.unsubscribe(topic)
@@ -146,7 +162,10 @@ class LiveReadModel:
         self._session.ack(token)
         self._marker.record(received)
         with self._lock:
-            self._record_changes(self._site.apply(received, self._clock()))
+            now = self._clock()
+            if self._redacted is not None:
+                self._redacted.apply(redact(received), now)
+            self._record_changes(self._site.apply(received, now))
         self.sharing.deliver(received)
 
     def _record_changes(self, changes: Iterable[EntityChange]) -> None:
@@ -162,8 +181,8 @@ class LiveReadModel:
 
 def _watch(request: Request) -> LiveReadModel:
     watch: LiveReadModel = request.app.state.watch
-    return watch
+    return watch.for_viewers() if is_viewer(request) else watch
 
 
 LiveModelDep = Annotated[LiveReadModel, Depends(_watch)]
-"""The dependency that gives a route the `LiveReadModel`."""
+"""The dependency that gives a route the `LiveReadModel`, redacted if the caller is a viewer."""

@@ -112,6 +112,12 @@ class _RevocableExchange:
             await self._send({"type": "http.response.body"})
 
 
+def is_viewer(request: Request) -> bool:
+    """Return whether a request was authenticated as a viewer's."""
+    caller: Caller | None = request.scope.get(_CALLER)
+    return caller is not None and caller.role == VIEWER
+
+
 def authenticate_bearer(credentials: Credentials, headers: Headers) -> Caller | None:
     """Return the owner of a request's bearer token, or None if it is missing or invalid."""
     authorization = headers.get("authorization", "")

@@ -53,8 +53,10 @@ from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
 from roost.chassis.version import roost_version
 from roost.wire.message import format_rejected_value
+from roost.wire.redaction import topics_with_copies
 from roost.wire.requester import attributed_filters
 from roost.wire.service_messages import MAX_LOCATION_CHARS
+from roost.wire.topic import Topic
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
@@ -134,6 +136,7 @@ class ServiceComponents:
         before_commit: Syncs the files that ``decode`` wrote outside the store.
         user_requests: The request filters that users may also publish under their own names.
         auditor: Derives the service's audit records, or None if it has no audit trail.
+        topics: The topic table of its protocol, which specifies the states to redact for viewers.
     """
 
     core: Core
@@ -146,6 +149,7 @@ class ServiceComponents:
     before_commit: Callable[[], None] = lambda: None
     user_requests: Sequence[str] = ()
     auditor: Auditor | None = None
+    topics: Sequence[Topic] = ()
 
 
 class BackgroundComponent:
@@ -299,6 +303,8 @@ class _Process:
         self._metrics.leader.set(1)
         clock = SteadyClock(self._settings.state_dir, not_before=backend.clock_floor)
         wiring = build(self._context(clock, backend))
+        if isinstance(self._settings, StatefulServiceSettings) and self._settings.generated_acl:
+            self._session.redacted_topics = topics_with_copies(wiring.topics)
         core = wiring.core
         kinds = {**core.kinds, **KINDS}
         store = backend.open_store(kinds, core.effects, migrations_of(core), clock)

@@ -221,6 +221,12 @@ class StatefulServiceSettings(ServiceSettings):
     durable_files: ClassVar[tuple[str, ...]] = ()
     """Glob patterns of the files in the state folder that the service's state refers to."""
 
+    generated_acl: bool = Field(
+        default=False,
+        description="the broker enforces the ACL that Roost generates, so publish redacted states "
+        "for viewers, and reject a secure sum whose total it would refuse; `roost up --listen` and "
+        "`roost broker setup` set it",
+    )
     blob_url: SecretStr | None = Field(
         default=None,
         description="S3-compatible object store for the service's files, as "

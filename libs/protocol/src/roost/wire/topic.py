@@ -6,10 +6,10 @@ ACL file and the topic reference are generated from the same tables.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.message import Message
@@ -37,6 +37,8 @@ class Topic:
         retained: Whether the broker retains the last message.
         about: One-sentence description for the topic reference.
         patterns: Regular expressions for fields that are not plain ids, by field name.
+        redact: For a state that can quote a task's output, the function that removes the output
+            from its JSON object. Viewers read only the redacted copy (`roost.wire.redaction`).
     """
 
     template: str
@@ -46,6 +48,7 @@ class Topic:
     retained: bool = False
     about: str = ""
     patterns: tuple[tuple[str, str], ...] = ()
+    redact: Callable[[dict[str, Any]], None] | None = None
 
     @cached_property
     def filter(self) -> str:

@@ -35,6 +35,7 @@ from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, template_to_filter
 from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
+from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
 from roost.wire.requester import Requester, RequesterRole, attributed_filters, attributed_topic
 from roost.wire.service_messages import SERVICE
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
@@ -61,6 +62,10 @@ _TASK_SIDE: Final = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _SERVED: Final = (*_TASK_SIDE, *ROUND_TOPICS)
 _ALL_TOPICS: Final = (*_SERVED, *PHONE_TOPICS)
 _STATES: Final = (*TASK_TOPICS, *SERVICE_TOPICS, *ROUND_TOPICS, *PHONE_TOPICS)
+REDACTING_SERVICES: Final = frozenset(
+    writer for topic in topics_with_copies(_STATES) for writer in topic.writers
+)
+"""The services that publish redacted copies of their states, for viewers."""
 _AUDITING_SERVICES: Final = frozenset({MANAGER, "coordinator", "model-server"})
 _REQUESTS: Final = tuple(
     topic.filter
@@ -104,7 +109,7 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
             to ``operator``.
         administrators: Users who may submit all requests, under their own names.
         analysts: Like administrators, but without access to devices, phones and log levels.
-        viewers: Users who may read the public topics, and write only replies and blob requests.
+        viewers: Users who may read states and models, but nothing that a task printed.
         sensors: Users whose OwnTracks app reports a phone's battery to the bridge.
         anonymous: Whether anonymous clients get full access. Use this only if they can connect
             on a loopback listener alone.
@@ -119,7 +124,7 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
     for role, members in people.items():
         for name in members:
             users[name] = _requester_permissions(Requester(role, name), user_prefix, workloads)
-    users |= {name: _viewer_permissions(user_prefix + name, workloads) for name in viewers}
+    users |= {name: _viewer_permissions(user_prefix + name) for name in viewers}
     users |= {name: _Permissions(write=[_owntracks_of(name)]) for name in sensors}
     names = list(proplets)
     users |= {name: _for_user(_proplet_permissions(workloads), name) for name in names}
@@ -215,17 +220,24 @@ def _with_workloads(rights: _Permissions, workloads: WorkloadTopics) -> _Permiss
     return _Permissions([*rights.read, *readable], [*rights.write, *workloads.launches])
 
 
-def _viewer_permissions(name: str, workloads: WorkloadTopics) -> _Permissions:
+def _viewer_permissions(name: str) -> _Permissions:
     """Return a viewer's permissions: read public topics, request blobs, and use its reply topic.
+
+    A viewer reads no output of a task: only the redacted copy of a state that can quote it, and no
+    blobs of proplets or of the sum server.
 
     Clients request blobs under the name ``operator``, because they do not know their role.
     """
-    rights = _table_permissions(_STATES, ANYONE)
+    states = [
+        topic.filter + (REDACTED_SUFFIX if topic.redact else "")
+        for topic in _STATES
+        if ANYONE in topic.readers
+    ]
+    owners = [owner for owner in _PUBLIC_OWNERS if owner != SUM_SERVER]
+    blobs = [_blobs_of(owner, topic) for owner in owners for topic in BLOB_TOPICS]
     reply_topic = template_to_filter(LAUNCH_REPLY.template, lambda _field: name)
-    requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in _PUBLIC_OWNERS]
-    return _Permissions(
-        [*rights.read, *_public_blobs(workloads), reply_topic], [reply_topic, *requests]
-    )
+    requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in owners]
+    return _Permissions([*states, *blobs, reply_topic], [reply_topic, *requests])
 
 
 def _proplet_permissions(workloads: WorkloadTopics) -> _Permissions:
@@ -264,7 +276,7 @@ def _owntracks_of(name: str) -> str:
 
 
 def _public_blobs(workloads: WorkloadTopics) -> Iterator[str]:
-    """Yield the filters of blobs that proplets and viewers may read, excluding proplets' results.
+    """Yield the filters of blobs that proplets may read, excluding proplets' results.
 
     If one task reads another's output, the blobs of every proplet are readable.
     """
@@ -298,6 +310,8 @@ def _table_permissions(topics: Iterable[Topic], *roles: str) -> _Permissions:
             rights.read.append(_filter(topic, readers))
         if writers := frozenset(roles).intersection(topic.writers):
             rights.write.append(_filter(topic, writers))
+            if topic.redact is not None:
+                rights.write.append(topic.filter + REDACTED_SUFFIX)
     return rights
 
 

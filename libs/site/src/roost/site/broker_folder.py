@@ -26,7 +26,15 @@ from roost.client.errors import RoostError, UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError
 from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
-from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, mosquitto_acl
+from roost.site.acl import (
+    BRIDGE,
+    FORWARDER,
+    MANAGER,
+    OPERATOR,
+    PHONES,
+    REDACTING_SERVICES,
+    mosquitto_acl,
+)
 from roost.site.certificate_renewal import ensure_certificates, needs_renewal
 from roost.site.dashboard_users import update_dashboard
 from roost.site.invitations import InvitationStore
@@ -372,7 +380,7 @@ class BrokerFolder:
             env["ROOST_CA_FILE"] = str(self.paths.ca_file)
         if site.prefix:
             env["ROOST_TOPIC_PREFIX"] = site.prefix
-        if name == MANAGER:
+        if name in REDACTING_SERVICES:
             env["ROOST_GENERATED_ACL"] = "true"
         return env
 

@@ -32,7 +32,7 @@ from roost.manager.core.effects import (
 from roost.manager.core.events import BindingsRead, ForwardDropped
 from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
-from roost.protocol.task.topics import OPERATOR
+from roost.protocol.task.topics import OPERATOR, TOPICS
 
 _FORWARD_SESSION_EXPIRY_S: Final = 7 * 86_400
 """How long the broker queues messages to forward while the manager is offline."""
@@ -157,4 +157,5 @@ def build(
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),
         ),
+        topics=TOPICS,
     )

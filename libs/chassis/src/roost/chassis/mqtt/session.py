@@ -8,7 +8,7 @@ that are known before ``publish`` returns.
 
 import random
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -40,10 +40,12 @@ from roost.chassis.mqtt.macos_permission import probe_permission
 from roost.chassis.mqtt.outgoing import OutgoingMessages
 from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
+from roost.chassis.mqtt.redacted_copies import make_redacted_copy
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
+from roost.wire.topic import Topic
 
 SESSION_EXPIRY_S: Final = 86_400
 MIN_BACKOFF_S: Final = (0.1, 0.5)
@@ -60,6 +62,7 @@ class Session(SessionBase):
         on_refused: Called with the reason when the broker refuses the connection, which is then
             retried. If None, a refusal is fatal unless it is transient.
         on_forbidden: Called with the filter and reason for each rejected subscription.
+        redacted_topics: The topics whose messages are also published as redacted copies.
     """
 
     def __init__(
@@ -106,6 +109,7 @@ class Session(SessionBase):
         self.fault: BrokerFault | None = None
         self.on_refused: Callable[[str], None] | None = None
         self.on_forbidden: Callable[[str, str], None] = lambda _topic_filter, _reason: None
+        self.redacted_topics: Sequence[Topic] = ()
         self._client = self._make_client(rng, will)
         self._outgoing = OutgoingMessages(self._client, client_id, self._prefix, clock)
         self.max_packet_bytes = settings.max_packet_bytes
@@ -201,6 +205,9 @@ class Session(SessionBase):
             done: Called when the broker acknowledges or rejects the message, when it expires, or
                 if it exceeds the broker's size limit.
         """
+        if copy := make_redacted_copy(self.redacted_topics, message):
+            # It goes first, so that ``done`` covers it. A callback makes it wait in a full queue.
+            self._outgoing.publish(copy, lambda _problem: None)
         self._outgoing.publish(message, done)
 
     def too_large(self, message: Publish) -> str | None:
@@ -324,7 +331,7 @@ class Session(SessionBase):
             if message.dup and self._acks.is_pending(token.mid):
                 return  # Some brokers resend within a connection. One ack covers both copies.
             self._acks.record_arrival(token.mid)
-        received = from_paho_message(message, self._prefix)
+        received = self.copy_reader.substitute(from_paho_message(message, self._prefix))
         handler = None if received is None else self._subscriptions.handler_for(received.topic)
         if received is not None and handler is not None:
             if self._subscriptions.is_stale(received):

@@ -6,6 +6,7 @@ from typing import Final
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.mqtt.incoming import Subscribe, Subscriptions, Unsubscribe, as_filter_list
+from roost.chassis.mqtt.redacted_copies import RedactedCopyReader
 from roost.chassis.ports import Handler
 
 _NO_RETAINED: Final = SubscribeOptions(retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
@@ -19,6 +20,7 @@ class SessionBase:
         on_connected: Called with each new connection's number, before its first message.
         on_disconnected: Called when the connection is lost.
         on_fatal: Called with the reason for an unrecoverable fault.
+        copy_reader: Substitutes redacted copies for states; by default, for none.
     """
 
     def __init__(self, subscribe: Subscribe, unsubscribe: Unsubscribe) -> None:
@@ -28,6 +30,7 @@ class SessionBase:
         self._subscriptions = Subscriptions(self._subscribe_tracked, self._unsubscribe_held)
         self._connected = threading.Event()
         self.generation = 0
+        self.copy_reader = RedactedCopyReader()
         self.on_connected: Callable[[int], None] = lambda _generation: None
         self.on_disconnected: Callable[[], None] = lambda: None
         self.on_fatal: Callable[[str], None] = lambda _reason: None
@@ -88,6 +91,13 @@ class SessionBase:
         return self._subscriptions.opened()
 
     def _subscribe_tracked(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:
+        copies = [
+            (copy, options)
+            for name, options in filters
+            if (copy := self.copy_reader.filter_for_copies(name))
+        ]
+        if copies:  # Their SUBACK is ignored, because the broker may deny them.
+            self._subscribe_packet(copies)
         self._held.update(name for name, _ in filters)
         return self._subscribe_packet(filters)
 
@@ -97,6 +107,9 @@ class SessionBase:
         ejabberd counts each filter's subscribers, and decrements that count on every UNSUBSCRIBE.
         One too many cancels another client's subscription.
         """
+        held = (name for name in names if name in self._held)
+        if copies := list(filter(None, map(self.copy_reader.filter_for_copies, held))):
+            self._unsubscribe_packet(copies)
         if uncertain := [name for name in names if name not in self._held]:
             self._subscribe_packet([(name, _NO_RETAINED) for name in uncertain])
         self._held.difference_update(names)

@@ -222,7 +222,7 @@ class AsyncioSession(SessionBase):
         plain = MQTTMessage(topic=message.topic.value.encode())
         plain.payload, plain.retain = message.payload, message.retain
         plain.properties = message.properties
-        received = from_paho_message(plain, self._prefix)
+        received = self.copy_reader.substitute(from_paho_message(plain, self._prefix))
         if received is None or self._subscriptions.is_stale(received):
             return
         if handler := self._subscriptions.handler_for(received.topic):

@@ -33,7 +33,9 @@ from roost.chassis.errors import (
 )
 from roost.chassis.mqtt.broker_faults import detect_mqtt3_broker
 from roost.chassis.mqtt.macos_permission import probe_permission
+from roost.chassis.mqtt.redacted_copies import RedactedCopyReader
 from roost.chassis.mqtt.session import Session
+from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.stale_retained import StaleRetainedFilter
 from roost.chassis.mqtt.tls import diagnose_no_response, diagnose_tls_failure
 from roost.chassis.network.connector import open_connection
@@ -50,6 +52,7 @@ from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY
+from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest, chunk_size, inline_limit
 from roost.wire.message import Message, summarize_validation_error
 from roost.wire.refusal import RejectedError
@@ -100,6 +103,13 @@ def _configured_requester(settings: BrokerSettings) -> Requester | None:
     return requester if f".{settings.username}".endswith(f".{requester.name}") else None
 
 
+def _viewer_copy_reader() -> RedactedCopyReader:
+    """Return the reader of all redacted states, for a user who may be a viewer."""
+    from roost.protocol.round.topics import TOPICS  # noqa: PLC0415 - slow, and few users need it
+
+    return RedactedCopyReader((*TASK_TOPICS, *TOPICS))
+
+
 class BrokerConnection:
     """A blocking broker connection that queues subscribed messages in an ordered inbox.
 
@@ -127,6 +137,8 @@ class BrokerConnection:
         self.client = reply_topic_client_name(settings.username, connection)
         self.requester = _configured_requester(settings)
         self.session = self._session(connection)
+        if settings.username and self.requester is None and isinstance(self.session, SessionBase):
+            self.session.copy_reader = _viewer_copy_reader()
         self.blob_server = BlobServer(self.session)
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
         self._subscriptions: set[str] = set()

@@ -8,6 +8,7 @@ Messages are stored as raw bytes, the most faithful and compact form. Each objec
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache, lru_cache
@@ -48,6 +49,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
+from roost.wire.redaction import redact_payload, topics_with_copies
 from roost.wire.refusal import RejectedError
 from roost.wire.topic import Topic
 from roost.wire.transfers import TransferDirection, TransferProgress, largest_by_task
@@ -97,6 +99,7 @@ SOURCE_TOPICS: Final = (
     (phones.PHONES, EntityKind.PROPLET),
 )
 """The topics that are read, each with the kind of object it describes, or None for other data."""
+_REDACTED_TOPICS: Final = topics_with_copies(topic for topic, _ in SOURCE_TOPICS)
 
 
 class EntityChange(NamedTuple):
@@ -204,6 +207,26 @@ class ReadModel:
         return tuple(
             dict.fromkeys(change for topic in expired for change in self._on_topic_changed(topic))
         )
+
+    def redacted(self) -> "ReadModel":
+        """Return an independent copy for viewers. Update it with the results of `redact`."""
+        # The memo replaces the caches with empty ones, and shares the immutable messages.
+        memo = {
+            id(self._derived): {},
+            id(self._decoded): {},
+            id(self._retained): {**self._retained},
+        }
+        copy = deepcopy(self, memo)
+        for topic, retained in self._retained.items():
+            expiry_s = None if retained.until is None else retained.until - retained.at
+            received = ReceivedMessage(
+                topic, retained.payload, not retained.is_live, expiry_s=expiry_s
+            )
+            if (redacted := redact(received)) != received:
+                copy.apply(redacted, retained.at)
+                copy._retained[topic] = replace(retained, payload=redacted.payload)  # noqa: SLF001
+        copy.time = self.time
+        return copy
 
     def missing_topics(self) -> Iterator[str]:
         """Yield topics that should have a retained message but have not delivered one.
@@ -567,6 +590,14 @@ class ReadModel:
             return inf
         retained = self._retained[last]
         return retained.at if retained.until is None else min(retained.at, retained.until - kept_s)
+
+
+def redact(received: ReceivedMessage) -> ReceivedMessage:
+    """Return a message as a viewer may read it, without anything that a task printed."""
+    payload = redact_payload(_REDACTED_TOPICS, received.topic, received.payload)
+    if payload is None or payload == received.payload:
+        return received
+    return replace(received, payload=payload)
 
 
 def _is_unfinished(line: EntitySummary) -> bool:

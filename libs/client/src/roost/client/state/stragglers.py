@@ -5,14 +5,13 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from roost.protocol.round.messages import RoundComplete
+from roost.protocol.round.redaction import STILL_TRAINING_PREFIXES
 
 RECENT_ROUNDS: Final = 20
 """The number of recent model-producing rounds to consider."""
 ACCEPTED: Final = "accepted"
 MISSING: Final = "missing"
 """`ACCEPTED` and `MISSING` are prefixes of verdicts."""
-_STILL_TRAINING: Final = (f"{MISSING}: it still trained", f"{MISSING}: it still trains")
-"""Verdict prefixes, current and legacy, for updates that may still count in a later round."""
 
 
 class StragglerCounts(NamedTuple):
@@ -34,4 +33,4 @@ def count_stragglers(rounds: Iterable[RoundComplete]) -> StragglerCounts:
 
 
 def _is_late(verdict: str) -> bool:
-    return verdict.startswith(MISSING) and not verdict.startswith(_STILL_TRAINING)
+    return verdict.startswith(MISSING) and not verdict.startswith(STILL_TRAINING_PREFIXES)

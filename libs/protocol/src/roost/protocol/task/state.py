@@ -2,6 +2,7 @@
 
 from enum import StrEnum
 from functools import cached_property
+from typing import Any
 
 from pydantic import Field
 from roost.protocol.task.field_types import Attempt, Images, ShortText, TopicName
@@ -11,6 +12,7 @@ from roost.protocol.task.request import TaskOutput, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import AnyJson, Count, Message, MessagePart, SafeInt, Seconds
+from roost.wire.redaction import hide_message, hide_text
 
 
 class TaskStatus(StrEnum):
@@ -126,3 +128,13 @@ class TaskState(Message):
         description="published outputs and their topics; absent until the task succeeds",
     )
     stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")
+
+
+def redact_task_state(state: dict[str, Any]) -> None:
+    """Remove everything that the task may have printed from the JSON of a `TaskState`."""
+    hide_text(state, "stdout_tail", "stderr_tail")
+    state.pop("progress", None)
+    if state.get("attempt"):  # Until the first attempt, only the manager writes the message.
+        hide_message(state)
+    for part in (*(state.get("failures") or ()), state.get("update") or {}):
+        hide_message(part)

@@ -9,7 +9,7 @@ from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.report import Report
 from roost.protocol.task.request import CancelTask, LaunchReply, RerunTask, TaskRequest
 from roost.protocol.task.schedule import PauseSchedule, ScheduleState, SetSchedule
-from roost.protocol.task.state import TaskState
+from roost.protocol.task.state import TaskState, redact_task_state
 from roost.protocol.task.sums import (
     AgreeOnSum,
     DeviceKeys,
@@ -21,6 +21,7 @@ from roost.protocol.task.sums import (
     SumState,
 )
 from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
+from roost.wire.redaction import hide_message
 from roost.wire.topic import Topic
 
 OPERATOR, MANAGER, PROPLET, ANYONE = "operator", "manager", "proplet", "anyone"
@@ -77,6 +78,7 @@ STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="A task's current state; expires 7 days after the task ends.",
+    redact=redact_task_state,
 )
 SCHEDULE_SET: Final = Topic(
     "tasks/schedules/{schedule_id}/set",
@@ -267,6 +269,7 @@ SUM_STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="A sum's current state; expires 7 days after the sum ends.",
+    redact=hide_message,
 )
 SUM_RESEND: Final = Topic(
     "tasks/sums/{sum_id}/resend",

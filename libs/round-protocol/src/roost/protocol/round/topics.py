@@ -18,6 +18,8 @@ from roost.protocol.round.messages import (
     RoundState,
     Speeds,
 )
+from roost.protocol.round.redaction import redact_round
+from roost.wire.redaction import hide_message
 from roost.wire.topic import Topic
 
 OPERATOR, COORDINATOR, MANAGER, PROPLET = "operator", "coordinator", "manager", "proplet"
@@ -66,6 +68,7 @@ ROUND_STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="Live progress of a round.",
+    redact=redact_round,
 )
 ROUND_COMPLETE: Final = Topic(
     "fl/rounds/{round_id}/complete",
@@ -74,6 +77,7 @@ ROUND_COMPLETE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="Outcome of a round, published once its model is available.",
+    redact=redact_round,
 )
 MODEL_PUBLISH: Final = Topic(
     "fl/models/publish",
@@ -143,6 +147,7 @@ EXPERIMENT_STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="Progress of an experiment.",
+    redact=hide_message,
 )
 EXPERIMENT_CURVE: Final = Topic(
     "fl/experiments/{experiment_id}/curve/{n}",

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.client.mqtt.connection import BrokerConnection
@@ -18,12 +18,17 @@ from roost.site.broker.external_broker_checks import (
 )
 from roost.site.service_registry import service_names, singleton_services
 from roost.wire.blob import TOPICS as BLOB_TOPICS
+from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
 from roost.wire.topic import Topic
 
+_REDACTED_COPIES: Final = tuple(
+    replace(row, template=row.template + REDACTED_SUFFIX, redact=None)
+    for row in topics_with_copies((*TASK_TOPICS, *ROUND_TOPICS))
+)
 # The entries of the topic tables whose messages are retained.
 RETAINED: Final = tuple(
     row
-    for table in (TASK_TOPICS, ROUND_TOPICS, PHONE_TOPICS, BLOB_TOPICS)
+    for table in (TASK_TOPICS, ROUND_TOPICS, PHONE_TOPICS, BLOB_TOPICS, _REDACTED_COPIES)
     for row in table
     if row.retained
 )
