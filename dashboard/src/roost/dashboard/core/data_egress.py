@@ -3,7 +3,6 @@
 The page that phones show makes the same statements.
 """
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
@@ -11,6 +10,7 @@ from typing import Any, Final
 from roost.client.formatting.quantities import format_count, format_size
 from roost.client.state.entity_summaries import EntitySummary
 from roost.client.state.read_model import EntityKind, ReadModel
+from roost.client.state.table_queries import is_table_query
 from roost.dashboard.core.response_models import DataEgress
 from roost.protocol.phone.messages import BridgeCard
 from roost.protocol.phone.topics import CARD
@@ -57,8 +57,6 @@ _DP_SCOPE_WARNING: Final = (
 _UNLESS_RESTRICTED: Final = (
     ", unless the device's owner allows only specific programs (`roost data allow`)"
 )
-_SURVEY: Final = re.compile(r"table-\d{4}-\d{6}-[0-9a-f]{4}-\d+")
-"""The id of a table survey task, whose output `_TABLE` already describes."""
 _MODEL_LEAK_WARNING: Final = "The model can still leak information about the data of all devices."
 
 
@@ -113,7 +111,7 @@ def device_egress(site: ReadModel, presence: Presence) -> DataEgress:
     ]
     plain = [task for task in sent if task.is_of_round and not task.summed]
     summed = [task for task in sent if task.summed]
-    others = sum(not (e.is_of_round or e.summed or _SURVEY.fullmatch(e.id)) for e in sent)
+    others = sum(not (e.is_of_round or e.summed or is_table_query(e.id)) for e in sent)
     only_sums = bool(presence.mounts) and set(presence.mounts) <= set(presence.sums_of)
     only_noised = bool(presence.mounts) and set(presence.mounts) <= set(presence.budgets)
     is_plain, is_summed = bool(plain) or not (summed or only_sums), bool(summed) or only_sums

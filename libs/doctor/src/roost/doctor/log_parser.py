@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from roost.chassis.log_causes import LogCause
 from roost.doctor.legacy_messages import infer_log_event_cause
+from roost.doctor.task_failures import is_refused_probe
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
 
 _LINE = re.compile(r"(?P<at>\S+Z) \[(?P<level>\w+) *\] (?P<event>\S+)(?P<fields>.*)")
@@ -211,6 +212,8 @@ def task_failures_by_program(entries: Iterable[LogEntry]) -> list[list[LogEntry]
         if entry.event == "task.accepted":
             programs[entry.fields.get("task")] = entry.fields.get("image")
         elif entry.event == "task.finished":
+            if is_refused_probe(entry.fields.get("task", ""), entry.fields.get("reason")):
+                continue
             program = programs.get(entry.fields.get("task"))
             before = failed.pop(program, [])
             if entry.level != "info":

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, takewhile
 
 from roost.client.formatting.timestamps import format_local_time, unix_seconds
+from roost.client.state.table_queries import is_table_query
 from roost.doctor.finding import WARNING, Finding, fault_finding
 from roost.doctor.legacy_messages import restart_delay_s
 from roost.protocol.task.release import UPDATE
@@ -69,10 +70,22 @@ def check_tasks(
     """
     tasks = list(tasks)
     yield from check_incomplete_rollouts(tasks)
-    single_device = [task for task in tasks if task.tally is None]
+    single_device = [
+        task
+        for task in tasks
+        if task.tally is None and not is_refused_probe(task.task_id, task.reason)
+    ]
     yield from islice(check_rejected_tasks(single_device, now), _MAX_FINDINGS)
     yield from islice(check_failing_tasks(single_device, schedules, now), _MAX_FINDINGS)
     yield from islice(check_crash_looping_services(single_device, now), _MAX_FINDINGS)
+
+
+def is_refused_probe(task_id: str, reason: str | None) -> bool:
+    """Return whether an owner's policy refused one of Roost's own table queries.
+
+    That is no fault: the command continues without the reply, or reports the refusal itself.
+    """
+    return reason == FailureReason.DATA_REFUSED and is_table_query(task_id)
 
 
 def check_incomplete_rollouts(tasks: Iterable[TaskState]) -> Iterator[Finding]:

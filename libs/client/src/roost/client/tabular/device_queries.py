@@ -16,6 +16,7 @@ from roost.client.requests.guest_compatibility import (
     explain_guest_not_allowed,
     table_query_images,
 )
+from roost.client.state.table_queries import TABLE_QUERY_PREFIX
 from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
@@ -103,7 +104,7 @@ def query_devices(
     asked = [name for name in dict.fromkeys(devices) if name not in replies.problems]
     if not asked:
         return replies
-    survey = generate_id("table")
+    survey = generate_id(TABLE_QUERY_PREFIX)
     topics = {TABLE.format(survey_id=survey, proplet_id=name): name for name in asked}
     tasks = {f"{survey}-{n}": name for n, name in enumerate(asked, 1)}
     subscriptions = [*topics, *(STATE.format(task_id=task_id) for task_id in tasks)]
