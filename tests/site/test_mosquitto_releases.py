@@ -15,9 +15,9 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.cli import app
 from roost.client.mqtt.connection import BrokerConnection
+from roost.site.broker_memory import MAX_C_INT
 from roost.site.mosquitto import (
     BASELINE_RELEASE,
-    MAX_C_INT,
     MosquittoRelease,
     detect_release,
     mosquitto_config,

@@ -162,17 +162,52 @@ def test_qos_0_waits_for_a_slow_reader(router: Broker) -> None:
     assert reader.payloads() == b"c"
 
 
-@pytest.mark.parametrize("limit", ["MAX_QUEUED_MESSAGES", "MAX_QUEUED_BYTES"])
+@pytest.mark.parametrize("limit", ["messages", "bytes"])
 def test_full_queue_drops_messages_with_one_warning(
     router: Broker, limit: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The warning names the client."""
-    monkeypatch.setattr(session, limit, 2)
+    if limit == "messages":
+        monkeypatch.setattr(session, "MAX_QUEUED_MESSAGES", 2)
+    else:
+        router.budget.limit = 1000
     router.connect(b"slow", SESSION_OF_100_S).subscribe().connection.close()
     for payload in (b"a", b"b", b"c", b"d"):
         router.connect().publish(payload)
     assert router.connect(b"slow").payloads() == b"ab"
     assert caplog.messages == ["the queue of client 'slow' is full; dropping its messages"]
+
+
+@pytest.mark.parametrize("qos", [0, 1])
+def test_stalled_subscribers_share_one_budget_and_others_lose_nothing(
+    router: Broker, qos: int
+) -> None:
+    """BROKER-008."""
+    router.budget.limit = 3_500_000
+    stalled = [router.connect().subscribe(options=qos) for _ in range(3)]
+    reader, publisher = router.connect().subscribe(options=0), router.connect()
+    for number in range(16):
+        publisher.publish(bytes([number]) * 1_000_000)
+        assert reader.payloads() == bytes([number])
+    queued = 0
+    for client in stalled:
+        assert len(client.read()) < 10
+        client.connection.flush()
+        queued += len(client.read())
+    assert (queued, router.budget.used) == (3, 0)
+
+
+def test_ended_sessions_and_retained_listings_do_not_exhaust_the_budget(router: Broker) -> None:
+    router.budget.limit = 1_500_000
+    stalled = router.connect().subscribe(b"#", options=0)
+    for topic in (b"a", b"b", b"c", b"d"):
+        router.connect().publish(topic * 1_000_000, header=0x31, topic=topic)
+    stalled.connection.close()
+    assert router.budget.used == 0
+    reader = router.connect().subscribe(b"#", options=0)
+    for topic in (b"a", b"b", b"c", b"d"):
+        assert reader.payloads() == topic
+        reader.connection.flush()
 
 
 def test_message_above_the_clients_size_limit_frees_its_slot(router: Broker) -> None:

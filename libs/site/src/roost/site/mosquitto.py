@@ -14,20 +14,17 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
+from roost.site.broker_memory import queue_limit
 from roost.site.secret_files import is_root
 
 _EXTRA_SEARCH_PATH = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
 """Install locations that an ordinary user's PATH lacks, such as /usr/sbin on Debian."""
-
-MAX_C_INT: Final = 2**31 - 1
-"""The largest C int. Mosquitto 2.1 rejects larger values, and 2.0 treats them as unlimited."""
 
 LIMITS: Final = (
     "persistent_client_expiration 7d",
     "max_packet_size 4194304",
     "max_inflight_messages 20",
     "max_queued_messages 1000000",
-    f"max_queued_bytes {MAX_C_INT}",
 )
 """Limits under which no message loss was measured.
 
@@ -166,6 +163,7 @@ def common_settings(store: Path, release: MosquittoRelease) -> list[str]:
         f"autosave_interval {SAVE_EVERY_S}",
         *sweeps,
         *LIMITS,
+        f"max_queued_bytes {queue_limit()}",
         "set_tcp_nodelay true",
         "connection_messages false",
         "log_dest stdout",

@@ -36,7 +36,8 @@ with gc_paused_for_imports():
     from roost.site.phone_invitations import get_phones_state, invite_phone, wait_for_bridge
     from roost.site.process_info import StartupTimeout
     from roost.site.service_registry import always_started_services
-    from roost.site.state_dir import RELEASES
+    from roost.site.state_dir import RELEASES, StateDir
+    from roost.supervisor.broker_watchdog import start_broker_watchdog
     from roost.supervisor.processes.report_pipe import report_to_supervisor
     from roost.wire.backoff import backoff
 
@@ -66,6 +67,7 @@ _SERVICES = {
 def main() -> None:
     """Offer local Wasm images to devices until exit, retrying while the broker is unreachable."""
     configure("readiness", "info", log_format_from_env())
+    start_broker_watchdog(StateDir(Path(os.environ[IMAGES_VARIABLE]).parent).broker)
     for tries in count(1):
         try:
             _serve()

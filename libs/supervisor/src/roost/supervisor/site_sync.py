@@ -11,6 +11,7 @@ from roost.site.shared.status import Roles
 from roost.site.standby.follower import follow
 from roost.site.state_dir import StateDir
 from roost.supervisor.broker_reset import reset_when_abandoned
+from roost.supervisor.broker_watchdog import start_broker_watchdog
 from roost.supervisor.processes.report_pipe import report_to_supervisor
 
 
@@ -22,6 +23,7 @@ def main(state: StateDir) -> None:
         sys.exit(f"{state.broker} is no longer part of a shared site: restart Roost")
     stop = threading.Event()
     if member.role == BROKER:  # The supervisor cannot do this: it must stay single-threaded.
+        start_broker_watchdog(state.broker)
         args = (BrokerFolder(state.broker), stop)
         threading.Thread(target=reset_when_abandoned, args=args, name="reset", daemon=True).start()
     follow(state, member, _report, stop)

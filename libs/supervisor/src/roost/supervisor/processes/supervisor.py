@@ -20,10 +20,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from types import FrameType
 
 from roost.client.errors import NoBroker
 from roost.client.mqtt.broker_discovery import is_port_open
+from roost.site.mosquitto_store import set_aside_damaged_store
 from roost.site.process_info import StartupTimeout
 from roost.supervisor.processes.child_process import ChildProcess, ProcessSpec
 from roost.supervisor.processes.log_sink import LogSink, ignore_full_disk
@@ -109,6 +111,12 @@ class Supervisor:
         timeout = StartupTimeout(os.getpid(), _BROKER_WAIT_S)
         while not is_port_open(*self._address) and not self._stop_signals:
             self._wait(_TICK_S)
+            if not self._broker.alive:
+                config = Path(self._broker.program.argv[-1])
+                if warning := set_aside_damaged_store(config, self._broker.tail):
+                    self._sink.write(self._broker.program.name, warning)
+                    self._broker.tail.clear()
+                    self._start(self._broker)
             if not self._broker.alive or timeout.has_expired():
                 output = "\n  ".join(self._broker.tail) or "nothing"
                 raise NoBroker(

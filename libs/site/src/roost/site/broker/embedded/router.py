@@ -7,12 +7,16 @@ from paho.mqtt.matcher import MQTTMatcher
 from roost.site.broker.embedded.handshake import Handshake
 from roost.site.broker.embedded.packets import QOS, RETAIN, Message, Reason, split_shared
 from roost.site.broker.embedded.retained_store import RetainedStore
-from roost.site.broker.embedded.session import Delivery, Link, Session
+from roost.site.broker.embedded.session import Delivery, Link, QueueBudget, Session
+from roost.site.broker_memory import queue_limit
 
 _NO_LOCAL: Final = 0x04
 _RETAIN_AS_PUBLISHED: Final = 0x08
 _RETAINED_IF_NEW: Final = 0x10
 _RETAINED_NEVER: Final = 0x20
+# The approximate sizes of the Python objects, without the message's own bytes.
+_DELIVERY_BYTES: Final = 100
+_MESSAGE_BYTES: Final = 300
 
 
 class Subscription(NamedTuple):
@@ -31,12 +35,14 @@ class Router:
     Attributes:
         links: The open connections.
         unflushed: The connections that may have packets to send, as an ordered set.
+        budget: The memory for queued messages.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         """Create an empty broker that reads seconds from `clock`."""
         self.clock = clock
         self.retained = RetainedStore(clock)
+        self.budget = QueueBudget(queue_limit())
         self.links: set[Link] = set()
         self.unflushed: dict[Link, None] = {}
         self._sessions: dict[str, Session] = {}
@@ -60,7 +66,7 @@ class Router:
                 self._discard(session)
                 session = None
         existed = session is not None
-        session = self._sessions[options.client_id] = session or Session(options)
+        session = self._sessions[options.client_id] = session or Session(options, self.budget)
         session.attach(link, options)
         return session, existed
 
@@ -78,7 +84,8 @@ class Router:
         session.filters.add(name)
         if not group and not subscription.options & skipping:
             for message in self.retained.matching(topic_filter):
-                self._deliver(session, subscription, message, RETAIN)
+                # The store holds the message anyway, so a large listing loses nothing.
+                self._deliver(session, subscription, message, RETAIN, size=0)
 
     def unsubscribe(self, session: Session, name: str) -> bool:
         """Remove a subscription, and return whether it existed."""
@@ -98,13 +105,15 @@ class Router:
         """Queue a message for each matching subscription, and store it if it is retained."""
         if retain := message.flags & RETAIN:
             self.retained.put(message)
+        size = _MESSAGE_BYTES + 2 * len(message.encoded_topic)
+        size += len(message.payload) + len(message.properties)
         for groups in self._matcher.iter_match(message.topic):
             for group, members in groups.items():
                 for session in [_next_member(members)] if group else members:
                     subscription = members[session]
                     if session is not sender or not subscription.options & _NO_LOCAL:
                         flag = retain if subscription.options & _RETAIN_AS_PUBLISHED else 0
-                        self._deliver(session, subscription, message, flag)
+                        self._deliver(session, subscription, message, flag, size)
 
     def tick(self) -> None:
         """Enforce keep-alives, will delays, and the expiry of sessions and retained messages."""
@@ -117,16 +126,23 @@ class Router:
         self.flush()
 
     def flush(self) -> None:
-        """Send the pending packets, with one write for each connection."""
+        """Send the pending packets, with one write for each connection.
+
+        If the rest exceeds the budget, the subscribers that are furthest behind lose messages.
+        """
         links, self.unflushed = self.unflushed, {}
         for link in links:
             link.flush()
+        while self.budget.used > self.budget.limit:
+            max(self._sessions.values(), key=lambda session: session.queued_bytes).drop_newest()
 
     def _deliver(
-        self, session: Session, subscription: Subscription, message: Message, retain: int
+        self, session: Session, subscription: Subscription, message: Message, retain: int, size: int
     ) -> None:
         qos = min(message.flags & QOS, subscription.options << 1 & QOS)
-        session.enqueue(Delivery(message, qos | retain, subscription.identifier))
+        session.enqueue(
+            Delivery(message, qos | retain, subscription.identifier, _DELIVERY_BYTES + size)
+        )
         if session.link is not None:
             self.unflushed[session.link] = None
 
@@ -140,6 +156,7 @@ class Router:
         del self._sessions[session.options.client_id]
         for name in list(session.filters):
             self.unsubscribe(session, name)
+        session.clear_queue()
         self._publish_will(session)
 
     def _publish_will(self, session: Session) -> None:

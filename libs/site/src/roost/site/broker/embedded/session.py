@@ -4,13 +4,15 @@ import logging
 import math
 from collections import deque
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
 from roost.site.broker.embedded.handshake import Handshake
 from roost.site.broker.embedded.packets import DUPLICATE, PUBLISH, PUBREL, QOS, Message, frame
 
 MAX_QUEUED_MESSAGES: Final = 1_000_000
-MAX_QUEUED_BYTES: Final = 2**31
+_MAX_UNSENT_BYTES: Final = 8 * 1024**2
+"""The bytes beyond a full write buffer after which messages wait even if the window has room."""
 _MAX_PACKET_ID: Final = 0xFFFF
 _log = logging.getLogger(__name__)
 
@@ -28,11 +30,25 @@ class Link(Protocol):
 
 
 class Delivery(NamedTuple):
-    """A message for one subscription, with the QoS and retain bits of its packet in `flags`."""
+    """A message for one subscription.
+
+    Attributes:
+        flags: The QoS and retain bits of its packet.
+        size: The estimated bytes of memory that it occupies in a queue.
+    """
 
     message: Message
     flags: int
     subscription_id: bytes
+    size: int
+
+
+@dataclass(slots=True)
+class QueueBudget:
+    """The bytes that all sessions' queues together may occupy, and now occupy."""
+
+    limit: int
+    used: int = 0
 
 
 class Session:
@@ -42,17 +58,18 @@ class Session:
         link: The connection, or None while the client is offline.
         options: The options of the latest connection.
         unreleased: The IDs of the client's QoS 2 messages that await their PUBREL.
+        queued_bytes: The part of the budget that its queue occupies.
     """
 
-    def __init__(self, options: Handshake) -> None:
+    def __init__(self, options: Handshake, budget: QueueBudget) -> None:
         """Create an empty, offline session."""
-        self.options = options
+        self.options, self._budget = options, budget
         self.link: Link | None = None
         self.offline_since = math.inf
         self.filters: set[str] = set()
         self.unreleased: set[bytes] = set()
         self._queue: deque[Delivery] = deque()
-        self._queued_bytes = self._last_id = 0
+        self.queued_bytes = self._last_id = 0
         self._is_dropping = False
         self._in_flight: dict[bytes, Delivery | None] = {}  # None awaits a PUBCOMP.
         self._to_resend: dict[bytes, None] = {}
@@ -64,15 +81,32 @@ class Session:
 
     def enqueue(self, delivery: Delivery) -> None:
         """Queue a message, unless the queue is full, or it has QoS 0 and the client is offline."""
-        if len(self._queue) >= MAX_QUEUED_MESSAGES or self._queued_bytes >= MAX_QUEUED_BYTES:
-            if not self._is_dropping:
-                _log.warning(
-                    "the queue of client %r is full; dropping its messages", self.options.client_id
-                )
-            self._is_dropping = True
+        if len(self._queue) >= MAX_QUEUED_MESSAGES:
+            self._warn_once()
         elif self.link is not None or delivery.flags & QOS:
             self._queue.append(delivery)
-            self._queued_bytes += len(delivery.message.payload)
+            self._charge(delivery.size)
+
+    def drop_newest(self) -> None:
+        """Discard the last queued message, to free memory."""
+        self._charge(-self._queue.pop().size)
+        self._warn_once()
+
+    def clear_queue(self) -> None:
+        """Discard all queued messages, because the session ends."""
+        self._queue.clear()
+        self._charge(-self.queued_bytes)
+
+    def _charge(self, size: int) -> None:
+        self.queued_bytes += size
+        self._budget.used += size
+
+    def _warn_once(self) -> None:
+        if not self._is_dropping:
+            _log.warning(
+                "the queue of client %r is full; dropping its messages", self.options.client_id
+            )
+        self._is_dropping = True
 
     def take_packets(self, now: float, room: int) -> Iterator[bytes]:
         """Yield the packets that fit into the client's window, in order.
@@ -90,9 +124,13 @@ class Session:
                 yield frame(PUBREL, packet_id)
             else:
                 yield self._encode(delivery, packet_id, now, DUPLICATE)
-        while queue and (len(in_flight) < window if queue[0].flags & QOS else room > 0):
+        while queue and (
+            len(in_flight) < window and room > -_MAX_UNSENT_BYTES
+            if queue[0].flags & QOS
+            else room > 0
+        ):
             delivery = queue.popleft()
-            self._queued_bytes -= len(delivery.message.payload)
+            self._charge(-delivery.size)
             if delivery.message.deadline >= now:
                 packet_id = self._register(delivery) if delivery.flags & QOS else b""
                 packet = self._encode(delivery, packet_id, now)
