@@ -3,8 +3,8 @@
 import hashlib
 import os
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
+from threading import Barrier
 
 import pytest
 from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedError
@@ -47,10 +47,32 @@ def test_a_module_is_compiled_once(own: ModuleCache, image: Path) -> None:
 def test_cache_hit_does_not_wait_for_other_compilations(own: ModuleCache, image: Path) -> None:
     """Regression: one slow compilation blocked a sixteenth of all cache hits."""
     place = own.get_or_compile(image)
-    with ThreadPoolExecutor(1) as other, ExitStack() as compiling:
-        for lock in module_cache._LOCKS:
-            compiling.enter_context(lock)
+    with ThreadPoolExecutor(1) as other, own._compile_lock(place.name[:64], None):
         assert other.submit(own.get_or_compile, image).result(30) == place
+
+
+def test_proplets_that_share_a_cache_compile_once(own, image, monkeypatch):
+    compiled, compile_image, all_missed = [], ModuleCache._compile, Barrier(3, timeout=30)
+
+    def count(*args, **options):
+        compiled.append(compile_image(*args, **options))
+        return compiled[-1]
+
+    def load(_number):
+        return ModuleCache(own.folder).get_or_compile(image, on_miss=all_missed.wait)
+
+    monkeypatch.setattr(ModuleCache, "_compile", count)
+    with ThreadPoolExecutor(3) as proplets:
+        assert list(proplets.map(load, range(3))) == compiled * 3
+
+
+def test_waiting_for_a_suspended_proplet_can_be_stopped_and_is_bounded(own, image, monkeypatch):
+    stopper = Stopper()
+    with own._compile_lock(hashlib.sha256(guests.NOTHING).hexdigest(), None):
+        with pytest.raises(TaskStoppedError):
+            own.get_or_compile(image, stopper=stopper, on_miss=stopper.stop)
+        monkeypatch.setattr(module_cache, "_LOCK_WAIT_S", 0)
+        assert own.get_or_compile(image).is_file()
 
 
 @pytest.mark.parametrize("damage", [b"", b"not native code", None])

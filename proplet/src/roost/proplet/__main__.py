@@ -85,6 +85,7 @@ with gc_paused_for_imports():
     from roost.proplet.guest import ModuleCache
     from roost.proplet.guest.derived_cache import DERIVED_DIR, SWEEP_INTERVAL_S, DerivedCache
     from roost.proplet.guest.persistent_storage import PersistentStorage
+    from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
@@ -372,9 +373,11 @@ def _create_executor(
 ) -> Executor:
     """Create the task executor, after clearing its caches of files left by a killed process."""
     images = create_image_store(settings, transport)
-    modules = ModuleCache(settings.images, settings.max_image_bytes)
-    for cache in (images, modules):
-        cache.sweep(shared=settings.images_dir is not None)
+    images.sweep(shared=settings.images_dir is not None)
+    modules = ModuleCache(settings.compiled, settings.max_image_bytes)
+    modules.sweep(shared=bool(settings.compiled_dir or settings.images_dir))
+    if settings.images_dir is None and settings.compiled.resolve() != settings.images.resolve():
+        remove_tree(ModuleCache(settings.images).modules)  # The shared cache has replaced it.
     storage = PersistentStorage(settings.state_dir / "kept", context.clock, settings.keep_mb * _MB)
     storage.sweep()
     derived.sweep()

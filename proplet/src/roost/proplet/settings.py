@@ -90,6 +90,10 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     images_dir: Path | None = Field(
         default=None, description="image cache directory; default: images in the state directory"
     )
+    compiled_dir: Path | None = Field(
+        default=None,
+        description="compiled guest cache, which proplets can share; default: the image cache",
+    )
     file_images: PathList = Field(
         default=(), description="directories from which file: images are allowed, separated by ':'"
     )
@@ -143,3 +147,8 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     def images(self) -> Path:
         """The directory of the image cache."""
         return self.images_dir or self.state_dir / "images"
+
+    @property
+    def compiled(self) -> Path:
+        """The directory of the compiled guest cache."""
+        return self.compiled_dir or self.images

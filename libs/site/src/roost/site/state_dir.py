@@ -95,6 +95,11 @@ class StateDir:
         return self.root / "images"
 
     @property
+    def compiled(self) -> Path:
+        """The cache of compiled guests that the local proplets share."""
+        return self.root / "compiled"
+
+    @property
     def releases(self) -> Path:
         """The folder of Roost packages that are offered to devices."""
         return self.root / RELEASES

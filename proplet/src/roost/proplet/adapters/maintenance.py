@@ -86,7 +86,7 @@ class Maintenance:
                 before_switch=check.record_baseline,
             )
             programs, settled = {UPDATE: self_update}, self_update.up_to_date_tasks
-            guests = ModuleCache(settings.images, settings.max_image_bytes)
+            guests = ModuleCache(settings.compiled, settings.max_image_bytes)
             trial = PostUpdateHealthCheck(
                 updates,
                 lambda: context.session.connected,

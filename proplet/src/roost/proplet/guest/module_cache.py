@@ -10,14 +10,15 @@ import hashlib
 import os
 import platform
 import sys
-import threading
-from collections.abc import Callable, Mapping
+import time
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import Any, Final
 
+from roost.chassis.file_locks import try_lock
 from roost.chassis.files import sync
 from roost.chassis.transfer.blobs import file_sha256
 from roost.images.errors import ImageRejectedError
@@ -39,7 +40,8 @@ TEMP_PREFIX: Final = "compile-"
 _MAGIC: Final = b"\0asm"
 _SIGKILL: Final = 9
 _SIGPROF: Final = 27  # on Linux and macOS
-_LOCKS: Final = tuple(threading.Lock() for _ in range(16))
+_LOCK_POLL_S: Final = 0.02
+_LOCK_WAIT_S: Final = COMPILE_LIMIT_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,7 @@ class ModuleCache:
     """The compiled modules under one directory, which other proplets may share.
 
     Attributes:
-        folder: The parent of ``modules/``, ``bytecode/`` and temporary directories.
+        folder: The parent of ``modules/``, ``bytecode/``, ``locks/`` and temporary directories.
         max_bytes: The size above which the least recently used modules are evicted.
         starter: Starts the workers that compile and run modules.
     """
@@ -93,7 +95,7 @@ class ModuleCache:
             digest: Its SHA-256, if known. The file is then not read on a cache hit.
             stopper: Cancels the compilation.
             roomy: Whether there is enough address space for the fast form (``capi.configure``).
-            on_miss: Called before compiling, or before waiting for another thread that does.
+            on_miss: Called before compiling, or before waiting for another task that does.
 
         Raises:
             ImageRefusedError: If the image is not a valid WASI command.
@@ -108,8 +110,24 @@ class ModuleCache:
         if cached is not None:
             return cached
         on_miss()
-        with _LOCKS[hash(key) % len(_LOCKS)]:  # others wait instead of compiling it again
+        with self._compile_lock(digest, stopper):
             return self._find(key) or self._compile(image, key, stopper, roomy=roomy)
+
+    @contextlib.contextmanager
+    def _compile_lock(self, digest: str, stopper: Stopper | None) -> Iterator[None]:
+        """Wait for a thread or proplet that is compiling this image, to reuse its result.
+
+        The wait is bounded, because that proplet may be suspended; compiling twice is harmless.
+        """
+        file = self.folder / "locks" / digest[-2:]  # at most 256 files
+        file.parent.mkdir(parents=True, exist_ok=True)
+        deadline = time.monotonic() + _LOCK_WAIT_S
+        with file.open("ab") as lock:
+            while not try_lock(lock.fileno()) and time.monotonic() < deadline:
+                if stopper is not None and stopper.stopped:
+                    raise TaskStoppedError("stopped while its image was being compiled")
+                time.sleep(_LOCK_POLL_S)
+            yield
 
     def _find(self, key: str) -> Path | None:
         """Return an intact cached module, verified once per process. Delete corrupt ones."""

@@ -15,7 +15,14 @@ from roost.chassis.storage.state_lock import STORE_MARKER
 DATABASE: Final = "state.sqlite"
 STAGING: Final = ".backup"
 # Services recreate these files, or they are useless to another process.
-_TRANSIENT_FOLDERS = {("logs",), ("blobs",), ("releases",), ("broker", "store"), (STAGING,)}
+_TRANSIENT_FOLDERS = {
+    ("logs",),
+    ("blobs",),
+    ("compiled",),
+    ("releases",),
+    ("broker", "store"),
+    (STAGING,),
+}
 _SIMULATED_DEVICES = {
     (name,) for name in ("tasks", "work", "sums", "changes", "written", "debug", "undo")
 }
