@@ -11,7 +11,6 @@ from pathlib import Path
 import click
 from roost.cli.options import CommandContext, device_folder_option, with_local_options
 from roost.client.errors import RoostError, UsageError
-from roost.site.device_enrollment import DeviceFolder, unenroll
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
 
 _BIN_DIR = Path("/usr/local/bin")
@@ -27,6 +26,8 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
     This removes its service, state, private data and allowed programs. Files that its programs
     wrote elsewhere are kept.
     """
+    from roost.site.device_enrollment import DeviceFolder, unenroll  # noqa: PLC0415 - slow
+
     device = DeviceFolder((directory or call.state.device_dir).absolute())
     if not device.settings.exists():
         raise UsageError(f"no device is enrolled in {device.root}; specify its folder with --dir")

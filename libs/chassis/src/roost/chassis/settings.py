@@ -10,6 +10,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, SecretStr
 from pydantic_settings import BaseSettings, NoDecode, SettingsConfigDict
 from roost.chassis.network.route import TunnelRoute, normalize_public_url
 from roost.wire.blob import MIN_PACKET_BYTES
+from roost.wire.message import DEFER_BUILD
 from roost.wire.requester import REQUESTER_PATTERN
 
 _SCHEMES = {"mqtt": 1883, "mqtts": 8883}
@@ -74,7 +75,9 @@ def _check_prefix(prefix: str) -> str:
 class BrokerSettings(BaseSettings):
     """The broker's address and connection settings."""
 
-    model_config = SettingsConfigDict(env_prefix="ROOST_", frozen=True, extra="ignore")
+    model_config = SettingsConfigDict(
+        env_prefix="ROOST_", frozen=True, extra="ignore", defer_build=DEFER_BUILD
+    )
 
     broker: Annotated[str, AfterValidator(_check_broker)] = Field(
         default="mqtt://127.0.0.1:1883",

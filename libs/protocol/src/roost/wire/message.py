@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Final, Self
 
+from pydantic import VERSION as PYDANTIC_VERSION
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 from roost.wire.ids import WHOLE_DERIVED_ID, WHOLE_ID
 from roost.wire.json import (
@@ -16,6 +17,11 @@ from roost.wire.json import (
 )
 from roost.wire.refusal import MALFORMED, NEWER_VERSION, TOO_LARGE, RejectedError
 
+DEFER_BUILD: Final = tuple(map(int, PYDANTIC_VERSION.split(".")[:2])) >= (2, 14)
+"""Whether to build validators on first use, since a process needs few of them.
+
+Earlier versions of pydantic cannot serialize an instance of a deferred model as `Any`.
+"""
 _SHOWN_ERRORS: Final = 3
 _SHOWN_VALUE: Final = 60
 
@@ -58,7 +64,12 @@ class MessagePart(BaseModel):
     """A component of a message: frozen and strict, ignoring unknown fields, without NaN or inf."""
 
     model_config = ConfigDict(
-        frozen=True, strict=True, extra="ignore", allow_inf_nan=False, protected_namespaces=()
+        frozen=True,
+        strict=True,
+        extra="ignore",
+        allow_inf_nan=False,
+        protected_namespaces=(),
+        defer_build=DEFER_BUILD,
     )
 
     def __repr_args__(self) -> Iterator[tuple[str | None, Any]]:

@@ -8,7 +8,7 @@ from roost.protocol.task import accounting
 from roost.protocol.task.accounting import ZERO_COST, Renyi
 from roost.protocol.task.field_types import ShortText
 from roost.wire.json import InvalidJsonError, read_json
-from roost.wire.message import MessagePart, summarize_validation_error
+from roost.wire.message import DEFER_BUILD, MessagePart, summarize_validation_error
 
 COST_MODE_VARIABLE: Final = "ROOST_COST"
 DECLARE_MODE: Final = "ask"
@@ -19,7 +19,9 @@ COST_FILE: Final = "cost"
 """Name of the output file to which the program writes its cost."""
 MAX_BYTES: Final = 4096
 # Unlike messages, these models reject unknown fields, because one could represent a cost.
-_STRICT: Final = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
+_STRICT: Final = ConfigDict(
+    frozen=True, strict=True, extra="forbid", allow_inf_nan=False, defer_build=DEFER_BUILD
+)
 
 
 class Gaussian(BaseModel):

@@ -8,7 +8,7 @@ from itertools import pairwise
 from typing import Any, Final, Literal, TypeAlias
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
-from roost.wire.message import MessagePart, summarize_validation_error
+from roost.wire.message import DEFER_BUILD, MessagePart, summarize_validation_error
 
 DP_SGD: Final = "dp_sgd"
 """Name of the DP-SGD hyperparameter, and of the flag on results that were produced with it."""
@@ -40,7 +40,9 @@ class DpSgd(BaseModel):
     """Differential privacy settings for training and evaluation: `hyperparams.dp_sgd`."""
 
     # Unlike messages, this rejects unknown fields, because they could change the privacy cost.
-    model_config = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
+    model_config = ConfigDict(
+        frozen=True, strict=True, extra="forbid", allow_inf_nan=False, defer_build=DEFER_BUILD
+    )
 
     noise: float = Field(
         ge=0.01,
