@@ -23,9 +23,9 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     bench            run the benchmarks
     soak             kill processes at random, then check that memory and disk use level off
     guest            rebuild the WebAssembly guests (downloads a C compiler)
-    torch            install PyTorch and Opacus for the tests that need them (900 MB)
-    frameworks       install PyTorch, Keras, JAX, Lightning, PEFT, MLflow and Ray for tests (2 GB)
-    vision           install timm with its own PyTorch, for the release check (6 GB)
+    torch            install PyTorch and Opacus for tests (CPU build: 1 GB; TORCH_BUILD=pypi: 5 GB)
+    frameworks       install PyTorch, Keras, JAX, Lightning, PEFT, MLflow and Ray for tests
+    vision           install timm with its own PyTorch, for the release check
     spark            install PySpark for the Spark example's tests, which also need Java (480 MB)
     servers          install SeaweedFS, Helm and the Kubernetes API server for tests (micromamba)
     engine           test the proplet with the latest Wasmtime release; run this periodically
@@ -391,12 +391,21 @@ def soak(args: "list[str]") -> None:
         soak(["endurance", *args])
 
 
+def install_torch(python: Path, *args: str) -> None:
+    """Install packages with PyTorch's CPU build, or with PyPI's if TORCH_BUILD is `pypi`."""
+    install = [str(find_uv()), "pip", "install", "--python", str(python), *args]
+    build = os.environ.get("TORCH_BUILD", "cpu")
+    if build == "pypi" or subprocess.call([*install, "--torch-backend", build], cwd=str(ROOT)):
+        print("installing PyTorch from PyPI (5 GB on Linux)", file=sys.stderr, flush=True)
+        run(*install)
+    # Write the bytecode now, because sandboxed scripts cannot.
+    run(python, "-c", "import torch._dynamo")
+
+
 def torch(args: "list[str]") -> None:
-    """Install PyTorch with pip; the lock file would select the CUDA build of several GB."""
+    """Install PyTorch. It is not locked, because its build depends on the machine."""
     developer_tools()
-    if not (BIN / "pip").exists():
-        run(BIN / "python", "-m", "ensurepip", "--default-pip")
-    run(BIN / "python", "-m", "pip", "--disable-pip-version-check", "install", *args, *TORCH)
+    install_torch(BIN / "python", *args, *TORCH)
 
 
 def frameworks(args: "list[str]") -> None:
@@ -406,12 +415,12 @@ def frameworks(args: "list[str]") -> None:
 
 
 def vision(args: "list[str]") -> None:
-    """Install timm into `.venv/vision`, since PyPI's torchvision fails with a CPU-only PyTorch."""
+    """Install timm into `.venv/vision`, with the PyTorch version that its torchvision needs."""
     developer_tools()
     python = VENV / "vision" / BIN.name / "python"
     if not python.exists():
         run(BIN / "python", "-m", "venv", VENV / "vision")
-    run(python, "-m", "pip", "--disable-pip-version-check", "install", *args, *VISION)
+    install_torch(python, *args, *VISION)
 
 
 def spark(args: "list[str]") -> None:

@@ -30,8 +30,12 @@ apt_install() {
         { tail -n 40 "$SCRATCH/apt.log" && exit 1; }
     for package in "${missing[@]}"; do
         service "${package%-openssl}" stop >/dev/null 2>&1 || true
+        [ "$package" != ejabberd ] || stop_epmd
     done
 }
+
+# ejabberd's scripts leave Erlang's port mapper listening on all interfaces, as the new user.
+stop_epmd() { pgrep --euid ejabberd --exact epmd | xargs --no-run-if-empty kill || true; }
 
 need_micromamba() { has micromamba || could_not_run "micromamba is not on PATH"; }
 
@@ -48,9 +52,11 @@ install_test_dependencies() {
     setup_python
     apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
         iproute2 libc6-dev mosquitto mosquitto-clients nginx pgbouncer postgresql procps \
-        prometheus squid-openssl systemd webkit2gtk-driver xvfb zbar-tools
+        prometheus squid-openssl systemd webkit2gtk-driver xvfb zbar-tools &
+    local apt=$!
     target frameworks --quiet
     target servers seaweedfs kubernetes-helm
+    wait "$apt"
     if ! has_recent_node; then
         target servers nodejs=22
         mkdir "$SCRATCH/bin"
@@ -66,5 +72,5 @@ setup_tests() {
 # test_part PART [OPTION...]: run one part of the suite; see tests/support/parts.py.
 test_part() {
     setup_tests
-    target test-all --no-skips --durations=10 --part "$@"
+    target test-all --no-skips --slowest-files=60 --part "$@"
 }

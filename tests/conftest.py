@@ -82,6 +82,12 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _shared_compiled_guests(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Compile each guest once for all proplets that this worker starts."""
+    os.environ["ROOST_COMPILED_DIR"] = str(tmp_path_factory.mktemp("compiled"))
+
+
 def mosquitto_path() -> str | None:
     """Return where mosquitto is; Debian's place is not on an ordinary user's PATH."""
     return shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin:/usr/local/sbin")

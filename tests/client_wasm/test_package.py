@@ -10,8 +10,6 @@ from runpy import run_path
 import pytest
 from roost import client_wasm
 
-pytestmark = pytest.mark.run_first
-
 ROOT = Path(__file__).resolve().parents[2]
 
 

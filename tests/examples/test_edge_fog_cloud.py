@@ -22,8 +22,6 @@ import pytest
 
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.run_first
-
 HERE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 RUN = (sys.executable, HERE / "run.py")
 BACK = "restarted fog-2 from its checkpoint"

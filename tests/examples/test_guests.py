@@ -10,8 +10,6 @@ from runpy import run_path
 import pytest
 import wasmtime
 
-pytestmark = pytest.mark.run_first
-
 EXAMPLES = Path(__file__).parents[2] / "examples"
 
 

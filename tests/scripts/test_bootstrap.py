@@ -196,3 +196,25 @@ def test_generated_files_are_ignored_by_git(bootstrap: ModuleType) -> None:
     argv = ["git", "check-ignore", *paths]
     found = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
     assert sorted(found.stdout.split()) == sorted(paths)
+
+
+@pytest.mark.parametrize(
+    ("build", "is_reachable", "expected"),
+    [(None, True, ["cpu"]), (None, False, ["cpu", "torch"]), ("pypi", True, ["torch"])],
+)
+def test_pytorch_comes_from_the_cpu_index_if_possible(
+    bootstrap, monkeypatch, build, is_reachable, expected
+):
+    commands = []
+
+    def call(argv, **_options):
+        commands.append(argv)
+        return int("--torch-backend" in argv and not is_reachable)
+
+    monkeypatch.setattr(
+        bootstrap, "os", SimpleNamespace(environ={"TORCH_BUILD": build} if build else {})
+    )
+    monkeypatch.setattr(bootstrap, "subprocess", SimpleNamespace(call=call))
+    monkeypatch.setattr(bootstrap, "find_uv", lambda: "uv")
+    bootstrap.install_torch("python", "torch")
+    assert [argv[-1] for argv in commands if "install" in argv] == expected

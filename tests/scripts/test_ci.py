@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
 from tests.support.skips import COULD_NOT_RUN
+from tests.support.timings import recorded_seconds
 
 ROOT = TESTS.parent
 JOBS = """
@@ -58,7 +59,7 @@ def test_every_part_of_the_suite_is_run_by_a_documented_job(name, parts):
     script = (ROOT / ".ci" / name).read_text()
     jobs = run("bash", f".ci/{name}", "--list").stdout.split()
     assert jobs == re.findall(r"^job_(\w+)\(\)", script, re.MULTILINE)
-    covered = set(re.findall(r"test_part (\w+)", script))
+    covered = set(re.findall(r"(?:test_|--)part (\w+)", script))
     if "target coverage" in script:
         covered |= {"unit", "properties", "libraries"}
     if "target swift" in script:
@@ -122,3 +123,16 @@ def test_the_bare_environment_hides_installed_programs_from_an_ordinary_user():
     programs = "/usr/sbin/mosquitto /usr/bin/{mosquitto_pub,bwrap,gcc,cc,node,make}"
     result = run("bash", ".ci/bare", f"id -u; for p in {programs}; do [ ! -x $p ] || echo $p; done")
     assert result.stdout.split() == ["65534", "/usr/bin/make"], result.stderr
+
+
+def test_longest_files_run_first_and_the_slowest_are_printed(tmp_path):
+    seconds = recorded_seconds()
+    assert [file for file in seconds if not (ROOT / file).is_file()] == []
+    files = ["test_unlisted.py", min(seconds, key=seconds.get), max(seconds, key=seconds.get)]
+    for file in files:
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).write_text("def test_a(): pass")
+    options = ("-v", "-p", "tests.support.timings", "--slowest-files=3")
+    output = run_pytest(tmp_path, "", *options, *files).stdout
+    assert re.findall(r"^(\S+)::test_a PASSED", output, re.MULTILINE) == files[::-1]
+    assert set(re.findall(r"^ +\d+ +\d+  (\S+)$", output, re.MULTILINE)) == set(files)

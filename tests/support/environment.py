@@ -5,9 +5,10 @@ from typing import Final
 
 _INHERITED: Final = (
     "PATH", "PYTHONPATH", "OPENBLAS_THREAD_TIMEOUT", "OMP_WAIT_POLICY", "PYDANTIC_DISABLE_PLUGINS",
+    "ROOST_COMPILED_DIR",
 )  # fmt: skip
 
 
 def minimal_environment() -> dict[str, str]:
-    """Return PATH and the variables of tests/conftest.py, without any of Roost's settings."""
+    """Return PATH and the variables of tests/conftest.py, without other settings of Roost."""
     return {name: os.environ[name] for name in _INHERITED if name in os.environ}

@@ -67,31 +67,28 @@ def _is_in_part(item: pytest.Item, part: str) -> bool:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     choices = ["quick", *CI_PARTS, *RELEASE_PARTS]
-    parser.addoption("--part", choices=choices, help="run one part of the suite")
+    parser.addoption("--part", action="append", choices=choices, help="run this part; repeatable")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Do not import files that cannot contain a test of the selected part."""
-    part = config.getoption("--part")
-    if part == "quick":
+    parts = config.getoption("--part")
+    if parts == ["quick"]:
         return not any(file.is_relative_to(collection_path) for file in quick_files()) or None
-    if part is None or not collection_path.match("test_*.py"):
+    if not parts or "quick" in parts or not collection_path.match("test_*.py"):
         return None
     path = collection_path.relative_to(TESTS).as_posix()
     kinds = (set(), {"hypothesis"}, {"system"}, {"thorough"})
-    return all(part_of(path, marks) != part for marks in kinds) or None
+    return all(part_of(path, marks) not in parts for marks in kinds) or None
 
 
 @pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select the tests of `--part`, and move the longest files to the front.
-
-    All tests of a file run in one worker, so a long file that starts last delays the whole run.
-    """
-    if part := config.getoption("--part"):
+    """Select the tests of `--part`."""
+    if parts := config.getoption("--part"):
         selected, deselected = [], []
         for item in items:
-            (selected if _is_in_part(item, part) else deselected).append(item)
+            is_selected = any(_is_in_part(item, part) for part in parts)
+            (selected if is_selected else deselected).append(item)
         config.hook.pytest_deselected(items=deselected)
         items[:] = selected
-    items.sort(key=lambda item: item.get_closest_marker("run_first") is None)

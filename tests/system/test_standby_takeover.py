@@ -38,7 +38,6 @@ pytestmark = [
     pytest.mark.system,
     pytest.mark.extra,
     pytest.mark.slow,
-    pytest.mark.run_first,
     pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses"),
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: needs mosquitto"),
 ]
@@ -98,7 +97,7 @@ class Site:
     def _start_server(self, name: str, address: str) -> Machine:
         port = self._phone_ports[name]
         env = {**self._env, "ROOST_PHONE_PORT": str(port), "ROOST_PHONE_TRUST_PORT": str(port + 1)}
-        up = ("up", "--forked", "--phones", "--dashboard-port", 0, "--listen", address)
+        up = ("up", "--phones", "--dashboard-port", 0, "--listen", address)
         broker = ("--broker", f"mqtts://127.0.0.1:{self.port}")
         return self._stack.enter_context(machine(self.root / name, env, *up, *broker))
 

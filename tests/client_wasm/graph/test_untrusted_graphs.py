@@ -15,7 +15,7 @@ from scripts.graph_driver import SANITIZER_OPTIONS, Case, RejectedError
 from .cases import OPERATORS, document, example
 
 # It compiles the engine. If this directory began together, every worker would wait for that.
-pytestmark = [pytest.mark.extra, pytest.mark.run_first]
+pytestmark = [pytest.mark.extra]
 
 FUZZ_CASES = int(os.environ.get("GRAPH_FUZZ_CASES", "1000"))
 INTEGERS = [0, 1, 1, 2, 2, 3, 4, 5, 7, 13, 2**16, 2**24 + 1, 2**28, 2**32, -1]

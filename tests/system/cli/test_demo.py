@@ -49,7 +49,7 @@ from roost.supervisor.startup_hints import format_model_adoption_hints, format_n
 from tests.support.cli import BROKERS, CommandResult, start, up
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.system, pytest.mark.run_first]
+pytestmark = [pytest.mark.system]
 
 ROUNDS = 15
 SUBSCRIBER = ("stdbuf", "-o0", "mosquitto_sub", "-v")
@@ -116,7 +116,7 @@ def test_up_continues_from_the_final_demo_model(
     demo: Demo, roost: Callable[..., CommandResult], tmp_path: Path
 ) -> None:
     at = ["--state", demo.state.root]
-    with up(demo.state, forked=False) as ready:
+    with up(demo.state) as ready:
         assert ready["missing"] == []
         assert ready["model"] == "fl/models/global_model_v15"
         pulled = roost("model", "pull", "15", "-o", tmp_path / "m.safetensors", *at)

@@ -20,7 +20,7 @@ from tests.support.child_processes import children
 from tests.support.cli import Roost, kill_outright, start
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.smoke, pytest.mark.system, pytest.mark.run_first]
+pytestmark = [pytest.mark.smoke, pytest.mark.system]
 
 FRUIT = """\
 weight,redness,kind

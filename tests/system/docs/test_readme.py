@@ -26,8 +26,6 @@ from roost.protocol.round.model import encode_safetensors
 
 from tests.support.tutorial import Page, matches
 
-pytestmark = pytest.mark.run_first
-
 ROOT = Path(__file__).parents[3]
 README = ROOT / "README.md"
 PAGES = tuple(ROOT / name for name in (

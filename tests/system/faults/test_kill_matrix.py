@@ -29,7 +29,6 @@ pytestmark = [
         find_mosquitto() is None,
         reason="SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)",
     ),
-    pytest.mark.run_first,
 ]
 #: Fleets by what their broker does when it is killed; that of the first one never is.
 LIVES, FORGETS, REMEMBERS = "broker lives", "broker forgets", "broker remembers"

@@ -33,7 +33,6 @@ pytestmark = [
         find_mosquitto() is None,
         reason="SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)",
     ),
-    pytest.mark.run_first,
 ]
 
 MANAGER_SAYS: Final = topics.WORKLOADS_STATE.format()

@@ -5,8 +5,6 @@ import pytest
 from .fuzz import CORPUS, is_available, run
 from .fuzz_targets import TARGETS
 
-pytestmark = pytest.mark.run_first
-
 SECONDS = 3
 FEWEST = 200
 

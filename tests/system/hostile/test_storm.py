@@ -9,8 +9,6 @@ import structlog
 
 from .__main__ import drive, slope, warm
 
-pytestmark = pytest.mark.run_first
-
 MESSAGES = 8_000
 MAX_GROWTH_MB = 12.0
 

@@ -38,7 +38,7 @@ def may_make_namespaces() -> bool:
     return made.returncode == 0
 
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.run_first]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 class Host:

@@ -14,8 +14,6 @@ from .faults import KINDS
 from .replay import REPLAY, run, story_of
 from .world import World
 
-pytestmark = pytest.mark.run_first
-
 ROOT = Path(__file__).parents[3]
 QUICK = range(24)
 SEEDS = 200
