@@ -49,6 +49,7 @@ TOPICS = (
     "averaging",
     "forwarding",
     "embedded",
+    "startup",
     "overrides",
     "guest",
     "networks",

@@ -98,7 +98,6 @@ def up(state: Path, port: int) -> Iterator[dict[str, int]]:
     """Run `roost up`; yield each service's process ID."""
     options = [
         "--json",
-        "--forked",
         "--proplets",
         str(STARTED_BY_UP),
         "--port",
@@ -147,8 +146,9 @@ def others(state: Path, port: int, names: list[str]) -> Iterator[None]:
                 "ROOST_SLOTS": "1",
                 "ROOST_LOG_LEVEL": "error",
             }
+            argv = (sys.executable, "-m", "roost.proplet")
             running.append(
-                ForkedProcess("roost.proplet", env, (), lambda: (os.nice(_NICENESS), None)[1])
+                ForkedProcess(name, argv, env, (), lambda: (os.nice(_NICENESS), None)[1])
             )
         yield
     finally:

@@ -39,7 +39,7 @@ def site(shares: Sequence[Split]) -> Iterator[Roost]:
         allow = ["program", "allow", _PROGRAM, "--stay", "--no-sandbox", "--mount", MOUNT]
         allow += ["--user", getpass.getuser(), "--state", folder, "--", sys.executable, str(script)]
         subprocess.run([sys.executable, "-m", "roost.cli", *allow], check=True, capture_output=True)
-        options = ["--proplets", str(len(shares)), "--slow", str(SLOWER), "--forked"]
+        options = ["--proplets", str(len(shares)), "--slow", str(SLOWER)]
         options += ["--port", str(free_port()), "--dashboard-port", "off"]
         with running_roost(state, *options) as up:
             up.ready(state)

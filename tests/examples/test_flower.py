@@ -57,7 +57,7 @@ def flower():
 def site(flower, tmp_path_factory):
     folder, port = tmp_path_factory.mktemp("flower"), free_port()
     state = StateDir(folder / "state")
-    with running_roost(state, "--proplets", "2", "--port", str(port), "--forked") as roost:
+    with running_roost(state, "--proplets", "2", "--port", str(port)) as roost:
         roost.ready(state)
         yield Site(folder, f"mqtt://127.0.0.1:{port}")
 

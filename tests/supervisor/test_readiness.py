@@ -143,7 +143,7 @@ def test_up_is_not_ready_before_its_join_server(tmp_path):
     options = ["--state", tmp_path / "state", "--proplets", 0, "--port", free_port()]
     options += ["--listen", f"127.0.0.1:{port}"]
     env = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    with command("up", "--json", "--forked", *options, env=env) as process:
+    with command("up", "--json", *options, env=env) as process:
         try:
             exits = 0
             while (event := json.loads(process.stdout.readline())).get("event") != "ready":

@@ -92,12 +92,9 @@ def kill_outright(pid: int) -> None:
 
 
 @contextmanager
-def up(state: StateDir, *args: object, forked: bool = True) -> Iterator[dict[str, Any]]:
-    """A running `roost up`; its `ready` event and the pid of each service.
-
-    Forked services start in a third of the time, and have no names of their own in `ps`.
-    """
-    process = start("up", "--json", "--state", state.root, *args, *["--forked"] * forked)
+def up(state: StateDir, *args: object) -> Iterator[dict[str, Any]]:
+    """A running `roost up`; its `ready` event and the pid of each service."""
+    process = start("up", "--json", "--state", state.root, *args)
     pids: dict[str, int] = {}
     with process:
         assert process.stdout is not None

@@ -39,7 +39,7 @@ def answer(*args: object, **more: Any) -> dict[str, Any]:
 @contextmanager
 def up(*args: object) -> Iterator[None]:
     """`roost up` until it says that it is ready, and then for the length of a block."""
-    process = command("up", "--json", "--forked", *args)
+    process = command("up", "--json", *args)
     said = []
     assert process.stdout is not None
     try:

@@ -157,7 +157,7 @@ class ProxiedNetwork:
         if behind_nginx:
             self.start_nginx(self.server, BLOCKS["nginx"])
         command = BLOCKS["behind" if behind_nginx else "serve"]
-        self.server.start(f"exec {command} --proplets 0 --forked {options}")
+        self.server.start(f"exec {command} --proplets 0 {options}")
         lines = ("Roost is up", "join.listening", "gateway.listening")
         self.until(lambda: all(line in self.server.log.read_text() for line in lines))
 

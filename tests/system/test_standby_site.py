@@ -60,7 +60,7 @@ def test_site_survives_the_loss_of_its_first_server_and_broker(
     """BROKER-104, BROKER-105, BROKER-106, BROKER-107."""
     port, store = free_port(2), {"ROOST_STORE_URL": postgresql.new_store_url()}
     env = {**store, **s3_bucket.environment(), "ROOST_LEASE_S": "600"}
-    up = ("up", "--forked", "--dashboard-port", 0, "--broker", f"mqtts://127.0.0.1:{port}")
+    up = ("up", "--dashboard-port", 0, "--broker", f"mqtts://127.0.0.1:{port}")
     serve = ("broker", "serve", "--listen", "127.0.0.1")
     with ExitStack() as stack:
         broker = stack.enter_context(machine(tmp_path / "broker-1", store, *serve))

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from roost.supervisor.processes.child_process import ProcessSpec
 
 #: Runs a module as a copy of itself, and says how that ended.
 _PARENT = """
@@ -14,7 +15,8 @@ from roost.supervisor.processes.forked_process import ForkedProcess, preload_mod
 kept, secret = os.pipe()
 signal.signal(signal.SIGTERM, lambda *_: None)
 preload_modules(["service"])
-child = ForkedProcess("service", {"ROOM": "attic", "SECRET": str(secret)}, {kept}, lambda: None)
+argv, env = (sys.executable, "-m", "service"), {"ROOM": "attic", "SECRET": str(secret)}
+child = ForkedProcess("service", argv, env, {kept}, lambda: None)
 print(child.stdout.readline().decode().strip(), flush=True)
 if sys.argv[1:]:
     child.send_signal(signal.SIGTERM)
@@ -57,3 +59,18 @@ def test_forked_service_has_its_own_environment_and_exit_code(
     first, *more = done.stdout.splitlines()
     assert first == "['ROOM', 'SECRET'] __main__"
     assert sorted(more) == sorted(said)
+
+
+def test_service_is_executed_if_the_kernel_cannot_rename_a_fork(tmp_path):
+    (tmp_path / "service.py").write_text(_SERVICE.replace("{ends}", "print(sys.orig_argv[1:])"))
+    refuse = "from roost.supervisor.processes import process_identity as p; p._PR_SET_MM_MAP = 0"
+    output = subprocess.check_output([sys.executable, "-c", refuse + _PARENT], cwd=tmp_path)
+    assert output.decode().splitlines()[1:] == ["['-m', 'service']", "bye", "0"]
+
+
+def test_process_is_not_forked_from_one_that_holds_its_withheld_secret(monkeypatch):
+    monkeypatch.setattr("threading.active_count", lambda: 1)
+    spec = ProcessSpec("p", ("python", "-m", "service"), may_fork=True, withheld=("STORE_KEY",))
+    assert spec.forked_module == "service"
+    monkeypatch.setenv("STORE_KEY", "secret")
+    assert spec.forked_module is None

@@ -1,7 +1,7 @@
 """Run `roost` with a coordinator whose wall clock advances one minute each time it is read.
 
 Every reading falls just before a full minute, so `--at '* * * * *'` starts a round immediately.
-The services must be forked from this process (`roost up --forked`).
+The services inherit the clock, because `roost up` forks them from this process.
 """
 
 import itertools

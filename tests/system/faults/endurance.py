@@ -87,7 +87,7 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
     (project := folder / "project").mkdir()
     (project / "train.py").write_text(SCRIPT)
     (folder / "hello.wasm").write_bytes(say("hello"))
-    with up(state, "--port", port, "--dashboard-port", free_port(), forked=False) as site:
+    with up(state, "--port", port, "--dashboard-port", free_port()) as site:
         answer("data", "digits", *at)
         answer("model", "init", "--arch", "mlp", "--layers", "64,10", *at)
         image = answer("image", "push", folder / "hello.wasm", *at)["image"]

@@ -136,7 +136,7 @@ from roost.supervisor.public_port import parse_public_options
     help="Minutes that a device must be offline to trigger an alert.",
 )
 @slow_option
-@click.option("--forked", is_flag=True, hidden=True, help="Start faster, for short-lived runs.")
+@click.option("--forked", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @with_local_options
 def up(call: CommandContext, **options: Any) -> int:
     """Run the broker, services and proplets on this machine.

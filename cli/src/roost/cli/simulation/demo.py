@@ -92,7 +92,6 @@ def run_demo(
     if state.site is None:  # A team uses the site's broker.
         options += ["--broker", broker, "--port", str(port or choose_port(out, state))]
     options += ["--slow", str(slow)] if slow else []
-    options += [] if stays else ["--forked"]
     with running_roost(state, *options, env=local_storage_environment()) as roost:
         roost.on_ended = lambda event: out.note(_exit_message(event, state))
         out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")

@@ -51,6 +51,7 @@ from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
+from roost.chassis.upgrade_guard import exit_on_import_after_upgrade
 from roost.chassis.version import roost_version
 from roost.wire.message import format_rejected_value
 from roost.wire.redaction import topics_with_copies
@@ -236,6 +237,7 @@ def serve(
         startup_fault_message: Builds a message that reports a storage error at startup, such as a
             full disk.
     """
+    exit_on_import_after_upgrade(EXIT_RESTART)
     configure(name, settings.log_level, settings.log_format)
     try:
         process = _Process(

@@ -92,7 +92,7 @@ def _start_services(
     observer: TaskObserver,
 ) -> Connect:
     """Start a broker, all services and a pool of devices that follow the task protocol."""
-    options = ["--proplets", "0", "--broker", "auto", "--dashboard-port", "off", "--forked"]
+    options = ["--proplets", "0", "--broker", "auto", "--dashboard-port", "off"]
     env = {**SERVICE_SETTINGS, **local_storage_environment(), "ROOST_BLOBS_DIR": str(site.blobs)}
     if simulation.strategy_sources:
         env["ROOST_STRATEGIES"] = str(site.root / STRATEGIES_FOLDER)

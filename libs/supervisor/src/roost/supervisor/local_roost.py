@@ -94,7 +94,6 @@ class LocalRoost:
             in, `off`, or None to keep the previous choice.
         site: This site's name at the upstream Roost.
         backups: The folder for daily backups, or None for no backups.
-        forked: Whether to fork services from this process, which starts them faster.
         slow: The simulated slowdown factor of the last proplet, or None.
         alerts: The manager's settings for alerts about offline devices.
         public: The options of the public URL, or None if the site has none.
@@ -112,7 +111,6 @@ class LocalRoost:
     upstream: str | None = None
     site: str | None = None
     backups: Path | None = None
-    forked: bool = False
     slow: float | None = None
     alerts: Mapping[str, str] = field(default_factory=dict)
     public: PublicPort | None = None
@@ -322,13 +320,11 @@ class LocalRoost:
         if self.slow is not None and self.proplets:
             extra_env[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
         services = [
-            replace(service, env={**service.env, **extra_env.get(service.name, {})})
+            replace(service, env={**service.env, **extra_env.get(service.name, {})}, may_fork=True)
             for service in services
         ]
-        if self.forked and sys.platform == "linux":  # macOS system libraries are not fork-safe.
-            services = [replace(service, module=service.argv[-1]) for service in services]
-            preload_modules({service.argv[-1]: None for service in services})
         services += extra_programs
+        preload_modules(module for service in services if (module := service.forked_module))
         names = (["broker"] if broker else []) + [p.name for p in services]
         sink = LogSink(self.state.logs, None if out.as_json else sys.stdout, names)
 
@@ -482,9 +478,11 @@ def _proplet_settings(state: StateDir, name: str, number: int, total: int) -> di
     data.mkdir(parents=True, exist_ok=True)
     # Oversubscribed threads that wait for each other run about ten times slower.
     threads = max(1, cpu_count() // total)
+    compiled = os.environ.get("ROOST_COMPILED_DIR") or os.environ.get("ROOST_IMAGES_DIR")
     return {
         "ROOST_PROPLET_ID": name,
         "ROOST_DATA_DIR": str(data),
+        "ROOST_COMPILED_DIR": compiled or str(state.compiled),
         "ROOST_PROGRAMS": f"{state.programs_of(name)}:{state.programs}",
         "ROOST_THREADS": os.environ.get("ROOST_THREADS", str(threads)),
         # The proplets share one machine's data, so each gets a shard.

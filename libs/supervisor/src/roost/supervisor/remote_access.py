@@ -160,7 +160,7 @@ def _describe_site(site: SiteSettings) -> str:
 def join_program(folder: BrokerFolder) -> ProcessSpec:
     """Return the specification of a site's enrollment server."""
     argv = (sys.executable, "-m", "roost.site.join_server", str(folder.paths.root))
-    return ProcessSpec("join", argv)
+    return ProcessSpec("join", argv, may_fork=True)
 
 
 def _require_free(port: int) -> None:

@@ -4,6 +4,7 @@ import ctypes
 import os
 import signal
 import sys
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -12,6 +13,7 @@ from dataclasses import dataclass, field
 from subprocess import DEVNULL, PIPE, STDOUT, Popen
 from typing import IO
 
+from roost.chassis.upgrade_guard import SUPERVISOR_PID, is_upgraded
 from roost.supervisor.processes.forked_process import ForkedProcess
 from roost.wire.backoff import backoff
 
@@ -46,7 +48,7 @@ class ProcessSpec:
         env: Variables added to the supervisor's environment.
         reports: Whether the process gets a report pipe (its descriptor is in ROOST_REPORT_FD).
         inherits: File descriptors that the process inherits, under the same numbers.
-        module: The module that `argv` runs, to fork this process instead of executing `argv`.
+        may_fork: Whether `argv` is `python -m MODULE …`, and may run in a fork of the supervisor.
         withheld: Variables of the supervisor's environment that the process does not get.
     """
 
@@ -55,8 +57,18 @@ class ProcessSpec:
     env: Mapping[str, str] = field(default_factory=dict)
     reports: bool = False
     inherits: tuple[int, ...] = ()
-    module: str | None = None
+    may_fork: bool = False
     withheld: tuple[str, ...] = ()
+
+    @property
+    def forked_module(self) -> str | None:
+        """The module to run in a fork, or None if the process needs a new interpreter.
+
+        macOS system libraries are not fork-safe, and a fork's memory would hold withheld secrets.
+        """
+        has_secrets = any(name in os.environ for name in self.withheld)
+        is_safe = sys.platform == "linux" and threading.active_count() == 1 and not has_secrets
+        return self.argv[2] if self.may_fork and is_safe else None
 
 
 class ChildProcess:
@@ -95,6 +107,7 @@ class ChildProcess:
             raise NotImplementedError
         env = {**os.environ, "PYTHONUNBUFFERED": "1", **self.program.env}
         env = {name: value for name, value in env.items() if name not in self.program.withheld}
+        env[SUPERVISOR_PID] = str(os.getpid())
         child_fds: tuple[int, ...] = ()
         if self.program.reports:
             self.report_pipe, write_end = os.pipe()
@@ -112,8 +125,9 @@ class ChildProcess:
 
     def _spawn(self, env: Mapping[str, str], fds: tuple[int, ...]) -> Popen[bytes] | ForkedProcess:
         before_exec = parent_death_hook(os.getpid())
-        if self.program.module is not None:
-            return ForkedProcess(self.program.module, env, fds, before_exec)
+        # A restart loads everything from disk, where Roost or a dependency may have changed.
+        if self.program.forked_module and not self._started and not is_upgraded():
+            return ForkedProcess(self.program.name, self.program.argv, env, fds, before_exec)
         return Popen(  # noqa: S603 - what `roost up` was told to run
             self.program.argv,
             env=env,

@@ -1,7 +1,6 @@
 """Services run in forks of this process, which has already imported most of what they need.
 
-Forking saves about a second of CPU time per service. The forks have this process's name in `ps`,
-so this is meant for a short-lived Roost.
+Forking saves about a second of CPU time per service, and the services share their modules' memory.
 """
 
 import atexit
@@ -12,20 +11,23 @@ import signal
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import IO, NoReturn
+
+from roost.chassis.import_gc import gc_paused_for_imports
+from roost.supervisor.processes.process_identity import set_process_identity
 
 _OUTPUT_FDS = (1, 2)
 
 
 def preload_modules(modules: Iterable[str]) -> None:
     """Import the services' modules once, before forking."""
-    for module in modules:
-        import_module(_main_module(module))
-        del sys.modules[_main_module(module)]  # It is run again, as `__main__`.
-    gc.freeze()  # A collection in a fork would write to shared pages.
+    with gc_paused_for_imports():
+        for main in dict.fromkeys(map(_main_module, modules)):
+            import_module(main)
+            del sys.modules[main]  # It is run again, as `__main__`.
 
 
 def _main_module(module: str) -> str:
@@ -37,7 +39,8 @@ class ForkedProcess:
     """A fork that runs `python -m MODULE`, with the interface of `subprocess.Popen`.
 
     Args:
-        module: The module to run.
+        name: The process name that `ps` and `top` show.
+        argv: The command line: the interpreter, `-m`, the module and its arguments.
         env: The child's complete environment.
         pass_fds: The file descriptors that the child inherits.
         preexec: A hook that is called in the child before anything else.
@@ -47,7 +50,8 @@ class ForkedProcess:
 
     def __init__(
         self,
-        module: str,
+        name: str,
+        argv: Sequence[str],
         env: Mapping[str, str],
         pass_fds: Collection[int],
         preexec: Callable[[], None],
@@ -58,9 +62,14 @@ class ForkedProcess:
         with suppress(OSError):  # They may be redirected to a full disk.
             sys.stdout.flush()
             sys.stderr.flush()
-        self.pid = os.fork()
-        if self.pid == 0:
-            _run_child(module, env, {write_fd, *pass_fds}, write_fd, preexec)
+        # The parent's handlers would swallow a signal that reaches the child before it is set up.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            self.pid = os.fork()
+            if self.pid == 0:
+                _run_child(name, argv, env, pass_fds, write_fd, preexec)
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         with suppress(OSError):  # Both sides set the group, so no group signal misses the child.
             os.setpgid(self.pid, self.pid)
         os.close(write_fd)
@@ -83,30 +92,36 @@ class ForkedProcess:
 
 
 def _run_child(
-    module: str,
+    name: str,
+    argv: Sequence[str],
     env: Mapping[str, str],
-    pass_fds: set[int],
+    pass_fds: Collection[int],
     output: int,
     preexec: Callable[[], None],
 ) -> NoReturn:
     """Run the service in the forked child, and exit without returning to the parent's code."""
     code = 1
     try:
+        gc.freeze()  # Collecting would copy shared pages, and close reused file descriptors.
         preexec()
         _reset_signals()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         for number in _OUTPUT_FDS:
             os.dup2(output, number)
-        for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - numbers
-            if int(name) > max(_OUTPUT_FDS) and int(name) not in pass_fds - {output}:
+        for number in map(int, os.listdir("/proc/self/fd")):  # noqa: PTH208 - numbers
+            if number in pass_fds:
+                os.set_inheritable(number, True)  # noqa: FBT003 - it has no keyword
+            elif number > max(_OUTPUT_FDS):
                 with suppress(OSError):
-                    os.close(int(name))
+                    os.close(number)
+        if not set_process_identity(name, argv, env):
+            os.execve(argv[0], list(argv), env)  # noqa: S606 - slower, but `ps` names it
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
         os.environ.clear()
         os.environ.update(env)
-        sys.argv = [module]
+        sys.argv = list(argv[2:])
         atexit._clear()  # noqa: SLF001 - drop the parent's exit handlers
-        code = _run(module)
+        code = _run(sys.argv[0])
     except BaseException:  # noqa: BLE001 - must not unwind into the parent's code
         traceback.print_exc()
     finally:
@@ -124,8 +139,11 @@ def _reset_signals() -> None:
         raise NotImplementedError
     os.setpgid(0, 0)
     signal.set_wakeup_fd(-1)
-    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
-        signal.signal(signum, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    for signum in (signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
+        if signal.getsignal(signum) is not signal.SIG_IGN:  # as under nohup
+            signal.signal(signum, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def _run(module: str) -> int:

@@ -1,0 +1,62 @@
+"""The services of `roost up` are forks that behave like separate programs."""
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+import roost.chassis
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import GREETER, kill_outright, up, wasm
+from tests.support.fault_injection import await_true, pid_of
+from tests.support.ports import free_port
+
+pytestmark = pytest.mark.system
+_FORKED_WITHOUT_EXEC = 0x40
+
+
+def is_fork(pid):
+    flags = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[6]
+    return bool(int(flags) & _FORKED_WITHOUT_EXEC)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    """Start a site from a copy of the chassis, which a test may edit."""
+    folder = tmp_path_factory.mktemp("site")
+    chassis = shutil.copytree(Path(roost.chassis.__file__).parent, folder / "src/roost/chassis")
+    state = StateDir.at(folder / "state")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(folder / "src"), prepend=os.pathsep)
+        patch.delenv("ROOST_COMPILED_DIR", raising=False)
+        with up(state, "--port", free_port(), "--broker", "embedded") as ready:
+            yield {**ready, "state": state, "chassis": chassis}
+
+
+def test_services_are_forks_that_ps_names(site):
+    for name, module in {"coordinator": "coordinator", "proplet-2": "proplet"}.items():
+        process = psutil.Process(site["pids"][name])
+        assert is_fork(process.pid)
+        assert process.name() == name
+        assert process.cmdline() == [sys.executable, "-m", f"roost.{module}"]
+    assert process.environ()["ROOST_PROPLET_ID"] == "proplet-2"
+
+
+def test_proplets_share_one_compiled_guest(site, roost, tmp_path):
+    guest, root = wasm(tmp_path, GREETER.replace("CODE", "0")), site["state"].root
+    image = roost("image", "push", guest, "--state", root).out.strip()
+    result = roost("task", "run", image, "--all", "--state", root)
+    assert (result.code, result.out.count("hi")) == (0, 3), result
+    assert [module.parent for module in root.rglob("*.cwasm")] == [root / "compiled/modules"]
+
+
+def test_killed_service_restarts_alone_with_the_code_on_disk(site, tmp_path):
+    marker = tmp_path / "loaded"
+    with (site["chassis"] / "service.py").open("a") as source:
+        source.write(f"open({str(marker)!r}, 'w').close()\n")
+    kill_outright(site["pids"]["manager"])
+    await_true(marker.exists, "the restarted manager uses the supervisor's modules")
+    assert pid_of(site["pid"], "coordinator") == site["pids"]["coordinator"]
