@@ -2,9 +2,12 @@
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.uv import uv
 
 RELEASES = {
     "f7e1246": "0.1.0",
@@ -29,3 +32,19 @@ def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str
     subprocess.run(["tar", "-xf", str(archive), "-C", str(folder)], check=True)
     paths = [folder / source for source in sources]
     return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))
+
+
+def install_release(folder: Path, release: str, *packages: str) -> str:
+    """Install a release and other packages in a new environment, and return its Python."""
+    export_release(folder, release=release)
+    python = str(folder / "venv/bin/python")
+    uv(["venv", "--python", sys.executable, folder / "venv"])
+    uv(["pip", "install", "--python", python, f"{folder}[stats]", *packages])
+    return python
+
+
+def activated(python: str) -> dict[str, str]:
+    """Return the variables that activate a Python's environment, in which scripts then run."""
+    scripts = Path(python).parent
+    path = os.pathsep.join([str(scripts), os.environ["PATH"]])
+    return os.environ | {"VIRTUAL_ENV": str(scripts.parent), "PATH": path}
