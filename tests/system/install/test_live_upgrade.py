@@ -17,11 +17,12 @@ from tests.support.ports import free_port
 from tests.support.uv import LIMIT_S, ROOT, uv
 
 from .test_install import READY, page
-from .test_pip_upgrade import PREVIOUS, run
+from .test_pip_upgrade import run
 from .user import User
 
 pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.thorough]
 
+PREVIOUS = "74215343"
 INSTALLATION = "docs/getting-started/installation.md"
 UPGRADING = "docs/guides/operations/upgrading.md"
 INDEX_SETTINGS = re.compile(r"SSL_CERT_\w+|UV_\w*INDEX\w*|\w+_PROXY", re.IGNORECASE)
