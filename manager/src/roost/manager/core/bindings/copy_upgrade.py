@@ -54,7 +54,7 @@ def _align(name: str, base: Any, own: Any, current: Any) -> list[tuple[str, Any,
         tables = [flatten(t or {}) if name == "defaults" else t or {} for t in (base, own, current)]
         base, own, current = tables
         return [(key, base.get(key), own.get(key), current.get(key)) for key in current | own]
-    if not are_arrays(name, base := base or [], own, current):
+    if not are_arrays(name, base := base or [], own, current := current or []):
         return []
     in_base, in_current = match_tables(name, own, base), match_tables(name, own, current)
     origins = match_tables(name, current, base)
