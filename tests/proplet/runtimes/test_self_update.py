@@ -6,7 +6,7 @@ import threading
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -118,6 +118,15 @@ def test_new_release_is_installed_and_restart_waits_for_running_tasks(board: Boa
     python = board.updates.python("0.3.0+new")
     told = subprocess.run([python, "-m", "hello"], capture_output=True, text=True, check=True)
     assert told.stdout == "new\n"
+
+
+def test_unknown_signer_triggers_a_check_for_a_new_ca(board: Board) -> None:
+    """BROKER-047."""
+    renewed, trusted = board.own.keys(), []
+    board.own = replace(board.own, keys=lambda: trusted, refresh_ca=lambda: trusted.extend(renewed))
+    with board.running(board.order(board.release())):
+        pass
+    assert board.updates.read().switch == PendingReleaseSwitch("0.3.0+new", "t:1:2")
 
 
 def test_package_shared_by_two_releases_is_fetched_once(board: Board) -> None:

@@ -32,17 +32,18 @@ def releases(*at: object) -> dict[str, str]:
 def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RELEASE-004."""
+    """The release is signed by a CA that is newer than the enrollment (RELEASE-004, BROKER-047)."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     monkeypatch.setenv("PATH", f"{Path(find_uv()).parent}:{os.environ['PATH']}")
     at, port = ["--state", tmp_path / "state"], free_port(others=2)
-    listen = ["--listen", f"0.0.0.0:{port}", "--host", "127.0.0.1"]
+    listen = ["--listen", f"127.0.0.1:{port}", "--host", "127.0.0.1"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
         line = answer("proplet", "invite", "--name", "attic", *at)["line"]
         answer("proplet", "join", line, "--dir", tmp_path / "board")
         with kept_up(tmp_path / "board" / "proplet.env") as log:
             await_online("attic", *at)
             before = releases(*at)["attic"]
+            answer("broker", "renew", "--authority", *at)
             with command("proplet", "update", "attic", *at) as updating:
                 said, _ = updating.communicate(timeout=300)
             assert updating.returncode == 0, said + log.read_text()

@@ -175,7 +175,9 @@ def is_paused_on_battery(settings: PropletSettings) -> bool:
 
 
 def create_program_runtime(
-    settings: PropletSettings, guarded: Callable[[], tuple[str, ...]] = tuple
+    settings: PropletSettings,
+    guarded: Callable[[], tuple[str, ...]] = tuple,
+    refresh_ca: Callable[[], object] = lambda: None,
 ) -> ProgramRuntime:
     """Create the runtime for owner-approved programs, and clean up after earlier runs."""
     state, data = settings.state_dir.absolute(), settings.data_dir
@@ -197,6 +199,7 @@ def create_program_runtime(
         threads=settings.threads,
         shard=settings.shard,
         site_keys=lambda: site_keys(settings),
+        refresh_ca=refresh_ca,
         guarded=guarded,
         inbox=ProjectInbox(projects, lambda: site_keys(settings)),
     )
@@ -212,7 +215,7 @@ def build(
     cache, meter = _create_input_cache(settings, context), TransferMeter()
     transport = MqttTransport(context.session, context.fetcher)
     folders = TaskFolders(settings.state_dir / "tasks")
-    programs = create_program_runtime(settings, mounts.guarded)
+    programs = create_program_runtime(settings, mounts.guarded, context.refresh_ca)
     egress_log = EgressLog(settings.state_dir, context.clock)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)

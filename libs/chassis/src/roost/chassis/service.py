@@ -95,6 +95,7 @@ class ServiceContext:
         is_first_start: Whether the service had no stored state when this process started.
         state: Reads the committed state from any thread.
         files: The storage of the files that the state refers to.
+        refresh_ca: Fetches the site's CA, in case it has been renewed.
     """
 
     session: Session
@@ -114,6 +115,7 @@ class ServiceContext:
     is_first_start: bool = True
     state: StateReader = field(default_factory=SqliteReader)
     files: DurableFiles = LOCAL_FILES
+    refresh_ca: Callable[[], object] = lambda: None
 
     @cached_property
     def blob_server(self) -> BlobServer:
@@ -290,6 +292,7 @@ class _Process:
         self._will, self._last_word = will, last_word
         self._session = Session(settings, session_id or name, rng=rng, will=will, clean=clean)
         self._rng = rng
+        self._ca_watcher = CAWatcher(settings, lambda: self._session.peer, rng)
         self._runner: Runner | None = None
         self._name = name
         self._health: HealthServer | None = None
@@ -404,6 +407,7 @@ class _Process:
             post=lambda event: self._require_runner().post(event),
             subscribe_requests=lambda names: self._require_runner().subscribe(names, names),
             stopping=self._stopping,
+            refresh_ca=self._ca_watcher.refresh,
             trouble=lambda: self._require_runner().storage_error,
             is_disk_full=lambda: self._require_runner().is_disk_full,
             set_will=self._leave,
@@ -429,17 +433,16 @@ class _Process:
         if self._stopping.is_set():  # A signal arrived during the takeover.
             runner.stop()
         threading.excepthook = self._thread_failed
-        watch = CAWatcher(self._settings, lambda: self._session.peer, self._rng)
         try:
             for component in background:
                 component.start()
-            watch.start()
+            self._ca_watcher.start()
             self._session.start()
             self._log.info("service.started", broker=self._settings.broker, version=roost_version())
             runner.run()
         finally:
             self._stopping.set()
-            watch.stop()
+            self._ca_watcher.stop()
             for component in reversed(background):
                 component.stop()
             if not self._next:

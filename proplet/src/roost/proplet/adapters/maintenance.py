@@ -84,6 +84,7 @@ class Maintenance:
                 context.restart,
                 settings.fetch_timeout_s,
                 before_switch=check.record_baseline,
+                refresh_ca=context.refresh_ca,
             )
             programs, settled = {UPDATE: self_update}, self_update.up_to_date_tasks
             guests = ModuleCache(settings.compiled, settings.max_image_bytes)

@@ -2,8 +2,9 @@
 
 import base64
 import binascii
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 from roost.chassis.transfer.blobs import file_sha256
 from roost.images.signature import (
@@ -15,6 +16,23 @@ from roost.images.signature import (
     load_keys,
 )
 from roost.proplet.errors import ImageRefusedError
+
+Result = TypeVar("Result")
+
+
+class UnknownSignerError(ImageRefusedError):
+    """A file is signed, but not by a trusted key."""
+
+
+def verify_with_current_ca(
+    verify: Callable[[], Result], refresh_ca: Callable[[], object]
+) -> Result:
+    """Run a verification; if the signer is unknown, check for a new CA and retry (BROKER-047)."""
+    try:
+        return verify()
+    except UnknownSignerError:
+        refresh_ca()
+    return verify()
 
 
 def trusted_keys(files: Sequence[Path] | None, authority: Path | None) -> tuple[TrustedKey, ...]:
@@ -53,7 +71,7 @@ def require_signature(what: str, file: Path, signature: Path, keys: Sequence[Tru
         ) from None
     if find_signer(keys, ImageDigests(file_sha256(file)), [signed]) is None:
         names = " or ".join(dict.fromkeys(str(key.file) for key in keys)) or "none"
-        raise ImageRefusedError(
+        raise UnknownSignerError(
             f"{what} is not signed by a key that this device's owner trusts; trusted keys: {names} "
             "(ROOST_SITE_KEYS)"
         )

@@ -58,12 +58,14 @@ class CAWatcher:
             rng: The source of jitter, which spreads out the requests of many devices.
         """
         self._settings, self._peer, self._rng = settings, peer, rng
+        self._is_enrolled = bool(settings.join_port and settings.ca_file and settings.tls)
+        self._polling = threading.Lock()
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="authority", daemon=True)
 
     def start(self) -> None:
         """Start polling for a new CA, if TLS, a CA file and an enrollment port are configured."""
-        if self._settings.join_port and self._settings.ca_file and self._settings.tls:
+        if self._is_enrolled:
             self._thread.start()
 
     def stop(self) -> None:
@@ -73,7 +75,14 @@ class CAWatcher:
     def _run(self) -> None:
         pause = self._rng.uniform(*FIRST_POLL_DELAY_S)
         while not self._ended.wait(pause):
-            pause = self.poll()
+            with self._polling:
+                pause = self.poll()
+
+    def refresh(self) -> None:
+        """Check for a new CA now, on the caller's thread, if polling is configured."""
+        if self._is_enrolled:
+            with self._polling:
+                self.poll()
 
     def poll(self) -> float:
         """Check for a new CA if the broker is connected; return seconds until the next check."""

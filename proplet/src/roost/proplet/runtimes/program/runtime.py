@@ -48,6 +48,7 @@ from roost.proplet.runtimes.program.workspace import (
     Workspace,
     move_checkpoint_to_attempt,
 )
+from roost.proplet.runtimes.signatures import verify_with_current_ca
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
@@ -74,6 +75,7 @@ class ProgramRuntime:
         threads: The default number of compute threads, or None to let the program choose.
         shard: This proplet's share of the data, if the machine simulates several proplets.
         site_keys: Returns the keys trusted to sign scripts, or None if the site has no CA.
+        refresh_ca: Fetches the site's CA, in case it has been renewed.
         builtins: Roost's built-in programs by name, which the owner's settings enable.
         guarded: Returns the mounts whose rules a task-supplied script must not bypass.
         inbox: The built-in program that receives projects, or None.
@@ -87,6 +89,7 @@ class ProgramRuntime:
     threads: int | None = None
     shard: str | None = None
     site_keys: Callable[[], Sequence[TrustedKey] | None] = lambda: None
+    refresh_ca: Callable[[], object] = lambda: None
     builtins: dict[str, RunnableImage] = field(default_factory=dict)
     guarded: Callable[[], Sequence[str]] = tuple
     inbox: RunnableImage | None = None
@@ -268,7 +271,10 @@ class Program:
         remove_tree(run.out)
         self._require_approval()
         if self.entry.script:
-            require_script(run.inputs, self.programs.site_keys())
+            verify_with_current_ca(
+                lambda: require_script(run.inputs, self.programs.site_keys()),
+                self.programs.refresh_ca,
+            )
         limit_s = min(run.wall_s, self.entry.wall_s or run.wall_s)
         disk_mb = disk_available_mb(run.inputs)
         out_limit = OutputLimit.for_task(run.limits, disk_mb)

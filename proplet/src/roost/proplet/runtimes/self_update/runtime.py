@@ -21,6 +21,7 @@ from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.self_update.staging import prune_packages, read_release, stage_release
+from roost.proplet.runtimes.signatures import verify_with_current_ca
 from roost.protocol.task.release import MARK, RELEASE_FILE, SIGNATURE_FILE, UPDATE, Release
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -49,6 +50,7 @@ class SelfUpdate:
         timeout_s: The timeout for fetching a package.
         up_to_date_tasks: The ids of update tasks whose release is already running.
         before_switch: Called with the request's name before this release exits for it.
+        refresh_ca: Fetches the site's CA, in case it has been renewed.
     """
 
     updates: ReleaseStore
@@ -60,6 +62,7 @@ class SelfUpdate:
     timeout_s: float
     up_to_date_tasks: set[str] = field(default_factory=set)
     before_switch: Callable[[str], None] = lambda _order: None
+    refresh_ca: Callable[[], object] = lambda: None
 
     @property
     def identity(self) -> str:
@@ -128,7 +131,9 @@ class SelfUpdate:
         file = inputs / RELEASE_FILE
         if not file.exists():
             return None
-        return read_release(file, inputs / SIGNATURE_FILE, self.keys())
+        return verify_with_current_ca(
+            lambda: read_release(file, inputs / SIGNATURE_FILE, self.keys()), self.refresh_ca
+        )
 
     def _wait_for_quiet(self, stopper: Stopper) -> None:
         deadline = time.monotonic() + MAX_TASK_WAIT_S
