@@ -41,13 +41,18 @@ x-healthz: &healthz
 x-proplet: &proplet
   <<: *container
   image: roost-proplet
-  build:
-    context: .
-    args: {PACKAGE: roost-proplet}
   command: [python, -m, roost.proplet]
   healthcheck: *healthz
   mem_limit: 1g
 
+# Only `set-up` fills this volume from its image: concurrent copies fail on each other's directories.
+x-site: &site
+  type: volume
+  source: site
+  target: /roost/broker
+  volume: {nocopy: true}
+
+# One service builds each image, because concurrent builds of a tag fail. The others never pull it.
 services:
   # Runs once to create certificates, users, ACLs, per-service passwords and the proplets' digits data.
   # Existing files are kept. Other containers wait for these files instead of using `depends_on`, as podman
@@ -55,7 +60,7 @@ services:
   set-up:
     <<: *container
     image: roost-cli
-    build: &build-cli
+    build:
       context: .
       args: {PACKAGE: roost-cli}
     command: [set-up]
@@ -96,7 +101,7 @@ services:
       - ${ROOST_ADDRESS:-127.0.0.1}:8883:8883
       - ${ROOST_ADDRESS:-127.0.0.1}:8884:8884
     volumes:
-      - site:/roost/broker:ro
+      - {<<: *site, read_only: true}
       - store:/roost/broker/store
 
   # Enrolls invited devices and gives each a broker user. Create invitations with
@@ -105,7 +110,7 @@ services:
   join-server:
     <<: *container
     image: roost-cli
-    build: *build-cli
+    pull_policy: never
     command: [roost, broker, join-server]
     healthcheck:
       <<: *probe
@@ -124,7 +129,7 @@ services:
       - ${ROOST_ADDRESS:-127.0.0.1}:8885:8885
     volumes:
       - ./workloads:/workloads:ro
-      - site:/roost/broker
+      - *site
       - invites:/roost/broker/invites
 
   manager:
@@ -194,7 +199,7 @@ services:
   dashboard:
     <<: *container
     image: roost-cli
-    build: *build-cli
+    pull_policy: never
     command: [python, -m, roost.dashboard]
     healthcheck: *healthz
     environment:
@@ -213,7 +218,7 @@ services:
   operator:
     <<: *container
     image: roost-cli
-    build: *build-cli
+    pull_policy: never
     command: [operate]
     depends_on:
       set-up: {condition: service_completed_successfully}
@@ -231,6 +236,9 @@ services:
 
   proplet-1:
     <<: *proplet
+    build:
+      context: .
+      args: {PACKAGE: roost-proplet}
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-1/roost.env
       ROOST_PROPLET_ID: proplet-1
@@ -242,6 +250,7 @@ services:
 
   proplet-2:
     <<: *proplet
+    pull_policy: never
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-2/roost.env
       ROOST_PROPLET_ID: proplet-2
@@ -253,6 +262,7 @@ services:
 
   proplet-3:
     <<: *proplet
+    pull_policy: never
     environment:
       ROOST_SETTINGS: /roost/proplets/proplet-3/roost.env
       ROOST_PROPLET_ID: proplet-3

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +35,17 @@ def _interpolated(value: Any, environment: Mapping[str, str]) -> Any:
 def mounts(service: Mapping[str, Any]) -> list[tuple[str, str, bool]]:
     """Return (source, target, read-only) of each of a service's volumes."""
     found = []
-    for text in service.get("volumes", ()):
-        source, target, *mode = text.split(":")
-        found.append((source, target, mode == ["ro"]))
+    for volume in service.get("volumes", ()):
+        if isinstance(volume, str):
+            source, target, *mode = volume.split(":")
+            found.append((source, target, mode == ["ro"]))
+        else:
+            found.append((volume["source"], volume["target"], volume.get("read_only", False)))
     return found
+
+
+@cache
+def builds() -> dict[str, dict[str, Any]]:
+    """Return the build section of each image, by tag."""
+    services = read()["services"].values()
+    return {service["image"]: service["build"] for service in services if "build" in service}

@@ -203,7 +203,7 @@ class Machine:
 
     def stage(self, name: str) -> dockerfile.Stage:
         """The stage of the Dockerfile that is a service's image."""
-        build = self.services[name]["build"]
+        build = compose.builds()[self.services[name]["image"]]
         return self.stages[build.get("target", list(self.stages)[-1])]
 
     def entry_point(self, name: str) -> list[str]:
@@ -287,7 +287,7 @@ class Machine:
     def _binds(self, name: str) -> list[tuple[Path, str, bool]]:
         service, stage = self.services[name], self.stage(name)
         binds: list[tuple[Path, str, bool]] = []
-        package = service["build"].get("args", {}).get("PACKAGE")
+        package = compose.builds()[service["image"]].get("args", {}).get("PACKAGE")
         if package is not None:
             binds.append((self.images[package], "/opt/roost", True))
         for words in stage.all("COPY"):

@@ -90,7 +90,7 @@ def services() -> Iterator[dict[str, Any]]:
             f"SKIPPED LOUDLY: podman cannot run {base} (see tests/deploy/base-image): {why}"
         )
     found: dict[str, Any] = compose.read()["services"]
-    for tag, build in {each["image"]: each["build"] for each in found.values()}.items():
+    for tag, build in compose.builds().items():
         options = [f"--build-arg={name}={value}" for name, value in build.get("args", {}).items()]
         options += [f"--target={build['target']}"] if "target" in build else []
         call("podman", "build", "--network=host", f"--tag={tag}", *options, ".", timeout_s=BUILD_S)

@@ -28,7 +28,7 @@ every_service = pytest.mark.parametrize("name", SERVICES)
 
 def stage_of(name: str) -> dockerfile.Stage:
     """The stage that is a service's image."""
-    return STAGES[SERVICES[name]["build"].get("target", list(STAGES)[-1])]
+    return STAGES[compose.builds()[SERVICES[name]["image"]].get("target", list(STAGES)[-1])]
 
 
 def test_compose_file_matches_the_compose_schema() -> None:
@@ -38,6 +38,21 @@ def test_compose_file_matches_the_compose_schema() -> None:
         capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert told.returncode == 0, told.stdout + told.stderr
+
+
+def test_each_tag_is_built_once_and_one_container_fills_the_site_volume() -> None:
+    """Docker builds images and creates containers concurrently, and duplicates collide."""
+    services = SERVICES.values()
+    built = [service["image"] for service in services if "build" in service]
+    assert sorted(built) == sorted({service["image"] for service in services})
+    assert all("build" in service or service["pull_policy"] == "never" for service in services)
+    fillers = [
+        name
+        for name, service in SERVICES.items()
+        for volume, (source, _, _) in zip(service["volumes"], compose.mounts(service), strict=True)
+        if source == "site" and (isinstance(volume, str) or not volume["volume"]["nocopy"])
+    ]
+    assert fillers == ["set-up"]
 
 
 @every_service
@@ -146,7 +161,7 @@ def test_images_install_locked_workspace_packages_without_dev_tools() -> None:
     for member in members:
         text = (compose.ROOT / member / "pyproject.toml").read_text(encoding="utf-8")
         names.add(tomllib.loads(text)["project"]["name"])
-    builds = [service["build"].get("args", {}) for service in SERVICES.values()]
+    builds = [build.get("args", {}) for build in compose.builds().values()]
     assert {build["PACKAGE"] for build in builds if build} <= names
     (sync,) = (words for words in STAGES["build"].all("RUN") if "uv sync" in words)
     assert {"--frozen", "--no-default-groups", "--no-editable"} <= set(sync.split())

@@ -16,7 +16,7 @@ from roost.site.mosquitto import find_mosquitto
 
 from tests.support.tutorial import Page
 
-from . import images
+from . import compose, images
 from .machine import BOARD, DEADLINE_S, HOST, Machine, chown_all, may_make_containers
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
@@ -32,7 +32,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         pytest.skip("SKIPPED LOUDLY: needs uv, mosquitto, and root, `ip` and `unshare`")
     folder = tmp_path_factory.mktemp("machine")
     machine = Machine(folder, {})
-    builds = [each["build"].get("args", {}).get("PACKAGE") for each in machine.services.values()]
+    builds = [build.get("args", {}).get("PACKAGE") for build in compose.builds().values()]
     source = images.context(folder / "src")
     machine.images = {
         package: images.build(package, source, folder, uv) for package in {*builds} - {None}

@@ -83,6 +83,8 @@ def test_unit_runs_unprivileged_and_writes_only_to_its_state_directory(unit: uni
     assert unit.one("User") == ("mosquitto" if is_broker else None)
     assert unit.one("ProtectSystem") == "strict"
     runs_tasks = unit.name.startswith("roost-proplet")
+    state = f"/{unit.one('StateDirectory')}"
+    assert (unit.one("ExecPaths") or "").endswith(state) == runs_tasks
     makes_code = runs_tasks or unit.name in ("roost-sum-server", "roost-dashboard")
     assert unit.one("MemoryDenyWriteExecute") == ("no" if makes_code else "yes")
     assert {"MemoryMax", "TasksMax"} <= {key for key, _ in unit.lines}
