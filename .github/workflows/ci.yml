@@ -14,6 +14,25 @@ jobs:
       script: .ci/run
       timeout-minutes: 50
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: make demo
+      - run: make test
+
+  compose:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: docker compose up --build --wait
+      - run: docker compose run --rm operator roost round start
+      - run: docker compose run --rm operator roost model list
+      - if: failure()
+        run: docker compose logs
+
   ios:
     runs-on: macos-15
     timeout-minutes: 20

@@ -18,6 +18,7 @@ from roost.chassis.files import (
 )
 
 from tests.support.full_disk import fill_the_disk
+from tests.support.platforms import linux_only
 
 
 def test_a_file_is_mapped_read_only(tmp_path: Path) -> None:
@@ -130,6 +131,7 @@ def test_symlink_at_the_temporary_path_is_not_followed(tmp_path: Path) -> None:
     assert not path.is_symlink()
 
 
+@linux_only
 def test_file_is_synced_before_the_rename_and_the_folder_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

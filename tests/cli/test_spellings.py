@@ -7,6 +7,7 @@ import click
 import pytest
 
 from tests.cli.test_help import COMMANDS, options
+from tests.support.platforms import SANDBOX_CONSENT
 from tests.support.uv import ROOT
 
 OLD_FLAG = re.compile(r"--(?:participants|proplet|data|mount|time)(?![\w-])|--label \w+=")
@@ -103,5 +104,5 @@ def test_misspelled_option_does_not_suggest_a_hidden_flag(roost, typo, hint):
 
 
 def test_allowing_a_program_on_an_unknown_device_warns_even_without_local_proplets(roost):
-    result = roost("program", "allow", "p", "--on", "attic", "--", "true")
+    result = roost("program", "allow", "p", "--on", "attic", *SANDBOX_CONSENT, "--", "true")
     assert "has no proplet attic. For a remote device" in result.err

@@ -17,6 +17,8 @@ from roost.proplet.guest.process import WorkerLimits, WorkerResult
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.protocol.task.request import Limits
 
+from tests.support.platforms import linux_only
+
 
 @pytest.fixture
 def windows_files(monkeypatch):
@@ -78,6 +80,7 @@ def run_task(system: str, monkeypatch: pytest.MonkeyPatch, folder: Path, observe
     return observed[0]
 
 
+@linux_only
 def test_windows_stays_awake_during_a_task(monkeypatch, tmp_path):
     states = []
     kernel32 = SimpleNamespace(SetThreadExecutionState=lambda flags: states.append(flags.value))

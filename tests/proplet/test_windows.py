@@ -11,6 +11,8 @@ import structlog
 from roost.chassis import files, logs
 from roost.proplet.guest import untrusted_dirs
 
+from tests.support.platforms import linux_only
+
 WINDOWS = SimpleNamespace(platform="win32")
 #: The digest of `how` ends with Ctrl-Z, as one in 256 does.
 DONE_ONCE = """
@@ -40,11 +42,13 @@ def _on_windows(code: str, file: Path) -> None:
     subprocess.run(played, cwd=Path(__file__).parents[2], check=True)
 
 
+@linux_only
 def test_a_file_keeps_its_last_byte(tmp_path: Path) -> None:
     """Losing the byte would corrupt outputs and the record of used keys."""
     _on_windows(DONE_ONCE, tmp_path / "once")
 
 
+@linux_only
 def test_programs_file_mode_is_not_checked(tmp_path: Path) -> None:
     """Windows reports every file as world-writable."""
     file = tmp_path / "programs.toml"

@@ -24,7 +24,6 @@ from roost.proplet.__main__ import build_presence
 from roost.proplet.adapters.idle_detection import IdleWatcher
 from roost.proplet.core.effects import Sweep
 from roost.proplet.core.migrations import TASK
-from roost.proplet.idle.__main__ import publish_telemetry
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.request import Limits
@@ -32,6 +31,7 @@ from roost.wire.blob import Manifest
 
 from tests.proplet.adapters.test_on_demand_outputs import BODY, RULE, SPEC, Device
 from tests.proplet.adapters.test_private_data import allow
+from tests.support.platforms import linux_only
 
 FOLDER = Path(__file__).parent / "large_files"
 SERIALIZER = Serializer({TASK: HeldTask}, ())
@@ -121,8 +121,11 @@ def test_a_task_keeps_its_automatic_limits_and_on_demand_output(recording: Any) 
 
 
 @pytest.mark.parametrize("has_disk", [True, False])
+@linux_only
 def test_the_idle_process_reads_a_handover(recording: Any, *, has_disk: bool) -> None:
     """The handover of an earlier release has no `disk` (TASK-242)."""
+    from roost.proplet.idle.__main__ import publish_telemetry  # noqa: PLC0415 - Linux only
+
     config, client = recording["idle"], Mock()
     if not has_disk:
         del config["disk"]

@@ -13,6 +13,7 @@ from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, Manifest
 
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
+from tests.support.platforms import linux_only
 
 SIZES = [1, CHUNK_BYTES, 2 * CHUNK_BYTES + 7]
 
@@ -76,6 +77,7 @@ def test_corrupt_local_blob_is_fetched_from_the_broker(
     assert fetched(folder, broker, manifest, tmp_path / "copy") == whole
 
 
+@linux_only
 def test_output_is_available_locally_until_withdrawn(folder: BlobFolder, tmp_path: Path) -> None:
     """The file is offered by descriptor, because its path may have been replaced."""
     file = blob(tmp_path, INLINE_LIMIT + 1)[0]

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from roost.proplet.adapters.device_identity import detect_model, detect_os
 
+from tests.support.platforms import linux_only
+
 TREE = "sys/firmware/devicetree/base/model"
 VENDOR, PRODUCT = "sys/class/dmi/id/sys_vendor", "sys/class/dmi/id/product_name"
 
@@ -32,18 +34,21 @@ def write_files(root: Path, files: dict[str, str]) -> Path:
         ({}, None),
     ],
 )
+@linux_only
 def test_linux_model_comes_from_device_tree_or_dmi_without_placeholders(
     files: dict[str, str], expected: str | None, tmp_path: Path
 ) -> None:
     assert detect_model(write_files(tmp_path, files)) == expected
 
 
+@linux_only
 def test_linux_os_name_comes_from_os_release_or_the_kernel_version(tmp_path: Path) -> None:
     assert detect_os(tmp_path) == f"Linux {platform.release()}"
     write_files(tmp_path, {"usr/lib/os-release": 'ID=debian\nPRETTY_NAME="Debian 13 (trixie)"\n'})
     assert detect_os(tmp_path) == "Debian 13 (trixie)"
 
 
+@linux_only
 def test_macos_and_windows_report_their_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform, "mac_ver", lambda: ("15.5", ("", "", ""), "arm64"))
     monkeypatch.setattr(platform, "win32_ver", lambda: ("11", "10.0.26100", "SP0", ""))

@@ -14,6 +14,7 @@ from roost.proplet.guest import GuestOutcome, ModuleCache
 from roost.protocol.task.report import Usage
 
 from tests.proplet import guests
+from tests.support.platforms import linux_only
 
 from .test_executor import Bench
 
@@ -125,6 +126,7 @@ def test_task_reports_joules_unless_reading_guarded_data(
 @pytest.mark.parametrize(
     ("file", "found"), [("nvidia0", True), ("kfd", True), ("nvidiactl", None), ("dri", None)]
 )
+@linux_only
 def test_gpu_is_detected_only_from_compute_device_nodes(
     tmp_path: Path, file: str, found: object
 ) -> None:

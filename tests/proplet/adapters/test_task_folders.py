@@ -15,6 +15,8 @@ from roost.proplet.guest.untrusted_dirs import (
     remove_tree,
 )
 
+from tests.support.platforms import linux_only
+
 
 def test_directory_size_sums_files_without_following_symlinks(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"12345")
@@ -28,6 +30,7 @@ def test_directory_size_sums_files_without_following_symlinks(tmp_path: Path) ->
     assert measure_directory(tmp_path).excess is None
 
 
+@linux_only
 def test_deleted_files_count_while_still_open(tmp_path: Path) -> None:
     """GUEST-031."""
     folder = tmp_path / "out"
@@ -116,6 +119,7 @@ def test_only_regular_files_are_opened(tmp_path: Path) -> None:
         assert open_regular_file(tmp_path, name) is None
 
 
+@linux_only
 def test_task_folder_is_removed_with_its_last_attempt(tmp_path: Path) -> None:
     tasks = TaskFolders(tmp_path)
     for number in (1, 2, 10):

@@ -12,8 +12,9 @@ from roost.proplet.guest.wasmtime_discovery import (
     worker_import_paths,
 )
 from roost.proplet.worker import capi
-from roost.proplet.worker.memory import LimitedMemory
 from wasmtime import _bindings, _ffi, wat2wasm
+
+from tests.support.platforms import linux_only
 
 ENGINE = int(engine_version().partition(".")[0])
 HAS_REQUEST = ENGINE >= capi.REQUEST_SINCE
@@ -83,8 +84,11 @@ def test_kind_constants_match_wasmtime_bindings() -> None:
     assert _ffi.WASMTIME_COMPONENT_RESULT.value == capi.COMPONENT_RESULT
 
 
+@linux_only
 def test_several_memories_share_one_limit() -> None:
     """Two memories cannot have twice the limit."""
+    from roost.proplet.worker.memory import LimitedMemory  # noqa: PLC0415 - Linux only
+
     api = capi.load(engine_library())
     memory = LimitedMemory(api, ENGINE, 10)
     assert memory._allow(6)
@@ -95,6 +99,7 @@ def test_several_memories_share_one_limit() -> None:
     assert (memory.peak, memory.refused) == (10, 11)
 
 
+@linux_only
 def test_worker_imports_no_heavy_modules() -> None:
     """Every task would pay for the import time."""
     code = (

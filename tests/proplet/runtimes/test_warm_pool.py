@@ -14,6 +14,7 @@ from roost.proplet.runtimes.program.workspace import Workspace
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet.programs import PYTHON, entry, find, order
+from tests.support.platforms import linux_only
 
 DEADLINE_S = 60.0
 BEGIN = """
@@ -38,6 +39,7 @@ def staying(folder: Path, code: str) -> Program:
     return find(folder, [*PYTHON, BEGIN + code], stay=True, user=user)
 
 
+@linux_only
 def test_duplicate_done_message_does_not_complete_the_next_task(tmp_path: Path) -> None:
     """PROG-040."""
     (tmp_path / "work").mkdir()
@@ -65,6 +67,7 @@ next_task()
     program.programs.warm_pool.evict_stale({})
 
 
+@linux_only
 def test_process_killed_after_reporting_done_is_not_reused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,6 +8,8 @@ from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.site.device import allowed_programs, mount_rules
 from roost.site.device_enrollment import DeviceFolder
 
+from tests.support.platforms import SANDBOX_CONSENT
+
 
 @pytest.fixture
 def device(tmp_path):
@@ -85,9 +87,13 @@ def test_a_rule_reaches_the_proplet_by_its_name_or_through_a_link(
 
 def test_a_program_in_a_file_that_no_proplet_reads_gets_a_warning(roost, device):
     data = Path(device["ROOST_DATA_DIR"])
-    wrong = roost("program", "allow", "x", "--file", data / "program.toml", "--", "true")
+    wrong = roost(
+        "program", "allow", "x", "--file", data / "program.toml", *SANDBOX_CONSENT, "--", "true"
+    )
     assert f"attic reads {data / 'programs.toml'}" in wrong.err
-    right = roost("program", "allow", "x", "--file", data / "programs.toml", "--", "true")
+    right = roost(
+        "program", "allow", "x", "--file", data / "programs.toml", *SANDBOX_CONSENT, "--", "true"
+    )
     assert "has no effect" not in right.err
 
 
@@ -135,5 +141,8 @@ def test_program_commands_find_a_device_that_enrolled_in_another_folder(
             monkeypatch.setenv(name, value)
     assert [row["program"] for row in roost("program", "list", "--json").json] == ["old"]
     assert roost("program", "forbid", "old").code == 0
-    assert "No proplet reads" not in roost("program", "allow", "new", "--", "true").err
+    assert (
+        "No proplet reads"
+        not in roost("program", "allow", "new", *SANDBOX_CONSENT, "--", "true").err
+    )
     assert list(allowed_programs.read_programs(file)) == ["new"]

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import psutil
 import pytest
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import RoundState
@@ -16,8 +17,8 @@ from roost.protocol.round.topics import ROUND_STATE
 from roost.site.state_dir import StateDir
 
 from tests.proplet.programs import able_user
-from tests.support.child_processes import children
 from tests.support.cli import Roost, kill_outright, start
+from tests.support.platforms import SANDBOX_CONSENT
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.smoke, pytest.mark.system]
@@ -46,19 +47,22 @@ class Site:
     @property
     def allowing(self) -> list[object]:
         """Options with which it may run a program here."""
-        return [*self.at, *(f"--{name}={value}" for name, value in able_user().items())]
+        return [
+            *self.at,
+            *SANDBOX_CONSENT,
+            *(f"--{name}={value}" for name, value in able_user().items()),
+        ]
 
     def pid(self, word: str) -> int:
         """Return the process of a service with this word in its command line or environment."""
         up = self.state.running_pid()
         assert up is not None
-        (found,) = [pid for pid in children(up) if word in _words(pid)]
+        (found,) = [child.pid for child in psutil.Process(up).children() if word in _words(child)]
         return found
 
 
-def _words(pid: int) -> list[str]:
-    files = [Path(f"/proc/{pid}/{name}") for name in ("cmdline", "environ")]
-    return "\0".join(file.read_text() for file in files).split("\0")
+def _words(process: psutil.Process) -> list[str]:
+    return [*process.cmdline(), *map("=".join, process.environ().items())]
 
 
 @pytest.fixture(scope="module")
