@@ -23,7 +23,7 @@ LEARNING_PACKAGES: Final = frozenset(
         "onnx", "onnxruntime", "safetensors", "msgpack", "ml-dtypes", "flwr", "nvflare", "xgboost",
         "lightgbm", "transformers", "polars", "pyarrow",
         "roost-round-protocol", "roost-coordinator", "roost-model-server", "roost-client-wasm",
-        "roost-train", "roost-client", "roost-site", "roost-dashboard", "roost-cli",
+        "roost-train", "roost-client-sdk", "roost-site", "roost-dashboard", "roost-cli",
         "roost-data", "roost-stats", "roost-hierarchy", "roost-supervisor", "roost-doctor",
         "roost-simulation",
     }

@@ -32,6 +32,8 @@ PACKAGES = {
     tomllib.loads((member / "pyproject.toml").read_text())["project"]["name"]: packages_of(member)
     for member in MEMBERS
 }
+RENAMED = {"client": "roost-client-sdk"}
+"""The members whose natural distribution name belongs to an unrelated package."""
 PROCESSES = {"roost-cli": {f"roost-{service.name}" for service in SERVICES}}
 """What a member runs as processes, by name, and need not import."""
 
@@ -97,7 +99,7 @@ def test_architecture_page_matches_member_packages_and_dependencies() -> None:
     for folder, packages, said in rows:
         assert set(re.findall(r"`(roost\.[a-z_.]+)`", packages)) == packages_of(ROOT / folder)
         named = {"no other member": set(), "all members": set(PACKAGES) - {"roost-cli"}}.get(
-            said, {f"roost-{word}" for word in said.split(", ")}
+            said, {RENAMED.get(word, f"roost-{word}") for word in said.split(", ")}
         )
         assert named == declared(ROOT / folder), folder
 

@@ -28,7 +28,7 @@ def test_corrupt_guest_raises_guest_damaged_error(
     copy.write_bytes(client_wasm.guest_path().read_bytes() + b"\0")
     shutil.copy(client_wasm.guest_path().with_name("fl-client.wasm.sha256"), tmp_path)
     monkeypatch.setattr(client_wasm, "guest_path", lambda: copy)
-    with pytest.raises(client_wasm.GuestDamagedError, match="install roost-client-wasm again"):
+    with pytest.raises(client_wasm.GuestDamagedError, match="reinstall Roost from its repository"):
         client_wasm.guest_digest()
 
 

@@ -73,6 +73,6 @@ def _verified_digest(path: Path) -> str:
     recorded = path.with_name(path.name + ".sha256").read_text(encoding="ascii").split()[0]
     actual = hashlib.sha256(path.read_bytes()).hexdigest()
     if actual != recorded:
-        message = f"{path} has digest {actual}, not {recorded}; install roost-client-wasm again"
+        message = f"{path} has digest {actual}, not {recorded}; reinstall Roost from its repository"
         raise GuestDamagedError(message)
     return recorded

@@ -33,7 +33,8 @@ def stage_project(
         spec = find_spec(launcher)
         if spec is None or not spec.submodule_search_locations:
             raise ImageUnavailableError(
-                f"project {entry.project} needs {launcher}; install `roost-board` on this device"
+                f"project {entry.project} needs {launcher}; on this device, run "
+                "`pip install ./deploy/board` in a clone of Roost"
             )
         shutil.copytree(spec.submodule_search_locations[0], library.joinpath(*launcher.split(".")))
     for path in (folder, library, *folder.rglob("*"), *library.rglob("*")):
