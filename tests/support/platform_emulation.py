@@ -321,7 +321,6 @@ if __name__ == "__main__":
     play(sys.argv[1])
     sys.argv[:] = sys.argv[2:]
     if sys.argv[0] == "-c":
-        sys.path.insert(0, "")
         exec(sys.argv.pop(1), {"__name__": "__main__"})
     elif sys.argv[0].endswith(".py"):
         sys.path.insert(0, str(Path(sys.argv[0]).absolute().parent))

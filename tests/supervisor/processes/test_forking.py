@@ -7,6 +7,10 @@ from pathlib import Path
 import pytest
 from roost.supervisor.processes.child_process import ProcessSpec
 
+from tests.support.platforms import linux_only
+
+pytestmark = linux_only
+
 #: Runs a module as a copy of itself, and says how that ended.
 _PARENT = """
 import os, sys, signal
