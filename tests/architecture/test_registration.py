@@ -80,6 +80,7 @@ def missing_in_compose(service: ServiceDefinition, file: dict[str, Any]) -> Iter
     if container is None:
         yield f"compose.yaml, services: add {service.name}:"
         return
+    container = {"build": compose.builds().get(container.get("image")), **container}
     wanted = {
         "command": ["python", "-m", service.module],
         "image": service.package,

@@ -92,7 +92,7 @@ def recording(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
     return recorded
 
 
-@linux_only  # The recording has Linux's folder names.
+@linux_only  # The recording has Linux's file names.
 def test_a_sealed_output_is_served_under_its_recorded_manifest(
     recording: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,7 +108,7 @@ def test_a_sealed_output_is_served_under_its_recorded_manifest(
     device.server.withdraw(manifest)
 
 
-@linux_only  # The recording has Linux's folder names.
+@linux_only  # The recording has Linux's file names.
 def test_a_partial_download_is_found(recording: Any, tmp_path: Path) -> None:
     """The download resumes after its last byte (BLOB-026)."""
     manifest = Manifest.decode(recording["manifest"].encode())
