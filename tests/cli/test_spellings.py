@@ -15,6 +15,7 @@ TRAINING = ("round start", "experiment start", "tune")
 SPELLINGS = [
     *((name, "", "--on a --on b,c", "--participants a,b,c") for name in (*TRAINING, "model init")),
     *((name, "", "--on x=1 --on y=2", "--label x=1 --label y=2") for name in TRAINING),
+    *((name, "", "--on x=1,y=2,3", "--label x=1 --label y=2,3") for name in TRAINING),
     *((name, "", "--dataset d --round-time 5", "--data d --time 5") for name in TRAINING),
     *(
         (name, "", "--on a", "--proplet a")

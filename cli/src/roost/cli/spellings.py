@@ -1,12 +1,16 @@
 """Options that have one documented spelling, and still accept their released ones."""
 
 import copy
+import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Literal
 
 import click
 from roost.cli.options import combine_options
+from roost.wire.ids import ID_PATTERN
+
+_NEXT_LABEL = re.compile(rf",\s*(?={ID_PATTERN}=)")
 
 
 class RenamedOption(click.Option):
@@ -33,9 +37,14 @@ def flag_of(parameter: str) -> str:
 
 
 def split_devices(values: Iterable[str]) -> tuple[list[str], tuple[str, ...]]:
-    """Split the values of `--on` into names, which may be comma-separated, and `K=V` labels."""
+    """Split the values of `--on` into names and `K=V` labels, which may be comma-separated.
+
+    A comma stays in a label's value unless another `K=` follows it.
+    """
     names = [name.strip() for value in values if "=" not in value for name in value.split(",")]
-    return names, tuple(value for value in values if "=" in value)
+    return names, tuple(
+        label for value in values if "=" in value for label in _NEXT_LABEL.split(value)
+    )
 
 
 def on_option(
