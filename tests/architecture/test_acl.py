@@ -55,7 +55,7 @@ IDS = {
     "client": "c1", "task_id": "r1:p1", "proplet_id": "p1", "round_id": "r1", "version": 3,
     "name": "global_model", "experiment_id": "e1", "owner": "p1", "sha256": "a" * 64, "n": 0,
     "service": "p1", "survey_id": "t1", "sum_id": "s1", "schedule_id": "s1",
-    "reader": "p1", "stream": "0" * 16,
+    "reader": "p1", "stream": "0" * 16, "consumer": "c1",
 }  # fmt: skip
 ALL_TOPICS = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS, *ROUND_TOPICS)
 PREFIX = "house-7/"

@@ -82,6 +82,13 @@ def launched(topic: str, message: dict[str, Any]) -> tuple[str, list[tuple[str, 
     return sha256(payload).hexdigest(), [(each.topic, each.payload) for each in world.take()]
 
 
+def _without_ignored_fields(published: list[tuple[str, bytes]]) -> list[tuple[str, Any]]:
+    messages = [(topic, json.loads(body)) for topic, body in published]
+    for _, message in messages:
+        message.get("launch", {}).pop("ignored_fields", None)
+    return messages
+
+
 def test_every_shipped_rule_launches_a_task() -> None:
     """Otherwise the next test would only compare rejections."""
     assert len(TOPICS) >= 4
@@ -95,7 +102,7 @@ def test_every_shipped_rule_launches_a_task() -> None:
 @examples(20)
 @given(data=st.data())
 def test_unbound_fields_do_not_affect_launched_tasks(rule: LaunchRule, data: st.DataObject) -> None:
-    """Only the message digest, which identifies the launch, may differ."""
+    """Only the message's digest and its list of ignored fields may differ."""
     named = message_of(rule)
     names = (TEMPTING | st.text(min_size=1)).filter(lambda name: name not in named)
     others = st.dictionaries(names, VALUES)
@@ -104,7 +111,7 @@ def test_unbound_fields_do_not_affect_launched_tasks(rule: LaunchRule, data: st.
     told = [
         (topic, body.replace(digest.encode(), plain_digest.encode())) for topic, body in published
     ]
-    assert told == plain
+    assert _without_ignored_fields(told) == _without_ignored_fields(plain)
 
 
 @examples(20)

@@ -368,6 +368,9 @@ class World:
             participants = self.participants(round_id)
             self._check_counters(round_, participants)
             round_before, participants_before = before.get(round_id, (None, {}))
+            if round_before is not None and round_before.is_id_free:  # A new round may replace it.
+                assert round_before.updates == 0
+                round_before, participants_before = None, {}
             self._check_round(round_before, participants_before, round_, participants)
             accepted = {
                 participant.accepted.spool

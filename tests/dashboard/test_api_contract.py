@@ -40,13 +40,16 @@ def test_unknown_fields_are_listed_or_refused(harness: DashboardHarness) -> None
     got = answering(harness, EXPERIMENT_START.template, lambda _: experiment("e"))
     order = {
         "experiment_id": "e", "model_uri": BASE, "epochs": 3, "hyperparams": {"lr": 0.5},
-        "until": {"accuracy": 0.9, "los": 1}, "labels": {},
+        "until": {"accuracy": 0.9, "f1": 1}, "labels": {},
     }  # fmt: skip
     refused = harness.call("POST", "/api/v1/experiments", json=order, headers=STRICT)
     assert (refused.status_code, got) == (422, [])
-    assert "epochs, until.los" in refused.json()["detail"]
+    assert "epochs, until.f1" in refused.json()["detail"]
+    refused = harness.call("POST", "/api/v1/experiments", json={**order, "until": {"los": 1}})
+    assert (refused.status_code, got) == (422, [])
+    assert "did you mean 'until.loss'" in refused.json()["detail"]
     answer = harness.call("POST", "/api/v1/experiments?wiat=1", json=order)
-    assert (answer.status_code, answer.json()["ignored"]) == (201, ["wiat", "epochs", "until.los"])
+    assert (answer.status_code, answer.json()["ignored"]) == (201, ["wiat", "epochs", "until.f1"])
     assert int(answer.headers["content-length"]) == len(answer.content)
     assert ExperimentStart.decode(got[0].payload).hyperparams == {"lr": 0.5}
     listed = harness.call("GET", "/api/v1/tasks?stauts=failed&status=faled,queued")

@@ -66,8 +66,10 @@ def test_choices_may_have_line_breaks_and_non_breaking_spaces(tmp_path):
 
 def test_a_misspelled_property_is_reported():
     warnings = []
-    parse_table_schema({"fields": [{"name": "w", "units": "kg"}]}, warnings.append)
-    assert warnings == ["w: these properties are ignored: units"]
+    parse_table_schema({"fields": [{"name": "w", "format": "x"}]}, warnings.append)
+    assert warnings == ["w: these properties are ignored: format"]
+    with pytest.raises(TableError, match=r"did you mean 'fields\.0\.unit'"):
+        parse_table_schema({"fields": [{"name": "w", "units": "kg"}]})
 
 
 def test_units_are_converted_only_within_a_dimension():

@@ -118,7 +118,7 @@ def test_copy_keeps_an_edit_and_gains_everything_else(release, old, new, loaded)
 
 
 @pytest.mark.parametrize("release", ["74215343", "800f087e"])
-@pytest.mark.parametrize("lines", ["SUM_DEVICES.*", r"\[\[launch.reject]]\nwhen.*reserve.*\n.*"])
+@pytest.mark.parametrize("lines", ["SUM_DEVICES.*", r"\[\[forward]]\nfrom.*total.*\n.*"])
 def test_deleted_lines_stay_deleted(release, lines, loaded):
     text = re.sub(lines, "", released(release)[ROUNDS])
     assert rules(loaded(text)) == as_written(re.sub(lines, "", CURRENT))

@@ -14,6 +14,7 @@ ALL = (*task_topics.TOPICS, *round_topics.TOPICS, *blob.TOPICS)
 NAMES = (
     *("client", "task_id", "proplet_id", "round_id", "owner", "reader", "stream"),
     *("sha256", "n", "name", "version", "experiment_id", "survey_id", "schedule_id", "sum_id"),
+    "consumer",
 )
 
 

@@ -103,7 +103,7 @@ def test_default_names_may_be_dotted() -> None:
             "[[launch]]\ntopics = 'a'\n",
             ["0.toml:1: 'key' is missing", "0.toml:1: 'task' is missing",
              "0.toml:1: 'topic' is missing",
-             "0.toml:2: unknown key 'topics'; known: topic, key, for_each, defaults, task"],
+             "0.toml:2: unknown key 'topics' (did you mean 'topic'?); known: topic, key"],
         ),
         ("[[forward]]\nfrom = ''\nto = 3\nqos = 1",
          ["0.toml:2: 'from' must be a non-empty", "0.toml:3: 'to' must be a non-empty",
@@ -154,8 +154,10 @@ inputs = [{{ name = "a", text = "b" }}]
     line = text.count("\n") + 1
     wrong = "deadline = 3\nlimits = { memory = 5 }\n"
     first, second = problems_of(text + wrong)
-    assert first.startswith(f"0.toml:{line}: unknown key 'deadline'; known: image, proplet")
-    assert second.startswith(f"0.toml:{line + 1}: unknown key 'memory'; known: memory_mb")
+    assert first.startswith(
+        f"0.toml:{line}: unknown key 'deadline' (did you mean 'deadline_s'?); known: image"
+    )
+    assert second.startswith(f"0.toml:{line + 1}: unknown key 'memory' (did you mean 'memory_mb'?)")
     others = "; ".join(problems_of(text.replace("{ name", "{ file")))
     assert "unknown key 'file'; known: name, topic" in others
 

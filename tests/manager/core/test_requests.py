@@ -174,15 +174,47 @@ def test_invalid_response_topic_gets_no_reply(world: World, topic: str) -> None:
 
 @pytest.mark.parametrize("prefix", [b"", b"\xef\xbb\xbf"], ids=["plain", "byte order mark"])
 def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes) -> None:
-    """A misspelled field would otherwise change the task's result silently (TASK-006)."""
-    extra = {"mount": ["sensors"], **{f"x{number}" * 100: 1 for number in range(9)}}
+    """TASK-006."""
+    extra = {"ticket": 7, **{f"x{number}" * 100: 1 for number in range(19)}}
     request = json.dumps({"v": 1, "task_id": "t", "image": IMAGE, **extra}).encode()
     world.order("tasks/launch", prefix + request)
     assert "tasks/t/state" in world.retained
     texts = [dict(n.fields)["why"] for n in world.notes if n.event == "launch.field_ignored"]
-    assert texts[0] == "the request's unknown field 'mount' is ignored; did you mean 'mounts'?"
-    assert len(texts) == 5
+    assert texts[0] == "the request's unknown field 'ticket' is ignored"
+    assert len(texts) == 10
+    assert world.state("t")["launch"]["ignored_fields"][0] == "ticket"
     assert max(map(len, texts)) < 120
+
+
+@pytest.mark.parametrize(
+    ("topic", "fields", "intended"),
+    [
+        ("tasks/launch", {"task_id": "u", "image": IMAGE, "mount": ["a"]}, "mounts"),
+        (
+            "tasks/schedules/s/set",
+            {"cron": "@daily", "task": {"image": IMAGE, "arg": []}},
+            "task.args",
+        ),
+        ("jobs/start", {"job": "j", "options": {"color": "red"}}, "options.colour"),
+        ("jobs/start", {"Job": "j"}, "job"),
+    ],
+)
+def test_a_misspelled_field_is_rejected(topic, fields, intended) -> None:
+    """WIRE-011."""
+    world = make_world(f"""
+        [[launch]]
+        topic = "jobs/start"
+        key = "{{job}}"
+        defaults = {{ "options.colour" = "blue" }}
+        task = {{ image = "{IMAGE}", args = ["{{options.colour}}"] }}
+    """)
+    world.wait(1)
+    world.receive(topic, fields)
+    assert f"did you mean '{intended}'" in world.shown()["last_refusal"]
+    world.receive("jobs/start", {"job": "j", "options": {"size": 1}})
+    assert world.state("j")["launch"]["ignored_fields"] == ["options.size"]
+    world.receive("tasks/j/cancel", {"ticket": 7})
+    assert world.noted("request.fields_ignored")
 
 
 def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> None:

@@ -30,7 +30,7 @@ from roost.protocol.round.feature_compatibility import Feature, find_conflict
 from roost.protocol.round.privacy import DpSgd
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.state import TaskState
-from roost.protocol.task.topics import PRESENCE, STATE, WORKLOADS_STATE
+from roost.protocol.task.topics import PRESENCE, STATE
 from roost.site.state_dir import StateDir
 
 from specs.generate.compatibility import ALTERNATIVES, find_conflict_between, with_required_features
@@ -414,14 +414,14 @@ def test_invalid_directly_published_round_charges_no_budget(site, mount, fields)
     budgets = [proplet.budgets for proplet in site.client.proplets()]
     with site.client.wire() as wire:
         task = STATE.format(task_id=f"{round_id}:{GUARDED}")
-        wire.subscribe(task, WORKLOADS_STATE.template, retained=False)
+        wire.subscribe(task, f"fl/rounds/{round_id}/complete", retained=False)
         wire.publish("fl/rounds/start", json.dumps(start | fields).encode())
 
         def is_answer(received):
             if received.topic == task:
                 return decode_received(STATE, received, TaskState).state.final
-            return round_id.encode() in received.payload  # The manager refused the start.
+            return round_id.encode() in received.payload  # The coordinator refused the start.
 
-        answer = wire.await_message(is_answer, 60, "the manager did not answer")
+        answer = wire.await_message(is_answer, 60, "the request got no answer")
     assert b"cannot combine" in answer.payload or b"data_refused" in answer.payload
     assert [proplet.budgets for proplet in site.client.proplets()] == budgets

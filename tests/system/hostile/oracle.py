@@ -6,6 +6,7 @@ safetensors and by NumPy. None means: the rules leave it open.
 
 import json
 import math
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -200,7 +201,10 @@ def update(payload: bytes, round_id: str, base_uri: str, base: Mapping[str, Any]
     except Open:
         return None
     except ValueError:
-        return False
+        # A valid update after a line break may count, if what precedes it passes for a log.
+        starts = [match.end() for match in re.finditer(rb"\n(?=[{\x80-\x8f])", payload)]
+        endings = (payload[start:] for start in {*starts[:1], *starts[-5:]})
+        return None if any(map(_is_parsable, endings)) else False
     if not isinstance(said, dict) or not _for_round(said, round_id, base_uri):
         return False
     arrays = tensors(said.get("update"))
@@ -210,6 +214,16 @@ def update(payload: bytes, round_id: str, base_uri: str, base: Mapping[str, Any]
     if _kinds(arrays, typed=typed) != _kinds(base, typed=typed):
         return False
     return said["num_samples"], arrays
+
+
+def _is_parsable(payload: bytes) -> bool:
+    try:
+        content(payload)
+    except Open:
+        return True
+    except ValueError:
+        return False
+    return True
 
 
 def _for_round(said: Mapping[str, Any], round_id: str, base_uri: str) -> bool:

@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from hashlib import sha256
 from itertools import product
 from typing import Any
 
@@ -28,7 +29,8 @@ from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
 from roost.protocol.task.report import Report
 from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import LAUNCH, REPORT, START, STATE, STOP
+from roost.protocol.task.topics import CONSUMER_DECISION, LAUNCH, REPORT, START, STATE, STOP
+from roost.protocol.task.workloads import LaunchDecision
 
 from .adapters import Tensors, mean, moved
 from .faults import DISK_FULL, Faults
@@ -83,6 +85,7 @@ class Oracle:
     stopped: dict[tuple[str, str], tuple[int, float]] = field(default_factory=dict)
     reports: set[tuple[str, str, int, str]] = field(default_factory=set)
     started: dict[tuple[str, int], str] = field(default_factory=dict)  # versions of the service
+    declined: set[str] = field(default_factory=set)  # digests of start requests
     serves: dict[str, str] = field(default_factory=dict)  # what runs, by proplet
 
     def sent(
@@ -110,6 +113,9 @@ class Oracle:
             self._model(topic, ids, payload)
         elif payload and (ids := ROUND_COMPLETE.match(topic)) is not None:
             self._complete(RoundComplete.decode(payload))
+        elif CONSUMER_DECISION.match(topic) is not None:
+            decision = LaunchDecision.decode(payload)
+            self.declined.update(() if decision.accepted else [decision.sha256])
         elif (ids := REPORT.match(topic)) is not None:
             self._report(client, ids, payload)
         elif (ids := START.match(topic)) is not None and ids["task_id"].startswith(SERVICE):
@@ -298,6 +304,9 @@ class Oracle:
             order = json.loads(message.payload)
             wanted = [ROUND_STATE.format(round_id=order.get("reserve_for", order["round_id"]))]
             if client == "manager":
+                digest_ = sha256(message.payload).hexdigest()
+                if kept(digest_) or digest_ in self.declined:
+                    return  # It awaits the coordinator's decision, or will launch nothing.
                 tasks = (f"{order['round_id']}:{who}" for who in order["participants"])
                 wanted = [STATE.format(task_id=each) for each in tasks]
         elif (ids := START.match(topic)) is not None:

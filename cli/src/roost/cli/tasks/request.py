@@ -13,6 +13,7 @@ from roost.cli.spellings import split_devices
 from roost.client.errors import UsageError
 from roost.client.ids import generate_id, require_id
 from roost.client.requests.task_sums import secure_sum_output_for_stdout
+from roost.client.requests.unknown_fields import reject_misspelled_fields
 from roost.client.tasks import parse_task
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Readers, Restart, TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -229,6 +230,7 @@ def build_task_request(
         **_update_fields(options),
     }
     given = merge_nested_options(fields, read_json(file) if file is not None else {})
+    reject_misspelled_fields(given, TaskRequest.known_fields())  # Defaults would hide them.
     if any(value for name, value in fields.items() if name.startswith("stream__")):
         if not {"topics", "to"} <= set(given["stream"]):
             raise UsageError("a streaming task needs both --read and --publish")

@@ -57,7 +57,10 @@ def audit(
     for (kind, id_), state in decision.puts.items():
         if isinstance(state, Round | Experiment) and state.status.final:
             earlier = before.get(kind, id_)
-            if earlier is None or earlier.status is not state.status:
+            if earlier is None or (earlier.status, earlier.started_at) != (
+                state.status,
+                state.started_at,
+            ):
                 records.append(AuditOutcome(f"{kind} {id_}", state.status.value, _detail(state)))
     return records
 

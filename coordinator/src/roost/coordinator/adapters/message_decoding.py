@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.events import (
@@ -42,6 +43,7 @@ from roost.coordinator.core.planning.client_sampling import (
     sampling_id,
     seed_of,
 )
+from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.messages import (
     CLIENT_HYPERPARAMS,
     Adopt,
@@ -314,8 +316,11 @@ def _round_start(
     except RejectedError as error:
         round_id = _extract_round_id(payload)
         if round_id is None:
+            kind.decode_handwritten(payload)  # Reports a misspelled `round_id`.
             raise
-        return RoundRequestInvalid(at, round_id, sha256, error.refusal, error.detail)
+        return RoundRequestInvalid(
+            at, round_id, sha256, error.refusal, error.detail, received.topic, payload
+        )
     # A reserve call is meant for the manager. This coordinator sent it for an existing round.
     if start.reserve_for:
         return None
@@ -347,24 +352,26 @@ def _extract_round_id(payload: bytes) -> str | None:
 
 
 def _rollback(received: ReceivedMessage, at: float) -> RollbackRequested:
-    return RollbackRequested(at, Rollback.decode(received.payload))
+    return RollbackRequested(at, decode_request(Rollback, received.payload))
 
 
 def _adopt(received: ReceivedMessage, at: float) -> ModelAdoptionRequested:
-    return ModelAdoptionRequested(at, Adopt.decode(received.payload))
+    return ModelAdoptionRequested(at, decode_request(Adopt, received.payload))
 
 
 def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequested:
     payload = received.payload
-    order = ExperimentStart.decode(payload)
-    return ExperimentRequested(at, order, payload.decode(), _sha256(payload), received.requester)
+    order, ignored = ExperimentStart.decode_handwritten(payload)
+    return ExperimentRequested(
+        at, order, payload.decode(), _sha256(payload), received.requester, ignored
+    )
 
 
 def _experiment_stop(received: ReceivedMessage, at: float) -> ExperimentStopRequested | None:
     ids = EXPERIMENT_STOP.match(received.topic)
     if ids is None:
         return None
-    stop = ExperimentStop.decode(received.payload or b"{}")
+    stop = decode_request(ExperimentStop, received.payload or b"{}")
     return ExperimentStopRequested(at, ids["experiment_id"], stop.reason, received.requester)
 
 
@@ -385,10 +392,25 @@ def _rejected_starts(received: ReceivedMessage, at: float) -> RoundStartsRejecte
         {launch.sha256: launch.reason for launch in rejected[-MAX_REFUSED_LAUNCHES:]},
         unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
         limits=binding_limits(state),
+        bindings=_round_bindings(state),
         lacks_client_hyperparams=any(
             ROUND_START.template in binding.launches and CLIENT_HYPERPARAMS not in binding.defaults
             for binding in state.bindings
         ),
+    )
+
+
+def _round_bindings(state: WorkloadsState) -> RoundBindings:
+    if state.launch_fields is None:
+        return RoundBindings(fields=None)
+    return RoundBindings(
+        tuple(topic for topic in _STARTS if topic in (state.confirmed_topics or ())),
+        {
+            topic: fields
+            for topic in _STARTS
+            for topic_filter, fields in state.launch_fields.items()
+            if matches(topic_filter, topic)
+        },
     )
 
 

@@ -9,6 +9,7 @@ from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.planning.client_sampling import PowerState
 from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.states import RoundBindings
 from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import (
     Adopt,
@@ -18,6 +19,7 @@ from roost.protocol.round.messages import (
     Rollback,
     RoundStart,
 )
+from roost.protocol.round.topics import ROUND_START
 from roost.protocol.task.request import Limits
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
@@ -47,6 +49,8 @@ class RoundRequestInvalid(Event):
     sha256: str
     refusal: Refusal
     detail: str
+    topic: str = ROUND_START.template
+    payload: bytes = b"{}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,6 +297,7 @@ class ExperimentRequested(Event):
     payload: str
     sha256: str
     requester: Requester | None = None
+    ignored_fields: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,9 +318,11 @@ class RoundStartsRejected(Event):
         unbound: Whether the manager has no binding for round start requests.
         limits: The size limits that its bindings give the tasks of rounds, by start topic.
         lacks_client_hyperparams: Whether its binding predates per-client hyperparameters.
+        bindings: Its handling of start requests; None if its state was cleared.
     """
 
     reasons: Mapping[str, str]
     unbound: bool = False
     limits: Mapping[str, Limits] = field(default_factory=dict)
     lacks_client_hyperparams: bool = False
+    bindings: RoundBindings | None = None

@@ -68,7 +68,7 @@ from roost.coordinator.core.participants import (
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
-from roost.coordinator.core.round import device_speeds, download_queue, transfers
+from roost.coordinator.core.round import admission, device_speeds, download_queue, transfers
 from roost.coordinator.core.round.task_tracking import build_cancel_request
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.state_changes import StateChanges
@@ -81,6 +81,7 @@ from roost.coordinator.core.states import (
     PublishedRoundOutcome,
     Rollback,
     Round,
+    RoundBindings,
     RoundStartPayload,
     UsedRoundIdRecord,
 )
@@ -129,6 +130,7 @@ class CoordinatorCore:
         ancestry.KIND: ancestry.Ancestry,
         device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
         STATUS: CoordinatorStatus,
+        admission.KIND: RoundBindings,
     }
     cold = frozenset({"outcome", "past", "rolled_back", learning_curves.KIND})
     volatile = frozenset(
@@ -171,6 +173,7 @@ def _started(changes: StateChanges, event: Started) -> None:
 
 
 def _connected(changes: StateChanges, event: Connected) -> None:
+    admission.announce(changes)
     retained_messages.start_waiting_for_retained(changes, event.at)
     round_dispatch.dispatch_to_running_rounds(changes, event)
 
@@ -243,6 +246,11 @@ def _starts_rejected(changes: StateChanges, event: RoundStartsRejected) -> None:
     changes.put("unbound", ROUND_START.template, event.unbound or None)
     changes.put("unbound", CLIENT_HYPERPARAMS, event.lacks_client_hyperparams or None)
     changes.put("limits", "", event.limits or None)
+    if event.bindings is not None and event.bindings != admission.round_bindings(changes):
+        changes.put(admission.KIND, "", event.bindings)
+        for round_ in round_dispatch.running_rounds(changes):
+            if round_.status is RoundStatus.OPEN:  # The manager may already hold its request.
+                admission.decide(changes, round_.start_sha256, accepted=True)
     refused: Mapping[str, RejectedRoundStartRequest] = changes.all("refused")
     for sha256 in [digest for digest in refused if digest not in event.reasons]:
         changes.put("refused", sha256, None)

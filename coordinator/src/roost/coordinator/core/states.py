@@ -258,6 +258,8 @@ class Round:
         called: The reserve proplets that were called.
         extension_s: The seconds that transfers have added to the timeout.
         requester: The user who started it, or None if the request named nobody.
+        ignored_fields: The unknown fields of its request.
+        frees_id: Whether its id can be used again if it never opens, because no task has run.
     """
 
     round_id: str
@@ -300,6 +302,13 @@ class Round:
     called: tuple[ReserveCallRecord, ...] = ()
     extension_s: float = 0.0
     requester: Requester | None = None
+    ignored_fields: tuple[str, ...] = ()
+    frees_id: bool = False
+
+    @property
+    def is_id_free(self) -> bool:
+        """Whether the round failed without opening, so that another request may take its id."""
+        return self.frees_id and self.status.final and self.base is None
 
     @property
     def deadline(self) -> float:
@@ -347,6 +356,19 @@ class Round:
         if not self.diverged or others < max(self.diverged, self.policy.strategy_needs):
             return self.policy.k
         return min(self.policy.k, others)
+
+
+@dataclass(frozen=True, slots=True)
+class RoundBindings:
+    """The manager's handling of start requests. It is stored, as queued requests precede it.
+
+    Attributes:
+        confirmed_topics: The topics on which the manager awaits the coordinator's decision.
+        fields: The fields that its bindings read, by topic; None if it is too old to list them.
+    """
+
+    confirmed_topics: tuple[str, ...] = ()
+    fields: Mapping[str, tuple[str, ...]] | None = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -412,6 +434,7 @@ class Experiment:
         timetable: With `cron`, the scheduling state.
         failed: The number of failed rounds that it continued after.
         requester: The user who started it, or None if the request named nobody.
+        ignored_fields: The unknown fields of its request.
         sampling_seed: The seed of client sampling, or None if that follows from the round ids.
         awaits_storage: The devices and services whose storage faults its next round waits out.
         clients: Each client's results, or None unless its strategy selects or configures clients.
@@ -455,6 +478,7 @@ class Experiment:
     timetable: ScheduleState | None = None
     failed: int = 0
     requester: Requester | None = None
+    ignored_fields: tuple[str, ...] = ()
     sampling_seed: int | None = None
     awaits_storage: tuple[str, ...] = ()
     clients: Mapping[str, Client] | None = None

@@ -2,7 +2,7 @@
 
 An unknown field is not an error, so that clients written for a later Roost still work. To make
 typos visible, the response lists it under `ignored`. With `Prefer: handling=strict` (RFC 7240), the
-request is rejected instead.
+request is rejected instead. A misspelled field of the body is always rejected.
 """
 
 import json
@@ -23,6 +23,8 @@ from roost.dashboard.core.openapi_operations import (
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.refusal import RejectedError
+from roost.wire.spelling import check_fields
 from starlette.datastructures import MutableHeaders
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -140,6 +142,10 @@ def _find_ignored_fields(request: Request, operation: Operation, body: bytes | N
             "API reference"
         )
         raise HttpProblemError(HTTPStatus.UNPROCESSABLE_ENTITY, detail)
+    try:
+        check_fields(fields, operation.body_fields() if unknown else {})
+    except RejectedError as error:
+        raise HttpProblemError(HTTPStatus.UNPROCESSABLE_ENTITY, error.detail) from error
     return unknown
 
 

@@ -5,6 +5,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from roost.wire.spelling import FieldTree
+
 Schema = Mapping[str, Any]
 
 JSON: Final = "application/json"
@@ -38,6 +40,19 @@ class Operation:
                 [*self._unknown_in_query(query), *self._unknown_in_body(self.body, body, "")]
             )
         )
+
+    def body_fields(self) -> FieldTree:
+        """Return the known fields of the request body, at every depth."""
+        return self._fields(self.body)
+
+    def _fields(self, schema: Schema) -> FieldTree:
+        fields: dict[str, FieldTree] = {}
+        for form in self._alternatives(schema):
+            fields.update(self._fields(form["items"]) if "items" in form else {})
+            fields |= {
+                name: self._fields(item) for name, item in form.get("properties", {}).items()
+            }
+        return fields
 
     def _unknown_in_query(self, query: Iterable[tuple[str, str]]) -> Iterator[str]:
         for name, value in query:

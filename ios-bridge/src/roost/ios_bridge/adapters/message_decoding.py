@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from roost.agent.requests import REQUEST_DECODERS
+from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.ios_bridge.core.events import (
     AttemptStatusReported,
@@ -119,7 +120,7 @@ def _answer(payload: bytes, ids: Mapping[str, str], at: float) -> UnmaskAnswered
 
 
 def _invite(payload: bytes, _ids: Mapping[str, str], at: float) -> InviteArrived:
-    return InviteArrived(at, InvitePhone.decode(payload))
+    return InviteArrived(at, decode_request(InvitePhone, payload))
 
 
 def _revoke(_payload: bytes, ids: Mapping[str, str], at: float) -> RevocationRequested:

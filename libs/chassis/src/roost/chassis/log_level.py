@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from roost.chassis.effects import Publish
+from roost.chassis.handwritten import decode_request
 from roost.chassis.logs import get_logger, set_level
 from roost.chassis.metrics import Metrics
 from roost.chassis.ports import AckToken, SessionPort
@@ -120,4 +121,4 @@ def _read(received: ReceivedMessage) -> SetLogLevel:
         raise RejectedError(
             RETAINED_REQUEST, "a retained request would be repeated after every reconnect"
         )
-    return SetLogLevel.decode(received.payload)
+    return decode_request(SetLogLevel, received.payload)

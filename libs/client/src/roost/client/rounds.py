@@ -27,6 +27,7 @@ from roost.client.tabular.model_builder import require_online_table
 from roost.client.training_requests import parse_request, prepare_round, publish_request
 from roost.protocol.round.messages import RoundComplete, RoundPolicy, RoundState, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE
+from roost.wire.spelling import spelling_hint
 
 _COLUMNS: Mapping[str, Callable[[Round], object]] = {
     "round_id": lambda round_: round_.round_id,
@@ -139,8 +140,9 @@ def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -
     known = dict.fromkeys([*Policy.__annotations__, *settings])
     for name in policy:
         if name not in known:
+            hint = spelling_hint(name, [*other_options, *known])
             valid = ", ".join([*other_options, *known])
-            raise UsageError(f"unknown option {name!r}; valid options: {valid}")
+            raise UsageError(f"unknown option {name!r}; valid options: {valid}{hint}")
     fields: RequestFields = {
         _REQUEST_FIELD_NAMES.get(name, name): value for name, value in policy.items()
     }

@@ -22,6 +22,7 @@ from roost.client.projects.requests import UNPACKED_IMAGE, deliver_for_task
 from roost.client.requests import task_placement, task_sums
 from roost.client.requests.defaults import RequestFields, build_request, check_image_reference
 from roost.client.requests.privacy_notices import log_notice
+from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,
     RESPONSE_TIMEOUT_S,
@@ -60,6 +61,7 @@ _COLUMNS: Mapping[str, Callable[[TaskState], object]] = {
 
 def parse_task(fields: RequestFields) -> TaskRequest:
     """Build a task request, generating any missing IDs. Raise `UsageError` if it is invalid."""
+    check_request_fields(fields, TaskRequest.known_fields())
     fields = {**fields, "task_id": require_id("task", fields.get("task_id") or generate_id("t"))}
     if isinstance(policy := fields.get("update"), Mapping):
         fields["update"] = {"id": generate_id("u"), **policy}

@@ -25,6 +25,7 @@ from roost.client.requests.device_warnings import (
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
@@ -33,6 +34,7 @@ from roost.protocol.round.messages import EvaluationStart, ExperimentStart, Roun
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
 from roost.wire.message import summarize_validation_error
+from roost.wire.spelling import flat_fields
 
 DEFAULT_ROUNDS: Final = 10
 _TOPICS: Final = {
@@ -48,6 +50,9 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     Raises:
         UsageError: If an option is invalid.
     """
+    message = EvaluationStart if kind == "round" else ExperimentStart
+    options = flat_fields([*TrainingOptions.model_fields, "project"])
+    check_request_fields(given, {**options, **message.known_fields()})
     # Released programs may pass any value for these options, and any empty value for `labels`.
     unchecked = {"fresh": None, "model_type": None, "labels": given.get("labels") or None}
     try:

@@ -16,6 +16,7 @@ from roost.wire.json import (
     read_json,
 )
 from roost.wire.refusal import MALFORMED, NEWER_VERSION, TOO_LARGE, RejectedError
+from roost.wire.spelling import FieldTree, check_fields, model_fields
 
 DEFER_BUILD: Final = tuple(map(int, PYDANTIC_VERSION.split(".")[:2])) >= (2, 14)
 """Whether to build validators on first use, since a process needs few of them.
@@ -115,6 +116,25 @@ class Message(MessagePart):
                 f"{cls.__name__} has v {message.v}, but the receiver supports only v {cls.VERSION}",
             )
         return message
+
+    @classmethod
+    def known_fields(cls) -> FieldTree:
+        """Return the names of the message's fields, at every depth."""
+        return model_fields(cls)
+
+    @classmethod
+    def decode_handwritten(cls, payload: bytes) -> tuple[Self, tuple[str, ...]]:
+        """Decode a request that a person may have typed; also return its ignored fields.
+
+        Raises:
+            RejectedError: If `decode` rejects the payload, or a field is misspelled (malformed).
+        """
+        try:
+            fields = read_json(payload) if len(payload) <= cls.MAX_BYTES else None
+        except InvalidJsonError:
+            fields = None  # `decode` reports it.
+        ignored = check_fields(fields, cls.known_fields())
+        return cls.decode(payload), ignored
 
     def encode(self) -> bytes:
         """Serialize to compact JSON, omitting fields that are None."""

@@ -19,12 +19,22 @@ from roost.chassis.audit import (
 )
 from roost.chassis.core import Decision, StateView
 from roost.chassis.received_message import ReceivedMessage
-from roost.manager.core.events import RequestReceived
+from roost.manager.core.events import LaunchDecided, RequestReceived
 from roost.manager.core.schedule_planning import Schedule
-from roost.manager.core.states import ENDED, LAUNCH, REQUEST, SCHEDULE, TASK, UPDATE, WAITING
+from roost.manager.core.states import (
+    ENDED,
+    HELD_LAUNCH,
+    LAUNCH,
+    REQUEST,
+    SCHEDULE,
+    TASK,
+    UPDATE,
+    WAITING,
+)
 from roost.manager.core.task.model import Task
 from roost.protocol.task import topics
 from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.state import TaskStatus
 
 _ACTIONS: Final = {
     topics.LAUNCH: "run task",
@@ -48,7 +58,7 @@ def audit(
     """Return the audit records of one decision. Entries precede the records of their tasks."""
     entries: list[AuditRecord] = []
     tasks: list[AuditRecord] = []
-    request = received if isinstance(event, RequestReceived) else None
+    request = received if isinstance(event, RequestReceived) else _released_request(event, before)
     for (kind, id_), state in decision.puts.items():
         if state is None:
             continue
@@ -61,6 +71,14 @@ def audit(
     if request is not None and not entries:
         entries += _request_entries(request, decision)
     return entries + tasks
+
+
+def _released_request(event: Any, before: StateView) -> ReceivedMessage | None:
+    """Return the held launch message that an event decides on, or None for any other event."""
+    held = before.get(HELD_LAUNCH, event.sha256) if isinstance(event, LaunchDecided) else None
+    if held is None:
+        return None
+    return ReceivedMessage(held.topic, held.payload, requester=held.requester)
 
 
 def _key(launch_key: str, sha256: str) -> str:
@@ -77,9 +95,13 @@ def _describe(received: ReceivedMessage) -> AuditEntry:
 
 def _request_entries(received: ReceivedMessage, decision: Decision) -> Iterator[AuditEntry]:
     """Yield the entry of a request that launched nothing, unless it is a repeat or routine."""
-    if has_note(decision, "launch.repeated", "cancel.ignored", "order.ignored"):
+    if has_note(decision, "launch.repeated", "launch.held", "cancel.ignored", "order.ignored"):
         return
     entry = _describe(received)
+    if has_note(decision, "launch.declined"):
+        entry = replace(
+            entry, outcome=TaskStatus.CANCELLED.value, detail="declined by its consumer"
+        )
     if received.requester is None and entry.action in _ROUTINE:
         return
     if entry.action == _ACTIONS[topics.CANCEL]:

@@ -4,7 +4,9 @@ from typing import Any, Final
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.manager.core.events import (
+    ConsumerAnnounced,
     Heartbeat,
+    LaunchDecided,
     PresenceArrived,
     PresenceCleared,
     ReportArrived,
@@ -15,6 +17,8 @@ from roost.protocol.task.presence import Presence, Telemetry
 from roost.protocol.task.report import Report
 from roost.protocol.task.topics import (
     CANCEL,
+    CONSUMER,
+    CONSUMER_DECISION,
     DISCARD,
     LAUNCH,
     PRESENCE,
@@ -28,11 +32,12 @@ from roost.protocol.task.topics import (
     TELEMETRY,
     WORKLOADS_RELOAD,
 )
+from roost.protocol.task.workloads import LaunchConsumer, LaunchDecision
 from roost.wire.refusal import MALFORMED, RejectedError
 
 CONTROL: Final = (
     LAUNCH, CANCEL, RESEND, DISCARD, RERUN, WORKLOADS_RELOAD, REPORT, PRESENCE, TELEMETRY,
-    SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE,
+    SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE, CONSUMER, CONSUMER_DECISION,
 )  # fmt: skip
 
 
@@ -42,7 +47,7 @@ def decode(received: ReceivedMessage, at: float) -> Any:
     Requests are passed on undecoded, so that the core can report rejections to their senders.
 
     Raises:
-        RejectedError: If a proplet's message is malformed.
+        RejectedError: If a proplet's or a consumer's message is malformed.
     """
     if ids := REPORT.match(received.topic):
         report = Report.decode(received.payload)
@@ -67,6 +72,18 @@ def decode(received: ReceivedMessage, at: float) -> Any:
             strain,
             telemetry.clock,
         )
+    return _request(received, at)
+
+
+def _request(
+    received: ReceivedMessage, at: float
+) -> ConsumerAnnounced | LaunchDecided | RequestReceived:
+    if ids := CONSUMER.match(received.topic):
+        announcement = LaunchConsumer.decode(received.payload) if received.payload else None
+        return ConsumerAnnounced(at, ids["consumer"], announcement)
+    if CONSUMER_DECISION.match(received.topic) and not received.retain:
+        decision = LaunchDecision.decode(received.payload)
+        return LaunchDecided(at, decision.sha256, decision.accepted)
     return RequestReceived(
         at,
         received.topic,

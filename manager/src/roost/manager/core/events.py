@@ -6,6 +6,7 @@ from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement.node_pressure import NodePressure
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.report import FailureReason, Report
+from roost.protocol.task.workloads import LaunchConsumer
 from roost.wire.requester import Requester
 
 
@@ -30,6 +31,24 @@ class RequestReceived:
     response_topic: str | None = None
     correlation: bytes | None = None
     requester: Requester | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerAnnounced:
+    """A service announced which launches it confirms. None withdraws its announcement."""
+
+    at: float
+    consumer: str
+    announcement: LaunchConsumer | None
+
+
+@dataclass(frozen=True, slots=True)
+class LaunchDecided:
+    """A consumer accepted or declined the launch message with this SHA-256."""
+
+    at: float
+    sha256: str
+    accepted: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from roost.manager.core.events import (
     BindingsRead,
     BindingsRefused,
     ClockRead,
+    ConsumerAnnounced,
     ForwardDropped,
     Heartbeat,
     ImageInspected,
@@ -36,6 +37,7 @@ from roost.manager.core.events import (
     ImageOffered,
     ImageResolved,
     ImageUnresolved,
+    LaunchDecided,
     PresenceArrived,
     PresenceCleared,
     ReportArrived,
@@ -44,6 +46,7 @@ from roost.manager.core.events import (
 from roost.manager.core.fleet import alerts, eviction, proplet_records
 from roost.manager.core.handlers import (
     declared_services,
+    held_launches,
     image_results,
     requests,
     rolling_updates,
@@ -167,8 +170,16 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
         workloads_state.publish(changes, event.at)
     elif event.key == schedules.TIMER:
         schedules.request_clock_reading(changes)
-    elif event.key.startswith((rolling_updates.TIMER, rolling_updates.AWAITS_TIMER)):
+    else:
+        _on_entity_timer(changes, event, heard_at)
+
+
+def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float) -> None:
+    """Handle a timer whose key ends with the id of an update, a held launch or a task."""
+    if event.key.startswith((rolling_updates.TIMER, rolling_updates.AWAITS_TIMER)):
         rolling_updates.advance_update(changes, event.key.partition(" ")[2], event.at)
+    elif event.key.startswith(held_launches.TIMER):
+        held_launches.on_timeout(changes, event.key.removeprefix(held_launches.TIMER), event.at)
     elif event.key.startswith(START_TIMER):
         start_requests.on_resend_timer(changes, event.key.removeprefix(START_TIMER), event.at)
     else:
@@ -201,6 +212,8 @@ _HANDLERS: Final[Mapping[type[Any], Any]] = {
     TimerFired: _on_timer,
     Published: start_requests.on_start_request_sent,
     RequestReceived: requests.on_request,
+    ConsumerAnnounced: held_launches.on_consumer_announced,
+    LaunchDecided: requests.on_launch_decided,
     ReportArrived: dispatcher.on_report,
     PresenceArrived: dispatcher.on_presence,
     PresenceCleared: eviction.on_presence_cleared,

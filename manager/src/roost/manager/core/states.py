@@ -11,7 +11,8 @@ from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import Schedule
 from roost.manager.core.task.model import Task
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.workloads import BindingState, RefusedLaunch
+from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch
+from roost.wire.requester import Requester
 
 SINGLETON_ID: Final = "the"
 """The id of a singleton entity."""
@@ -35,6 +36,10 @@ KNOWN_PROPLET: Final = "known"
 """The record of every enrolled proplet."""
 HEARD: Final = "heard"
 """A time until which the manager is known to have received proplet messages."""
+CONSUMER: Final = "consumer"
+"""The announcements of the services that confirm launches."""
+HELD_LAUNCH: Final = "held"
+"""The launch messages that await a consumer's decision, by SHA-256."""
 
 # Volatile state, rebuilt after each start:
 
@@ -88,6 +93,15 @@ class LaunchRecord:
     at: float
     tasks: int
     stays_up: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HeldLaunch:
+    """A launch message that awaits a consumer's decision. `requester` is None if anonymous."""
+
+    topic: str
+    payload: bytes
+    requester: Requester | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,6 +243,8 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     OFFERED: OfferedImage,
     KNOWN_PROPLET: KnownProplet,
     HEARD: float,
+    CONSUMER: LaunchConsumer,
+    HELD_LAUNCH: HeldLaunch,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
+from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.model_server.adapters.retained_chunks import replaces_inline, with_retained
@@ -90,7 +91,7 @@ class MessageDecoder:
             if received.content_type == MANIFEST_CONTENT_TYPE:
                 return ModelManifestArrived(at, Manifest.decode(received.payload))
             if _is_operator_request(received.payload):
-                request = ModelRequest.decode(received.payload)
+                request = decode_request(ModelRequest, received.payload)
                 return OperatorRequestReceived(at, request, received.requester)
             return self._files.store_submission(received.payload, at)
         except RejectedError as error:

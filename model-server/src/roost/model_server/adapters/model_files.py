@@ -19,7 +19,7 @@ from roost.model_server.core.states import (
     served_manifest,
 )
 from roost.protocol.round.model import ModelFormat, digest, is_json, parse_model
-from roost.protocol.round.model_label import ModelLabel, read_label
+from roost.protocol.round.model_label import ModelLabel, check_label_spelling, read_label
 from roost.protocol.round.quantization import iter_quantized
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.protocol.round.tensorfile import Buffer, check_file, digest_file, read_layout
@@ -311,6 +311,7 @@ def _parse_submission(
         raise RejectedError(BAD_MODEL, "the payload is empty")
     if is_json(content):
         model = parse_model(content)
+        check_label_spelling(model.metadata)
         return model.form, read_label(model.form, model.metadata), digest(model.tensors)
     form = ModelFormat.SAFETENSORS
     if trusted and (label := read_label(form, read_layout(content).metadata)).digest is not None:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from roost.agent.requests import REQUEST_DECODERS
+from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.core.events import DrainRequested, MarkedOffline
 from roost.protocol.task import topics
@@ -34,7 +35,7 @@ def decode(received: ReceivedMessage, at: float) -> Any:
             RETAINED_REQUEST, f"the request on {received.topic} is a retained message"
         )
     if topics.DRAIN.match(received.topic) is not None:
-        return DrainRequested(at, DrainProplet.decode(received.payload).drain)
+        return DrainRequested(at, decode_request(DrainProplet, received.payload).drain)
     for row, read in REQUEST_DECODERS.items():
         ids = row.match(received.topic)
         if ids is not None:

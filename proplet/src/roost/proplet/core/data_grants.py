@@ -17,6 +17,7 @@ from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.message import MAX_SAFE_INT
+from roost.wire.spelling import spelling_hint
 from roost.wire.topic import find_filter_error
 
 ANY: Final = "*"
@@ -170,7 +171,8 @@ class _Reader:
     def unknown_keys(self, table: Mapping[str, Any], known: tuple[str, ...], path: Path) -> None:
         for key in table:
             if key not in known:
-                self.add_problem((*path, key), f"unknown key '{key}'; known: {', '.join(known)}")
+                problem = f"unknown key '{key}'{spelling_hint(key, known)}"
+                self.add_problem((*path, key), f"{problem}; known: {', '.join(known)}")
 
     def tables(self, document: Mapping[str, Any], name: str) -> list[tuple[dict[str, Any], Path]]:
         tables = document.get(name, [])

@@ -192,15 +192,20 @@ def _evict_old_rounds(changes: StateChanges) -> None:
     for round_ in ended[changes.retention.rounds :]:
         round_id = round_.round_id
         event_handlers.archive_round_metrics(changes, round_id)
-        _evict_participants(changes, round_id)
-        for kind in ("round", "outcome"):
-            changes.put(kind, round_id, None)
-        changes.put(
-            "past", round_id, UsedRoundIdRecord(round_.start_sha256, describe_result(round_))
-        )
-        changes.emit(ClearTimer(f"{PUBLISH_TIMER}/{round_id}"))
-        for topic in (ROUND_STATE, ROUND_COMPLETE):
-            changes.emit(Publish(topic.format(round_id=round_id), retain=True))
+        forget_round(changes, round_id)
+        if not round_.is_id_free:
+            record = UsedRoundIdRecord(round_.start_sha256, describe_result(round_))
+            changes.put("past", round_id, record)
+
+
+def forget_round(changes: StateChanges, round_id: str) -> None:
+    """Delete a finished round's state and its retained messages."""
+    _evict_participants(changes, round_id)
+    for kind in ("round", "outcome"):
+        changes.put(kind, round_id, None)
+    changes.emit(ClearTimer(f"{PUBLISH_TIMER}/{round_id}"))
+    for topic in (ROUND_STATE, ROUND_COMPLETE):
+        changes.emit(Publish(topic.format(round_id=round_id), retain=True))
 
 
 def _evict_participants(changes: StateChanges, round_id: str) -> None:

@@ -6,7 +6,7 @@ from roost.chassis.effects import Publish, note
 from roost.coordinator.core.dispatch import round_dispatch
 from roost.coordinator.core.events import RoundRequested, RoundRequestInvalid
 from roost.coordinator.core.experiment import fedbuff
-from roost.coordinator.core.round import device_speeds, privacy_accounting, state_machine
+from roost.coordinator.core.round import admission, device_speeds, privacy_accounting, state_machine
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import describe_result, outcome_message
 from roost.coordinator.core.round.update_validation import count_refusal as count_round_refusal
@@ -20,11 +20,15 @@ from roost.coordinator.core.states import (
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_config
-from roost.protocol.round.messages import EvaluationStart, RoundStatus
+from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
 from roost.protocol.round.refusals import BAD_POLICY, ROUND_REUSED
 from roost.protocol.round.request_validation import dp_settings_of, find_policy_error
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START, unquantized_topic
+from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.json import read_object
+from roost.wire.refusal import MALFORMED, RejectedError
 from roost.wire.requester import COPY_PROPERTY
+from roost.wire.spelling import check_fields, flat_fields, list_unknown_fields
 
 _COPY_EXPIRY_S = 60.0
 
@@ -38,14 +42,23 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     status, base = RoundStatus.PREPARING, unquantized_topic(start.model_uri)
     is_quantized = base != start.model_uri
     round_ = Round(start.round_id, event.sha256, base, policy, status, at, short_copy=is_quantized)
-    round_ = replace(round_, requester=event.requester)
+    topic = (ROUND_EVALUATE if isinstance(start, EvaluationStart) else ROUND_START).template
+    ignored, misspelling = _check_spelling(changes, topic, event.payload.encode())
+    if ignored:
+        changes.emit(
+            note("request.fields_ignored", "warning", round_id=start.round_id, fields=ignored)
+        )
+    frees_id = _frees_id(changes, topic, start.round_id)
+    round_ = replace(round_, requester=event.requester, ignored_fields=ignored, frees_id=frees_id)
     if event.requester is not None and not event.requester.is_shared:
-        changes.emit(_copy_for_observers(event, event.requester.name))
+        changes.emit(_copy_for_observers(event, topic, event.requester.name))
     context = RoundContext(changes, round_, at)
     stragglers = fedbuff.adopt_stragglers(context, start.participants)
     context.invite(start.participants, stragglers)
     problem = find_policy_error(start, start.round_id, strategy_class, len(stragglers))
-    if problem is not None:
+    if misspelling is not None:
+        transitions = state_machine.reject(context, MALFORMED, misspelling)
+    elif problem is not None:
         transitions = state_machine.reject(context, BAD_POLICY, problem)
     else:
         strategy_needs = load(start.strategy, start.strategy_settings).fewest_updates
@@ -70,11 +83,34 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     publish_running_rounds(changes)
 
 
-def _copy_for_observers(event: RoundRequested, user: str) -> Publish:
+def _check_spelling(
+    changes: StateChanges, topic: str, payload: bytes
+) -> tuple[tuple[str, ...], str | None]:
+    """Return a start request's ignored fields, and an error message if a field is misspelled.
+
+    Raises:
+        RejectedError: If the payload is not a JSON object.
+    """
+    fields, bound = read_object(payload), admission.round_bindings(changes).fields
+    known = (EvaluationStart if topic == ROUND_EVALUATE.template else RoundStart).known_fields()
+    if bound is None:  # An older manager has launched it already, and may read any field.
+        return list_unknown_fields(fields, known), None
+    try:
+        return check_fields(fields, {**flat_fields(bound.get(topic, ())), **known}), None
+    except RejectedError as error:
+        return (), error.detail
+
+
+def _frees_id(changes: StateChanges, topic: str, round_id: str) -> bool:
+    """Return whether a rejection leaves a round's id unused. An experiment's ids stay used."""
+    is_held = topic in admission.round_bindings(changes).confirmed_topics
+    return is_held and DERIVED_SEPARATOR not in round_id
+
+
+def _copy_for_observers(event: RoundRequested, topic: str, user: str) -> Publish:
     """Repeat a user's start request on the ordinary topic, marked so that services ignore it."""
-    topic = ROUND_EVALUATE if isinstance(event.start, EvaluationStart) else ROUND_START
     return Publish(
-        topic.template,
+        topic,
         event.payload.encode(),
         expiry_s=_COPY_EXPIRY_S,
         properties=((COPY_PROPERTY, user),),
@@ -86,27 +122,37 @@ def on_invalid_request(changes: StateChanges, event: RoundRequestInvalid) -> Non
     """Fail a round whose start request is invalid apart from its id."""
     if _handle_duplicate(changes, event.round_id, event.sha256, event.at):
         return
+    try:
+        detail = _check_spelling(changes, event.topic, event.payload)[1] or event.detail
+        frees_id = _frees_id(changes, event.topic, event.round_id)
+    except RejectedError:  # No manager launches invalid JSON.
+        detail, frees_id = event.detail, True
     status = RoundStatus.PREPARING
-    round_ = Round(event.round_id, event.sha256, "", Policy(), status, event.at)
+    round_ = Round(event.round_id, event.sha256, "", Policy(), status, event.at, frees_id=frees_id)
     context = RoundContext(changes, round_, event.at)
     context.invite(())
-    round_dispatch.commit_round(context, state_machine.reject(context, event.refusal, event.detail))
+    round_dispatch.commit_round(context, state_machine.reject(context, event.refusal, detail))
     publish_running_rounds(changes)
 
 
 def _handle_duplicate(changes: StateChanges, round_id: str, sha256: str, at: float) -> bool:
     """Return whether a start request reuses a round id, and respond to the duplicate if so.
 
-    The first request wins.
+    The first request wins, unless it was rejected before any task was launched.
     """
     round_: Round | None = changes.get("round", round_id)
     past: UsedRoundIdRecord | None = changes.get("past", round_id)
+    if round_ is not None and round_.is_id_free and round_.start_sha256 != sha256:
+        round_dispatch.forget_round(changes, round_id)
+        return False
     if round_ is not None:
         first_sha256, result = round_.start_sha256, describe_result(round_)
     elif past is not None:
         first_sha256, result = past.start_sha256, past.outcome
     else:
         return False
+    if first_sha256 != sha256 or round_ is None or round_.status.final:
+        admission.decide(changes, sha256, accepted=False)
     if first_sha256 != sha256:
         _reject_reused_id(changes, round_id, result, at)
         return True

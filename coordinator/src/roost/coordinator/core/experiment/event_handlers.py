@@ -64,8 +64,18 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         max_staleness=order.max_staleness or 0,
         continues=_publish_id_of(changes, unquantized_topic(order.model_uri)),
         requester=event.requester,
+        ignored_fields=event.ignored_fields,
         sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
     )
+    if ignored := event.ignored_fields:
+        changes.emit(
+            note(
+                "request.fields_ignored",
+                "warning",
+                experiment_id=order.experiment_id,
+                fields=ignored,
+            )
+        )
     problem = find_experiment_error(order, strategy_class)
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"

@@ -570,6 +570,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         waits=waits if experiment.ready or waits else None,
         next_round_at=table.next_at if table and waits else None,
         message=experiment.message,
+        ignored_fields=experiment.ignored_fields or None,
         privacy=experiment.privacy,
         order=start_request_fields(experiment.order),
         requested_by=name_of(experiment.requester),

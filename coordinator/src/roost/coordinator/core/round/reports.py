@@ -246,6 +246,8 @@ def make_outcome(
         reserve=reserve_calls(round_),
         privacy=round_.privacy,
         order=start_request_fields(context.start_payload),
+        ignored_fields=round_.ignored_fields or None,
+        last_refusal=None if completed else round_.last_refusal,
     )
     return PublishedRoundOutcome(outcome.encode().decode(), outcome.traffic)
 

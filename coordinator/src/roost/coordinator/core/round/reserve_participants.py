@@ -11,7 +11,7 @@ from typing import Final
 from roost.chassis.effects import Publish, note
 from roost.coordinator.core.participants import TRAINING, participant_key
 from roost.coordinator.core.planning import device_readiness
-from roost.coordinator.core.round import device_speeds
+from roost.coordinator.core.round import admission, device_speeds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
@@ -84,9 +84,13 @@ def _call_proplet(context: RoundContext, proplet_id: str, why: str) -> None:
         # The reserve replaces the stragglers, so the round does not wait for them as well.
         policy=replace(round_.policy, k=round_.policy.target_update_count),
     )
-    context.emit(
-        start, note("reserve.called", round_id=round_.round_id, proplet=proplet_id, why=why)
-    )
+    _launch(context, start)
+    context.emit(note("reserve.called", round_id=round_.round_id, proplet=proplet_id, why=why))
+
+
+def _launch(context: RoundContext, start: Publish) -> None:
+    context.emit(start)
+    admission.decide(context.changes, hashlib.sha256(start.payload).hexdigest(), accepted=True)
 
 
 def _steps(context: RoundContext, proplet_id: str) -> int:
@@ -146,4 +150,4 @@ def resend_reserve_requests(context: RoundContext) -> None:
     """Resend the start requests for standby proplets whose tasks have not appeared."""
     for reserve_call in context.round.called:
         if context.task(reserve_call.who) is None:
-            context.emit(build_reserve_start_request(context, reserve_call))
+            _launch(context, build_reserve_start_request(context, reserve_call))

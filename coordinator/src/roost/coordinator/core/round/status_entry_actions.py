@@ -14,6 +14,7 @@ from roost.coordinator.core.effects import (
 )
 from roost.coordinator.core.model import versioning
 from roost.coordinator.core.round import (
+    admission,
     device_speeds,
     privacy_accounting,
     secure_aggregation_limits,
@@ -56,6 +57,7 @@ def _open(context: RoundContext) -> None:
     context.update_round(base=base)
     transfers.scale_default_timeout(context)
     exclude_unfit_participants(context)
+    admission.decide(context.changes, round_.start_sha256, accepted=True)
     confirm_held_tasks(context)
     if (policy := context.round.policy).is_summed and policy.deadline_s is not None:
         # A sum closes at its tasks' deadline, which is later than the round's.
@@ -142,6 +144,8 @@ def _completed(context: RoundContext) -> None:
 
 
 def _failed(context: RoundContext) -> None:
+    if context.round.base is None:
+        admission.decide(context.changes, context.round.start_sha256, accepted=False)
     if (publication := context.round.publication) is not None:
         context.emit(
             versioning.clear_retry_timer(publication), DropOutgoing(publication.publish_id)

@@ -8,6 +8,7 @@ from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.participants import Participant
+from roost.coordinator.core.round import admission
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import Round
 from roost.protocol.round.refusals import MODEL_TOO_LARGE, OTHER_LAUNCH
@@ -203,6 +204,7 @@ def request_missing_data(context: RoundContext) -> None:
         topic = attributed_topic(round_.requester, ordinary.template)
         label = sender_properties(round_.requester)
         context.emit(Publish(topic, start, expiry_s=remaining_s, properties=label, durable=False))
+        admission.decide(context.changes, round_.start_sha256, accepted=True)
     owing = [
         task
         for proplet_id, participant in absent

@@ -14,6 +14,8 @@ from roost.client.projects.selection import select_files
 from roost.wire.ids import Id
 from roost.wire.message import summarize_validation_error
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.refusal import RejectedError
+from roost.wire.spelling import check_fields, model_fields
 
 _IMPORTS_TRAIN: Final = re.compile(
     rb"(^|;|\xef\xbb\xbf)[ \t]*(import [^#\n]*\broost\.train\b|from roost\.train\b"
@@ -102,10 +104,14 @@ def read_project(folder: Path) -> ProjectFolder:
         pyproject = read_toml(config.read_bytes())[0] if config.is_file() else {}
         if not all(isinstance(pyproject.get(key, {}), dict) for key in ("project", "tool")):
             raise UsageError(f"{config}: `project` and `tool` must be tables")
-        settings = ProjectSettings.model_validate(pyproject.get("tool", {}).get("roost", {}))
+        table = pyproject.get("tool", {}).get("roost", {})
+        check_fields(table, model_fields(ProjectSettings))
+        settings = ProjectSettings.model_validate(table)
         files, left_out = select_files(path, settings.include)
     except InvalidTomlError as error:
         raise UsageError(f"{config}:{error.line}: {error.text}") from None
+    except RejectedError as error:
+        raise UsageError(f"{config}: [tool.roost]: {error.detail}") from None
     except ValidationError as error:
         raise UsageError(f"{config}: [tool.roost]: {summarize_validation_error(error)}") from None
     except (OSError, ValueError) as error:

@@ -11,6 +11,8 @@ from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.dates import parse_date_as_epoch_days
 from roost.tables.public_columns import DataDictionary, PublicColumn
+from roost.wire.refusal import RejectedError
+from roost.wire.spelling import FieldTree, check_fields, flat_fields
 
 POLICY_KEY: Final = "roost:policy"
 _KINDS: Final = {
@@ -24,6 +26,13 @@ _FIELD_KEYS: Final = frozenset({
     "name", "title", "description", "example", "type", "unit", "categories", "constraints",
     "missingValues", *_BOOLEAN_KEYS,
 })  # fmt: skip
+_SCHEMA_KEYS: Final[FieldTree] = {
+    **flat_fields(("missingValues", "primaryKey", POLICY_KEY)),
+    "fields": {
+        **flat_fields(_FIELD_KEYS),
+        "constraints": flat_fields(("required", "enum", *_BOUND_KEYS)),
+    },
+}
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 
 
@@ -33,6 +42,10 @@ def parse_table_schema(schema: Any, warn: Callable[[str], None] = lambda _: None
     Raises:
         TableError: If the schema is invalid.
     """
+    try:
+        check_fields(schema, _SCHEMA_KEYS)
+    except RejectedError as error:
+        raise TableError(error.detail) from None
     if not isinstance(schema, dict) or not isinstance(schema.get("fields"), list):
         raise TableError('a Table Schema must be a JSON object with the list "fields"')
     columns = []

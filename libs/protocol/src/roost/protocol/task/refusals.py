@@ -31,6 +31,11 @@ QUEUE_FULL: Final = Refusal(
     "queue_full",
     "Retry when some tasks have finished, or raise the manager's ROOST_MAX_TASKS.",
 )
+NOT_CONFIRMED: Final = Refusal(
+    214,
+    "not_confirmed",
+    "Start the consumer. If it was replaced, publish an empty retained message on its topic.",
+)
 SCHEDULE_INVALID: Final = Refusal(
     220,
     "schedule_invalid",

@@ -381,6 +381,9 @@ class LaunchReply(Message):
     accepted: bool
     code: Count | None = Field(default=None, description="refusal code")
     reason: str | None = None
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
 
 
 class RerunTask(Message):

@@ -4,10 +4,11 @@ from enum import StrEnum
 
 from pydantic import Field
 from roost.protocol.task.field_types import Images, ShortText
-from roost.protocol.task.request import Proplets
+from roost.protocol.task.request import Proplets, TaskRequest
 from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import AnyJson, Message, MessagePart
+from roost.wire.spelling import FieldTree
 
 
 class MissedRule(StrEnum):
@@ -34,6 +35,11 @@ class SetSchedule(Message):
     task: dict[str, AnyJson] = Field(
         description="task to run: a TaskRequest without `task_id`, which is generated for each run"
     )
+
+    @classmethod
+    def known_fields(cls) -> FieldTree:
+        """Return the names of the message's fields, including those of its task."""
+        return {**super().known_fields(), "task": TaskRequest.known_fields()}
 
 
 class PauseSchedule(Message):

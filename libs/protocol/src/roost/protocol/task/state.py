@@ -49,6 +49,9 @@ class Launch(MessagePart):
     requested_by: Id | None = Field(
         default=None, description="user who sent it; absent if the request named nobody"
     )
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
 
 
 class FailedAttempt(MessagePart):

@@ -20,7 +20,12 @@ from roost.protocol.task.sums import (
     SumPlan,
     SumState,
 )
-from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
+from roost.protocol.task.workloads import (
+    LaunchConsumer,
+    LaunchDecision,
+    ReloadWorkloads,
+    WorkloadsState,
+)
 from roost.wire.redaction import hide_message
 from roost.wire.topic import Topic
 
@@ -300,6 +305,21 @@ WORKLOADS_STATE: Final = Topic(
     retained=True,
     about="The active bindings, or why the last reload was rejected.",
 )
+CONSUMER: Final = Topic(
+    "workloads/consumers/{consumer}",
+    LaunchConsumer,
+    (LAUNCHER,),
+    (MANAGER,),
+    retained=True,
+    about="The launch topics that a service confirms; an empty payload withdraws them.",
+)
+CONSUMER_DECISION: Final = Topic(
+    "workloads/consumers/{consumer}/decision",
+    LaunchDecision,
+    (LAUNCHER,),
+    (MANAGER,),
+    about="Accept or decline a launch message.",
+)
 
 TOPICS: Final = (
     LAUNCH, LAUNCH_REPLY, CANCEL, RESEND, DISCARD, RERUN, STATE,
@@ -308,5 +328,5 @@ TOPICS: Final = (
     FOLLOW, PRINTED, LOG, LOGGED,
     KEYS, SUM_ORDER, SUM_PLAN, SUM_PART, SUM_AGREE, SUM_AGREED, SUM_OPEN, SUM_OPENED, SUM_STATE,
     SUM_RESEND, SUM_DISCARD,
-    WORKLOADS_RELOAD, WORKLOADS_STATE,
+    WORKLOADS_RELOAD, WORKLOADS_STATE, CONSUMER, CONSUMER_DECISION,
 )  # fmt: skip

@@ -3,6 +3,7 @@
 from typing import Final
 
 from pydantic import Field
+from roost.protocol.task.field_types import TopicName
 from roost.protocol.task.request import Limits
 from roost.wire.ids import Id, Sha256
 from roost.wire.message import Message, MessagePart
@@ -69,6 +70,27 @@ class WorkloadsState(Message):
     device_topics: DeviceTopics | None = Field(
         default=None, description="absent unless the broker enforces the ACL that Roost generates"
     )
+    launch_fields: dict[str, tuple[str, ...]] | None = Field(
+        default=None,
+        description="top-level message fields that the bindings read, by launch topic; omitted "
+        "by earlier releases",
+    )
+    confirmed_topics: tuple[str, ...] | None = Field(
+        default=None, description="topics whose launch messages wait for a consumer's decision"
+    )
+
+
+class LaunchConsumer(Message):
+    """Retained announcement that a service accepts or declines every launch on some topics."""
+
+    confirms: tuple[TopicName, ...] = Field(max_length=16, description="launch topics")
+
+
+class LaunchDecision(Message):
+    """A consumer's decision on a launch message that the manager holds."""
+
+    sha256: Sha256 = Field(description="SHA-256 of the launch message")
+    accepted: bool
 
 
 class ReloadWorkloads(Message):

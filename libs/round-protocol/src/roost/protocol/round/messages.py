@@ -443,6 +443,12 @@ class RoundComplete(Message):
     reserve: dict[str, ReserveCall] | None = Field(default=None, description=_RESERVE_DESCRIPTION)
     privacy: Spent | None = Field(default=None, description=_PRIVACY_DESCRIPTION)
     order: RequestFields | None = Field(default=None, description=_REQUEST_DESCRIPTION)
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
+    last_refusal: str | None = Field(
+        default=None, description="why the last rejected update was rejected, if the round failed"
+    )
 
 
 class ModelVersion(MessagePart):
@@ -802,6 +808,9 @@ class ExperimentState(Message):
     order: RequestFields | None = Field(default=None, description=_REQUEST_DESCRIPTION)
     requested_by: Id | None = Field(
         default=None, description="user who started it; absent if the request named nobody"
+    )
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
     )
 
     @property

@@ -22,6 +22,7 @@ from roost.protocol.round.refusals import BAD_MODEL
 from roost.wire.ids import DerivedId, Sha256, derive_id
 from roost.wire.message import MessagePart, summarize_validation_error
 from roost.wire.refusal import RejectedError
+from roost.wire.spelling import check_fields
 
 _INTEGER_FIELDS: Final = ("version", "parent")
 _MAPS: Final = ("metrics", "parent_evaluation")
@@ -93,6 +94,17 @@ def read_label(form: ModelFormat, metadata: Mapping[str, Any]) -> ModelLabel:
         ) from None
     except (ValueError, RecursionError) as error:
         raise RejectedError(BAD_MODEL, f"invalid model metadata: {error}") from None
+
+
+def check_label_spelling(metadata: Mapping[str, Any]) -> None:
+    """Reject a JSON model with a misspelled `name` or `version`. Other metadata is free-form.
+
+    Raises:
+        RejectedError: If a field of the same type is a near miss of either (malformed).
+    """
+    for name, kind in (("name", str), ("version", int)):
+        candidates = {key: value for key, value in metadata.items() if isinstance(value, kind)}
+        check_fields(candidates, {name: {}})
 
 
 def _from_text(name: str, text: str) -> Any:

@@ -20,6 +20,7 @@ from roost.protocol.task.cron import MIN_VALID_TIME, next_run_after
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
 from roost.wire.refusal import RejectedError
+from roost.wire.spelling import check_fields, model_fields
 
 COMMON_HYPERPARAMS = ("dataset", DP_SGD)
 """The hyperparameters that decide a task's data and privacy spend, which no client can override."""
@@ -202,8 +203,17 @@ def _dp_problem(policy: RoundStart | ExperimentStart) -> str | None:
     """Return why the request's differential privacy settings are invalid, or None."""
     if policy.epsilon is not None:
         return _EPSILON_NOT_CALIBRATED
+    # Hyperparameters belong to the program, unless they have the form of Roost's DP settings.
+    settings = {
+        name: value
+        for name, value in policy.hyperparams.items()
+        if isinstance(value, dict) and (name == DP_SGD or "count_noise" in value)
+    }
     try:
+        check_fields(settings, {DP_SGD: model_fields(DpSgd)})
         dp_sgd = dp_sgd_of(policy.hyperparams)
+    except RejectedError as error:
+        return f"invalid hyperparams: {error.detail}"
     except ValueError as error:
         return str(error)
     if dp_sgd is None or isinstance(policy, EvaluationStart):

@@ -12,12 +12,16 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 from pydantic import Field, ValidationError
+from roost.protocol.round.log_lines import (
+    find_printed_messagepack,
+    load_final_json,
+    starts_with_text,
+)
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation, ModelUri
 from roost.protocol.round.model import (
     ModelFormat,
     encode_safetensors,
     is_finite,
-    is_json,
     load_json,
     tensors_from_json,
 )
@@ -41,6 +45,7 @@ from roost.protocol.task.owner_policy import PROVENANCE
 from roost.wire.ids import DerivedId, Sha256
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
+from roost.wire.spelling import check_fields, flat_fields
 
 MAX_METRICS: Final = 64
 MAX_METRIC_NAME: Final = 128
@@ -162,10 +167,10 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
 
     The result is a JSON object of numbers, including ``num_samples``, and has no parameters.
     """
-    if len(payload) > MAX_EVALUATION_BYTES or not is_json(payload):
+    if not starts_with_text(payload):
         return {}
     try:
-        content = load_json(payload, unicode=False)
+        content = _evaluation_content(payload)
     except RejectedError:
         return {}
     if not isinstance(content, dict) or "update" in content:
@@ -178,20 +183,26 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
 
 def non_finite_metrics(payload: bytes | memoryview) -> tuple[str, ...]:
     """Return the names of the metrics in an evaluation result that are NaN or infinite."""
-    return _not_finite(load_json(payload, unicode=False))
+    return _not_finite(_evaluation_content(payload))
 
 
 def is_private(payload: bytes | memoryview) -> bool:
     """Return whether an evaluation result claims to have been computed with DP noise."""
-    return load_json(payload, unicode=False).get(DP_SGD) is True
+    return _evaluation_content(payload).get(DP_SGD) is True
+
+
+def _evaluation_content(payload: bytes | memoryview) -> Any:
+    return load_final_json(payload[-MAX_EVALUATION_BYTES:])
 
 
 def _content(payload: bytes | memoryview) -> Mapping[str, Any]:
     is_plain = is_safetensors(payload)
     if is_plain:
         content = _fields_from_metadata(payload)
+    elif starts_with_text(payload) and not find_printed_messagepack(payload):
+        content = load_final_json(payload)
     else:
-        content = load_json(payload, unicode=False) if is_json(payload) else unpack(payload)
+        content = unpack(payload)
     if not isinstance(content, dict):
         raise RejectedError(
             BAD_UPDATE, f"an update must be an object, got {type(content).__name__}"
@@ -217,6 +228,7 @@ def _header(content: Mapping[str, Any]) -> UpdateHeader:
     with suppress(ValidationError):
         if (header := UpdateHeader.model_validate(fields)).v <= UpdateHeader.VERSION:
             return header
+    check_fields(content, flat_fields(_HEADER_FIELDS))
     try:  # Decode the fields as JSON, so that they are rejected like those of any other message.
         text = json.dumps(fields)
     except (TypeError, ValueError, RecursionError) as error:

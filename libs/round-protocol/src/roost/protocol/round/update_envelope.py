@@ -7,6 +7,7 @@ safetensors file with the other fields in its metadata (rule UPDATE-025).
 from typing import Any, Final
 
 import msgpack
+from roost.protocol.round.log_lines import find_printed_messagepack
 from roost.protocol.round.refusals import BAD_UPDATE
 from roost.protocol.round.tensorfile import Buffer
 from roost.wire.refusal import RejectedError
@@ -42,9 +43,10 @@ def unpack(payload: Buffer) -> Any:
         RejectedError: If the payload is not MessagePack (bad_update).
     """
     whole, found = memoryview(payload), _find_embedded_file(payload)
-    parts: list[bytes | memoryview] = [whole]
+    offset = find_printed_messagepack(payload)
+    parts: list[bytes | memoryview] = [whole[offset:]]
     if found is not None:
-        parts = [whole[: found[0]], _PLACEHOLDER, whole[found[1].stop :]]
+        parts = [whole[offset : found[0]], _PLACEHOLDER, whole[found[1].stop :]]
     if (size := sum(map(len, parts))) > MAX_UNPACKED_BYTES:
         raise RejectedError(
             BAD_UPDATE,
@@ -68,7 +70,8 @@ def unpack(payload: Buffer) -> Any:
 
 def _find_embedded_file(payload: Buffer) -> tuple[int, slice] | None:
     """Return the offset of the byte string under ``update`` and the range of its content."""
-    head = memoryview(payload)[:_SEARCH_BYTES]
+    offset = find_printed_messagepack(payload)
+    head = memoryview(payload)[offset : offset + _SEARCH_BYTES]
     unpacker = msgpack.Unpacker(  # The default `read_size` allocates a megabyte.
         read_size=len(head), max_array_len=MAX_PACKED_ITEMS, max_map_len=MAX_PACKED_ITEMS
     )
@@ -76,7 +79,7 @@ def _find_embedded_file(payload: Buffer) -> tuple[int, slice] | None:
     try:
         for _ in range(unpacker.read_map_header()):
             if unpacker.unpack() == "update":
-                marker = unpacker.tell()
+                marker = offset + unpacker.tell()
                 start = marker + 1 + _LENGTH_WIDTHS[payload[marker]]
                 stop = start + int.from_bytes(payload[marker + 1 : start], "big")
                 return (marker, slice(start, stop)) if stop <= len(payload) else None

@@ -160,7 +160,8 @@ class LaunchRule:
         task: The task request template.
         where: ``file:line`` of the rule.
         rejections: Conditions under which a message is rejected.
-        confirm_charges: Whether tasks for devices with a privacy budget await a confirmation.
+        confirm_charges: Whether a launch waits for an announced consumer's decision, and its
+            tasks for devices with a privacy budget await a confirmation.
     """
 
     topic: str

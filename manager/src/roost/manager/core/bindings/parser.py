@@ -34,6 +34,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.refusal import RejectedError
+from roost.wire.spelling import spelling_hint
 
 _FILE_KEYS: Final = ("launch", "forward", "schedule", "service", "extends")
 _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
@@ -153,7 +154,8 @@ class _Reader:
     def unknown_keys(self, table: Mapping[str, Any], known: Iterable[str], path: Path) -> None:
         for key in table:
             if key not in known:
-                self.add_problem((*path, key), f"unknown key '{key}'; known: {', '.join(known)}")
+                problem = f"unknown key '{key}'{spelling_hint(key, known)}"
+                self.add_problem((*path, key), f"{problem}; known: {', '.join(known)}")
 
     def tables(self, document: Mapping[str, Any], name: str) -> Iterator[tuple[Path, Any]]:
         """Yield the key path and content of each table in the TOML array ``[[name]]``."""

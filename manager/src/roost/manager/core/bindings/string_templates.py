@@ -8,7 +8,7 @@ is rejected when the binding is read, and a missing field when the message arriv
 
 import dataclasses
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -59,6 +59,14 @@ class Template:
     def fields(self) -> tuple[str, ...]:
         """The names of the fields that the template references."""
         return tuple(part.field for part in self.parts if isinstance(part, FieldPlaceholder))
+
+    @property
+    def paths(self) -> Iterator[str]:
+        """The dotted paths of all message fields that it may read, including fallbacks."""
+        for part in self.parts:
+            if isinstance(part, FieldPlaceholder):
+                yield part.field.removesuffix(_OF_EACH).removesuffix(_COUNT)
+                yield from part.fallbacks
 
     @property
     def uses_for_each_element(self) -> bool:

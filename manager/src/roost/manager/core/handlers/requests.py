@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
-from difflib import get_close_matches
 from hashlib import sha256
 
 from roost.chassis.effects import Publish, note
 from roost.manager.core.authorization import check_may_manage, check_may_run
 from roost.manager.core.bindings.launch_expansion import expand_launch_message, read_launch_message
+from roost.manager.core.bindings.message_fields import fields_read_by
 from roost.manager.core.bindings.model import LaunchRule
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.control_topics import check_no_control_topics
@@ -15,10 +15,12 @@ from roost.manager.core.dispatch import secure_sums
 from roost.manager.core.dispatch.dependencies import admit_tasks, check_dependencies
 from roost.manager.core.dispatch.dispatcher import dispatch_or_report_waiting
 from roost.manager.core.effects import ReadBindings
-from roost.manager.core.events import RequestReceived
-from roost.manager.core.handlers import rolling_updates, schedules
+from roost.manager.core.events import LaunchDecided, RequestReceived
+from roost.manager.core.handlers import held_launches, rolling_updates, schedules
+from roost.manager.core.handlers.ignored_fields import decode_request, log_ignored_launch_fields
 from roost.manager.core.handlers.workloads_state import (
     clear_rejected_launch,
+    consumers_by_topic,
     record_rejected_launch,
     record_rejection,
 )
@@ -55,13 +57,14 @@ from roost.protocol.task.topics import (
 )
 from roost.protocol.task.workloads import ReloadWorkloads
 from roost.wire.ids import DERIVED_SEPARATOR
-from roost.wire.json import read_json
-from roost.wire.refusal import RETAINED_REQUEST, RejectedError, sanitize_text
+from roost.wire.json import read_object
+from roost.wire.refusal import RETAINED_REQUEST, RejectedError
 from roost.wire.requester import name_of, require_administrator
+from roost.wire.spelling import check_fields
 
 _REPLY_EXPIRY_S = 60.0
-_MAX_REPORTED_FIELDS = 5
-_MAX_FIELD_CHARS = 64
+_ENVELOPE_FIELDS = ("v", "batch", "description")
+"""Fields of any launch message: its version, and its labels in the audit trail."""
 
 
 def on_request(changes: ManagerChanges, order: RequestReceived) -> None:
@@ -84,7 +87,9 @@ def _execute(changes: ManagerChanges, order: RequestReceived) -> None:
     rule = changes.bindings.find_launch_rule(order.topic)
     if order.topic == WORKLOADS_RELOAD.template:
         require_administrator(order.requester, "reload the workload bindings")
-        changes.emit(ReadBindings(ReloadWorkloads.decode(order.payload).reload_id))
+        changes.emit(
+            ReadBindings(decode_request(changes, ReloadWorkloads, order.payload).reload_id)
+        )
     elif cancel_ids := CANCEL.match(order.topic):
         _cancel(changes, order, _require_task(changes, cancel_ids["task_id"]))
     elif ids := RESEND.match(order.topic):
@@ -120,7 +125,7 @@ def _require_task(changes: ManagerChanges, task_id: str) -> Task:
 
 
 def _cancel(changes: ManagerChanges, order: RequestReceived, task: Task) -> None:
-    request = CancelTask.decode(order.payload) if order.payload else CancelTask()
+    request = decode_request(changes, CancelTask, order.payload or b"{}")
     if task.status.final:
         changes.emit(note("cancel.ignored", "info", "task_ended", task_id=task.id))
         return
@@ -177,7 +182,7 @@ def _parts(changes: ManagerChanges, task: Task) -> list[Task]:
 
 def _rerun(changes: ManagerChanges, order: RequestReceived, task: Task) -> None:
     """Launch a copy of a task under a new id, using the same image digest as the original."""
-    new_id = RerunTask.decode(order.payload).task_id
+    new_id = decode_request(changes, RerunTask, order.payload).task_id
     request_json: str | None = (
         changes.get(REQUEST, task.id) if task.status.final else request_for_rerun(task)
     )
@@ -195,7 +200,7 @@ def _rerun(changes: ManagerChanges, order: RequestReceived, task: Task) -> None:
 
 def _run_schedule(changes: ManagerChanges, order: RequestReceived, schedule: Schedule) -> None:
     """Launch a schedule's task immediately, in addition to its planned runs."""
-    new_id = RerunTask.decode(order.payload).task_id
+    new_id = decode_request(changes, RerunTask, order.payload).task_id
     launch(
         changes,
         order,
@@ -206,8 +211,37 @@ def _run_schedule(changes: ManagerChanges, order: RequestReceived, schedule: Sch
 
 
 def _launch_by_rule(changes: ManagerChanges, order: RequestReceived, rule: LaunchRule) -> None:
-    message = read_launch_message(rule, order.payload)
-    launch(changes, order, rule.topic, message.key, expand_launch_message(rule, message))
+    try:
+        message = read_launch_message(rule, order.payload)
+    except RejectedError:
+        check_fields(read_object(order.payload), fields_read_by(rule))  # The key may be misspelled.
+        raise
+    before: LaunchRecord | None = changes.get(LAUNCH_KIND, f"{rule.topic} {message.key}")
+    ignored: tuple[str, ...] = ()
+    if before is None or before.stays_up:
+        if order.topic in consumers_by_topic(changes):
+            held_launches.hold(changes, order, message.key)
+            return
+        unread = check_fields(message.fields, fields_read_by(rule), _ENVELOPE_FIELDS)
+        ignored = () if rule.confirm_charges else unread  # The consumer reads further fields.
+    launch(changes, order, rule.topic, message.key, expand_launch_message(rule, message), ignored)
+
+
+def on_launch_decided(changes: ManagerChanges, event: LaunchDecided) -> None:
+    """Launch or drop a held message. Its consumer has checked the spelling of its fields."""
+    held = held_launches.release(changes, event.sha256)
+    if held is None or (rule := changes.bindings.find_launch_rule(held.topic)) is None:
+        return
+    if not event.accepted:
+        changes.emit(note("launch.declined", topic=held.topic, sha256=event.sha256))
+        return
+    try:
+        message = read_launch_message(rule, held.payload)
+        requests = expand_launch_message(rule, message)
+        order = RequestReceived(event.at, held.topic, held.payload, requester=held.requester)
+        launch(changes, order, rule.topic, message.key, requests)
+    except RejectedError as error:
+        record_rejected_launch(changes, error, held.topic, event.sha256, event.at)
 
 
 def _on_launch(changes: ManagerChanges, order: RequestReceived) -> None:
@@ -215,10 +249,10 @@ def _on_launch(changes: ManagerChanges, order: RequestReceived) -> None:
     request: TaskRequest | None = None
     try:
         _refuse_retained(order)
-        request = TaskRequest.decode(order.payload)
+        request, ignored = TaskRequest.decode_handwritten(order.payload)
         _refuse_derived_id(request.task_id)
         check_no_control_topics(request)
-        launch(changes, order, LAUNCH.template, request.task_id, (request,))
+        launch(changes, order, LAUNCH.template, request.task_id, (request,), ignored)
     except RejectedError as error:
         record_rejection(changes, error, order.topic, order.at)
         task_id = request.task_id if request else None
@@ -227,19 +261,11 @@ def _on_launch(changes: ManagerChanges, order: RequestReceived) -> None:
             changes, order, LaunchReply(task_id=task_id, accepted=False, code=code, reason=reason)
         )
         return
-    _warn_of_unknown_fields(changes, request.task_id, order.payload)
-    _reply(changes, order, LaunchReply(task_id=request.task_id, accepted=True))
-
-
-def _warn_of_unknown_fields(changes: ManagerChanges, task_id: str, payload: bytes) -> None:
-    """Log the ignored top-level fields of a task request, which are usually typos."""
-    known = TaskRequest.model_fields
-    unknown = [name for name in read_json(payload) if name not in known]
-    for name in unknown[:_MAX_REPORTED_FIELDS]:
-        field = sanitize_text(name[:_MAX_FIELD_CHARS])
-        hint = "".join(f"; did you mean '{close}'?" for close in get_close_matches(field, known, 1))
-        text = f"the request's unknown field '{field}' is ignored{hint}"
-        changes.emit(note("launch.field_ignored", "warning", task=task_id, why=text))
+    _reply(
+        changes,
+        order,
+        LaunchReply(task_id=request.task_id, accepted=True, ignored_fields=ignored or None),
+    )
 
 
 def _refuse_derived_id(task_id: str) -> None:
@@ -278,6 +304,7 @@ def launch(
     topic: str,
     key: str,
     requests: Iterable[TaskRequest],
+    ignored: tuple[str, ...] = (),
 ) -> None:
     """Launch the tasks of a request, unless its idempotency key shows that it is a repeat.
 
@@ -289,6 +316,7 @@ def launch(
         topic: The rule's topic filter, or else the message's topic.
         key: The launch's idempotency key.
         requests: The tasks. Not consumed for a repeat, so that repeating a large launch is cheap.
+        ignored: The unknown fields of the message.
 
     Raises:
         RejectedError: If the key was used with different content (launch_key_reused).
@@ -296,7 +324,14 @@ def launch(
     digest = sha256(order.payload).hexdigest()
     record = f"{topic} {key}"
     before: LaunchRecord | None = changes.get(LAUNCH_KIND, record)
-    cause = Launch(topic=order.topic, sha256=digest, key=key, requested_by=name_of(order.requester))
+    cause = Launch(
+        topic=order.topic,
+        sha256=digest,
+        key=key,
+        requested_by=name_of(order.requester),
+        ignored_fields=ignored or None,
+    )
+    log_ignored_launch_fields(changes, key, ignored)
     is_same = before is not None and before.sha256 == digest
     service: Task | None = None if is_same else changes.get(TASK, key)
     if service is not None and service.request.is_service:

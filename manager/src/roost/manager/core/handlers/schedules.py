@@ -17,6 +17,7 @@ from roost.manager.core.dispatch.images import resolve_digests
 from roost.manager.core.dispatch.secure_sums import check_total_topic
 from roost.manager.core.effects import ReadClock
 from roost.manager.core.events import ClockRead, RequestReceived
+from roost.manager.core.handlers.ignored_fields import decode_request
 from roost.manager.core.placement.proplet import is_offline
 from roost.manager.core.schedule_planning import (
     ClockReading,
@@ -30,7 +31,7 @@ from roost.manager.core.states import CLOCK, SCHEDULE, SINGLETON_ID, TASK
 from roost.manager.core.task.model import CancelRequested, Task
 from roost.protocol.task import cron
 from roost.protocol.task.refusals import SCHEDULE_INVALID, UNKNOWN_SCHEDULE
-from roost.protocol.task.schedule import PauseSchedule
+from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.protocol.task.state import Launch, TaskStatus
 from roost.protocol.task.topics import SCHEDULE_PAUSE, SCHEDULE_REMOVE, SCHEDULE_SET, SCHEDULE_STATE
 from roost.wire.ids import derive_id
@@ -64,6 +65,7 @@ def on_request(changes: ManagerChanges, order: RequestReceived) -> None:
 
 
 def _set(changes: ManagerChanges, order: RequestReceived, schedule_id: str) -> None:
+    decode_request(changes, SetSchedule, order.payload)
     schedule = replace(read_schedule(schedule_id, order.payload), requester=order.requester)
     if changes.get(SCHEDULE, schedule_id) is not None:
         require_own(changes, order, schedule_id)
@@ -106,7 +108,7 @@ def sync_with_bindings(changes: ManagerChanges, rules: Iterable[ScheduleRule]) -
 
 def _pause(changes: ManagerChanges, order: RequestReceived, schedule_id: str) -> None:
     schedule = require_own(changes, order, schedule_id)
-    request = PauseSchedule.decode(order.payload) if order.payload else PauseSchedule()
+    request = decode_request(changes, PauseSchedule, order.payload or b"{}")
     if request.pause != schedule.paused:
         since = order.at if request.pause else None
         schedule = replace(schedule, paused=request.pause, paused_at=since, planned=None)

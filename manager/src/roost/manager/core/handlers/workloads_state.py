@@ -6,13 +6,14 @@ from typing import Final
 from roost.chassis.core import DeadLettered
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.manager.core.bindings.launch_expansion import render
+from roost.manager.core.bindings.message_fields import fields_read_by
 from roost.manager.core.bindings.model import Binding, LaunchRule, TemplateObject
 from roost.manager.core.bindings.string_templates import TemplateContext
 from roost.manager.core.bindings.topics import device_topics
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused, ForwardDropped
-from roost.manager.core.states import BINDINGS, SINGLETON_ID, WORKLOADS, WorkloadsRecord
+from roost.manager.core.states import BINDINGS, CONSUMER, SINGLETON_ID, WORKLOADS, WorkloadsRecord
 from roost.protocol.task.request import Limits
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import (
@@ -33,6 +34,16 @@ def current_workloads_state(changes: ManagerChanges) -> WorkloadsRecord:
     """Return the record behind ``workloads/state``: the active bindings and recent rejections."""
     state = changes.get(WORKLOADS, SINGLETON_ID)
     return state if state is not None else WorkloadsRecord()
+
+
+def consumers_by_topic(changes: ManagerChanges) -> dict[str, str]:
+    """Return the topics whose launch messages await a decision, each with its consumer's name."""
+    return {
+        topic: name
+        for name, announcement in changes.all(CONSUMER).items()
+        for topic in announcement.confirms
+        if (rule := changes.bindings.find_launch_rule(topic)) and rule.confirm_charges
+    }
 
 
 def record_rejection(changes: ManagerChanges, error: RejectedError, topic: str, at: float) -> None:
@@ -104,6 +115,10 @@ def publish(changes: ManagerChanges, at: float) -> None:
         last_refusal=state.last_refusal,
         refused_launches=state.refused_launches,
         device_topics=device_topics(changes.bindings) if changes.generated_acl else None,
+        launch_fields={
+            rule.topic: tuple(fields_read_by(rule)) for rule in changes.bindings.launches
+        },
+        confirmed_topics=tuple(consumers_by_topic(changes)) or None,
     )
     changes.emit(Publish(WORKLOADS_STATE.template, message.encode(), retain=True))
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.handwritten import decode_request
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
@@ -57,7 +58,7 @@ class LogRequestHandler(BackgroundComponent):
     def _on_request(self, received: ReceivedMessage, token: AckToken) -> None:
         self.session.ack(token)
         try:
-            self._requests.put(ReadLog.decode(received.payload))
+            self._requests.put(decode_request(ReadLog, received.payload))
         except RejectedError as refused:
             get_logger().warning("message.refused", topic=received.topic, why=str(refused))
 

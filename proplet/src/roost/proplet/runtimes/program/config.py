@@ -3,7 +3,7 @@
 import json
 import re
 import sys
-from typing import Annotated, Final, Self
+from typing import Annotated, Any, Final, Self
 
 from pydantic import (
     BaseModel,
@@ -17,6 +17,7 @@ from roost.chassis.toml import InvalidTomlError, find_line, read_toml
 from roost.protocol.task.field_types import EnvName
 from roost.wire.ids import Id
 from roost.wire.message import format_pydantic_error
+from roost.wire.spelling import spelling_hint
 
 PROGRAMS_FILE_NAME: Final = "programs.toml"
 GPU: Final = "gpu"
@@ -132,9 +133,7 @@ def parse_programs_file(file: str, content: bytes) -> dict[str, ProgramEntry]:
         for detail in error.errors(include_url=False, include_input=False):
             path = tuple(part for part in detail["loc"] if part != "[key]")
             name = ".".join(map(str, path))
-            problems.append(
-                f"{file}:{find_line(lines, path)}: {name}: {_plain(format_pydantic_error(detail))}"
-            )
+            problems.append(f"{file}:{find_line(lines, path)}: {name}: {_describe(detail)}")
         raise InvalidProgramsFileError("; ".join(problems)) from None
 
 
@@ -144,6 +143,11 @@ class _File(BaseModel):
     program: dict[Id, ProgramEntry] = Field(default_factory=dict, max_length=1024)
 
 
-def _plain(message: str) -> str:
-    """Reword pydantic's message about an unknown key for the person who edits the file."""
-    return "unknown setting" if message == "Extra inputs are not permitted" else message
+def _describe(problem: Any) -> str:
+    """Reword one of pydantic's errors for the person who edits the file."""
+    if problem["type"] != "extra_forbidden":
+        return format_pydantic_error(problem)
+    *parents, name = problem["loc"]
+    return "unknown setting" + spelling_hint(
+        name, (ProgramEntry if parents else _File).model_fields
+    )

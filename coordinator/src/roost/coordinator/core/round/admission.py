@@ -1,0 +1,34 @@
+"""The decisions without which the manager launches no task for a round (BIND-028)."""
+
+from typing import Final
+
+from roost.chassis.effects import Publish
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import RoundBindings
+from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START
+from roost.protocol.task.topics import CONSUMER, CONSUMER_DECISION
+from roost.protocol.task.workloads import LaunchConsumer, LaunchDecision
+
+KIND: Final = "bindings"
+_DECISION_EXPIRY_S: Final = 60.0
+
+
+def round_bindings(changes: StateChanges) -> RoundBindings:
+    """Return how the manager handles start requests, as far as it has published that."""
+    return changes.get(KIND, "") or RoundBindings()
+
+
+def announce(changes: StateChanges) -> None:
+    """Announce that this coordinator decides on every start request."""
+    payload = LaunchConsumer(confirms=(ROUND_START.template, ROUND_EVALUATE.template)).encode()
+    changes.emit(
+        Publish(CONSUMER.format(consumer=COORDINATOR), payload, retain=True, durable=False)
+    )
+
+
+def decide(changes: StateChanges, sha256: str, *, accepted: bool) -> None:
+    """Accept or decline the start request with this digest, if the manager waits for decisions."""
+    if round_bindings(changes).confirmed_topics:
+        topic = CONSUMER_DECISION.format(consumer=COORDINATOR)
+        payload = LaunchDecision(sha256=sha256, accepted=accepted).encode()
+        changes.emit(Publish(topic, payload, expiry_s=_DECISION_EXPIRY_S, durable=False))

@@ -1,0 +1,24 @@
+"""The spelling check of request fields that come from a file or a user's dictionary."""
+
+import logging
+from collections.abc import Mapping
+from typing import Any
+
+from roost.client.errors import UsageError
+from roost.wire.refusal import RejectedError
+from roost.wire.spelling import FieldTree, check_fields
+
+
+def check_request_fields(fields: Mapping[str, Any], known: FieldTree) -> None:
+    """Reject misspelled fields, and warn of other unknown ones, which are not sent."""
+    if ignored := reject_misspelled_fields(fields, known):
+        names = ", ".join(map(repr, ignored))
+        logging.getLogger("roost.client").warning("warning: ignoring unknown fields: %s", names)
+
+
+def reject_misspelled_fields(fields: Mapping[str, Any], known: FieldTree) -> tuple[str, ...]:
+    """Raise `UsageError` for a near miss of an absent field; return the other unknown fields."""
+    try:
+        return check_fields(fields, known)
+    except RejectedError as error:
+        raise UsageError(error.detail) from None
