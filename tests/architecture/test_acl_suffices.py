@@ -8,7 +8,6 @@ import json
 import os
 import queue
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,8 @@ from roost.client_wasm import guest_path
 from roost.manager.bindings import load
 from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
+
+from tests.support.forks import ServiceProcess, start_service
 
 ROOT = Path(__file__).parents[2]
 GUEST = ROOT / "examples" / "word-count" / "word-count.wasm"
@@ -88,13 +89,13 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
     }  # fmt: skip
     running = []
     for name, own in wanted.items():
-        with (tmp_path / f"{name}.log").open("wb") as log:
-            running.append(
-                subprocess.Popen(
-                    [sys.executable, "-m", f"roost.{name}"], stdout=log, stderr=log,
-                    env={**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)},
-                )
-            )  # fmt: skip
+        running.append(
+            start_service(
+                f"roost.{name}",
+                {**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)},
+                tmp_path / f"{name}.log",
+            )
+        )
     for name, process in zip(wanted, running, strict=True):
         # The manager forwards on a connection of its own; before, nobody hears of an output.
         said = "client_id=manager-fwd" if name == "manager" else "broker.connected"
@@ -110,7 +111,7 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
         assert "refused" not in log, log
 
 
-def await_said(event: str, log: Path, process: "subprocess.Popen[bytes]") -> None:
+def await_said(event: str, log: Path, process: "ServiceProcess") -> None:
     """Wait until a service is connected; one that still loads is killed by a SIGTERM."""
     for _ in range(int(DEADLINE_S * 20)):
         if event in log.read_text():

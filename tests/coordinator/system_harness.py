@@ -4,8 +4,6 @@ import hashlib
 import json
 import os
 import random
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -29,6 +27,7 @@ from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.wire.blob import INLINE_LIMIT, MANIFEST_CONTENT_TYPE
 from roost.wire.topic import matches
 
+from tests.support.forks import ServiceProcess, start_service
 from tests.support.updates import encode_binary_update, encode_update
 
 DEADLINE_S = 60.0
@@ -41,7 +40,7 @@ class SystemHarness:
 
     def __init__(self, url: str, folder: Path) -> None:
         self.url, self.folder = url, folder
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, ServiceProcess] = {}
         self.session = Session(
             BrokerSettings(broker=url), "stage", rng=random.Random(1), clean=True
         )
@@ -71,9 +70,7 @@ class SystemHarness:
                 "ROOST_LOG_FORMAT": "json",
                 **environment,
             }
-            with (self.folder / f"{name}.log").open("ab") as log:
-                command = [sys.executable, "-m", f"roost.{name}"]
-                self.processes[name] = subprocess.Popen(command, env=env, stderr=log)
+            self.processes[name] = start_service(f"roost.{name}", env, self.folder / f"{name}.log")
 
     def kill(self, name: str) -> None:
         """End a service as ``kill -9`` does."""

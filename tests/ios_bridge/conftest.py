@@ -6,8 +6,6 @@ import queue
 import random
 import secrets
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -24,6 +22,8 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 from roost.protocol.phone import topics
 from roost.protocol.phone.messages import InvitePhone
+
+from tests.support.forks import ServiceProcess, start_service
 
 DEADLINE_S = 60.0
 TOKEN = "T" * 22
@@ -103,7 +103,7 @@ class Operator:
 class Bridge:
     """A bridge's process."""
 
-    process: subprocess.Popen[bytes]
+    process: ServiceProcess
     log: Path
     card: Any = None
 
@@ -140,11 +140,7 @@ def start_bridge(
             **os.environ, "ROOST_BROKER": broker.url, "ROOST_PHONE_PORT": "0",
             "ROOST_STATE_DIR": str(tmp_path / "bridge"), **settings,
         }  # fmt: skip
-        with log.open("wb") as file:
-            process = subprocess.Popen(
-                [sys.executable, "-m", "roost.ios_bridge"],
-                env=environment, stdout=file, stderr=file,
-            )  # fmt: skip
+        process = start_service("roost.ios_bridge", environment, log)
         made = Bridge(process, log)
         running.append(made)
         try:

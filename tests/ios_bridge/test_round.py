@@ -3,8 +3,6 @@
 import json
 import os
 import random
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from functools import partial
@@ -22,6 +20,8 @@ from roost.ios_bridge.simulator.phone import SimulatedPhone, SimulationSettings
 from roost.protocol.phone import topics
 from roost.protocol.task.request import TaskRequest
 from roost.simulation.phones import WasmtimeRunner
+
+from tests.support.forks import start_service
 
 from .conftest import DEADLINE_S, Bridge, Operator
 
@@ -70,11 +70,8 @@ def services(
     with ExitStack() as stack:
         for name, own in wanted.items():
             module = "proplet" if name in LINUX else name
-            log = stack.enter_context((tmp_path / f"{name}.log").open("wb"))
-            process = subprocess.Popen(
-                [sys.executable, "-m", f"roost.{module}"], stdout=log, stderr=log,
-                env={**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)},
-            )  # fmt: skip
+            env = {**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)}
+            process = start_service(f"roost.{module}", env, tmp_path / f"{name}.log")
             stack.callback(process.wait, DEADLINE_S)
             stack.callback(process.kill)
         presences = {f"proplets/{name}/presence" for name in LINUX}

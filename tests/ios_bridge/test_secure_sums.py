@@ -3,8 +3,6 @@
 import json
 import os
 import random
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from datetime import UTC, datetime
@@ -35,6 +33,7 @@ from roost.sums.key_certificates import RENEW_AFTER_S, find_certificate_error
 from tests.proplet.guests import build
 from tests.sums.devices import known, plan_for
 from tests.sums.key_certificates import NOW, REGISTRAR, TRUST
+from tests.support.forks import start_service
 
 from .conftest import DEADLINE_S, Bridge, Operator
 from .test_simulator import paired
@@ -153,11 +152,8 @@ def house(broker: Any, operator: Operator, tmp_path: Path) -> Iterator[Path]:
     with ExitStack() as stack:
         for name, own in wanted.items():
             module = "proplet" if name in BOARDS else name
-            log = stack.enter_context((tmp_path / f"{name}.log").open("wb"))
-            process = subprocess.Popen(
-                [sys.executable, "-m", f"roost.{module}"], stdout=log, stderr=log,
-                env={**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)},
-            )  # fmt: skip
+            env = {**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)}
+            process = start_service(f"roost.{module}", env, tmp_path / f"{name}.log")
             stack.callback(process.wait, DEADLINE_S)
             stack.callback(process.kill)
         operator.wait_topics({f"proplets/{name}/presence" for name in BOARDS})

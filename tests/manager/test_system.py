@@ -2,8 +2,6 @@
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -12,6 +10,8 @@ import paho.mqtt.client as paho
 import pytest
 from roost.manager.adapters.wiring import forwarder_settings
 from roost.manager.settings import ManagerSettings
+
+from tests.support.forks import ServiceProcess, start_service
 
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
 from .client import DEADLINE_S, Client
@@ -40,14 +40,11 @@ class Manager:
             "ROOST_LOG_LEVEL": "debug",
             "ROOST_LOG_FORMAT": "json",
         }
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: ServiceProcess | None = None
 
     def start(self) -> None:
         """Start the process."""
-        with self._log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "roost.manager"], env=self._environment, stderr=log
-            )
+        self.process = start_service("roost.manager", self._environment, self._log)
 
     def kill(self) -> None:
         """End it as ``kill -9`` does."""

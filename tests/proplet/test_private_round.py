@@ -2,8 +2,6 @@
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,6 +14,8 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.client_wasm import guest_digest, guest_path
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.site.device.mount_rules import add_grant
+
+from tests.support.forks import start_service
 
 from ..ios_bridge.conftest import DEADLINE_S, Operator  # noqa: TID252 - as the other tests do
 from . import guests
@@ -70,11 +70,8 @@ def operator(broker: Any, tmp_path: Path, home: Path) -> Iterator[Listener]:
     with ExitStack() as stack:
         stack.callback(made.session.stop)
         for name, own in wanted.items():
-            log = stack.enter_context((tmp_path / f"{name}.log").open("wb"))
-            process = subprocess.Popen(
-                [sys.executable, "-m", f"roost.{name}"], stdout=log, stderr=log,
-                env={**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)},
-            )  # fmt: skip
+            env = {**common, **own, "ROOST_STATE_DIR": str(tmp_path / "state" / name)}
+            process = start_service(f"roost.{name}", env, tmp_path / f"{name}.log")
             stack.callback(process.wait, DEADLINE_S)
             stack.callback(process.kill)
         card = "proplets/p1/presence"

@@ -4,8 +4,6 @@ import hashlib
 import json
 import os
 import ssl
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -26,6 +24,7 @@ from roost.tables import import_table, merge_schemas
 
 from tests.conftest import Mosquitto
 from tests.ios_bridge.conftest import DEADLINE_S, Bridge, Operator
+from tests.support.forks import ServiceProcess, start_service
 from tests.support.ports import free_port
 
 LINUX: Final = ("proplet-1", "proplet-2")
@@ -63,11 +62,7 @@ class Deployment:
         """Run the bridge, as before if it ran before."""
         log = self.folder / "ios-bridge.log"
         self.operator.catch_up()  # a card of the bridge before it tells nothing of this one
-        with log.open("ab") as file:
-            process = subprocess.Popen(
-                [sys.executable, "-m", "roost.ios_bridge"],
-                env={**os.environ, **self.settings}, stdout=file, stderr=file,
-            )  # fmt: skip
+        process = start_service("roost.ios_bridge", {**os.environ, **self.settings}, log)
         self.bridge = Bridge(process, log)
         self.bridge.card = self.operator.wait(
             topics.CARD.template, lambda said: said["status"] == "online"
@@ -203,18 +198,14 @@ def _services(site: Deployment) -> dict[str, dict[str, str]]:
 
 
 @contextmanager
-def running_service(
-    folder: Path, name: str, settings: dict[str, str]
-) -> Iterator[subprocess.Popen[bytes]]:
+def running_service(folder: Path, name: str, settings: dict[str, str]) -> Iterator[ServiceProcess]:
     """Run a service, or a proplet, while the block runs."""
     module = "proplet" if name in LINUX else name
     environment = {**os.environ, **settings, "ROOST_STATE_DIR": str(folder / "state" / name)}
-    with (folder / f"{name}.log").open("wb") as log:
-        process = subprocess.Popen(
-            [sys.executable, "-m", f"roost.{module}"], stdout=log, stderr=log, env=environment
-        )
-        try:
-            yield process
-        finally:
-            process.kill()
-            process.wait(DEADLINE_S)
+    (folder / f"{name}.log").unlink(missing_ok=True)
+    process = start_service(f"roost.{module}", environment, folder / f"{name}.log")
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait(DEADLINE_S)

@@ -289,6 +289,9 @@ def _chromium(screen: Screen, folder: Path, host: str) -> dict[str, Any]:
         "--disable-background-networking", "--disable-component-update", "--disable-sync",
         "--disable-dev-shm-usage", f"--user-data-dir={folder / 'profile'}",
         f"--host-resolver-rules=MAP {host} 127.0.0.1",
+        # Rendering the browser's own address bar takes two thirds of its startup time.
+        ("--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,"
+         "PreloadTopChromeWebUI,InitialWebUI,WebUIReloadButton"),
     ]  # fmt: skip
     options = {
         "binary": shutil.which("chromium"),

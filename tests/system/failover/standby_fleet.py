@@ -14,9 +14,9 @@ from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.transfer import export_state
 from roost.chassis.storage.postgres.url import parse_store_url
 
+from tests.support.forks import Fork
 from tests.support.network_namespaces import Host, Network
 from tests.system.faults.fleet import Fleet
-from tests.system.faults.forks import Fork
 from tests.system.faults.leftovers import entities
 from tests.system.faults.processes import DEADLINE_S, Life, service, ticks
 

@@ -13,9 +13,9 @@ from typing import Any
 
 from roost.site.mosquitto import find_mosquitto, mosquitto_config
 
+from tests.support.forks import Fork
 from tests.support.ports import free_port, wait_open
 from tests.system.faults.failpoint import serve
-from tests.system.faults.forks import Fork
 
 DEADLINE_S = 60.0
 POLL_S = 0.02
