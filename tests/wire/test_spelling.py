@@ -57,3 +57,9 @@ def test_hint_is_empty_without_a_near_miss():
 def test_invalid_json_is_reported_as_such():
     with pytest.raises(RejectedError, match="invalid JSON"):
         TaskRequest.decode_handwritten(b'{"imgae": 1,}')
+    with pytest.raises(RejectedError, match="occurs twice"):
+        TaskRequest.decode_handwritten(b'{"task_id": "t", "image": "program:x", "v": 1, "v": 1}')
+
+
+def test_allowed_field_is_neither_rejected_nor_reported():
+    assert check_fields({"batch": 1}, {"match": {}}, allowed=("batch",)) == ()
