@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 _READ_BYTES = 65536
+_ACCEPT_EXIT_S = 5.0
 _QUEUE_S = 0.05
 """The depth of the queue in front of the link, in seconds of traffic."""
 
@@ -54,15 +55,18 @@ class ShapedLink:
         self._sockets: list[socket.socket] = []
         self._restored_at = 0.0
         self._lock = threading.Lock()
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
 
     def __enter__(self) -> Self:
         """Start forwarding."""
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._acceptor.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         """Close the port and all connections."""
-        _shut_down(self._server, *self._sockets)
+        _shut_down(self._server)
+        self._acceptor.join(_ACCEPT_EXIT_S)
+        _shut_down(*self._sockets)
         for connection in (self._server, *self._sockets):
             connection.close()
 
@@ -73,7 +77,11 @@ class ShapedLink:
                 if time.monotonic() < self._restored_at:
                     near.close()
                     continue
-                far = socket.create_connection(("127.0.0.1", self._target))
+                try:
+                    far = socket.create_connection(("127.0.0.1", self._target))
+                except OSError:  # The target is starting or has stopped; the client retries.
+                    near.close()
+                    continue
                 self._sockets += near, far
                 for source, sink, direction in ((near, far, self.up), (far, near, self.down)):
                     sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
