@@ -60,3 +60,5 @@ def test_killed_service_restarts_alone_with_the_code_on_disk(site, tmp_path):
     kill_outright(site["pids"]["manager"])
     await_true(marker.exists, "the restarted manager uses the supervisor's modules")
     assert pid_of(site["pid"], "coordinator") == site["pids"]["coordinator"]
+    manager = psutil.Process(pid_of(site["pid"], "manager"))
+    await_true(lambda: manager.name() == "manager", "the restarted manager has no name")

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from pydantic import ValidationError
@@ -51,7 +52,7 @@ from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
-from roost.chassis.upgrade_guard import exit_on_import_after_upgrade
+from roost.chassis.upgrade_guard import exit_on_import_after_upgrade, is_supervised
 from roost.chassis.version import roost_version
 from roost.wire.message import format_rejected_value
 from roost.wire.redaction import topics_with_copies
@@ -240,6 +241,9 @@ def serve(
             full disk.
     """
     exit_on_import_after_upgrade(EXIT_RESTART)
+    if sys.platform == "linux" and is_supervised():
+        with suppress(OSError):  # After a restart, `ps` would show the interpreter's name.
+            Path("/proc/self/comm").write_bytes((client_id or name).encode())
     configure(name, settings.log_level, settings.log_format)
     try:
         process = _Process(

@@ -44,7 +44,12 @@ class _UpgradeGuard:
             os._exit(self._exit_code)  # Services lose nothing when they are killed.
 
 
+def is_supervised() -> bool:
+    """Return whether `roost up` started this process, and would restart it."""
+    return os.environ.get(SUPERVISOR_PID) == str(os.getppid())
+
+
 def exit_on_import_after_upgrade(exit_code: int) -> None:
     """Install the import hook, if a supervisor would restart this process."""
-    if os.environ.get(SUPERVISOR_PID) == str(os.getppid()):
+    if is_supervised():
         sys.meta_path.insert(0, _UpgradeGuard(exit_code))
