@@ -241,6 +241,8 @@ def test_training_request_has_the_same_outcome_everywhere(
         ("--idle --on room=lab", {"idle": True, "labels": {"room": "lab"}}, 0, "'among'"),
         ("--at '*/45 * * * *' --zone UTC", {"at": "*/45 * * * *", "zone": "UTC"}, 0, "warning: "),
         ("--until accuracy=97 --program p", {"until": {"accuracy": 97}, "program": "p"}, 0, "97"),
+        ("--objective min:mse", {"objective": "min:mse"}, 0, "min:mse"),
+        ("--objective dice", {"objective": "dice"}, 2, "max:METRIC or min:METRIC"),
         ("--per-round 150%", {"per_round": "150%"}, 2, "must be a count"),
         ("--at noon", {"at": "noon"}, 2, "invalid time"),
         ("--late 2", {"late": 2}, 2, "need a quorum"),

@@ -39,6 +39,7 @@ NEEDED = {
     "PayloadManifest": {"sha256": "a" * 64},
     "TaskInput": {"text": "x"},
     "TaskStream": {"topics": ["a"], "to": "b"},
+    "VersionRank": {"objective": "max:dice"},
     "OrderSum": {"at_least": 3},
     "SumPlan": {"devices": _SUMMING, "members": [0, 1, 2], "at_least": 3},
 }

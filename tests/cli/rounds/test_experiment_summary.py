@@ -13,6 +13,7 @@ from roost.client.state.entity_summaries import RoundResult
 from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.dashboard.core.experiment_results import assess_trend
 from roost.dashboard.core.model_version_history import VersionRecord
+from roost.dashboard.core.rankings import index_ranking
 from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentState,
@@ -167,7 +168,7 @@ def test_the_terminal_and_the_dashboard_show_the_baseline_and_the_calibration():
     step = VersionRecord(
         1, "fl/models/m_v1", 1, 0, "e:0001", RoundResult.of(point).evaluation, {}, {}, None, None
     )
-    assert assess_trend([step], "after round").detail.endswith(
+    assert assess_trend([step], index_ranking([step]), "after round").detail.endswith(
         "Majority-class baseline: 77.4%. Mean predicted probability: 6.4% (observed 22.6%)."
     )
 

@@ -21,7 +21,7 @@ const MAX_DECIMALS = 12;
 
 /**
  * Format axis tick labels, with enough decimals to make them all distinct.
- * @param {number[]} values @param {"accuracy" | "loss"} metric
+ * @param {number[]} values @param {string} metric
  */
 export function formatTicks(values, metric) {
   const shown = metric === "accuracy" ? values.map((value) => value * 100) : values;

@@ -94,6 +94,7 @@ export interface Experiment {
   loss: number | null;
   best_accuracy: number | null;
   best_loss: number | null;
+  result: { objective: string | null; best: { value: number; population: { split: string; digest: string } } | null } | null;
   goal: string | null;
   goal_accuracy: number | null;
   best: { model: string; version: number; topic: string; round: number | null; accuracy: number | null; loss: number | null } | null;
@@ -167,6 +168,9 @@ export interface Curve {
   loss: Column;
   training_accuracy?: Column;
   training_loss: Column;
+  metrics: Record<string, Column>;
+  training_metrics: Record<string, Column>;
+  objective: string | null;
   models?: (string | null)[];
 }
 

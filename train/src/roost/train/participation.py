@@ -22,7 +22,7 @@ from roost.train.model_files import open_model, read_metadata, write_model, writ
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
-from roost.train.provenance import PROVENANCE, report_provenance
+from roost.train.provenance import PROVENANCE, report_objective, report_provenance
 from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
 from roost.train.repeat_detection import RepeatDetector
 from roost.train.reseed_detection import warn_if_reseeded
@@ -76,6 +76,7 @@ class Participation:
 
     Attributes:
         metrics: The latest value of each metric that the script logged.
+        objective: The objective that the script declared, or None.
         initial_local: The values to load for device-local tensors that are not stored.
         folder: The folder for this device's state and temporary files.
     """
@@ -90,6 +91,7 @@ class Participation:
         non_trainable: tuple[str, ...] = (),
     ) -> None:
         self.metrics: dict[str, float] = {}
+        self.objective: str | None = None
         self.initial_local: Views = {}
         self._task = task
         self._model = model
@@ -278,6 +280,7 @@ class Participation:
         """Return the update's provenance field. A secure sum has none, so report it as progress."""
         is_confidential = self._uses_secure_aggregation or self._task.privacy is not None
         provenance = report_provenance(self._task, is_confidential=is_confidential)
+        provenance |= report_objective(self._task, self.objective)
         if provenance and self._uses_secure_aggregation:
             OUTPUT_SUPPRESSOR.report_always({PROVENANCE: provenance})
         return {PROVENANCE: provenance} if provenance else {}

@@ -57,6 +57,12 @@ def report_provenance(task: Task, *, is_confidential: bool) -> dict[str, Any]:
     return {**report, "sources": digest_sources(sources), "libraries": _versions(libraries)}
 
 
+def report_objective(task: Task, objective: str | None) -> dict[str, str]:
+    """Return the field ``objective``, unless a data policy or DP withholds the script's text."""
+    is_allowed = task.env.get(_REPORTS_VARIABLE) != "0" and task.privacy is None
+    return {"objective": objective} if objective and is_allowed else {}
+
+
 def digest_sources(sources: Iterable[Source]) -> str:
     """Return a SHA-256 of modules that ignores their location, line endings, BOM and ``#!``."""
     digest = hashlib.sha256()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import re
 import secrets
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -166,6 +167,7 @@ class Trainer:
         self._task: Task | None = None
         self._participation: Participation | None = None
         self._evaluate: EvaluateFunction | None = None
+        self._objective: str | None = None
         self._submitted = False
         self._evaluate_called_late = False
         self._last: Participation | None = None
@@ -273,7 +275,9 @@ class Trainer:
             if not self._tasks.has_tasks:
                 return
 
-    def evaluate(self, function: Measuring, *, samples: int | None = None) -> Measuring:
+    def evaluate(
+        self, function: Measuring, *, samples: int | None = None, objective: str | None = None
+    ) -> Measuring:
         """Evaluate each round's model on this device's held-out data.
 
         Call this before the round. ``function`` runs after the round's parameters are loaded and
@@ -283,18 +287,23 @@ class Trainer:
             function: Takes no arguments and returns mean metrics by name, such as
                 ``{"loss": 0.31, "accuracy": 0.9}``.
             samples: The number of evaluation samples, unless ``function`` returns ``num_samples``.
+            objective: The metric that ranks versions, such as ``"max:val/dice"`` or ``"min:mse"``,
+                unless the request names one. The default is accuracy, or else loss.
 
         Returns:
             The function, so that this can be used as a decorator.
 
         Raises:
-            UsageError: If a round has already begun.
+            UsageError: If a round has already begun, or the objective is invalid.
         """
+        if objective is not None and not re.fullmatch(r"(max|min):\S.{0,127}", str(objective)):
+            raise UsageError(f'objective must be "max:METRIC" or "min:METRIC", got {objective!r}')
         if self._participation is not None:
             raise UsageError(
                 "call evaluate before the round: it evaluates the global model before training"
             )
         self._evaluate = lambda: run_evaluation(function, samples)
+        self._objective = objective
         self._evaluate_called_late = self._submitted
         return function
 
@@ -634,6 +643,7 @@ class Trainer:
         initial.is_overwritten = True
         participation.load()
         if self._evaluate is not None:
+            participation.objective = self._objective
             participation.evaluate_base(self._evaluate)
         if not task.is_evaluation:
             return participation

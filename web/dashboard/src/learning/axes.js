@@ -2,12 +2,23 @@
 
 /** @import { Curve } from "../types.js" */
 
-/** Return the metric to plot by default. Regression models have no accuracy. @param {Curve[]} curves */
-export function defaultMetric(curves) {
-  const has = (/** @type {"accuracy" | "loss"} */ name) =>
-    curves.some((curve) => [...curve[name], ...(curve[`training_${name}`] ?? [])].some((value) => value !== null));
-  return has("loss") && !has("accuracy") ? "loss" : "accuracy";
+/** Return a metric's values by round. @param {Curve} curve @param {string} name @param {"" | "training_"} [split] */
+export function metricColumn(curve, name, split = "") {
+  const values = name === "accuracy" || name === "loss" ? curve[`${split}${name}`] : curve[`${split}metrics`]?.[name];
+  return Array.isArray(values) ? values : [];
 }
+
+/** Return the metric of an objective such as `max:dice`. @param {string | null | undefined} objective */
+export const objectiveMetric = (objective) => objective?.slice("max:".length) ?? "";
+
+/** Return the names of the metrics that have values, the objective's first. @param {Curve[]} curves */
+export function metricNames(curves) {
+  const names = [...curves.map(({ objective }) => objectiveMetric(objective)), "accuracy", "loss", ...curves.flatMap((curve) => Object.keys({ ...curve.metrics, ...curve.training_metrics }))];
+  return [...new Set(names)].filter((name) => curves.some((curve) => [...metricColumn(curve, name), ...metricColumn(curve, name, "training_")].some((value) => value !== null)));
+}
+
+/** Return the metric to plot by default. @param {Curve[]} curves */
+export const defaultMetric = (curves) => metricNames(curves)[0] ?? "accuracy";
 
 /**
  * Return round tick values that cover the range from `low` to `high` in about `steps` steps.

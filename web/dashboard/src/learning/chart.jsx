@@ -3,13 +3,13 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import { TableHead } from "../components.jsx";
-import { SegmentedControl } from "../fields.jsx";
+import { SegmentedControl, Select } from "../fields.jsx";
 import { epsilonText, formatNumber, formatPercent, formatTicks } from "../format.js";
 import { navigate, routeUrl } from "../route.js";
-import { defaultMetric, linePath, ticks } from "./axes.js";
+import { defaultMetric, linePath, metricColumn, metricNames, ticks } from "./axes.js";
 
 /** @import { Curve } from "../types.js" */
-/** @typedef {"accuracy" | "loss"} Metric */
+/** @typedef {string} Metric */
 /** @typedef {{ id: string, curve: Curve }} Series */
 
 const TOP = 10, BOTTOM = 24;
@@ -17,6 +17,11 @@ const TOP = 10, BOTTOM = 24;
 const MIN_ACCURACY_SPAN = 0.1;
 /** Curves with at least this many points are drawn without markers. */
 const MARKER_LIMIT = 60;
+/** More metrics than this are offered in a list. */
+const MAX_SEGMENTS = 3;
+
+/** @param {Metric} metric */
+const metricLabel = (metric) => (metric === "accuracy" ? "Accuracy" : metric === "loss" ? "Loss" : metric);
 
 /** @param {(number | null)[] | undefined} values */
 const nonNull = (values = []) => values.filter((value) => value !== null);
@@ -38,7 +43,7 @@ function useSize() {
  * @param {Series[]} series @param {Metric} metric @param {{ width: number, height: number, goal: number | null, upTo: number }} frame
  */
 function computeAxes(series, metric, { width, height, goal, upTo }) {
-  const values = [...series.flatMap(({ curve }) => [...nonNull(curve[metric]), ...(series.length === 1 ? nonNull(curve[`training_${metric}`]) : [])]), ...nonNull([goal])];
+  const values = [...series.flatMap(({ curve }) => [...nonNull(metricColumn(curve, metric)), ...(series.length === 1 ? nonNull(metricColumn(curve, metric, "training_")) : [])]), ...nonNull([goal])];
   const spent = series.flatMap(({ curve }) => nonNull(curve.epsilon));
   const epsilons = spent.length > 0 ? ticks(0, Math.max(...spent), 4) : [];
   const high = Math.max(...values);
@@ -82,10 +87,10 @@ function Plot({ series, metric, goal, upTo, label, at, onHover }) {
           {at !== null && <line class="cursor" x1={x(at)} x2={x(at)} y1={TOP} y2={height - BOTTOM} />}
           {series.map(({ id, curve }, color) => (
             <g key={id} data-color={color}>
-              {series.length === 1 && <path class="training" d={line(curve, curve[`training_${metric}`])} />}
+              {series.length === 1 && <path class="training" d={line(curve, metricColumn(curve, metric, "training_"))} />}
               {epsilons.length > 0 && <path class="spent" d={line(curve, curve.epsilon, spent)} />}
-              <path d={line(curve, curve[metric])} />
-              {curve.rounds.length < MARKER_LIMIT && curve[metric].map((value, n) => value !== null && <circle key={n} cx={x(curve.rounds[n])} cy={y(value)} r="3" />)}
+              <path d={line(curve, metricColumn(curve, metric))} />
+              {curve.rounds.length < MARKER_LIMIT && metricColumn(curve, metric).map((value, n) => value !== null && <circle key={n} cx={x(curve.rounds[n])} cy={y(value)} r="3" />)}
             </g>
           ))}
         </svg>
@@ -111,7 +116,7 @@ function DataTable({ series, metric, noun }) {
             <TableHead names={[noun, "Held-out data", "Training data", ...(isPrivate ? ["Privacy budget spent (ε)"] : [])]} />
             <tbody>
               {curve.rounds.map((round, n) => (
-                <tr key={round}><th scope="row">{round}</th><td>{formatMetric(curve[metric][n], metric)}</td><td>{formatMetric(curve[`training_${metric}`]?.[n], metric)}</td>{isPrivate && <td>{nonNull([curve.epsilon?.[n] ?? null]).map(epsilonText)}</td>}</tr>
+                <tr key={round}><th scope="row">{round}</th><td>{formatMetric(metricColumn(curve, metric)[n], metric)}</td><td>{formatMetric(metricColumn(curve, metric, "training_")[n], metric)}</td>{isPrivate && <td>{nonNull([curve.epsilon?.[n] ?? null]).map(epsilonText)}</td>}</tr>
               ))}
             </tbody>
           </table>
@@ -128,18 +133,19 @@ function DataTable({ series, metric, noun }) {
 export function Chart({ series, noun = "Round", goal = null, upTo = 0 }) {
   const [picked, setPicked] = useState(/** @type {Metric | null} */ (null));
   const [at, setAt] = useState(/** @type {number | null} */ (null));
-  const fallback = defaultMetric(series.map(({ curve }) => curve));
-  const metric = picked ?? fallback;
+  const curves = series.map(({ curve }) => curve), names = metricNames(curves);
+  const metric = picked ?? defaultMetric(curves);
+  const Picker = names.length > MAX_SEGMENTS ? Select : SegmentedControl;
   const hoverValues = series.map(({ id, curve }) => {
-    const n = curve.rounds.indexOf(at ?? -1), epsilon = curve.epsilon?.[n], value = curve[metric][n];
+    const n = curve.rounds.indexOf(at ?? -1), epsilon = curve.epsilon?.[n], value = metricColumn(curve, metric)[n];
     return `${series.length > 1 ? `${id} ` : ""}${typeof value === "number" ? formatMetric(value, metric) : "not evaluated"}${typeof epsilon === "number" ? `, ${epsilonText(epsilon)}` : ""}`;
   });
-  const hasSingleSeries = (/** @type {Metric | `training_${Metric}`} */ column) => series.length === 1 && nonNull(series[0].curve[column]).length > 0;
+  const hasSingleSeries = (/** @type {"" | "training_"} */ split) => series.length === 1 && nonNull(metricColumn(curves[0], metric, split)).length > 0;
   const legend = (
     <>
       {series.length > 1 && series.map(({ id }, color) => <span key={id}><i data-color={color} /> {id}</span>)}
-      {hasSingleSeries(metric) && <span><i data-color="0" /> held-out data</span>}
-      {hasSingleSeries(`training_${metric}`) && <span><i data-color="0" class="dashed" /> training data</span>}
+      {hasSingleSeries("") && <span><i data-color="0" /> held-out data</span>}
+      {hasSingleSeries("training_") && <span><i data-color="0" class="dashed" /> training data</span>}
       {series.some(({ curve }) => nonNull(curve.epsilon).length > 0) && <span><i class="spent" /> privacy budget spent (ε)</span>}
     </>
   );
@@ -148,8 +154,8 @@ export function Chart({ series, noun = "Round", goal = null, upTo = 0 }) {
     <div class="curves">
       <Plot series={series} metric={metric} goal={metric === "accuracy" ? goal : null} upTo={upTo} label={`Learning curve of ${name}: ${metric} by ${noun.toLowerCase()}`} at={at} onHover={setAt} />
       <div class="below">
-        <p class="hint quiet">{at === null ? <><span>{`${metric === "loss" ? "Loss by" : "Accuracy by"} ${noun.toLowerCase()}:`}</span>{legend}</> : `${noun} ${at}: ${hoverValues.join(" · ")}`}</p>
-        {fallback === "accuracy" && <SegmentedControl label={`Metric to plot for ${name}`} name={`measure-${name}`} value={metric} options={[["accuracy", "Accuracy"], ["loss", "Loss"]]} onChange={setPicked} />}
+        <p class="hint quiet">{at === null ? <><span>{`${metricLabel(metric)} by ${noun.toLowerCase()}:`}</span>{legend}</> : `${noun} ${at}: ${hoverValues.join(" · ")}`}</p>
+        {names.length > 1 && <Picker isLabelHidden label={`Metric to plot for ${name}`} name={`measure-${name}`} value={metric} options={names.map((option) => [option, metricLabel(option)])} onChange={setPicked} />}
       </div>
       <DataTable series={series} metric={metric} noun={noun} />
     </div>

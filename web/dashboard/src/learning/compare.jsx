@@ -39,11 +39,13 @@ export function CompareView({ ids: all }) {
   const pending = resources.find(({ data }) => data === null);
   const experiments = resources.flatMap(({ data }) => data ?? []);
   const series = curves.flatMap(({ data: curve }, n) => (curve ? [{ id: ids[n], curve }] : []));
-  const samples = series.length === ids.length ? insignificantSampleCount(series.map(({ curve }) => curve)) : null;
+  const populations = new Set(experiments.flatMap(({ result }) => (result?.best ? JSON.stringify(result.best.population) : [])));
+  const samples = populations.size < 2 && series.length === ids.length ? insignificantSampleCount(series.map(({ curve }) => curve)) : null;
   return (
     <View title={ids.join(" and ")} parent={["Experiments", "#/experiments"]}>
       {pending ? <LoadingState resource={pending} /> : (
         <>
+          {populations.size > 1 && <p class="lead">They were evaluated on different devices or data, so their scores cannot be compared.</p>}
           {samples !== null && <p class="lead">{`No significant difference: they were evaluated on ${pluralize(samples, "sample")}, so the gap is within sampling error.`}</p>}
           {series.length === ids.length && <div class="card padded"><Chart series={series} /></div>}
           <div class="both">

@@ -49,7 +49,9 @@ export const resourceUsage = ({ duration_s: time, traffic, cpu_s: cpu, epsilon }
 ];
 
 /** Actions for an experiment's best version. @param {{ experiment: Experiment }} props */
-function ResultActions({ experiment: { best, order: like, state } }) {
+function ResultActions({ experiment: { best, order: like, state, model_topic: newest, rounds_completed: done } }) {
+  const name = newest?.match(/([^/]+)_v\d+$/)?.[1];
+  if (best === null && name && done > 0 && state !== "failed") return <div class="acts result"><a class="small go" href={routeUrl("models", name)}>Choose a version</a></div>;
   if (best === null) return state === "failed" ? <div class="acts result"><StartButton like={like}>Try again…</StartButton></div> : null;
   return (
     <div class="acts result">

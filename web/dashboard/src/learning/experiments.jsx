@@ -5,8 +5,9 @@ import { useState } from "preact/hooks";
 import { ofKind, useResource } from "../api/hooks.js";
 import { EmptyState, Link, LoadingState, RelativeTime, ScrollTable, ShowMore, View } from "../components.jsx";
 import { toggled } from "../fields.jsx";
-import { formatBytes, formatDuration, qualityText } from "../format.js";
+import { formatBytes, formatDuration, formatNumber, qualityText } from "../format.js";
 import { routeUrl, updateQuery } from "../route.js";
+import { objectiveMetric } from "./axes.js";
 import { labeledSettings } from "./setting-labels.js";
 
 /** @import { ComponentChildren } from "preact" */
@@ -23,7 +24,16 @@ function differences(differs) {
 }
 
 /** @param {Experiment} experiment */
-export const bestText = ({ best_accuracy: accuracy, best_loss: loss }) => qualityText({ accuracy, loss });
+export function bestText({ best_accuracy: accuracy, best_loss: loss, result }) {
+  const name = objectiveMetric(result?.objective);
+  return result?.best && name !== "accuracy" ? `${name} ${formatNumber(result.best.value)}` : qualityText({ accuracy, loss });
+}
+
+/** Return the sort key of an experiment's best score. @param {Experiment} experiment */
+function bestKey({ best_accuracy: accuracy, best_loss: loss, result }) {
+  if (result?.best) return result.objective?.startsWith("min:") ? -1 - result.best.value : result.best.value;
+  return accuracy ?? (loss === null ? null : -1 - loss);
+}
 
 /**
  * Each column's heading, cell content and sort key. The default order is descending.
@@ -31,7 +41,7 @@ export const bestText = ({ best_accuracy: accuracy, best_loss: loss }) => qualit
  */
 const COLUMNS = [
   // Experiments with only a loss rank below all those with an accuracy.
-  ["Best", bestText, ({ best_accuracy: accuracy, best_loss: loss }) => accuracy ?? (loss === null ? null : -1 - loss)],
+  ["Best", bestText, bestKey],
   ["Rounds", ({ rounds, rounds_completed: done }) => (done === rounds ? done.toLocaleString("en") : `${done.toLocaleString("en")} of ${rounds.toLocaleString("en")}`), (experiment) => experiment.rounds_completed],
   ["Time", ({ duration_s: time }) => time && formatDuration(time), (experiment) => experiment.duration_s],
   ["Traffic", ({ traffic }) => traffic && formatBytes(traffic), (experiment) => experiment.traffic],

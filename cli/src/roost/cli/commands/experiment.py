@@ -11,7 +11,7 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.rounds.comparison import comparison_rows
+from roost.cli.rounds.comparison import comparison_rows, have_different_populations
 from roost.cli.rounds.curve_export import CurveDestinations, export_options
 from roost.cli.rounds.experiment_summary import Contributions, best_version, epsilon_breakdown
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
@@ -214,8 +214,12 @@ def compare(call: CommandContext, experiment_ids: tuple[str, ...]) -> None:
     with call.connect() as connection:
         experiments = Experiments(lambda: nullcontext(connection))
         selected = [experiments(name) for name in dict.fromkeys(experiment_ids)]
-        rows = comparison_rows(
-            [(experiment.state(), _load_curve(call, experiment)) for experiment in selected]
+        results = [(experiment.state(), _load_curve(call, experiment)) for experiment in selected]
+    rows = comparison_rows(results)
+    if have_different_populations(state for state, _ in results):
+        call.out.note(
+            "warning: these experiments were evaluated on different devices or data, so their "
+            "scores cannot be compared"
         )
     call.out.table(list(dict.fromkeys(name for row in rows for name in row)), rows, empty="")
 
@@ -355,18 +359,20 @@ def _report_outcome(
         lines.append(breakdown)
     if newest is not None and newest.evaluation:
         summary["evaluation"] = newest.evaluation
-        if newest != best:
+        if best is None or newest.topic != best.topic:
             held_out = format_held_out(is_noisy=newest.privacy is not None)
             lines.append(f"{newest.topic}: {format_evaluation(newest.evaluation)} {held_out}")
     if line is not None and best is not None:
         summary |= {"best_model": best.topic, "best_evaluation": best.test or best.evaluation}
         lines.append(format_best_version(best, line, state))
-        if line.best is not best:
+        if line.best is None or line.best.topic != best.topic:
             name = (MODEL.match(best.topic) or {}).get("name")
             lines.append(
                 f"fetch it with `roost model pull {best.version} --name {name}`; `pull best` also "
                 "considers versions from outside this experiment"
             )
+    if state.result and state.result.note:
+        lines.append(state.result.note)
     call.out.result(summary, "\n  ".join(lines))
     return 1 if state.state is ExperimentStatus.FAILED else 0
 

@@ -25,7 +25,7 @@ from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.participant_failures import describe_failures
-from roost.client.state.queries import get_task_states, load_snapshot
+from roost.client.state.queries import get_task_states, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind
 from roost.client.state.watch import subscribe_round
 from roost.client.training_requests import parse_request, prepare_round, publish_request
@@ -227,9 +227,18 @@ def _report_outcome(
     faults = describe_failures(connection, complete)
     lines = [
         format_round_outcome(complete, faults),
-        *format_device_metrics(complete, devices or {}),
+        *format_device_metrics(
+            complete, devices or {}, _objective(connection, complete) if devices else None
+        ),
     ]
     summary = complete.model_dump(mode="json", exclude_none=True)
     extra = {"devices": devices} if devices else {}
     call.out.result({**summary, **extra}, "\n".join(lines))
     return 0 if complete.outcome is RoundStatus.COMPLETED else 1
+
+
+def _objective(connection: BrokerConnection, complete: RoundComplete) -> str | None:
+    """Return the objective by which a round's version was ranked, if any."""
+    index = model_index(connection)
+    version = index.find(complete.model_topic or complete.base_model or "") if index else None
+    return version.rank.objective if version and version.rank else None

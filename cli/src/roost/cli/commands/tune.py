@@ -218,7 +218,8 @@ def _report_results(
         format_trial_setting(trial.setting) for trial in ranking if trial.stop_reason is not None
     ]
     are_shares = measure.name == "accuracy" and max(t.value(measure) for t in ranking) <= 1
-    svg = chart.draw(f"{measure.name}, held out", curves, pruned, are_shares=are_shares)
+    split = "test set" if measure.is_test else "held out"
+    svg = chart.draw(f"{measure.name}, {split}", curves, pruned, are_shares=are_shares)
     with open_output_file(picture) as out:
         out.write(svg.encode())
     notes, options = (
@@ -247,6 +248,8 @@ def _row(entry: TrialRun, measure: TuningMetric) -> Row:
     first = trial.curves[0]
     model_by_round = {result["round"]: result["model"] for result in entry.rows[0]}
     version = model_by_round[measure.best_round(first)] if first else None
+    if entry.results and (best := entry.results[0].best) and best.round in first:
+        version = best.topic
     return {**row, "best version": version, "message": trial.stop_reason}
 
 

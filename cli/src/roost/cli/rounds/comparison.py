@@ -1,12 +1,13 @@
 """Comparison of experiments: the settings that differ and the best metric of each."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from roost.client import experiments
 from roost.client.requests.idempotency import original_request_fields
 from roost.client.state.device_rows import Row
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.objective import ExperimentResult, Split, metric_of
 
 # Request fields that contain nested settings, and the prefixes of their column names.
 _NESTED_FIELDS = {"hyperparams": "", "strategy_settings": "strategy ", "until": "until "}
@@ -33,12 +34,33 @@ def comparison_rows(
         {
             "experiment": state.experiment_id,
             **{name: request.get(name) for name in differing},
-            **_best_metric(curve, quality),
+            **(_verdict(state.result, curve) if state.result else _best_metric(curve, quality)),
             "rounds": state.rounds_completed,
             "seconds": round(sum(float(row["seconds"] or 0) for row in curve), 1),
         }
         for (state, curve), request in zip(results, requests, strict=True)
     ]
+
+
+def have_different_populations(states: Iterable[ExperimentState]) -> bool:
+    """Return whether experiments were scored on different devices or splits."""
+    return len({s.result.best.population for s in states if s.result and s.result.best}) > 1
+
+
+def _verdict(result: ExperimentResult, curve: Sequence[experiments.CurveRow]) -> Row:
+    """Return the coordinator's best score or, without an objective, the last of every metric."""
+    if result.best is None or result.objective is None:
+        return {
+            f"last {name}": value
+            for row in (curve if result.note else ())
+            for name, value in row.items()
+            if name not in experiments.CURVE_COLUMNS
+        }
+    best, name = result.best, metric_of(result.objective)
+    prefix = "best test" if best.population.split is Split.TEST else "best"
+    has_baseline = name == "accuracy" and BASELINE in best.metrics
+    baseline = {"majority class": best.metrics[BASELINE]} if has_baseline else {}
+    return {f"{prefix} {name}": best.value, **baseline, "in round": best.round}
 
 
 def _settings(state: ExperimentState) -> Iterator[tuple[str, object]]:
@@ -53,7 +75,7 @@ def _settings(state: ExperimentState) -> Iterator[tuple[str, object]]:
 
 
 def _best_metric(curve: Sequence[experiments.CurveRow], quality: str | None) -> Row:
-    """Return an experiment's best value of a metric, and the first round that reached it."""
+    """Return the best value and its round for an earlier release's experiment."""
     measured = [(float(row[quality] or 0), row) for row in curve if quality and quality in row]
     if quality is None or not measured:
         return {}

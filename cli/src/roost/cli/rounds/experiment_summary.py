@@ -14,6 +14,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStatus,
 )
+from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
 from roost.protocol.task import accounting
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN
@@ -47,11 +48,17 @@ class Contributions:
 
 
 def best_version(line: ModelLine, end: ExperimentState) -> ModelVersion | None:
-    """Return the best model version that an experiment produced; None if none was evaluated.
+    """Return the coordinator's best version with its score; None if there is none in the index.
 
-    Other versions may have been measured on other data. The initial version competes only if no
-    other experiment or round has trained the model.
+    An experiment from an earlier release has no verdict, so the index ranks its versions.
     """
+    if end.result is not None:
+        best = end.result.best
+        listed = next((v for v in line.versions if best and v.topic == best.topic), None)
+        if best is None or listed is None:
+            return None
+        field = "test" if best.population.split is Split.TEST else "evaluation"
+        return listed.model_copy(update={"test": {}, field: best.metrics})
     own = tuple(version for version in line.versions if _is_round_of(version.publish_id, end))
     is_alone = all(version in own or version.version == 0 for version in line.versions)
     return line.best if is_alone else line.model_copy(update={"versions": own}).best

@@ -228,13 +228,20 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         "limits how long a device may train.",
         "stragglers are dropped when a round closes",
     ),
+    "objective": OptionSpec(
+        "--objective max:METRIC",
+        "The metric that decides the best version, early stopping and --on-worse, such as "
+        "max:val/dice or min:mse.",
+        "the script's, or else accuracy or loss",
+    ),
     "until": click.option(
         "--until",
         multiple=True,
         metavar="GOAL",
         callback=_parse_stopping_criteria,
         show_default="the last round",
-        help="Early stopping criterion: accuracy=0.97, loss=0.1, patience=5 (rounds without "
+        help="Early stopping criterion: accuracy=0.97, loss=0.1, target=0.9 (the value of the "
+        "objective), patience=5 (rounds without "
         "improvement), seconds=3600 or megabytes=50 (models and updates transferred). Can be "
         "repeated. The first criterion that is met stops the experiment.",
     ),
@@ -304,7 +311,7 @@ TRAINING_SECTIONS = {
         "--reserve --reserve-after"
     ),
     "Compression and privacy": "--update-type --model-type --sum-of --sum-encoding --epsilon",
-    "Evaluation and early stopping": "--evaluate-every --test-on --until",
+    "Evaluation and early stopping": "--evaluate-every --test-on --objective --until",
     "Scheduling": "--at --zone --within",
     "Other round settings": " ".join(
         default_flag(name) for name in RoundPolicy.model_fields if name not in _LISTED_FIELDS

@@ -29,6 +29,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.objective import applicable_objective, metric_of, sign_of
 from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.update import NUM_SAMPLES
@@ -206,7 +207,9 @@ def format_experiment(state: ExperimentState) -> str:
     done = {"name": state.experiment_id, "done": state.rounds_completed, "rounds": state.rounds}
     if state.state is ExperimentStatus.COMPLETED:
         until = (state.order or {}).get("until") or {}
-        goals = [f"{name} {until[name]:g}" for name in ("accuracy", "loss") if until.get(name)]
+        goals = [
+            f"{name} {until[name]:g}" for name in ("accuracy", "loss", "target") if until.get(name)
+        ]
         missed = f"without reaching {' or '.join(goals)}" if goals else None
         head = success_messages.EXPERIMENT(**done) + format_epsilon_spent(state.privacy)
         return ", ".join(filter(None, [head, state.message or missed]))
@@ -260,21 +263,26 @@ def _format_spread(evaluation: Evaluation, name: str) -> str:
     return f" (worst tenth {format_number(worst)}, spread {format_number(spread)})"
 
 
-def format_device_metrics(complete: RoundComplete, numbers: Mapping[str, Metrics]) -> list[str]:
-    """Return a line of metrics for each of the ten worst devices, worst first."""
+def format_device_metrics(
+    complete: RoundComplete, numbers: Mapping[str, Metrics], declared: str | None = None
+) -> list[str]:
+    """Return a line of metrics for each of ten devices, worst first if an objective applies."""
     if not numbers:
         return []
+    names = {name for metrics in numbers.values() for name in metrics}
+    objective = applicable_objective(declared, names) or applicable_objective(None, names)
 
     def rank(who: str) -> tuple[float, float]:
         own = numbers[who]
-        return own.get("accuracy", 0.0), -own.get("loss", 0.0)
+        score = sign_of(objective) * own.get(metric_of(objective), 0.0) if objective else 0.0
+        return score, -own.get("loss", 0.0)
 
     worst = sorted(numbers, key=rank)
     lines = [f"    {name}: {_device_text(numbers[name])}" for name in worst[:_DEVICES_SHOWN]]
     more = len(worst) - len(lines)
     when = "per device" if complete.measure_on else "per device while training"
     rest = [f"    and {more} more (see `--json`)"] if more else []
-    return [f"  {when}, worst first:", *lines, *rest]
+    return [f"  {when}, worst first:" if objective else f"  {when}:", *lines, *rest]
 
 
 def _device_text(numbers: Metrics) -> str:

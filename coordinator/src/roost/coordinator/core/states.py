@@ -11,6 +11,7 @@ from typing import Any, Final
 from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.planning.schedule import ScheduleState
 from roost.coordinator.core.round_plan import Client
+from roost.coordinator.core.scores import Results
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Evaluation,
@@ -244,6 +245,7 @@ class Round:
         columns: The data features reported by the first accepted update.
         resumed: Whether the strategy resumed from its state for the base model, or None if the
             strategy is stateless.
+        objective: The declared objective, once a training round has completed, or None.
         worse_than: The version to roll back to if the model became much worse.
         max_staleness: The number of later rounds in which its updates still count after it
             closes. Reset to 0 once the next round takes over its stragglers.
@@ -304,6 +306,7 @@ class Round:
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
     frees_id: bool = False
+    objective: str | None = None
 
     @property
     def is_id_free(self) -> bool:
@@ -443,6 +446,7 @@ class Experiment:
             with the round that first showed it.
         restored_uri: The version that a user's rollback created, from which the next round starts.
             None if there was no rollback since the last round was requested.
+        results: Its objective and scores.
     """
 
     experiment_id: str
@@ -485,6 +489,7 @@ class Experiment:
     client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     wide_devices: Mapping[str, str] = field(default_factory=dict)
     restored_uri: str | None = None
+    results: Results = field(default_factory=Results)
 
     @property
     def rounds_ended(self) -> int:

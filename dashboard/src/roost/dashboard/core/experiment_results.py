@@ -1,10 +1,11 @@
 """An experiment's results: its progress, the quality of its model and its cost."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from roost.client.formatting.quantities import format_count, format_percent
 from roost.client.state.accuracy_trend import (
+    describe_metrics,
     describe_quality,
     describe_samples,
     detect_trend,
@@ -21,9 +22,11 @@ from roost.dashboard.core.model_version_history import (
     experiment_version_history,
     model_name_from_topic,
 )
+from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ranking
 from roost.dashboard.core.response_models import BestVersion, Verdict
 from roost.dashboard.core.round_progress_summary import explain_round_failure
-from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine
+from roost.protocol.round.messages import ExperimentState, ExperimentStatus
+from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.wire.ids import derive_id
 
@@ -36,6 +39,7 @@ _HEADLINES: Final = {
 _GOALS: Final[Mapping[str, Callable[[Any], str]]] = {
     "accuracy": lambda value: f"{format_percent(value).replace('.0%', '%')} accuracy",
     "loss": lambda value: f"a loss of {value:g}",
+    "target": lambda value: f"a score of {value:g}",
     "patience": lambda value: f"{format_count(value, 'round')} without improvement",
     "seconds": lambda value: f"{value:,g} s",
     "megabytes": lambda value: f"{value:,g} MB",
@@ -81,7 +85,8 @@ def _round_totals(site: ReadModel, state: ExperimentState) -> dict[str, Any]:
         ),
         {},
     )
-    best, until = best_evaluated_version(steps), (state.order or {}).get("until")
+    ranking = experiment_ranking(site, state)
+    best, until = ranking.best, (state.order or {}).get("until")
     goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}
     results = [entry.result for entry in steps if entry.result is not None]
     scale = max(1.0, state.rounds_completed / max(1, len(results)))
@@ -91,7 +96,7 @@ def _round_totals(site: ReadModel, state: ExperimentState) -> dict[str, Any]:
         "goal": " or ".join(describe(goals[k]) for k, describe in _GOALS.items() if k in goals)
         or None,
         "goal_accuracy": goals.get("accuracy"),
-        "best": _recommended_version(site, steps),
+        "best": _recommended_version(site, steps, ranking),
         "best_accuracy": best and _preferred_metrics(best).get("accuracy"),
         "best_loss": best and _preferred_metrics(best).get("loss"),
         "updates": sum(entry.updates for entry in results) * scale,
@@ -118,77 +123,92 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
 
 def _assess_model(site: ReadModel, state: ExperimentState) -> Verdict:
     steps = experiment_version_history(site, state.experiment_id)
+    ranking = experiment_ranking(site, state)
     if not state.state.final:
-        return assess_trend(steps, "after round")
-    if state.measuring and best_evaluated_version(steps) is None:
+        return assess_trend(steps, ranking, "after round")
+    if state.measuring and ranking.best is None and ranking.note is None:
         return Verdict(
             tone="early", headline="Not evaluated yet", detail="Devices are evaluating it now."
         )
-    return assess_result(site, steps, "round")
+    return assess_result(site, steps, ranking, "round")
 
 
-def assess_trend(steps: Sequence[VersionRecord], at: str) -> Verdict:
+def assess_trend(steps: Sequence[VersionRecord], ranking: Ranking, at: str) -> Verdict:
     """Assess whether a model is still improving.
 
     Args:
         steps: The model's versions so far, each derived from the previous one.
+        ranking: Their objective and best version.
         at: The phrase before a step's number: `after round` or `at version`.
     """
     is_test = any(step.test for step in steps)
     scored = [(step, step.test if is_test else step.evaluation) for step in steps]
-    measure = primary_metric([metrics for _, metrics in scored])
-    if measure is None:
+    measure, best = ranking.objective, ranking.best
+    if best is None and (verdict := _unranked_verdict(steps, ranking, "early")):
+        return verdict
+    scored = [pair for pair in scored if measure and metric_of(measure) in pair[1]]
+    if measure is None or best is None or not scored:
         detail = "Each round evaluates the model from the previous round."
         is_unevaluated = len(steps) > 1 and not any(e.result and e.result.measured for e in steps)
         detail = "No device has evaluated it on held-out samples." if is_unevaluated else detail
         return Verdict(tone="early", headline="Not evaluated yet", detail=detail)
-    scored = [(step, metrics) for step, metrics in scored if measure in metrics]
     tone, since = detect_trend([metrics for _, metrics in scored], measure)
-    (last, latest), best = scored[-1], best_evaluated_version(steps)
-    assert best is not None
+    last, latest = scored[-1]
     samples = describe_samples(latest, is_test=is_test)
     parts = [f"{describe_quality(latest, measure)} on {samples}, {at} {last.number:,}"]
     if tone == "same":
         parts.append(f"no significant gain over the result {at} {scored[since][0].number:,}")
-    if best is not last:
-        parts.append(f"the best was {_quality_text(best)}, {at} {best.number:,}")
+    if best.topic != last.topic:
+        parts.append(f"the best was {_quality_text(best, measure)}, {at} {best.number:,}")
     elif tone == "better":
         parts.append("this is the best so far")
     detail = " ".join(map(_sentence, parts)) + describe_baseline_accuracy(latest)
     return Verdict(tone=tone, headline=_HEADLINES[tone], detail=detail)
 
 
-def assess_result(site: ReadModel, steps: Sequence[VersionRecord], unit: str) -> Verdict:
+def assess_result(
+    site: ReadModel, steps: Sequence[VersionRecord], ranking: Ranking, unit: str
+) -> Verdict:
     """Assess the final model quality of a series of versions whose training has finished.
 
     Args:
         site: The site's read model.
         steps: The versions.
+        ranking: Their objective and best version.
         unit: What the steps' numbers count: `round` or `version`.
     """
-    best = best_evaluated_version(steps)
-    if best is None:
-        return _unevaluated_verdict(steps)
-    metrics, first = _preferred_metrics(best), steps[0]
-    measure = primary_metric([metrics])
-    assert measure is not None
+    measure, best = ranking.objective, ranking.best
+    if best is None or measure is None or not steps:
+        return _unranked_verdict(steps, ranking, "done") or _unevaluated_verdict(steps)
+    metrics, first, name = _preferred_metrics(best), steps[0], metric_of(measure)
     has_start = first.result is not None and first.number == 1 and not best.test
     before = first.result.measured if first.result is not None and has_start else {}
-    has_fallen = measure in before and is_significantly_better(before, metrics, measure)
-    from_text = f", from {format_metric(before, measure)}" if measure in before else ""
+    reached = metrics if best.number else _preferred_metrics(steps[-1])
+    has_fallen = (
+        name in before and name in reached and is_significantly_better(before, reached, measure)
+    )
+    from_text = f", from {format_metric(before, measure)}" if name in before and best.number else ""
     return Verdict(
         tone="worse" if has_fallen else "done",
         headline=_sentence(describe_quality(metrics, measure) + from_text).removesuffix("."),
-        detail=_best_text(site, steps, unit),
+        detail=_best_text(site, steps, best, measure, unit)
+        + (f" {_sentence(ranking.note)}" if ranking.note else ""),
     )
 
 
-def best_evaluated_version(steps: Sequence[VersionRecord]) -> VersionRecord | None:
-    """Return the best model version, ranked as in the model index; None if none was evaluated."""
-    # That rule reads only `version`, `evaluation` and `test`, which steps also have.
-    best: Any = ModelLine.model_construct(latest=0, versions=steps).best  # type: ignore[arg-type]
-    assert best is None or isinstance(best, VersionRecord)
-    return best
+def _unranked_verdict(
+    steps: Sequence[VersionRecord], ranking: Ranking, tone: Literal["early", "done"]
+) -> Verdict | None:
+    """Show every metric of the newest evaluated version; None if there is none."""
+    for step in reversed(steps):
+        metrics = _preferred_metrics(step)
+        if (text := describe_metrics(metrics)) and (
+            ranking.note or not applicable_objective(ranking.objective, metrics)
+        ):
+            note = ranking.note or f"no best version without an objective: {objective_hint()}"
+            headline = f"Version {step.version}: {text}"
+            return Verdict(tone=tone, headline=headline, detail=_sentence(note))
+    return None
 
 
 def _unevaluated_verdict(steps: Sequence[VersionRecord]) -> Verdict:
@@ -210,19 +230,19 @@ def _unevaluated_verdict(steps: Sequence[VersionRecord]) -> Verdict:
     )
 
 
-def _best_text(site: ReadModel, steps: Sequence[VersionRecord], thing: str) -> str:
-    best, retained = best_evaluated_version(steps), _stored_steps(site, steps)
-    assert best is not None
-    when = f", after round {best.number:,}" if thing == "round" else ""
+def _best_text(
+    site: ReadModel, steps: Sequence[VersionRecord], best: VersionRecord, objective: str, thing: str
+) -> str:
+    when = f", after round {best.number:,}" if thing == "round" and best.number else ""
     on = describe_samples(_preferred_metrics(best), is_test=bool(best.test))
     noise = "" if best.epsilon is None or best.test else ", with noise"
     text = f"Best: version {best.version}{when}. Evaluated on {on}{noise}."
     text += describe_baseline_accuracy(_preferred_metrics(best))
-    if any(step is best for step in retained):
+    if site.index.find(best.topic):
         return text
-    other = best_evaluated_version(retained)
+    other = index_ranking(_stored_steps(site, steps), objective).best
     instead = (
-        f"; the best stored is version {other.version}, with {_quality_text(other)}"
+        f"; the best stored is version {other.version}, with {_quality_text(other, objective)}"
         if other
         else ""
     )
@@ -236,12 +256,16 @@ def _stored_steps(site: ReadModel, steps: Sequence[VersionRecord]) -> list[Versi
     return [entry for entry in steps if entry.version in versions]
 
 
-def _recommended_version(site: ReadModel, steps: Sequence[VersionRecord]) -> BestVersion | None:
+def _recommended_version(
+    site: ReadModel, steps: Sequence[VersionRecord], ranking: Ranking
+) -> BestVersion | None:
     """Return the best model version that is still stored, or the newest if none was evaluated."""
     retained = _stored_steps(site, steps)
-    if not retained:
+    best = ranking.best
+    if not retained or (best is None and _unranked_verdict(steps, ranking, "done")):
         return None
-    best = best_evaluated_version(retained) or retained[-1]
+    if best is None or not site.index.find(best.topic):
+        best = index_ranking(retained, ranking.objective).best or retained[-1]
     metrics = _preferred_metrics(best)
     return BestVersion(
         model=model_name_from_topic(best.topic), version=best.version, topic=best.topic,
@@ -267,10 +291,8 @@ def _preferred_metrics(step: VersionRecord) -> Metrics:
     return step.test or step.evaluation
 
 
-def _quality_text(step: VersionRecord) -> str:
-    return describe_quality(
-        _preferred_metrics(step), primary_metric([_preferred_metrics(step)]) or ""
-    )
+def _quality_text(step: VersionRecord, objective: str) -> str:
+    return describe_quality(_preferred_metrics(step), objective)
 
 
 def _sentence(text: str) -> str:

@@ -6,17 +6,22 @@ from itertools import pairwise
 from typing import Final, TypeVar
 
 from pydantic import Field
+from roost.client.state.entity_summaries import PLOTTED_METRICS
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.dashboard.core import experiment_results
 from roost.dashboard.core.model_version_history import (
+    Metrics,
     VersionRecord,
     experiment_version_history,
     model_name_from_topic,
     trained_version_history,
 )
+from roost.dashboard.core.rankings import experiment_ranking, index_ranking, model_ranking
 from roost.dashboard.core.response_models import Epsilon, ResponseModel, Verdict
 from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.protocol.round.update import MAX_METRICS
 
 DEFAULT_MAX_POINTS: Final = 500
 
@@ -39,6 +44,13 @@ class Curve(ResponseModel):
         description="mean over the participants during training"
     )
     training_loss: tuple[float | None, ...]
+    metrics: dict[str, tuple[float | None, ...]] = Field(
+        description="a column for every other metric on held-out samples, up to 64"
+    )
+    training_metrics: dict[str, tuple[float | None, ...]] = Field(
+        description="a column for every other training metric, up to 64"
+    )
+    objective: str | None = Field(description="not a column: such as max:val/dice")
     models: tuple[str | None, ...] = Field(description="model topics")
     traffic: tuple[int | None, ...] = Field(description="bytes transferred in the round")
     epsilon: tuple[Epsilon, ...]
@@ -61,12 +73,13 @@ def experiment_curve(
     """
     steps = experiment_version_history(site, experiment_id)
     state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
+    ranking = experiment_ranking(site, state) if state else index_ranking(steps)
     verdict = (
         experiment_results.assess_experiment(site, state)
         if state
-        else experiment_results.assess_trend(steps, "after round")
+        else experiment_results.assess_trend(steps, ranking, "after round")
     )
-    return _build_curve(steps, points, verdict)
+    return _build_curve(steps, points, verdict, ranking.objective)
 
 
 def model_curve(site: ReadModel, name: str, points: int = DEFAULT_MAX_POINTS) -> Curve:
@@ -78,10 +91,14 @@ def model_curve(site: ReadModel, name: str, points: int = DEFAULT_MAX_POINTS) ->
         points: The maximum number of versions.
     """
     steps = trained_version_history(site, name)
-    if not _is_in_training(site, name):
-        return _build_curve(steps, points, experiment_results.assess_result(site, steps, "version"))
-    unbroken = steps[max(_breaks(steps), default=0) :]
-    return _build_curve(steps, points, experiment_results.assess_trend(unbroken, "at version"))
+    if _is_in_training(site, name):
+        unbroken = steps[max(_breaks(steps), default=0) :]
+        ranking = model_ranking(site, name, unbroken)
+        verdict = experiment_results.assess_trend(unbroken, ranking, "at version")
+    else:
+        ranking = model_ranking(site, name, steps)
+        verdict = experiment_results.assess_result(site, steps, ranking, "version")
+    return _build_curve(steps, points, verdict, ranking.objective)
 
 
 def downsample(points: Sequence[Point], max_points: int) -> Sequence[Point]:
@@ -116,7 +133,16 @@ def _breaks(steps: Sequence[VersionRecord]) -> list[int]:
     ]
 
 
-def _build_curve(steps: Sequence[VersionRecord], points: int, verdict: Verdict) -> Curve:
+def _other_columns(rows: Sequence[Metrics]) -> dict[str, tuple[float | None, ...]]:
+    """Return a column for each metric that has no field of its own and is not a derived figure."""
+    names = {name for row in rows for name in row if not name.endswith((SPREAD, WORST_TENTH))}
+    shown = sorted(names - set(PLOTTED_METRICS))[:MAX_METRICS]
+    return {name: tuple(row.get(name) for row in rows) for name in shown}
+
+
+def _build_curve(
+    steps: Sequence[VersionRecord], points: int, verdict: Verdict, objective: str | None
+) -> Curve:
     """Build a learning curve from a model's version history, downsampled to at most `points`."""
     indexes = downsample(range(len(steps)), points)
     shown = [steps[index] for index in indexes]
@@ -129,6 +155,9 @@ def _build_curve(steps: Sequence[VersionRecord], points: int, verdict: Verdict) 
         samples=tuple(None if count is None else round(count) for count in samples),
         training_accuracy=tuple(step.trained.get("accuracy") for step in shown),
         training_loss=tuple(step.trained.get("loss") for step in shown),
+        metrics=_other_columns([step.evaluation for step in shown]),
+        training_metrics=_other_columns([step.trained for step in shown]),
+        objective=objective,
         models=tuple(step.topic for step in shown),
         traffic=tuple(None if step.result is None else step.result.traffic for step in shown),
         epsilon=tuple(step.epsilon for step in shown),

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from pydantic import Field
 from roost.client.formatting.quantities import format_count
-from roost.client.state.accuracy_trend import describe_quality, describe_samples, primary_metric
+from roost.client.state.accuracy_trend import describe_metrics, describe_quality, describe_samples
 from roost.client.state.entity_summaries import RoundResult, natural_sort_key, spent_epsilon
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.stragglers import ACCEPTED
@@ -18,6 +18,7 @@ from roost.dashboard.core.model_version_history import (
 from roost.dashboard.core.response_builders import experiment_id_of_round
 from roost.dashboard.core.response_models import Epsilon, ResponseModel
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
+from roost.protocol.round.objective import applicable_objective
 from roost.protocol.round.privacy import explain_epsilon
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
@@ -144,13 +145,11 @@ def _origins(site: ReadModel, name: str, line: ModelLine) -> dict[int, _Origin]:
 
 def _quality(version: ModelVersion, line: ModelLine) -> str:
     metrics = version.test or version.evaluation
-    measure = primary_metric([metrics])
-    if measure is None:
+    measure = applicable_objective(line.objective, metrics)
+    quality = describe_quality(metrics, measure) if measure else describe_metrics(metrics)
+    if not quality:
         return "not evaluated on held-out samples"
-    text = (
-        f"{describe_quality(metrics, measure)} on "
-        f"{describe_samples(metrics, is_test=bool(version.test))}"
-    )
+    text = f"{quality} on {describe_samples(metrics, is_test=bool(version.test))}"
     if not version.test and line.has_noisy_evaluation(version):
         text += ", with noise"
     return f"{text}.{describe_baseline_accuracy(metrics)}".removesuffix(".")

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 from roost.client.state.task_blockers import Blocker
 from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
+from roost.protocol.round.objective import ExperimentResult
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
@@ -293,8 +294,12 @@ class ExperimentItem(ResponseModel):
     loss: float | None = Field(description="of the same version as accuracy")
     goal: str | None = Field(description="its early stopping criteria, as text")
     goal_accuracy: float | None
+    result: ExperimentResult | None = Field(
+        default=None, description="the coordinator's verdict: the objective and the best version"
+    )
     best: BestVersion | None = Field(
-        description="its best stored version, or the newest if none was evaluated"
+        description="its best stored version, or the newest if none was evaluated; null if its "
+        "metrics match no objective"
     )
     best_accuracy: float | None = Field(description="of its best version, even if no longer stored")
     best_loss: float | None = Field(description="of the same version as best_accuracy")

@@ -354,6 +354,7 @@ class Experiments:
         per_round: float | str | None = None,
         choose: Literal["random", "fair"] | None = None,
         late: int | None = None,
+        objective: str | None = None,
         until: Mapping[str, float] | None = None,
         evaluate_every: int | None = None,
         test_on: str | None = None,
@@ -380,9 +381,11 @@ class Experiments:
             late: Asynchronous aggregation (FedBuff): accept updates up to this many rounds stale,
                 down-weighted by staleness. Stragglers keep training when a round closes with its
                 `k` updates.
+            objective: The metric that ranks versions, such as `"max:val/dice"` or `"min:mse"`.
+                Defaults to the script's, or else to accuracy or loss. See `state().result`.
             until: Early stopping: end at the first of these criteria to be met: `accuracy`, `loss`,
-                `patience` (rounds without a better version), `seconds`, or `megabytes` (of models
-                and updates transferred).
+                `target` (the objective's value), `patience` (rounds without a better version),
+                `seconds`, or `megabytes` (of models and updates transferred).
             evaluate_every: Federated evaluation: after this many rounds, and after the last one,
                 all participants evaluate the new version on held-out samples.
             test_on: A device that evaluates those versions on all its data, as a test set.
@@ -411,6 +414,7 @@ class Experiments:
             "participants_per_round": per_round,
             "choose": choose,
             "max_staleness": late,
+            "objective": objective,
             "until": criteria,
             "evaluate_every": evaluate_every,
             "test_on": test_on,

@@ -29,6 +29,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model import Model, ModelFormat, digest
 from roost.protocol.round.model_label import ModelLabel, read_label, rollback_publish_id
+from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.tensorfile import Array
@@ -216,6 +217,11 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
     if which == "best" and versions:
         if (best := index.models[name].best) is not None:
             return best
+        if any(version.test or version.evaluation for version in versions):
+            raise RoostError(
+                f"{name} has no best version, because its metrics match no objective. Choose a "
+                f"version from `roost model list`; to rank new ones, {objective_hint()}"
+            )
         raise RoostError(
             f"no version of {name} has been evaluated yet: a version is evaluated by the first "
             "round that starts from it, on devices with at least 200 samples"

@@ -26,6 +26,7 @@ from roost.protocol.round.messages import (
     ModelVersion,
     RoundComplete,
 )
+from roost.protocol.round.objective import DEFAULT_OBJECTIVES, ExperimentResult, metric_of
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
 from roost.simulation.custom_strategies import addresses_clients, fewest_updates
@@ -138,7 +139,15 @@ class SimulationRun:
         self.save_metrics()
         _save_model(out, connection, site, simulation, version)
         result = version.evaluation or version.metrics
-        self._journal.update(status="finished", result=result, model=_model_name(simulation))
+        verdict = self.experiment.state().result or ExperimentResult()
+        if verdict.note:
+            out.note(verdict.note)
+        if verdict.best and verdict.objective and verdict.objective not in DEFAULT_OBJECTIVES:
+            score = f"{metric_of(verdict.objective)} {verdict.best.value:.4g}"
+            out.line(f"best version: {verdict.best.topic}, {score}")
+        self._journal.update(
+            status="finished", result=result, verdict=verdict, model=_model_name(simulation)
+        )
         # Nothing confirms that the reader of a pipe has stored the model.
         is_piped = simulation.model and is_stream(Path(simulation.model))
         if self._has_large_history and not is_piped:

@@ -158,5 +158,5 @@ def _experiment_state(
         return ExperimentStateReceived(at, experiment_id, None)
     state = ExperimentState.decode(received.payload)
     if state.state.final:
-        return ExperimentStateReceived(at, experiment_id, None)
-    return ExperimentStateReceived(at, experiment_id, state.model_topic, state.in_use)
+        return ExperimentStateReceived(at, experiment_id, None, result=state.result)
+    return ExperimentStateReceived(at, experiment_id, state.model_topic, state.in_use, state.result)

@@ -6,6 +6,7 @@ from roost.chassis.core import Event
 from roost.model_server.core.states import Version
 from roost.protocol.round.messages import Evaluation, MeasureOn, ModelRequest
 from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.objective import ExperimentResult
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
 from roost.wire.requester import Requester
@@ -115,11 +116,13 @@ class ExperimentStateReceived(Event):
         experiment_id: The experiment's id.
         model_uri: The base model of its next round, or None once it has finished.
         in_use: The older models that participants are still training from.
+        result: The coordinator's verdict, or None from an earlier release.
     """
 
     experiment_id: str
     model_uri: str | None
     in_use: tuple[str, ...] = ()
+    result: ExperimentResult | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,6 +72,7 @@ from roost.model_server.core.states import (
     RetentionMode,
     Version,
 )
+from roost.model_server.core.verdicts import record_verdict
 from roost.protocol.round.messages import MeasureOn
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.blob import INLINE_LIMIT
@@ -276,6 +277,8 @@ def _released_on(topic: str | None, view: StateView) -> Version | None:
 def _experiment_state_received(changes: PendingChanges, event: ExperimentStateReceived) -> None:
     before = dict(changes.all("round"))
     retention.pin_experiment_base_model(changes, event)
+    if record_verdict(changes, event):
+        broker_reconciliation.publish_index(changes)
     _update_held_chunks(changes, before)
 
 

@@ -106,6 +106,7 @@ def _entry(version: Version) -> ModelVersion:
         privacy=version.privacy,
         parameters=version.parameters,
         code=version.code,
+        rank=version.rank,
     )
 
 

@@ -2,7 +2,7 @@
 
 These versions are retained:
 
-* The newest versions, the best version and version 0.
+* The newest versions, the best version, the last experiment's best version and version 0.
 * The base model of each unfinished round, and the version that the round produced.
 * The base model of an experiment's next round, and the models that its stragglers are training.
 * For a while, each version created by a rollback.
@@ -125,6 +125,7 @@ def versions_to_evict(
     # The publisher may not have seen the version listed yet, and would publish it again.
     awaited = [version for version in versions if version.publish_id in in_use]
     kept = [*newest[: min(limits.versions, MIN_NEWEST_VERSIONS)], best_version(versions)]
+    kept += [version for version in newest if version.rank and version.rank.is_best][:1]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]
     evictable = [

@@ -11,6 +11,7 @@ from roost.protocol.round.messages import (
     ModelRequestOutcome,
     RefusedPublish,
 )
+from roost.protocol.round.objective import VersionRank
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.provenance import ModelCode
 from roost.wire.blob import Manifest
@@ -49,6 +50,7 @@ class Version:
             limit. Such a version is never evicted to save space.
         parameters: The number of parameters of a large safetensors model, if known.
         code: The code that trained it, from its label.
+        rank: Its experiment's verdict on it, or None if there is none.
     """
 
     name: str
@@ -75,6 +77,7 @@ class Version:
     is_legacy: bool = True
     parameters: int | None = None
     code: ModelCode | None = None
+    rank: VersionRank | None = None
 
     @property
     def manifest(self) -> Manifest:

@@ -3,8 +3,10 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from roost.coordinator.core.scores import Score, improvement
 from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import ExperimentStart, Until
+from roost.protocol.round.objective import metric_of, sign_of
 
 
 def check_stopping_criteria(
@@ -22,20 +24,38 @@ def check_stopping_criteria(
     until = ExperimentStart.decode(experiment.order.encode()).until
     if until is None:
         return experiment, None
-    accuracy, loss = metrics.get("accuracy"), metrics.get("loss")
-    score = accuracy if accuracy is not None else None if loss is None else -loss
-    if score is not None:
-        is_better = experiment.best is None or score > experiment.best
-        rounds_without_gain = 0 if is_better else experiment.in_vain + 1
-        best = score if is_better else experiment.best
-        experiment = replace(experiment, best=best, in_vain=rounds_without_gain)
+    if metrics and (score := experiment.results.latest):
+        experiment = _track_patience(experiment, score)
     return experiment, next(_criteria_met(experiment, until, metrics, at), None)
+
+
+def _track_patience(experiment: Experiment, score: Score) -> Experiment:
+    """Count a round without improvement, or restart the count. Ignore an incomparable score."""
+    results, signed = experiment.results, sign_of(score.objective) * score.value
+    if experiment.best is not None and results.last_gain is None:  # from an earlier release
+        gain: float | None = signed - experiment.best
+    else:
+        gain = improvement(None if experiment.best is None else results.last_gain, score)
+    if gain is None or gain <= 0:
+        return replace(experiment, in_vain=experiment.in_vain + (gain is not None))
+    return replace(experiment, best=signed, in_vain=0, results=replace(results, last_gain=score))
 
 
 def _criteria_met(
     experiment: Experiment, until: Until, metrics: Mapping[str, float], at: float
 ) -> Iterator[str]:
     """Yield a description of each stopping criterion that is met."""
+    score, target = experiment.results.latest if metrics else None, until.target
+    is_leading = not experiment.in_vain and score == experiment.results.last_gain
+    if (
+        score
+        and is_leading
+        and target is not None
+        and sign_of(score.objective) * (score.value - target) >= 0
+    ):
+        yield f"{metric_of(score.objective)} {score.value:.4g} reached the target of {target:g}"
+    if score and score.has_gaps and not is_leading:
+        metrics = {}  # A mean must not reach its target by omitting a NaN.
     accuracy, loss = metrics.get("accuracy"), metrics.get("loss")
     if accuracy is not None and until.accuracy is not None and accuracy >= until.accuracy:
         yield f"accuracy {accuracy:.4g} reached the target of {until.accuracy:g}"
@@ -48,4 +68,5 @@ def _criteria_met(
     if until.megabytes is not None and experiment.traffic >= until.megabytes * 1e6:
         yield f"reached the traffic limit of {until.megabytes:g} MB"
     if experiment.best is None and experiment.completed == experiment.rounds:
-        yield "no participant reported accuracy or loss"
+        objective = experiment.results.objective
+        yield f"no participant reported {metric_of(objective) if objective else 'accuracy or loss'}"

@@ -11,6 +11,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
 from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
+from roost.coordinator.core.experiment.results import initial_results, record_round
 from roost.coordinator.core.experiment.sum_encoding import record_wide_support
 from roost.coordinator.core.experiment.training_steps import assign_steps
 from roost.coordinator.core.planning import client_sampling
@@ -66,6 +67,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         requester=event.requester,
         ignored_fields=event.ignored_fields,
         sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
+        results=initial_results(order),
     )
     if ignored := event.ignored_fields:
         changes.emit(
@@ -170,6 +172,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             round_.privacy or experiment.privacy,
         )
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
+        experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)

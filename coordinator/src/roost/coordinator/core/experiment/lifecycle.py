@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer, note
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.experiment import early_stopping, participant_selection, time_estimate
+from roost.coordinator.core.experiment.results import build_result
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
@@ -98,6 +99,11 @@ def round_id_of(experiment: Experiment, number: int) -> str:
     return derive_id(experiment.experiment_id, f"{number:04d}")
 
 
+def _baseline_round_id(experiment: Experiment) -> str:
+    """Return the id of the round that tests an experiment's initial version (EXP-027)."""
+    return evaluation_rounds.evaluation_round_id(round_id_of(experiment, 0), EvaluationKind.TEST)
+
+
 def experiment_id_of(round_id: str) -> str:
     """Return the id of the experiment that a round would belong to."""
     return round_id.rpartition(DERIVED_SEPARATOR)[0]
@@ -117,6 +123,8 @@ def build_start_payload(experiment: Experiment) -> bytes:
             experiment.measurers or idle_participants(experiment, order),
             experiment.within_s,
         )
+        if experiment.current_round == _baseline_round_id(experiment):
+            model_uri = unquantized_topic(order.model_uri)
         k = experiment.quorum
         quorum = (k, max(k, len(experiment.invited))) if k else None
         return evaluation_rounds.build_request(
@@ -299,9 +307,13 @@ def advance_after_round(
     """
     ours = hashlib.sha256(build_start_payload(experiment)).hexdigest() == round_.start_sha256
     kind = evaluation_rounds.evaluation_kind_of(round_.round_id)
+    if round_.round_id == _baseline_round_id(experiment):
+        return _advance(experiment, at, {}, fleet, last)
     if kind is not None:
         is_measured = ours and round_.status is RoundStatus.COMPLETED
         after = _record_evaluation(experiment, round_, kind, is_measured=is_measured)
+        if round_.needs_rollback:
+            after = replace(after, model_uri=_next_base(round_), measured=tuple(EvaluationKind))
         return _advance(after, at, metrics if is_measured else {}, fleet, last)
     if round_.status is not RoundStatus.COMPLETED or not ours or round_.model_topic is None:
         reason = describe_result(round_) if ours else "its id was used by a different request"
@@ -470,6 +482,9 @@ def _next_evaluation(
 
 def _request_evaluation(after: Experiment, kind: EvaluationKind, at: float) -> ExperimentChange:
     round_id = evaluation_rounds.evaluation_round_id(round_id_of(after, after.rounds_ended), kind)
+    if kind is EvaluationKind.TEST and after.results.needs_baseline:
+        round_id = _baseline_round_id(after)
+        after = replace(after, results=replace(after.results, needs_baseline=False))
     after = replace(after, current_round=round_id)
     return after, publish_round_start(after, at)
 
@@ -565,6 +580,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         model_topic=experiment.model_uri or None,
         in_use=experiment.in_use,
         continues=experiment.continues,
+        result=build_result(experiment),
         measuring=experiment.measuring,
         time_left_s=None if waits or table else time_estimate.time_left_s(experiment),
         waits=waits if experiment.ready or waits else None,

@@ -68,11 +68,12 @@ def on_rollback_requested(
 
 
 def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
-    """Roll back the version that a round produced, unless a newer version already exists."""
+    """Roll back the version that a round produced or tested, unless a newer one exists."""
     name = model_name(round_.model_uri)
     index: ModelIndex | None = changes.get("index", "")
     line = index.models.get(name) if index else None
-    if line is not None and line.latest == round_.version and round_.worse_than is not None:
+    version = round_.base.version if round_.is_evaluation and round_.base else round_.version
+    if line is not None and line.latest == version and round_.worse_than is not None:
         request = RollbackRequest(name=name, version=round_.worse_than)
         on_rollback_requested(changes, RollbackRequested(at, request), is_automatic=True)
 

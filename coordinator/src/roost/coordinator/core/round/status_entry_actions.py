@@ -22,6 +22,7 @@ from roost.coordinator.core.round import (
 )
 from roost.coordinator.core.round.code_agreement import code_warnings
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.objective import declared_objective, experiment_of
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     cancel_running_tasks,
@@ -31,6 +32,7 @@ from roost.coordinator.core.round.task_tracking import (
     schedule_missing_data_check,
 )
 from roost.coordinator.core.round.training_warnings import (
+    check_test_result,
     find_degradation,
     lost_state_warning,
     non_finite_warning,
@@ -110,7 +112,12 @@ def _publishing(_context: RoundContext) -> None:
 def _completed(context: RoundContext) -> None:
     publication, index = context.round.publication, context.index
     if context.round.is_evaluation:
-        notes = (non_finite_warning(context), *secure_aggregation_limits.warnings(context))
+        decline = check_test_result(context, experiment_of(context))
+        notes = (
+            decline.message if decline else None,
+            non_finite_warning(context),
+            *secure_aggregation_limits.warnings(context),
+        )
         context.update_round(message=". ".join(filter(None, notes)) or None, ended_at=context.at)
         return
     assert publication is not None
@@ -120,7 +127,8 @@ def _completed(context: RoundContext) -> None:
     ancestry.forget_unlisted(context.changes, index)
     context.changes.put(ancestry.KIND, version.topic, publication.ancestry)
     listed = {"version": version.version, "model_topic": version.topic}
-    decline = find_degradation(context)
+    context.update_round(objective=declared_objective(context))
+    decline = find_degradation(context, context.round.objective)
     warnings = [
         decline.message if decline else None,
         *code_warnings(context, publication.code),

@@ -5,7 +5,7 @@ The main one reports that the model became much worse, and names the rollback ta
 
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median_low
 from typing import Final
 
@@ -19,16 +19,19 @@ from roost.coordinator.core.round.reports import (
     total_samples,
 )
 from roost.coordinator.core.secure_aggregation import get_secure_sum
-from roost.coordinator.core.states import Policy, PublishedRoundOutcome
+from roost.coordinator.core.states import Experiment, Policy, PublishedRoundOutcome
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     Evaluation,
+    ExperimentStart,
+    MeasureOn,
     ModelVersion,
     OnWorse,
     RoundComplete,
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
 from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.objective import metric_of, sign_of
 from roost.protocol.round.topics import model_name
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.name_lists import abbreviate_names
@@ -62,7 +65,26 @@ class ModelDegradation:
     message: str
 
 
-def find_degradation(context: RoundContext) -> ModelDegradation | None:
+def check_test_result(
+    context: RoundContext, experiment: Experiment | None
+) -> ModelDegradation | None:
+    """Record on a test round whether its version is much worse than the one tested before."""
+    round_, index = context.round, context.index
+    if experiment is None or index is None or round_.policy.measure_on is not MeasureOn.ALL:
+        return None
+    earlier, now = index.find(experiment.results.last_tested or ""), base_evaluation(context)
+    count, objective = int(now.get(NUM_SAMPLES, 0)), experiment.results.objective
+    if earlier is None or not (change := describe_degradation(earlier.test, now, count, objective)):
+        return None
+    # A test round cannot carry the discarded version's privacy spend over; a manual rollback does.
+    request = ExperimentStart.decode(experiment.order.encode())
+    policy = replace(round_.policy, on_worse=None if experiment.privacy else request.on_worse)
+    context.update_round(policy=policy, worse_than=earlier.version)
+    message = f"{round_.model_uri} is much worse than {earlier.topic} on the test set: {change}"
+    return _degradation(context, earlier, message)
+
+
+def find_degradation(context: RoundContext, objective: str | None) -> ModelDegradation | None:
     """Detect whether a round's new model, or its base model, is much worse than its parent.
 
     Training metrics are compared with training metrics, and held-out evaluations with held-out
@@ -82,13 +104,16 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
     if parent is not None and pairs and not _was_trained_before(context, base, versions):
         earlier, now = (mean_evaluation(evaluations) for evaluations in zip(*pairs, strict=True))
         count = int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES]))
-        change = describe_degradation(earlier, now, count)
+        change = describe_degradation(earlier, now, count, objective)
         # If the same weights once scored much better, the data has changed and not the model.
-        if change is not None and describe_degradation(base.evaluation, now, count) is None:
+        if (
+            change is not None
+            and describe_degradation(base.evaluation, now, count, objective) is None
+        ):
             message = f"the base model {base.topic} is much worse than {parent.topic}: {change}"
             return _degradation(context, parent, message)
     before = base.metrics or base_evaluation(context)
-    change = describe_degradation(before, mean_metrics(context), total_samples(context))
+    change = describe_degradation(before, mean_metrics(context), total_samples(context), objective)
     if change is None:
         return None
     if base.metrics or "accuracy" in before:
@@ -199,15 +224,20 @@ def _describe_outliers(context: RoundContext) -> str:
 
 
 def describe_degradation(
-    before: Mapping[str, float], now: Mapping[str, float], count: int
+    before: Mapping[str, float], now: Mapping[str, float], count: int, objective: str | None = None
 ) -> str | None:
     """Describe how the metrics changed if they became much worse, otherwise return None.
 
     Args:
-        before: The baseline metrics by name. Only ``accuracy`` and ``loss`` are compared.
+        before: The baseline metrics by name.
         now: The metrics to check.
         count: The smaller of the two sample counts.
+        objective: The declared objective. Without its metric, accuracy and loss are compared.
     """
+    if objective and (name := metric_of(objective)) in before and name in now:
+        old, new, sign = before[name], now[name], sign_of(objective)
+        is_worse = _score_dropped(sign * old, sign * new, count)
+        return f"{name} from {old:.4g} to {new:.4g}" if is_worse else None
     shared = [name for name in ("accuracy", "loss") if name in before and name in now]
     is_worse = "accuracy" in shared and _accuracy_dropped(
         before["accuracy"], now["accuracy"], count
@@ -218,6 +248,13 @@ def describe_degradation(
         is_worse |= now["loss"] > LOSS_GROWTH_THRESHOLD * max(before["loss"], floor) > 0
     changes = (f"{name} from {before[name]:.4g} to {now[name]:.4g}" for name in shared)
     return ", ".join(changes) if is_worse else None
+
+
+def _score_dropped(before: float, now: float, count: int) -> bool:
+    """Return whether a score fell sharply. A negative score is treated as a negated loss."""
+    if before <= 0:
+        return now < LOSS_GROWTH_THRESHOLD * before < 0
+    return _accuracy_dropped(before, now, count) if max(before, now) <= 1 else now < before / 2
 
 
 def _accuracy_dropped(before: float, now: float, count: int) -> bool:

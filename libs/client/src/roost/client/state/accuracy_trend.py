@@ -4,6 +4,9 @@ An accuracy `p` on `n` samples has a standard error of `sqrt(p (1 - p) / n)`: 2.
 142 samples. The trend changes only when two consecutive versions differ from the earlier level by
 nearly three standard errors, or after a long time without a gain of even one. It depends only on
 the metrics, so it is the same for every reader and after every restart.
+
+A `measure` is `accuracy`, `loss` or an objective. Other metrics have no known standard error, so
+maximized fractions are treated like an accuracy, and the rest like a loss.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,6 +14,7 @@ from math import sqrt
 from typing import Final, Literal, NamedTuple
 
 from roost.client.formatting.quantities import format_count, format_percent
+from roost.protocol.round.objective import metric_of, sign_of
 
 Direction = Literal["early", "better", "same", "worse"]
 Metrics = Mapping[str, float]
@@ -58,11 +62,15 @@ def standardized_gain(before: Metrics, after: Metrics, measure: str) -> float:
             before.get("num_samples", _DEFAULT_SAMPLES), after.get("num_samples", _DEFAULT_SAMPLES)
         ),
     )
-    was, now = before[measure], after[measure]
-    if measure == "loss":  # The mean of n squared errors has a relative error of sqrt(2 / n).
+    name, sign = metric_of(measure), sign_of(measure)
+    was, now = before[name], after[name]
+    if sign < 0 or not (name == "accuracy" or 0 <= min(was, now) <= max(was, now) <= 1):
+        # The mean of n squared errors has a relative error of sqrt(2 / n).
         mean_loss = (abs(was) + abs(now)) / 2
-        return (was - now) / (
-            mean_loss * max(_MIN_LOSS_ERROR, sqrt(2 / samples)) or _MIN_LOSS_ERROR
+        return (
+            sign
+            * (now - was)
+            / (mean_loss * max(_MIN_LOSS_ERROR, sqrt(2 / samples)) or _MIN_LOSS_ERROR)
         )
     # Smoothing keeps the standard error above zero at 0% and 100%.
     share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (samples + 2)
@@ -77,10 +85,11 @@ def is_significantly_better(one: Metrics, other: Metrics, measure: str) -> bool:
 def detect_trend(measured: Sequence[Metrics], measure: str) -> Trend:
     """Return the quality trend over successive model versions, which must all have the metric."""
     tone: Direction = "early"
+    name = metric_of(measure)
     since, total, count, apart = 0, 0.0, 0, 0
     for place, numbers in enumerate(measured):
         # One version may be an outlier, so compare with the mean since the last change.
-        level = {**measured[since], measure: total / count} if count else numbers
+        level = {**measured[since], name: total / count} if count else numbers
         gained = standardized_gain(level, numbers, measure)
         way = 0 if abs(gained) < SIGNIFICANT_GAIN else 1 if gained > 0 else -1
         apart = apart + way if apart * way > 0 else way
@@ -90,9 +99,9 @@ def detect_trend(measured: Sequence[Metrics], measure: str) -> Trend:
         )
         if goes_on or abs(apart) >= _MIN_STREAK:
             tone = "better" if goes_on or apart > 0 else "worse"
-            since, total, count, apart = place, numbers[measure], 1, 0
+            since, total, count, apart = place, numbers[name], 1, 0
         elif not apart:
-            total, count = total + numbers[measure], count + 1
+            total, count = total + numbers[name], count + 1
         if place - since >= _PATIENCE + (since + 1) / _PATIENCE_DIVISOR:
             tone = "same"
     return Trend(tone, since)
@@ -100,14 +109,24 @@ def detect_trend(measured: Sequence[Metrics], measure: str) -> Trend:
 
 def describe_quality(numbers: Metrics, measure: str) -> str:
     """Describe a version's quality, such as `93.0% accuracy` or `a loss of 0.271`."""
-    value = format_metric(numbers, measure)
-    return f"{value} accuracy" if measure == "accuracy" else f"a loss of {value}"
+    name, value = metric_of(measure), format_metric(numbers, measure)
+    phrases = {"accuracy": f"{value} accuracy", "loss": f"a loss of {value}"}
+    return phrases.get(name, f"{value} {name}")
+
+
+def describe_metrics(numbers: Metrics) -> str:
+    """Describe every metric of an evaluation, such as `0.92 auc, 0.84 dice`."""
+    return ", ".join(f"{n:.3g} {name}" for name, n in numbers.items() if name != "num_samples")
 
 
 def format_metric(numbers: Metrics, measure: str) -> str:
-    """Format a model version's accuracy or loss as a figure, without the metric's name."""
-    value = numbers[measure]
-    return format_percent(value) if measure == "accuracy" else f"{float(f'{value:.3g}'):,.10g}"
+    """Format a model version's metric as a figure, without the metric's name."""
+    value = numbers[metric_of(measure)]
+    return (
+        format_percent(value)
+        if metric_of(measure) == "accuracy"
+        else f"{float(f'{value:.3g}'):,.10g}"
+    )
 
 
 def describe_samples(numbers: Metrics, *, is_test: bool = False) -> str:

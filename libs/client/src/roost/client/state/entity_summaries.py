@@ -25,6 +25,7 @@ PLOTTED_METRICS: Final = (
     MEAN_PROBABILITY,
     POSITIVE_SHARE,
 )
+"""The metrics that have dedicated fields or texts in the dashboard."""
 _DIGITS: Final = re.compile(r"([0-9]+)")
 
 
@@ -59,11 +60,11 @@ class RoundResult(NamedTuple):
 
     @classmethod
     def of(cls, told: RoundComplete | CurvePoint) -> Self:
-        """Extract a round's plotted metrics only, to save memory when there are many rounds."""
+        """Extract a round's metrics and totals."""
         is_test = isinstance(told, RoundComplete) and told.measure_on is MeasureOn.ALL
         later = (told.evaluation, told.test) if isinstance(told, CurvePoint) else ({}, {})
         measured, trained, evaluation, test = (
-            {name: metrics[name] for name in PLOTTED_METRICS if name in metrics}
+            dict(metrics)
             for metrics in ({} if is_test else told.base_evaluation, told.metrics, *later)
         )
         return cls(

@@ -7,10 +7,12 @@ from enum import StrEnum
 from typing import Annotated, Final, Literal, Self, TypeAlias
 
 from pydantic import Field, StringConstraints
+from roost.protocol.round.model_ranking import Candidate, select_best
+from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
 from roost.protocol.round.privacy import Mechanisms, Spent
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
-from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256
+from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
 from roost.wire.message import MAX_SAFE_INT, AnyJson, Count, Message, MessagePart, Seconds
 from roost.wire.transfers import TransferProgress
@@ -24,8 +26,6 @@ MAX_RESERVE: Final = 20
 MAX_SAMPLES: Final = 1_000_000_000
 MAX_STEPS: Final = 10_000_000
 MAX_VERSION: Final = 999_999_999
-_MIN_SAMPLES_DIVISOR: Final = 10
-_HALF: Final = 2
 
 ModelName = Annotated[str, StringConstraints(pattern=rf"^{MODEL_NAME_PATTERN}$")]
 _VERSION: Final = rf"{MODEL_NAME_PATTERN}_v[0-9]{{1,9}}"
@@ -482,6 +482,7 @@ class ModelVersion(MessagePart):
     code: ModelCode | None = Field(
         default=None, description="the code that trained it, if its devices reported any"
     )
+    rank: VersionRank | None = Field(default=None, description="its experiment's verdict on it")
 
     @property
     def mechanisms(self) -> Mechanisms | None:
@@ -509,31 +510,29 @@ class ModelLine(MessagePart):
 
     @property
     def best(self) -> ModelVersion | None:
-        """The version with the highest accuracy, or else the lowest loss. None if none has either.
+        """The best version (MODEL-022), or None if no version has a score."""
+        number, _ = self._select_best()
+        return next((version for version in self.versions if version.version == number), None)
 
-        Test set results are used if any version has them; otherwise, results on the participants'
-        held-out samples. A version is skipped if it was evaluated on less than a tenth of the
-        largest sample count, or on at most half as many samples as the newest evaluated version,
-        since the missing samples may belong to a site that was offline. Ties go to the newest.
-        """
-        tested = [(version.test, version) for version in self.versions if version.test]
-        evaluated = tested or [
-            (version.evaluation, version) for version in self.versions if version.evaluation
-        ]
-        samples = [metrics.get("num_samples", 0) for metrics, _ in evaluated]
-        most, last = max(samples, default=0), samples[-1] if samples else 0
-        comparable = [
-            candidate
-            for candidate, n in zip(evaluated, samples, strict=True)
-            if n == most or (n >= most / _MIN_SAMPLES_DIVISOR and n > last / _HALF)
-        ]
-        for name, sign in (("accuracy", 1), ("loss", -1)):
-            scores = [
-                (sign * metrics[name], v.version, v) for metrics, v in comparable if name in metrics
-            ]
-            if scores:
-                return max(scores, key=lambda scored: scored[:2])[2]
-        return None
+    @property
+    def objective(self) -> str | None:
+        """The objective that selects the best version, or None if there is no best version."""
+        return self._select_best()[1]
+
+    def _select_best(self) -> tuple[int, str] | tuple[None, None]:
+        candidates: dict[int | None, Candidate] = {}
+        digests = {version.version: version.digest for version in self.versions}
+        objective = None
+        for v in self.versions:
+            rank = v.rank
+            if rank is not None:
+                objective, prefix = rank.objective, rank.experiment_id + DERIVED_SEPARATOR
+                if v.measured_by and not v.measured_by[-1].startswith(prefix):
+                    rank = None  # A later evaluation replaced the score behind the verdict.
+            elif (parent := candidates.get(v.parent)) and digests[parent.version] == v.digest:
+                rank = parent.rank  # A rollback has the scores of the version that it restored.
+            candidates[v.version] = Candidate(v.version, v.evaluation, v.test, rank)
+        return select_best(list(candidates.values()), objective)
 
 
 class RefusedPublish(MessagePart):
@@ -638,6 +637,9 @@ class Until(MessagePart):
         default=None, ge=0, description="stop at this accuracy or higher"
     )
     loss: float | None = Field(default=None, ge=0, description="stop at this loss or lower")
+    target: float | None = Field(
+        default=None, description="stop when the objective's metric is at least this good"
+    )
     patience: int | None = Field(
         default=None,
         ge=1,
@@ -701,6 +703,11 @@ class ExperimentStart(Message, RoundPolicy):
         le=1000,
         description="asynchronous aggregation (FedBuff): accept updates up to this many rounds "
         "stale instead of cancelling stragglers when a round closes; default: off",
+    )
+    objective: Objective | None = Field(
+        default=None,
+        description="max:METRIC or min:METRIC, by which versions are ranked; default: the "
+        "script's objective, or else max:accuracy, or else min:loss",
     )
     until: Until | None = Field(default=None, description="early stopping criteria")
     evaluate_every: int | None = Field(
@@ -799,6 +806,9 @@ class ExperimentState(Message):
     )
     waits: bool | None = Field(
         default=None, description="true if current_round has not started; message gives the reason"
+    )
+    result: ExperimentResult | None = Field(
+        default=None, description="objective and best version; omitted by earlier releases"
     )
     next_round_at: str | None = Field(
         default=None, description="next scheduled time, in the request's time zone"

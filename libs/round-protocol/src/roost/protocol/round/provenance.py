@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Annotated, Final, Self
 
 from pydantic import Field, StringConstraints, ValidationError
+from roost.protocol.round.objective import Objective
 from roost.wire.ids import Id, Sha256
 from roost.wire.message import Count, MessagePart
 
@@ -34,6 +35,7 @@ class Provenance(CodeDigests):
     """The code that one device reports having run."""
 
     libraries: dict[_Label, _Label] = Field(default_factory=dict, max_length=MAX_LIBRARIES)
+    objective: Objective | None = Field(default=None, description="the script's objective")
 
     @classmethod
     def parse(cls, content: object) -> Self | None:
@@ -42,7 +44,7 @@ class Provenance(CodeDigests):
             report = cls.model_validate(content) if content else None
         except ValidationError:
             return None
-        return report if report and (report.sources or report.project) else None
+        return report if report and (report.sources or report.project or report.objective) else None
 
 
 class CodeVariant(CodeDigests):
@@ -73,7 +75,7 @@ class ModelCode(MessagePart):
     @classmethod
     def combine(cls, reports: Mapping[str, Provenance | None]) -> Self | None:
         """Summarize the reports of a round's devices. Return None if no device sent one."""
-        if not any(reports.values()):
+        if not any(report and (report.sources or report.project) for report in reports.values()):
             return None
         devices: dict[tuple[str | None, str | None], list[str]] = {}
         versions: dict[str, set[str]] = {}

@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.client.errors import UsageError
 from roost.client.experiments import CURVE_COLUMNS
 from roost.client.formatting.chart import draw
+from roost.protocol.round.objective import metric_of
 from roost.simulation.runs.results import Run
 
 _SEED_SETTINGS: Final = ("hyperparams.seed", "experiment_id")
@@ -34,14 +35,19 @@ class Comparison:
 
 
 def compare(runs: Iterable[Run], metric: str | None = None) -> Comparison:
-    """Compare runs by a column of their history; by default, the accuracy or else the loss.
+    """Compare runs by a column of their history; by default, the metric of their objective.
 
     Raises:
         UsageError: If no run has the metric.
     """
     runs = list(runs)
     columns = {name: None for run in runs for row in run.history for name in row}
-    metrics = [name for name in (*_PREFERRED, *columns) if name in columns.keys() - CURVE_COLUMNS]
+    declared = [metric_of(r.verdict.objective) for r in runs if r.verdict and r.verdict.objective]
+    metrics = [
+        name
+        for name in (*declared, *_PREFERRED, *columns)
+        if name in columns.keys() - CURVE_COLUMNS
+    ]
     metric = metric or next(iter(metrics), "loss")
     groups = _group([run for run in runs if _curve(run, metric)])
     if not groups:

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ConfigDict
 from roost.chassis.files import write_atomic
 from roost.client.errors import UsageError
 from roost.client.experiments import CurveRow
+from roost.protocol.round.objective import ExperimentResult
 
 RECORD_FILE: Final = "run.json"
 METRICS_FILE: Final = "metrics.json"
@@ -33,6 +34,7 @@ class RunRecord(BaseModel):
         restart_reason: Why the run cannot continue from its checkpoint, or None if it can.
         model: The final model's file within the folder, or None if it is not stored there.
         result: The final model's evaluation, or else the last training metrics.
+        verdict: The objective and the best version, or None until the run has finished.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -49,6 +51,7 @@ class RunRecord(BaseModel):
     isolation_reason: str | None = None
     restart_reason: str | None = None
     model: str | None = None
+    verdict: ExperimentResult | None = None
     result: dict[str, int | float] = {}
 
 

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from roost.client.errors import NotFound, UsageError
 from roost.client.experiments import CurveRow
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
+from roost.protocol.round.objective import ExperimentResult
 from roost.simulation.runs.locks import is_running
 from roost.simulation.runs.record import RECORD_FILE, SOURCES_FOLDER, read_metrics, read_record
 from roost.site.state_dir import StateDir
@@ -30,6 +31,8 @@ class Run:
         settings: The settings that determine its result.
         history: The learning curve, with one row per round, as from `Experiment.rows`.
         script: The script that it ran, which also runs on real devices.
+        verdict: The objective and the best version, as in an experiment's `state().result`. None
+            if the run is unfinished or from an earlier release.
     """
 
     name: str
@@ -39,6 +42,7 @@ class Run:
     settings: dict[str, Any] = field(repr=False)
     history: list[CurveRow] = field(repr=False)
     script: Path = field(repr=False)
+    verdict: ExperimentResult | None = field(default=None, repr=False)
 
     @property
     def model_file(self) -> Path:
@@ -71,7 +75,9 @@ def read_run(folder: Path) -> Run:
     if status == "unfinished":
         status = "running" if is_running(folder) else "interrupted"
     script, history = folder / SOURCES_FOLDER / record.entry, read_metrics(folder)
-    return Run(record.name, status, record.result, folder, record.settings, history, script)
+    return Run(
+        record.name, status, record.result, folder, record.settings, history, script, record.verdict
+    )
 
 
 def load_runs(*names: str, state: str | Path | None = None) -> list[Run]:

@@ -11,6 +11,7 @@ from statistics import mean, variance
 from typing import Final
 
 from roost.client.state.accuracy_trend import NOTABLE_GAIN, SIGNIFICANT_GAIN, standardized_gain
+from roost.protocol.round.objective import metric_of, sign_of
 from roost.simulation.tuning.search_grid import STRATEGY, Setting, format_trial_setting, parse_value
 
 Curve = Mapping[int, float]
@@ -24,12 +25,19 @@ class TuningMetric:
     """The metric by which trials are compared.
 
     Attributes:
-        name: `accuracy` or `loss`.
+        objective: The trials' objective.
         samples: The number of samples on which it is evaluated.
+        is_test: Whether it is evaluated on a test set.
     """
 
-    name: str
+    objective: str
     samples: float
+    is_test: bool = False
+
+    @property
+    def name(self) -> str:
+        """The metric's name."""
+        return metric_of(self.objective)
 
     def best_round(self, curve: Curve) -> int:
         """Return the first round in which the curve reaches its best value."""
@@ -37,12 +45,12 @@ class TuningMetric:
 
     def score(self, value: float) -> float:
         """Convert a value to a score for which higher is better."""
-        return -value if self.name == "loss" else value
+        return sign_of(self.objective) * value
 
     def improvement_in_std_errors(self, before: float, after: float) -> float:
         """Return the improvement from `before` to `after`, in standard errors."""
         was, now = ({self.name: value, "num_samples": self.samples} for value in (before, after))
-        return standardized_gain(was, now, self.name)
+        return standardized_gain(was, now, self.objective)
 
 
 @dataclass(frozen=True)

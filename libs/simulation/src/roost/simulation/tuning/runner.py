@@ -20,6 +20,7 @@ from roost.client.state.time_left import append_time_left, estimate_time_left
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, ExperimentStatus
 from roost.protocol.round.model_label import without_label
+from roost.protocol.round.objective import BestScore, ExperimentResult, Split
 from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
@@ -41,11 +42,13 @@ class TrialRun:
         trial: The trial's results so far.
         experiments: One experiment per seed.
         rows: Each experiment's learning curve, as last read.
+        results: The coordinator's verdict on each experiment, as last read.
     """
 
     trial: Trial
     experiments: list[Experiment] = field(default_factory=list)
     rows: list[list[CurveRow]] = field(default_factory=list)
+    results: list[ExperimentResult] = field(default_factory=list)
 
 
 @dataclass
@@ -138,15 +141,15 @@ class Tuner:
         for entry in running:
             states = [self._await(run, number) for run in entry.experiments]
             entry.rows = [run.rows() for run in entry.experiments]
+            entry.results = [run.state().result or ExperimentResult() for run in entry.experiments]
             for experiment, state in zip(entry.experiments, states, strict=True):
                 if state.state is ExperimentStatus.FAILED and entry.trial.stop_reason is None:
                     self._end(entry, entry.trial, f"failed: {_failure_reason(experiment, state)}")
         self.metric = self.metric or self._choose_metric()
         for entry in running:
-            name = self.metric.name
             curves = [
-                {int(row["round"] or 0): float(row[name] or 0) for row in rows if name in row}
-                for rows in entry.rows
+                _ranked_curve(rows, result.best, self.metric)
+                for rows, result in zip(entry.rows, entry.results, strict=True)
             ]
             entry.trial = replace(entry.trial, curves=curves)
 
@@ -160,6 +163,14 @@ class Tuner:
         return experiment.state()
 
     def _choose_metric(self) -> TuningMetric:
+        results = [result for entry in self.entries for result in entry.results]
+        if ranked := [(r.objective, r.best) for r in results if r.objective and r.best]:
+            samples = min(best.metrics.get("num_samples", 1) for _, best in ranked)
+            is_test = any(best.population.split is Split.TEST for _, best in ranked)
+            return TuningMetric(ranked[0][0], samples, is_test)
+        if note := next((result.note for result in results if result.note), None):
+            raise RoostError(f"cannot compare settings: {note}")
+        # An earlier coordinator publishes no verdict.
         made = {row["model"] for entry in self.entries for rows in entry.rows for row in rows}
         with self.call.connect() as connection:
             index = model_index(connection)
@@ -195,6 +206,18 @@ class Tuner:
         for experiment in entry.experiments:
             with suppress(RoostError):  # Without a coordinator, nothing is running anyway.
                 experiment.stop(why)
+
+
+def _ranked_curve(
+    rows: Sequence[CurveRow], best: BestScore | None, metric: TuningMetric
+) -> dict[int, float]:
+    """Return a trial's curve, without the means that exceed its best score by omitting devices."""
+    name = f"test {metric.name}" if metric.is_test else metric.name
+    curve = {int(row["round"] or 0): float(row[name] or 0) for row in rows if name in row}
+    if best is None or best.round not in curve:
+        return curve
+    limit = metric.score(curve[best.round])
+    return {number: value for number, value in curve.items() if metric.score(value) <= limit}
 
 
 def _failure_reason(experiment: Experiment, end: ExperimentState) -> str | None:

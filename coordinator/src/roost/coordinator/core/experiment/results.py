@@ -1,0 +1,190 @@
+"""An experiment's results: its objective, the scores of its versions and the verdict (EXP-025)."""
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
+from roost.coordinator.core.scores import DeviceScore, Results, Score, improvement
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
+from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
+from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
+from roost.protocol.round.objective import (
+    BestScore,
+    ExperimentResult,
+    Population,
+    Split,
+    applicable_objective,
+    metric_of,
+    objective_hint,
+)
+from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.topics import model_name
+from roost.protocol.round.update import NUM_SAMPLES
+from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.name_lists import abbreviate_names
+
+MAX_PAIRED_DEVICES: Final = 100
+"""The largest fleet whose scores are compared device by device."""
+_MAX_NAMES_SHOWN: Final = 8
+
+
+def initial_results(request: ExperimentStart) -> Results:
+    """Return the results of an experiment that has yet to run a round."""
+    is_trained = not request.model_uri.endswith("_v0")
+    needs_baseline = is_trained and bool(request.test_on) and DP_SGD not in request.hyperparams
+    return Results(request.objective, is_complete=True, needs_baseline=needs_baseline)
+
+
+def record_round(
+    experiment: Experiment, context: RoundContext, measured: Mapping[str, float]
+) -> Experiment:
+    """Add a finished round's scores. `measured` holds the metrics that early stopping checks."""
+    round_, results = context.round, experiment.results
+    if round_.status is not RoundStatus.COMPLETED:
+        return experiment
+    if (objective := results.objective or round_.objective) != results.objective:
+        results = replace(results, objective=objective, best=None)
+        experiment = replace(experiment, best=None)
+    results = replace(results, latest=_score(experiment, context, objective, measured))
+    is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
+    if is_test and not round_.needs_rollback:
+        results = replace(results, last_tested=round_.model_uri)
+    evaluation, number = base_evaluation(context), _producing_round(experiment, context)
+    if evaluation and (number is not None or is_test):
+        assert round_.base is not None
+        version, first = round_.base.version, results.first_version
+        names = (name for name in evaluation if not name.endswith((SPREAD, WORST_TENTH)))
+        results = replace(
+            results,
+            reported=tuple(name for name in names if name != NUM_SAMPLES),
+            first_version=version if first is None else min(first, version),
+            last_version=max(results.last_version, version),
+        )
+        if score := _score(experiment, context, objective, evaluation):
+            results = _rank(results, replace(score, round=number or 0))
+            if (leader := experiment.results.best) and results.skipped == leader.topic:
+                experiment = replace(experiment, best=None)  # Patience restarts with the ranking.
+    return replace(experiment, results=results)
+
+
+def _rank(results: Results, score: Score) -> Results:
+    """Make a version the best one if it is at least as good.
+
+    Once most scores are incomparable, as after a site has left a secure sum, the ranking restarts.
+    """
+    gain = improvement(results.best, score)
+    if gain is None and results.best and results.best.precedence == score.precedence:
+        if results.majority:
+            return replace(results, skipped=score.topic, majority=results.majority - 1)
+        return replace(results, skipped=results.best.topic, best=score, majority=1)
+    results = replace(results, majority=results.majority + (gain is not None))
+    is_repeated = gain == 0 and results.best is not None and results.best.topic == score.topic
+    return results if gain is None or gain < 0 or is_repeated else replace(results, best=score)
+
+
+def _producing_round(experiment: Experiment, context: RoundContext) -> int | None:
+    """Return the round that produced a round's base model; None if another run produced it.
+
+    Version 0 counts as round 0 if nothing else has trained the model.
+    """
+    line = (context.index or ModelIndex()).models.get(model_name(context.round.model_uri))
+    numbers: dict[str, int | None] = {}
+    for version in line.versions if line else ():
+        owner, _, number = version.publish_id.rpartition(DERIVED_SEPARATOR)
+        is_own = owner == experiment.experiment_id and number.isdecimal()
+        numbers[version.topic] = int(number) if is_own else None if version.version else 0
+    base = numbers.get(context.round.model_uri, experiment.rounds_ended)
+    return None if base == 0 and None in numbers.values() else base
+
+
+def _score(
+    experiment: Experiment,
+    context: RoundContext,
+    declared: str | None,
+    metrics: Mapping[str, float],
+) -> Score | None:
+    """Build the score of a round's base model; None if `metrics` lacks the objective's metric."""
+    objective = applicable_objective(declared, metrics)
+    if objective is None:
+        return None
+    topic, name = context.round.model_uri, metric_of(objective)
+    if not starting_model_evaluation(context):
+        return Score(topic, objective, Split.TRAINING, dict(metrics))
+    kind = evaluation_kind_of(context.round.round_id)
+    accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
+    devices = {
+        device: DeviceScore(int(samples), update.base_evaluation.get(name))
+        for device, update in accepted.items()
+        if (samples := update.base_evaluation.get(NUM_SAMPLES))
+    }
+    is_sample = kind in (None, EvaluationKind.LAST) and _samples_clients(experiment)
+    is_paired, total = not is_sample and len(accepted) <= MAX_PAIRED_DEVICES, context.secure_sum
+    is_excluded = bool(total and total.extension and name in total.extension.excluded)
+    # A sum of the first k updates has other contributors in every round, by design.
+    awaits_all = context.round.policy.k >= context.round.invited
+    return Score(
+        topic,
+        objective,
+        Split.TEST if kind is EvaluationKind.TEST else Split.HELD_OUT,
+        dict(metrics),
+        is_sample=is_sample,
+        has_gaps=is_excluded or any(device.value is None for device in devices.values()),
+        devices=devices if is_paired and not total else {},
+        contributors=tuple(sorted(accepted)) if is_paired and total and awaits_all else (),
+    )
+
+
+def _samples_clients(experiment: Experiment) -> bool:
+    """Return whether an experiment invites only some of its devices to each round."""
+    request = ExperimentStart.decode(experiment.order.encode())
+    count = request.participants_per_round
+    return bool(request.max_staleness) or count not in (None, len(request.participants))
+
+
+def build_result(experiment: Experiment) -> ExperimentResult | None:
+    """Return the verdict to publish; None if an earlier release started the experiment."""
+    results, best = experiment.results, experiment.results.best
+    if not results.is_complete:
+        return None
+    return ExperimentResult(
+        objective=best.objective if best else results.objective,
+        best=_describe_best(experiment, best) if best else None,
+        first_version=results.first_version or 0,
+        last_version=results.last_version,
+        note=_note(results),
+    )
+
+
+def _describe_best(experiment: Experiment, best: Score) -> BestScore:
+    request = ExperimentStart.decode(experiment.order.encode())
+    fleet = request.participants or experiment.ready
+    devices = sorted(best.devices if best.split is Split.TEST else fleet)
+    digest = hashlib.sha256(" ".join(devices).encode()).hexdigest()[:12]
+    return BestScore(
+        topic=best.topic,
+        round=best.round,
+        value=best.value,
+        metrics=best.metrics,
+        population=Population(split=best.split, devices=len(devices), digest=digest),
+    )
+
+
+def _note(results: Results) -> str | None:
+    """Explain why evaluated versions were not ranked; None if all were."""
+    if results.best is not None or not results.reported:
+        return results.skipped and (
+            "versions that were evaluated on other devices than the best one were not ranked, "
+            f"such as {results.skipped}"
+        )
+    names = abbreviate_names(results.reported, _MAX_NAMES_SHOWN)
+    if results.objective:
+        return (
+            f"no best version: the objective is {results.objective}, but the devices evaluated "
+            f"only {names}"
+        )
+    hint = objective_hint(results.reported[0]) if len(results.reported) == 1 else objective_hint()
+    return f"no best version without an objective: the devices evaluated {names}; {hint}"

@@ -1,0 +1,178 @@
+"""The objective decides an experiment's best version, early stopping and rollbacks."""
+
+import math
+from dataclasses import replace
+
+import pytest
+from roost.coordinator.core.events import EvaluationArrived
+from roost.coordinator.core.experiment.lifecycle import build_start_payload
+from roost.coordinator.core.round.training_warnings import describe_degradation
+from roost.coordinator.core.scores import Results, Score, improvement
+from roost.protocol.round.messages import EvaluationStart, RoundStart
+from roost.protocol.round.objective import Split
+from roost.protocol.round.provenance import Provenance
+
+from tests.coordinator.world import version
+
+from .test_experiments import begin, lively
+
+NAN = math.nan
+
+
+def play_round(world, scores, metric="dice", scripts=None, samples=None):
+    """Run the current round. `scores[device][version]` is None if the device misses it."""
+    experiment = world.states.get("experiment", "e")
+    kind = EvaluationStart if "." in experiment.current_round else RoundStart
+    start = kind.decode(build_start_payload(experiment))
+    world.order_as(start)
+    for device in start.participants:
+        value = scores.get(device, [None] * 9)[int(start.model_uri.rpartition("_v")[2])]
+        if value is None:
+            continue
+        evaluation = {"num_samples": (samples or {}).get(device, 100)}
+        evaluation |= {} if math.isnan(value) else {metric: value}
+        if kind is EvaluationStart:
+            world.happen(EvaluationArrived(world.now, start.round_id, device, evaluation))
+            continue
+        code = Provenance(sources="0" * 64, objective=(scripts or {}).get(device))
+        update = replace(world.arrival(device, start.round_id), base_model_uri=start.model_uri)
+        world.happen_update(replace(update, evaluation=evaluation, metrics={}, provenance=code))
+    if not world.round(start.round_id).status.final:
+        world.pass_time(30.0)
+
+
+def run(scores, metric="dice", scripts=None, samples=None, world=None, **fields):
+    world = world or lively()
+    world.see(*scores)
+    defaults = {"rounds": len(scores["a"]) - 1, "k_of_n": 2, "on_timeout": "aggregate"}
+    begin(world, **{**defaults, "objective": "max:dice", **fields})
+    while not (state := world.experiment("e")).state.final or state.measuring:
+        play_round(world, scores, metric, scripts, samples)
+    return state
+
+
+PEAK = dict.fromkeys("ab", (0.5, 0.6, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7))
+
+
+@pytest.mark.parametrize(
+    ("objective", "script", "until", "rounds", "best"),
+    [
+        ("max:dice", None, {"patience": 2}, 5, 2),
+        (None, "max:dice", {"patience": 2}, 5, 2),
+        ("min:dice", "max:dice", {"patience": 2}, 3, 0),
+        ("max:dice", None, {"target": 0.75}, 3, 2),
+    ],
+)
+def test_objective_decides_when_to_stop_and_what_is_best(objective, script, until, rounds, best):
+    """EXP-025."""
+    state = run(PEAK, scripts={"a": script}, objective=objective, until=until)
+    assert (state.rounds_completed, state.result.best.round) == (rounds, best)
+
+
+@pytest.mark.parametrize(
+    ("objective", "scripts", "note"),
+    [
+        (None, {}, "--objective max:dice"),
+        (None, {"a": "max:dice", "b": "min:dice"}, "--objective max:dice"),
+        ("max:dcie", {}, "the objective is max:dcie, but the devices evaluated only dice"),
+    ],
+)
+def test_no_version_is_best_without_a_matching_objective(objective, scripts, note):
+    """EXP-025."""
+    result = run(PEAK, scripts=scripts, objective=objective, rounds=1).result
+    assert result.best is None
+    assert note in result.note
+
+
+@pytest.mark.parametrize(
+    ("hard_site", "best"),
+    [
+        ([9, 8, NAN, 6], 3),
+        ([9, 8, 7, NAN], 2),
+        ([NAN, 8, 7, 6], 3),
+        ([NAN] * 4, 3),
+        ([9, None, 7, 6], 3),
+        ([9, None, None, None], 3),
+    ],
+)
+def test_version_cannot_win_by_omitting_a_site(hard_site, best):
+    """EXP-026."""
+    state = run({"a": [4, 3, 2, 1], "b": hard_site}, "loss", objective=None)
+    assert state.result.best.round == best
+
+
+@pytest.mark.parametrize("criterion", ["loss", "target"])
+def test_nan_does_not_reach_a_target(criterion):
+    """EXP-026."""
+    state = run(
+        {"a": [4, 3, 2, 1], "b": [9, NAN, 7, 6]}, "loss", objective=None, until={criterion: 3}
+    )
+    assert (state.rounds_completed, state.message) == (3, None)
+
+
+def test_sampled_fleet_has_a_best_version():
+    """EXP-026."""
+    assert run(PEAK, participants_per_round=1, k_of_n=1).result.best.round == 2
+
+
+@pytest.mark.parametrize(
+    ("large_site", "best", "skipped"),
+    [([0.5, 0.9, None, 0.7, 0.7], 1, "_v2"), ([0.9, None, None, None, None], 2, "_v0")],
+)
+def test_incomparable_scores_count_only_as_the_majority(large_site, best, skipped):
+    """EXP-026."""
+    scores = {"a": PEAK["a"][:5], "b": large_site}
+    state = run(scores, samples={"b": 10_000}, until={"patience": 2})
+    assert (state.rounds_completed, state.result.best.round) == (4, best)
+    assert state.result.note.endswith(skipped)
+
+
+def test_secure_sum_without_a_site_is_not_ranked():
+    """EXP-026."""
+    full = Score("", "min:loss", Split.HELD_OUT, {"loss": 2, "num_samples": 4})
+    full = replace(full, contributors=tuple("abcd"))
+    partial = replace(full, metrics={"loss": 1, "num_samples": 3}, contributors=tuple("abc"))
+    assert (improvement(full, partial), improvement(partial, full)) == (None, math.inf)
+
+
+@pytest.mark.parametrize("on_worse", ["rollback", None])
+def test_version_that_fails_the_test_set_is_not_best(on_worse):
+    """EXP-027."""
+    world = lively()
+    world.versions.append(version(1, "aa" * 32, "earlier"))
+    world.index()
+    good, scores = world.versions[1], {**PEAK, "lab": [0, 0.98, 0.03, 0.03, 0.03]}
+    state = run(
+        scores, world=world, model_uri=good.topic, test_on="lab", on_worse=on_worse, rounds=2
+    )
+    assert state.result.best.topic == good.topic
+    assert "on the test set: dice from 0.98 to 0.03" in world.outcome("e:0001.test").message
+    assert (world.versions[-1].digest == good.digest) == bool(on_worse)
+    assert (world.outcome("e:0002").base_model == good.topic) == bool(on_worse)
+
+
+def test_collapse_of_the_objective_is_rolled_back():
+    """EXP-027."""
+    world = lively()
+    run(dict.fromkeys("ab", (0.7, 0.8, 0.1, 0.1)), world=world, on_worse="rollback")
+    assert world.versions[-1].digest == world.versions[1].digest
+
+
+@pytest.mark.parametrize(
+    ("direction", "before", "tolerated", "much_worse"),
+    [("max", 0.9, 0.7, -3), ("max", 30, 20, 10), ("min", 0.1, 0.9, 2), ("max", -1, 5, -20)],
+)
+def test_much_worse_follows_the_direction(direction, before, tolerated, much_worse):
+    """EXP-027."""
+    assert not describe_degradation({"m": before}, {"m": tolerated}, 100, f"{direction}:m")
+    assert describe_degradation({"m": before}, {"m": much_worse}, 100, f"{direction}:m")
+
+
+def test_experiment_from_an_earlier_release_keeps_its_patience():
+    world = lively()
+    begin(world, k_of_n=2, until={"patience": 2})
+    stored = replace(world.states.get("experiment", "e"), results=Results(), best=0.9, in_vain=1)
+    world.states.put(("experiment", "e"), stored)
+    play_round(world, PEAK, "accuracy")
+    state = world.experiment("e")
+    assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)

@@ -1,0 +1,55 @@
+"""The index and retention follow the coordinator's verdicts."""
+
+from roost.model_server.core.events import ExperimentStateReceived, RoundStateReceived
+from roost.protocol.round.messages import MeasureOn
+from roost.protocol.round.objective import BestScore, ExperimentResult, Population
+
+from .world import CoreHarness
+
+TOPIC = "fl/models/global_model_v{}".format
+
+
+def announce(core, experiment, best, last, devices=2, base=None):
+    population = Population(split="held_out", devices=devices, digest=str(devices))
+    score = BestScore(topic=TOPIC(best), round=1, value=0.0, metrics={}, population=population)
+    result = ExperimentResult(objective="min:mse", best=score, first_version=1, last_version=last)
+    core.happen(ExperimentStateReceived(0.0, experiment, base, result=result))
+
+
+def train(core, experiment, number, parent_mse):
+    measured = {"mse": parent_mse, "num_samples": 10}
+    core.submit(number, f"{number:064x}", f"{experiment}:{number:04d}", parent_evaluation=measured)
+
+
+def best(core):
+    return core.index.models["global_model"].best.version
+
+
+def test_best_version_outlives_lower_means_and_a_single_site_baseline():
+    """MODEL-022, MODEL-035."""
+    core = CoreHarness(keep=2)
+    core.fill(1)
+    announce(core, "deleted", 0, 0)
+    for number, mse in enumerate([9, 5, 1, 1, 7], start=1):
+        train(core, "all", number, mse)
+        announce(core, "all", 1, number - 1, base=TOPIC(number))
+    assert (core.numbers(), best(core)) == ([0, 1, 4, 5], 1)
+    announce(core, "all", 1, 5)
+    for number in (6, 7, 8):
+        train(core, "alone", number, 0.1)
+        announce(core, "alone", 6, number, devices=1)
+    assert (core.numbers(), best(core)) == ([0, 1, 6, 7, 8], 1)
+
+
+def test_rollback_inherits_a_verdict_and_a_later_evaluation_replaces_it():
+    """MODEL-022."""
+    core = CoreHarness()
+    core.fill(1)
+    for number, mse in enumerate([9, 5, 1], start=1):
+        train(core, "e", number, mse)
+    announce(core, "e", 1, 3)
+    core.submit(4, f"{2:064x}", "restored", parent=2)
+    assert (best(core), core.index.models["global_model"].objective) == (1, "min:mse")
+    measured = {"mse": 2, "num_samples": 10}
+    core.happen(RoundStateReceived(0.0, "again", TOPIC(3), MeasureOn.HELD_OUT, measured))
+    assert best(core) == 3

@@ -1,0 +1,130 @@
+"""The command, the SDK, the REST API and `simulate()` agree with a plain loop on the outcome."""
+
+import re
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from roost.client import connect
+from roost.simulation import simulate
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import up
+from tests.support.ports import free_port
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+GUIDE = (Path(__file__).parents[3] / "docs/guides/training/evaluation.md").read_text("utf-8")
+DECLARATION = re.search(r"^fl\.evaluate\(.*objective.*", GUIDE, re.MULTILINE)[0]
+SCRIPT = f"""
+import numpy as np
+import roost.train as fl
+
+site = fl.partition()[0] + 1
+model, held_out = {{"w": np.zeros(1, np.float32)}}, range(100 * site)
+
+def validate():
+    return {{"val/dice": 1 / (1 + (float(model["w"][0]) - 2 * site) ** 2 / 50)}}
+
+if fl.settings.get("declare", True):
+    {DECLARATION}
+else:
+    fl.evaluate(validate, samples=len(held_out))
+for _ in fl.rounds(model, samples=10):
+    model["w"] += site * fl.settings.get("lr", 1)
+"""
+
+
+def plain_loop(patience=2):
+    """Return the Dice score of each version, until `patience` of them bring no gain."""
+    weight, scores, sites = 0.0, [], (1, 2, 3)
+    while not scores or len(scores) - 1 - scores.index(max(scores)) < patience:
+        scores.append(sum(n / (1 + (weight - 2 * n) ** 2 / 50) for n in sites) / sum(sites))
+        weight += sum(sites) / len(sites)
+    return scores
+
+
+SCORES = plain_loop()
+BEST = SCORES.index(max(SCORES))
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    state, port = StateDir.at(tmp_path_factory.mktemp("up") / "state"), free_port()
+    with (
+        up(state, "--proplets", 3, "--port", free_port(), "--dashboard-port", port),
+        httpx.Client(
+            base_url=f"http://127.0.0.1:{port}/api/v1", trust_env=False, timeout=90
+        ) as api,
+    ):
+        yield state, api
+
+
+@pytest.fixture
+def command(site, roost, tmp_path):
+    """Allow the script as the program `dice`, and return a function that runs a command."""
+    at = ("--state", site[0].root)
+    tmp_path.chmod(0o755)
+    (tmp_path / "dice.py").write_text(SCRIPT)
+    allowed = roost("program", "allow", "dice", "--stay", *at, "--", sys.executable, "dice.py")
+    assert allowed.code == 0, allowed
+
+    def run(line, code=0):
+        result = roost(*line.split(), *at)
+        assert result.code == code, result
+        return result
+
+    return run
+
+
+def test_front_ends_agree_with_a_plain_loop(site, command, tmp_path):
+    """EXP-025, MODEL-022."""
+    state, api = site
+    start = "experiment start --program dice"
+    end = command(f"{start} --id e --rounds 9 --until patience=2 --json").json[-1]
+    assert (end["rounds_completed"], end["best_model"]) == (len(SCORES), f"fl/models/dice_v{BEST}")
+    assert end["best_evaluation"]["val/dice"] == pytest.approx(max(SCORES))
+
+    verdict = connect(state=state.root).experiments("e").state().result
+    rest = api.get("experiments/e?wait=60").json()
+    assert verdict.model_dump(exclude_none=True) == end["result"]
+    assert verdict.model_dump() == rest["result"]
+    assert rest["best"]["version"] == BEST
+    assert rest["verdict"]["headline"].startswith(f"{max(SCORES):.3g} val/dice")
+    curve = api.get("experiments/e/curve").json()["metrics"]["val/dice"]
+    assert curve[:-1] == pytest.approx(SCORES[1:])
+    simulated = simulate("dice.py", devices=3, rounds=len(SCORES), state=tmp_path / "runs").verdict
+    assert simulated == verdict
+
+    alone = command(f"{start} --id alone --on proplet-1 --fresh --rounds 2 --json").json[-1]
+    assert alone["best_evaluation"]["val/dice"] > max(SCORES)
+    assert "cannot be compared" in command("experiment compare e alone").err
+    rows = command("model list --json").json
+    assert [row["version"] for row in rows if row["best"] and row["model"] == "dice"] == [BEST]
+    assert api.get("models/dice").json()["best"] == BEST
+
+
+def test_no_version_is_best_without_an_objective(site, command):
+    """EXP-025."""
+    options = '--id none --model none --rounds 1 --hyperparams {"declare":false}'
+    printed = " ".join(command(f"experiment start --program dice {options}").out.split())
+    rest = site[1].get("experiments/none?wait=60").json()
+    assert "--objective max:val/dice" in rest["result"]["note"] in printed
+    assert rest["best"] is None
+    assert rest["verdict"]["headline"] == f"Version 1: {SCORES[1]:.3g} val/dice"
+    assert "--objective" in command("model pull best --name none -o m", code=1).err
+
+
+def test_script_declares_the_objective_under_secure_aggregation(command):
+    """EXP-025."""
+    options = "--model summed --update-type sum --rounds 1 --json"
+    result = command(f"experiment start --program dice {options}").json[-1]["result"]
+    assert result["best"]["value"] == pytest.approx(SCORES[1])
+    simulated = simulate("dice.py", devices=3, rounds=1, update_type="sum", state="runs")
+    assert simulated.verdict.best.value == result["best"]["value"]
+
+
+def test_tuning_follows_the_objective_of_the_request(command):
+    """EXP-025."""
+    options = "--model tuned --vary lr=1,5 --rounds 1 --objective min:val/dice --json"
+    assert command(f"tune --program dice {options}").json[-1]["best"] == {"lr": "5"}
