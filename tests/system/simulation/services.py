@@ -94,6 +94,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "is_first_start": True,
         "state": None,
         "files": LOCAL_FILES,
+        "refresh_ca": lambda: None,
     }
     return ServiceContext(**{field.name: known[field.name] for field in fields(ServiceContext)})
 
