@@ -17,7 +17,8 @@ Definition: TypeAlias = ast.FunctionDef | ast.ClassDef
 
 def methods_of(kind: type) -> list[FunctionType]:
     """Return the functions that are written in a class's body."""
-    members = (getattr(member, "fget", member) for member in vars(kind).values())
+    # Inspecting a member of a deferred pydantic model builds it, which changes the class.
+    members = (getattr(member, "fget", member) for member in vars(kind).copy().values())
     functions = (inspect.unwrap(getattr(member, "__func__", member)) for member in members)
     return [
         function
@@ -91,7 +92,7 @@ def assigned_attributes(node: ast.ClassDef, kind: type) -> dict[str, Any]:
 
     return {
         name: value
-        for name, value in vars(kind).items()
+        for name, value in vars(kind).copy().items()
         if name not in defined and is_assigned(name, value)
     }
 
