@@ -19,7 +19,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.refusals import BAD_POLICY
 from roost.wire.ids import DERIVED_SEPARATOR
-from roost.wire.message import DEFER_BUILD, summarize_validation_error
+from roost.wire.message import summarize_validation_error
 from roost.wire.refusal import RejectedError
 
 _CLIENT_SIDE_ALGORITHMS: Final = {"fedprox": '"proximal_mu": 0.01', "scaffold": '"scaffold": 1'}
@@ -29,9 +29,7 @@ _CLIENT_SIDE_ALGORITHMS: Final = {"fedprox": '"proximal_mu": 0.01', "scaffold": 
 class StrategySpec(BaseModel):
     """A strategy's settings, as fields, and the limits that the Strategy API describes."""
 
-    model_config = ConfigDict(
-        frozen=True, strict=True, extra="forbid", allow_inf_nan=False, defer_build=DEFER_BUILD
-    )
+    model_config = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
 
     takes_total: ClassVar[bool] = False
     most_updates: ClassVar[int] = 10_000
