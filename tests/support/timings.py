@@ -4,6 +4,7 @@ All tests of a file run in one worker, so a long file that starts last delays th
 `--slowest-files=N` prints lines in the format of tests/slowest.txt, which sets the order.
 """
 
+import math
 import os
 from collections import Counter
 from collections.abc import Generator
@@ -12,6 +13,8 @@ from pathlib import Path
 import pytest
 
 RECORDED = Path(__file__).parents[1] / "slowest.txt"
+#: This file's faults are dated at collection, and the doctor's processes look back only an hour.
+_ALWAYS_FIRST = {"tests/doctor/test_diagnoses.py": math.inf}
 _CPU_AT_SETUP = pytest.StashKey[float]()
 
 
@@ -63,7 +66,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    seconds = recorded_seconds()
+    seconds = recorded_seconds() | _ALWAYS_FIRST
     items.sort(key=lambda item: -seconds.get(_file_of(item.nodeid), 0.0))
 
 
