@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from roost.client.errors import UsageError
 from roost.client.training_requests import parse_request
 from roost.protocol.round.model_label import check_label_spelling
 from roost.wire.refusal import RejectedError
@@ -33,3 +34,8 @@ def test_json_model():
     check_label_spelling({"names": ["cat", "dog"], "version": 0})
     with pytest.raises(RejectedError, match="did you mean 'version'"):
         check_label_spelling({"verison": 1})
+
+
+def test_top_level_dp_sgd_is_rejected():
+    with pytest.raises(UsageError, match=r"move it to 'hyperparams\.dp_sgd'"):
+        parse_request("round", {"dp_sgd": {"noise": 1}})

@@ -9,6 +9,7 @@ from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
+from roost.coordinator.core.effects import FetchModel
 from roost.manager.core.bindings.message_fields import fields_read_by
 from roost.manager.core.handlers import held_launches
 from roost.protocol.round.messages import EvaluationStart
@@ -78,6 +79,10 @@ class _Site:
         (request(updateType="sum"), "did you mean 'update_type'"),
         (request().replace(b"k_of_n", b"kOfN"), "did you mean 'k_of_n'"),
         (request(hyperparams={"dpSgd": {"count_noise": 1}}), "did you mean 'dp_sgd'"),
+        (request(hyperparams={"dpsgd": {"sigma": 1}}), "did you mean 'dp_sgd'"),
+        (request(hyperparams={"dp_sdg": {"noise": 1}}), "did you mean 'dp_sgd'"),
+        (request(dp_sgd={"noise": 1}), "move it to 'hyperparams.dp_sgd'"),
+        (request(update_type="Sum"), "'update_type': must be F32, F16, I8, sum or"),
         (request(k_of_n=3), "only 2 are invited"),
         (request(participants=["a", "typo"]), "unknown proplets: typo"),
         (request(model_uri="fl/models/global_model_v9"), "unknown model"),
@@ -92,6 +97,7 @@ def test_rejected_round_reaches_no_device_and_leaves_its_id_free(topic, payload,
     site.relay(site.coordinator.pass_time(11))
     site.publish(payload, topic)  # A redelivery changes nothing.
     assert explanation in site.coordinator.outcome().message
+    assert "new id" not in site.coordinator.outcome().message
     assert (site.started, site.manager.all("held")) == ([], {})
     site.publish(request(), topic)
     assert site.started == ["a", "b"]
@@ -111,6 +117,7 @@ def test_unknown_fields_are_reported_unless_a_binding_reads_them():
     site = _Site(BINDING.replace('ROUND_ID = "{round_id}"', 'EXTRA = "{strategy2}"'))
     site.publish(request(strategy2="mine", ticket=7))
     assert site.started == ["a", "b"]
+    assert site.coordinator.state().ignored_fields == ("ticket",)
     for name in "ab":
         site.coordinator.arrive(name)
     assert site.coordinator.outcome().ignored_fields == ("ticket",)
@@ -121,6 +128,8 @@ def test_experiment_rejects_near_misses_and_lists_other_unknown_fields():
     site, topic = _Site(), "fl/experiments/start"
     site.deliver(topic, request(experiment_id="e", rounds=1, until={"los": 1}))
     assert "did you mean 'until.loss'" in site.coordinator.status().last_refusal
+    site.deliver(topic, request(experiment_id="e", rounds=1, dpSgd={"noise": 1}))
+    assert "'hyperparams.dp_sgd'" in site.coordinator.status().last_refusal
     site.deliver(topic, request(experiment_id="e", rounds=1))
     assert site.coordinator.experiment("e").ignored_fields == ("round_id",)
 
@@ -226,3 +235,43 @@ def test_held_launches_and_consumers_are_bounded(monkeypatch):
         manager.receive(f"workloads/consumers/{name}", {"confirms": []})
     manager.handle(TimerFired(manager.at, held_launches.TIMER + "unknown"))
     assert (len(manager.all("held")), len(manager.all("consumer"))) == (2, 1)
+
+
+def test_own_settings_that_resemble_dp_sgd_pass():
+    site = _Site()
+    site.publish(request(dp_sgd=False, hyperparams={"dpsgd": True, "psgd": {"rank": 2}}))
+    assert site.started == ["a", "b"]
+
+
+@pytest.mark.parametrize("topic", [START, "fl/rounds/evaluate"])
+def test_round_that_relies_on_a_default_of_sum_is_rejected_before_training(topic):
+    site = _Site(BINDING.replace('update_type = "F32"', 'update_type = "sum"'))
+    assert site.manager.shown()["output_defaults"][topic] == {"update_type": "sum"}
+    site.publish(request(), topic)
+    assert site.started == []
+    assert "defaults.update_type" in site.coordinator.outcome().message
+    site.publish(request(participants=["a", "b", "c"], k_of_n=3, update_type="sum"), topic)
+    assert site.coordinator.state().state == "open"
+
+
+def test_other_default_update_types_pass():
+    site = _Site(BINDING.replace('update_type = "F32"', 'update_type = "F16"'))
+    site.publish(request())
+    assert site.started == ["a", "b"]
+
+
+def test_unused_default_does_not_excuse_a_misspelled_request():
+    site = _Site(BINDING.replace('sum_of = "3"', 'sum_of = "3"\nupdateType = "sum"'))
+    site.publish(request(updateType="sum"))
+    assert site.started == []
+
+
+def test_launch_does_not_wait_for_the_base_model_to_be_read():
+    site = _Site()
+    site.manager.receive(START, request())
+    effects = site.deliver(START, request())
+    fetch = next(index for index, effect in enumerate(effects) if isinstance(effect, FetchModel))
+    site.relay(effects[:fetch])
+    assert site.started == ["a", "b"]
+    site.manager.wait(held_launches.HOLD_S + 1)
+    assert not site.manager.shown()["refusals"]

@@ -48,6 +48,9 @@ def test_unknown_fields_are_listed_or_refused(harness: DashboardHarness) -> None
     refused = harness.call("POST", "/api/v1/experiments", json={**order, "until": {"los": 1}})
     assert (refused.status_code, got) == (422, [])
     assert "did you mean 'until.loss'" in refused.json()["detail"]
+    refused = harness.call("POST", "/api/v1/experiments", json={**order, "dp_sgd": {"noise": 1}})
+    assert (refused.status_code, got) == (422, [])
+    assert "'hyperparams.dp_sgd'" in refused.json()["detail"]
     answer = harness.call("POST", "/api/v1/experiments?wiat=1", json=order)
     assert (answer.status_code, answer.json()["ignored"]) == (201, ["wiat", "epochs", "until.f1"])
     assert int(answer.headers["content-length"]) == len(answer.content)

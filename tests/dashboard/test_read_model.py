@@ -296,3 +296,12 @@ def test_asynchronous_straggler_is_not_counted_as_late(said: str) -> None:
     found = build_entity_response(site, EntityKind.PROPLET, "a")
     assert isinstance(found, PropletItem)
     assert (found.late, found.recent_rounds) == (1, 2)
+
+
+def test_completed_round_has_its_ignored_fields_and_last_refusal() -> None:
+    site = ReadModel()
+    site.apply(running("r", last_refusal="p: bad_update"), 100.0)
+    site.apply(ended("r", ignored_fields=("ticket",)), 107.0)
+    round_ = build_entity_response(site, EntityKind.ROUND, "r")
+    assert isinstance(round_, RoundDetail)
+    assert (round_.ignored_fields, round_.last_refusal) == (("ticket",), "p: bad_update")

@@ -171,3 +171,20 @@ def test_traffic_is_an_upper_bound_if_frozen_tensors_may_be_cached() -> None:
     fields = {"model_topic": "fl/models/m_v1", "traffic": 45_000_000, "non_trainable": 100}
     complete = RoundComplete(round_id="r", outcome=RoundStatus.COMPLETED, **fields)
     assert "at most 45 MB" in format_round_outcome(complete)
+
+
+def test_outcome_shows_ignored_fields_and_why_an_update_was_rejected() -> None:
+    failed = RoundComplete(
+        round_id="r",
+        outcome=RoundStatus.FAILED,
+        updates=0,
+        samples=0,
+        duration_s=2.0,
+        verdicts={},
+        ignored_fields=("secure_aggregation",),
+        last_refusal="a: unknown field 'numSamples'",
+    )
+    assert format_round_outcome(failed).splitlines()[1:] == [
+        "  last rejection: a: unknown field 'numSamples'",
+        "  warning: ignored unknown request fields: 'secure_aggregation'",
+    ]

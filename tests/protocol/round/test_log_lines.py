@@ -19,7 +19,8 @@ TEXT = json.dumps(UPDATE).encode()
 
 
 @pytest.mark.parametrize(
-    "log", ["epoch 1\n", '{"progress": 1}\r\n' * 9, "\x1b[1m{ no JSON\n\n", "✓ Époque\n"]
+    "log",
+    ["epoch 1\n", "50%\r100%\r", '{"progress": 1}\r\n' * 9, "\x1b[1m{ no JSON\n\n", "✓ Époque\n"],
 )
 def test_log_lines_are_skipped(log):
     tensors, prefix = bytes(parse_update(TEXT).file), log.encode()

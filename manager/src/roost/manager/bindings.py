@@ -40,7 +40,7 @@ class LoadedFolder:
         bindings: The rules in effect.
         documents: The documents that another folder's files can extend, by file name.
         replaced: The names of the folder's files and of those that they extend.
-        warnings: A message for each copy of a built-in file that could not be upgraded.
+        warnings: Misspelled defaults, and copies of built-in files that could not be upgraded.
     """
 
     bindings: Bindings
@@ -89,10 +89,12 @@ def load_folder(folder: Path, builtin: Mapping[str, Table]) -> LoadedFolder:
     for name in extended:
         with _collect(problems, name):
             files[name] = parse_binding(sources[name].extended(bases))
+            problems += files[name].typos
     with _collect(problems, str(folder)):
         bindings = check_rules(files[name] for name in sorted(files))
     if problems:
         raise InvalidBindingsError(problems)
+    warnings += tuple(str(typo) for binding in bindings.files for typo in binding.typos)
     return LoadedFolder(bindings, documents, frozenset({*sources, *extended.values()}), warnings)
 
 

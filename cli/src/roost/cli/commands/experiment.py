@@ -21,6 +21,7 @@ from roost.cli.rounds.progress import (
     format_experiment,
     format_experiment_transfers,
     format_held_out,
+    format_ignored_fields,
     format_round_outcome,
 )
 from roost.cli.rounds.script_warnings import WarningReporter
@@ -180,7 +181,7 @@ def stop(call: CommandContext, experiment_id: str, reason: str) -> int:
     """Stop an experiment after its current round."""
     with call.connect() as connection:
         state = stop_experiment(connection, experiment_id, reason, call.timeout_s)
-    call.out.result(state, format_experiment(state))
+    call.out.result(state, "\n".join([format_experiment(state), *format_ignored_fields(state)]))
     return 0
 
 
@@ -273,12 +274,8 @@ def _follow(
         if isinstance(change, RoundComplete):
             rounds.report(change)
             continue
-        if (
-            submit is not None
-            and latest is None
-            and (base := describe_base_version(change)) is not None
-        ):
-            call.out.note(f"{experiment_id} continues {base}; use `--fresh` to start over")
+        if latest is None:
+            _report_start(call, change, is_new=submit is not None)
         if change.waits and not detach and change.message != (latest and latest.message):
             call.out.note(f"{experiment_id} {change.message}")
         latest = change
@@ -296,6 +293,14 @@ def _follow(
             "and `fl.evaluate` to evaluate each version"
         )
     return code
+
+
+def _report_start(call: CommandContext, state: ExperimentState, *, is_new: bool) -> None:
+    """Note the version that a new experiment continues, and a running one's ignored fields."""
+    if is_new and (base := describe_base_version(state)) is not None:
+        call.out.note(f"{state.experiment_id} continues {base}; use `--fresh` to start over")
+    for warning in () if state.state.final else format_ignored_fields(state):
+        call.out.note(warning)
 
 
 class _RoundReporter:
@@ -350,7 +355,7 @@ def _report_outcome(
         _model_history(connection, state) if state.state.final and state.rounds_completed else None
     )
     lines, versions = (
-        [format_experiment(state).removesuffix(f": {shown}")],
+        [format_experiment(state).removesuffix(f": {shown}"), *format_ignored_fields(state)],
         line.versions if line else (),
     )
     newest = next((version for version in versions if version.topic == state.model_topic), None)

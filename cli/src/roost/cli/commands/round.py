@@ -16,6 +16,7 @@ from roost.cli.rounds.progress import (
     format_device_metrics,
     format_round_outcome,
     format_round_state,
+    format_unused_input,
 )
 from roost.cli.table_rows import round_rows, warn_if_truncated
 from roost.cli.wait_with_progress import wait_for_round
@@ -151,7 +152,7 @@ def show(call: CommandContext, round_id: str) -> None:
         if complete is not None:
             _report_outcome(call, connection, complete, read_device_metrics(connection, complete))
         elif state is not None:
-            for line in describe_failures(connection, state):
+            for line in (*describe_failures(connection, state), *format_unused_input(state)):
                 call.out.line(line)
 
 

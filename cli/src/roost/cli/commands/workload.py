@@ -60,6 +60,7 @@ def check(call: CommandContext, folder: str | None) -> int:
     call.out.note(describe_binding_folders(layers.paths))
     try:
         bindings, warnings = layers.resolve()
+        bindings.reject_typos()
     except InvalidBindingsError as invalid:
         problems = [{"file": p.file, "line": p.line, "problem": p.text} for p in invalid.problems]
         call.out.result({"folder": str(directory), "problems": problems}, str(invalid))

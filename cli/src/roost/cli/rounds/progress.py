@@ -53,7 +53,7 @@ class RoundReporter:
 
     def __init__(self, out: CommandOutput) -> None:
         self._out = out
-        self._reported_failure = self._reported_offline = False
+        self._reported_failure = self._reported_offline = self._reported_ignored = False
         self._last: tuple[RoundState, float] | None = None
         self._tasks: dict[str, TaskState] = {}
 
@@ -71,6 +71,10 @@ class RoundReporter:
         self._out.status(format_round_state(state, tasks=self._tasks.values()))
         if state.state.final:
             return
+        if not self._reported_ignored:
+            self._reported_ignored = True
+            for warning in format_ignored_fields(state):
+                self._out.note(warning)
         if state.failed and not self._reported_failure:
             # The outcome lists all failures; the first one explains now why the round takes long.
             self._reported_failure = True
@@ -319,6 +323,18 @@ def _traffic_text(complete: RoundComplete) -> str:
     return f", {bound}{megabytes:.10g} MB" if complete.traffic else ""
 
 
+def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[str]:
+    """Return a warning line that names a request's unknown fields; empty if it has none."""
+    names = ", ".join(map(repr, report.ignored_fields or ()))
+    return [f"warning: ignored unknown request fields: {names}"] if names else []
+
+
+def format_unused_input(report: RoundState | RoundComplete) -> list[str]:
+    """Return indented lines about a round's last rejected update and ignored request fields."""
+    rejection = [f"last rejection: {report.last_refusal}"] if report.last_refusal else []
+    return [f"  {line}" for line in (*rejection, *format_ignored_fields(report))]
+
+
 def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
     """Format a round's outcome, with additional lines for warnings and details.
 
@@ -329,7 +345,11 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
     if complete.measure_on is not None and complete.outcome is RoundStatus.COMPLETED:
         warning = f"\n  warning: {complete.message}" if complete.message else ""
         return "\n  ".join(
-            [format_evaluation_round(complete) + warning, *describe_reserve_calls(complete)]
+            [
+                format_evaluation_round(complete) + warning,
+                *describe_reserve_calls(complete),
+                *format_ignored_fields(complete),
+            ]
         )
     if complete.model_topic is not None:
         trained = format_metrics(complete.metrics)
@@ -372,4 +392,4 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
         measured = format_evaluation(complete.base_evaluation)
         held_out = format_held_out(is_noisy=complete.privacy is not None)
         lines.append(f"  base model {complete.base_model}: {measured} {held_out}")
-    return "\n".join([head, *lines, *faults])
+    return "\n".join([head, *lines, *faults, *format_unused_input(complete)])

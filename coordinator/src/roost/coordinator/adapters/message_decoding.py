@@ -44,6 +44,7 @@ from roost.coordinator.core.planning.client_sampling import (
     seed_of,
 )
 from roost.coordinator.core.states import RoundBindings
+from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.messages import (
     CLIENT_HYPERPARAMS,
     Adopt,
@@ -53,6 +54,7 @@ from roost.protocol.round.messages import (
     ModelIndex,
     Rollback,
     RoundStart,
+    UpdateType,
 )
 from roost.protocol.round.model_fit import DeviceLimits, binding_limits
 from roost.protocol.round.provenance import Provenance
@@ -85,7 +87,7 @@ from roost.protocol.task.topics import STATE as TASK_STATE
 from roost.protocol.task.workloads import MAX_REFUSED_LAUNCHES, WorkloadsState
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
-from roost.wire.json import read_object
+from roost.wire.json import read_json, read_object
 from roost.wire.refusal import MALFORMED, RETAINED_REQUEST, RejectedError
 from roost.wire.service_messages import TROUBLE
 from roost.wire.topic import matches
@@ -362,6 +364,7 @@ def _adopt(received: ReceivedMessage, at: float) -> ModelAdoptionRequested:
 def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequested:
     payload = received.payload
     order, ignored = ExperimentStart.decode_handwritten(payload)
+    reject_misplaced_dp_settings(read_json(payload), ExperimentStart.known_fields())
     return ExperimentRequested(
         at, order, payload.decode(), _sha256(payload), received.requester, ignored
     )
@@ -411,6 +414,12 @@ def _round_bindings(state: WorkloadsState) -> RoundBindings:
             for topic_filter, fields in state.launch_fields.items()
             if matches(topic_filter, topic)
         },
+        tuple(
+            topic
+            for topic in _STARTS
+            for topic_filter, defaults in (state.output_defaults or {}).items()
+            if matches(topic_filter, topic) and defaults.get("update_type") == UpdateType.SUM
+        ),
     )
 
 

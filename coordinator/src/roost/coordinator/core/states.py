@@ -368,10 +368,12 @@ class RoundBindings:
     Attributes:
         confirmed_topics: The topics on which the manager awaits the coordinator's decision.
         fields: The fields that its bindings read, by topic; None if it is too old to list them.
+        summed_topics: The topics whose binding defaults to secure aggregation.
     """
 
     confirmed_topics: tuple[str, ...] = ()
     fields: Mapping[str, tuple[str, ...]] | None = field(default_factory=dict)
+    summed_topics: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ from roost.dashboard.core.openapi_operations import (
     Operation,
     OperationIndex,
 )
+from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.name_lists import abbreviate_names
@@ -142,8 +143,11 @@ def _find_ignored_fields(request: Request, operation: Operation, body: bytes | N
             "API reference"
         )
         raise HttpProblemError(HTTPStatus.UNPROCESSABLE_ENTITY, detail)
+    known = operation.body_fields() if unknown else {}
     try:
-        check_fields(fields, operation.body_fields() if unknown else {})
+        check_fields(fields, known)
+        if "hyperparams" in known and isinstance(fields, dict):
+            reject_misplaced_dp_settings(fields, known)
     except RejectedError as error:
         raise HttpProblemError(HTTPStatus.UNPROCESSABLE_ENTITY, error.detail) from error
     return unknown

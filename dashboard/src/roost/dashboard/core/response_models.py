@@ -261,6 +261,9 @@ class RoundDetail(RoundItem):
         default={}, description="per participant: its download or upload in progress"
     )
     order: dict[str, object] | None = Field(default=None, description="the request that started it")
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
 
 
 class ExperimentItem(ResponseModel):
@@ -324,6 +327,9 @@ class ExperimentItem(ResponseModel):
         description="data egress per participant; null if the request is unknown"
     )
     order: dict[str, object] | None = Field(default=None, description="the request that started it")
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
     ended_at: Timestamp = None
 
 

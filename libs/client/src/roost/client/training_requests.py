@@ -29,11 +29,13 @@ from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
+from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
 from roost.wire.message import summarize_validation_error
+from roost.wire.refusal import RejectedError
 from roost.wire.spelling import flat_fields
 
 DEFAULT_ROUNDS: Final = 10
@@ -52,6 +54,10 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     """
     message = EvaluationStart if kind == "round" else ExperimentStart
     options = flat_fields([*TrainingOptions.model_fields, "project"])
+    try:
+        reject_misplaced_dp_settings(given, options)
+    except RejectedError as error:
+        raise UsageError(error.detail) from None
     check_request_fields(given, {**options, **message.known_fields()})
     # Released programs may pass any value for these options, and any empty value for `labels`.
     unchecked = {"fresh": None, "model_type": None, "labels": given.get("labels") or None}

@@ -15,13 +15,17 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStatus,
 )
+from roost.protocol.round.refusals import BAD_POLICY, UNKNOWN_MODEL, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL, QUANTIZED_MODEL
+from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.refusal import MALFORMED
 
 _RECENT_S = 86_400.0
 _MAX_FINDINGS = 5
 _RECOVERED_ACCURACY_RATIO = 0.9
 # This many consecutive failures are unlikely to be a coincidence.
 _MIN_FAILURES = 2
+_REQUEST_MISTAKES = (MALFORMED.name, BAD_POLICY.name, UNKNOWN_MODEL.name, UNKNOWN_PARTICIPANT.name)
 # Prefixes of verdicts that are not failures, as when others were faster or the device was offline.
 _BENIGN_VERDICTS = (
     "accepted",
@@ -146,9 +150,12 @@ def check_failing_participants(
 
 
 def _training_rounds(site: ReadModel) -> Iterator[_RunOutcome]:
-    """Yield the outcomes of finished training rounds, excluding evaluation rounds."""
+    """Yield the outcomes of finished training rounds, excluding rejected requests."""
     for line in site.summaries(EntityKind.ROUND).values():
         fields = site.round(line.id).fields
+        is_mistake = fields.get("reason") in _REQUEST_MISTAKES or not fields["model_uri"]
+        if is_mistake and DERIVED_SEPARATOR not in line.id:  # In an experiment, it stops training.
+            continue
         if line.ended_at < inf and not fields.get("measure_on"):
             why = (fields["message"] or "") if line.status == RoundStatus.FAILED else None
             name, command = _model_name(fields["model_uri"]), f"roost round show {line.id}"

@@ -27,9 +27,11 @@ class WorkloadsFolder:
     def read(self, effect: ReadBindings) -> tuple[BindingsRead | BindingsRefused]:
         """Reload the workload binding files from their folders."""
         try:
-            self._latest = self._layers.load()
+            bindings = self._layers.load()
+            bindings.reject_typos()
         except InvalidBindingsError as error:
             return (BindingsRefused(self._clock(), str(error), effect.reload_id),)
+        self._latest = bindings
         return (BindingsRead(self._clock(), self._latest, effect.reload_id, self._layers.paths),)
 
     def apply(self, effect: ApplyBindings) -> tuple[BindingsApplied]:

@@ -20,6 +20,7 @@ from roost.coordinator.core.states import (
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_config
+from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
 from roost.protocol.round.refusals import BAD_POLICY, ROUND_REUSED
 from roost.protocol.round.request_validation import dp_settings_of, find_policy_error
@@ -56,6 +57,7 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     stragglers = fedbuff.adopt_stragglers(context, start.participants)
     context.invite(start.participants, stragglers)
     problem = find_policy_error(start, start.round_id, strategy_class, len(stragglers))
+    problem = problem or admission.find_default_error(changes, topic, start)
     if misspelling is not None:
         transitions = state_machine.reject(context, MALFORMED, misspelling)
     elif problem is not None:
@@ -95,8 +97,10 @@ def _check_spelling(
     known = (EvaluationStart if topic == ROUND_EVALUATE.template else RoundStart).known_fields()
     if bound is None:  # An older manager has launched it already, and may read any field.
         return list_unknown_fields(fields, known), None
+    known = {**flat_fields(bound.get(topic, ())), **known}
     try:
-        return check_fields(fields, {**flat_fields(bound.get(topic, ())), **known}), None
+        reject_misplaced_dp_settings(fields, known)
+        return check_fields(fields, known), None
     except RejectedError as error:
         return (), error.detail
 

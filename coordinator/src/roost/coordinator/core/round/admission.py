@@ -5,6 +5,7 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import RoundBindings
+from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.topics import CONSUMER, CONSUMER_DECISION
 from roost.protocol.task.workloads import LaunchConsumer, LaunchDecision
@@ -16,6 +17,19 @@ _DECISION_EXPIRY_S: Final = 60.0
 def round_bindings(changes: StateChanges) -> RoundBindings:
     """Return how the manager handles start requests, as far as it has published that."""
     return changes.get(KIND, "") or RoundBindings()
+
+
+def find_default_error(changes: StateChanges, topic: str, start: RoundStart) -> str | None:
+    """Return an error message if only the binding's default requests secure aggregation."""
+    if (
+        "update_type" in start.model_fields_set
+        or topic not in round_bindings(changes).summed_topics
+    ):
+        return None
+    return (
+        f'the binding of {topic} sets defaults.update_type = "sum", but only a request can enable '
+        'secure aggregation; add "update_type": "sum" (--update-type sum), or remove the default'
+    )
 
 
 def announce(changes: StateChanges) -> None:

@@ -174,6 +174,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         failures=round_.failures,
         refusals=dict(round_.refusals),
         last_refusal=round_.last_refusal,
+        ignored_fields=round_.ignored_fields or None,
         time_left_s=None if final else round(max(0.0, round_.deadline - context.at), 3),
         message=round_.message,
         measure_on=round_.policy.measure_on,

@@ -177,4 +177,5 @@ class Round:
         state = {} if self.state is None else vars(self.state)
         end = {} if self.outcome is None else {**vars(self.outcome), "time_left_s": None}
         base = end.get("base_model") or state.get("model_uri") or None
-        return {**state, **end, "state": self.status, "model_uri": base}
+        refusal = end.get("last_refusal") or state.get("last_refusal")
+        return {**state, **end, "state": self.status, "model_uri": base, "last_refusal": refusal}

@@ -75,6 +75,10 @@ class WorkloadsState(Message):
         description="top-level message fields that the bindings read, by launch topic; omitted "
         "by earlier releases",
     )
+    output_defaults: dict[str, dict[str, str]] | None = Field(
+        default=None,
+        description="defaults of the message fields that select a task's outputs, by launch topic",
+    )
     confirmed_topics: tuple[str, ...] | None = Field(
         default=None, description="topics whose launch messages wait for a consumer's decision"
     )

@@ -12,7 +12,7 @@ from roost.wire.refusal import RejectedError
 
 _MAX_CANDIDATES: Final = 5
 """The number of starting lines to try, since a nested object may also begin a line."""
-_MESSAGEPACK_LINE: Final = re.compile(rb"\n[\x80-\x8f][\xa1-\xbf]")
+_MESSAGEPACK_LINE: Final = re.compile(rb"[\n\r][\x80-\x8f][\xa1-\xbf]")
 """A small map and its first key. No line of UTF-8 text begins with these bytes."""
 _TEXT: Final = re.compile(rb"[\t\n\r\x1b -~]|[\xc2-\xdd\xe0-\xf4][\x80-\xbf]")
 
@@ -52,6 +52,7 @@ def _json_candidates(payload: Buffer) -> Iterator[Buffer]:
     if is_json(payload):
         yield payload
     text = bytes(payload[-MAX_JSON_BYTES:])
+    text = text.replace(b"\r{", b"\n{")  # A progress line ends with a carriage return.
     start = len(text)
     while (start := text.rfind(b"\n{", 0, start)) >= 0:
         yield text[start + 1 :]

@@ -6,7 +6,13 @@ Updates and models, which also have binary formats, are defined in ``update`` an
 from enum import StrEnum
 from typing import Annotated, Final, Literal, Self, TypeAlias
 
-from pydantic import Field, StringConstraints
+from pydantic import (
+    Field,
+    StringConstraints,
+    ValidationError,
+    ValidatorFunctionWrapHandler,
+    WrapValidator,
+)
 from roost.protocol.round.model_ranking import Candidate, select_best
 from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
 from roost.protocol.round.privacy import Mechanisms, Spent
@@ -78,6 +84,15 @@ TopKFraction: TypeAlias = Annotated[
 """Top-k sparsification with the fraction of deltas to send, such as ``topk:0.05``."""
 
 
+def _validate_update_type(value: object, validate: ValidatorFunctionWrapHandler) -> object:
+    """List the choices once, instead of reporting an error for each member of the union."""
+    try:
+        return validate(value)
+    except ValidationError:
+        choices = ", ".join(UpdateType)
+        raise ValueError(f"must be {choices} or a fraction such as topk:0.05") from None
+
+
 class MeasureOn(StrEnum):
     """The samples on which a device evaluates a model."""
 
@@ -139,7 +154,10 @@ class RoundPolicy(MessagePart):
         default=None,
         description="numeric settings of the strategy; omitted ones use their defaults",
     )
-    update_type: Annotated[UpdateType, Field(strict=False)] | TopKFraction | None = Field(
+    update_type: Annotated[
+        Annotated[UpdateType, Field(strict=False)] | TopKFraction | None,
+        WrapValidator(_validate_update_type),
+    ] = Field(
         default=None,
         description="update encoding, if the program supports it: F32 (the default) sends full "
         "parameters; F16 and I8 send deltas quantized to two bytes or one; topk:0.05 sends the "
@@ -315,6 +333,9 @@ class RoundState(Message):
         default_factory=dict, description="number of rejections by reason"
     )
     last_refusal: str | None = None
+    ignored_fields: tuple[str, ...] | None = Field(
+        default=None, description="first unknown fields of the request, which had no effect"
+    )
     time_left_s: float | None = Field(
         default=None, description="seconds until the timeout, at the time of publication"
     )

@@ -8,7 +8,7 @@ from roost.wire.refusal import Refusal, collect_refusals
 ROUND_REUSED: Final = Refusal(
     301, "round_reused", "Use a new round_id; the first request stays in effect."
 )
-BAD_POLICY: Final = Refusal(302, "bad_policy", "Fix the round's settings and use a new id.")
+BAD_POLICY: Final = Refusal(302, "bad_policy", "Fix the round's settings.")
 UNKNOWN_MODEL: Final = Refusal(303, "unknown_model", "Use a model_uri that the index lists.")
 UNKNOWN_PARTICIPANT: Final = Refusal(
     304, "unknown_participant", "Invite proplets that have connected before."
@@ -26,7 +26,7 @@ UNKNOWN_LINEAGE: Final = Refusal(
     308,
     "unknown_lineage",
     "Continue from it with `roost model adopt NAME`, or create a new model with "
-    "`roost model init --name NEW`; then use a new round_id.",
+    "`roost model init --name NEW`.",
 )
 NOT_LAUNCHED: Final = Refusal(
     309, "not_launched", "Fix the problem that the manager reported, and use a new round_id."
@@ -42,7 +42,7 @@ NO_SUM: Final = Refusal(
     "Fix the failed or offline devices, or omit them from `participants`, and start a new round.",
 )
 MODEL_TOO_LARGE: Final = Refusal(
-    312, "model_too_large", "Raise that limit or invite other devices, and use a new id."
+    312, "model_too_large", "Raise that limit or invite other devices."
 )
 
 # Updates

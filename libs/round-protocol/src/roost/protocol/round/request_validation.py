@@ -5,6 +5,7 @@ from collections import Counter
 
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.device_speeds import find_step_budget_error
+from roost.protocol.round.dp_spelling import reject_misspelled_dp_settings
 from roost.protocol.round.feature_compatibility import find_conflict, request_features
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
@@ -20,7 +21,6 @@ from roost.protocol.task.cron import MIN_VALID_TIME, next_run_after
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
 from roost.wire.refusal import RejectedError
-from roost.wire.spelling import check_fields, model_fields
 
 COMMON_HYPERPARAMS = ("dataset", DP_SGD)
 """The hyperparameters that decide a task's data and privacy spend, which no client can override."""
@@ -203,14 +203,8 @@ def _dp_problem(policy: RoundStart | ExperimentStart) -> str | None:
     """Return why the request's differential privacy settings are invalid, or None."""
     if policy.epsilon is not None:
         return _EPSILON_NOT_CALIBRATED
-    # Hyperparameters belong to the program, unless they have the form of Roost's DP settings.
-    settings = {
-        name: value
-        for name, value in policy.hyperparams.items()
-        if isinstance(value, dict) and (name == DP_SGD or "count_noise" in value)
-    }
     try:
-        check_fields(settings, {DP_SGD: model_fields(DpSgd)})
+        reject_misspelled_dp_settings(policy.hyperparams)
         dp_sgd = dp_sgd_of(policy.hyperparams)
     except RejectedError as error:
         return f"invalid hyperparams: {error.detail}"

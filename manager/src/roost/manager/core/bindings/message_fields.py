@@ -1,17 +1,55 @@
 """The fields of a launch message that a binding's rule reads."""
 
 from collections.abc import Iterable, Iterator
+from itertools import zip_longest
 
-from roost.manager.core.bindings.model import LaunchRule, Node, TemplateObject, TemplateScalar
+from roost.manager.core.bindings.model import (
+    LaunchRule,
+    Node,
+    TemplateList,
+    TemplateObject,
+    TemplateScalar,
+)
 from roost.manager.core.bindings.string_templates import EACH
-from roost.wire.spelling import FieldTree
+from roost.wire.spelling import FieldTree, find_near_miss
 
 
 def fields_read_by(rule: LaunchRule) -> FieldTree:
     """Return the fields that a rule reads. An object that it passes on whole may hold anything."""
-    paths = {*rule.key.paths, *_paths(rule.task), *(name for name, _ in rule.defaults)}
+    return _tree(_paths_read_by(rule))
+
+
+def find_misspelled_defaults(rule: LaunchRule) -> Iterator[tuple[str, str]]:
+    """Yield each unused default that is a near miss of a field the rule reads, with that field."""
+    paths = _paths_read_by(rule)
+    for name in (name for name, _ in rule.defaults if name not in paths):
+        if intended := min((path for path in paths if _resembles(name, path)), default=None):
+            yield name, intended
+
+
+def output_defaults(rule: LaunchRule) -> dict[str, str]:
+    """Return the defaults that select a rule's outputs. Other defaults may hold secrets."""
+    outputs = dict(rule.task.items).get("outputs")
+    paths = {
+        path
+        for output in (outputs.items if isinstance(outputs, TemplateList) else ())
+        if isinstance(output, TemplateObject)
+        for condition in output.conditions
+        for path in condition.field.paths
+    }
+    return {name: value for name, value in rule.defaults if name in paths}
+
+
+def _resembles(written: str, path: str) -> bool:
+    """Compare dotted paths level by level, since a common prefix makes any two look alike."""
+    levels = zip_longest(written.split("."), path.split("."), fillvalue="")
+    return all(find_near_miss(name, (known,)) for name, known in levels)
+
+
+def _paths_read_by(rule: LaunchRule) -> set[str]:
+    paths = {*rule.key.paths, *_paths(rule.task)}
     paths.update(name for rejection in rule.rejections for name, _ in rejection.when)
-    return _tree(paths if rule.for_each is None else paths - {EACH} | {rule.for_each})
+    return paths if rule.for_each is None else paths - {EACH} | {rule.for_each}
 
 
 def _paths(node: Node) -> Iterator[str]:

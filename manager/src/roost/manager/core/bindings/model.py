@@ -238,6 +238,8 @@ class Binding:
         forwards: Its forward rules.
         schedules: Its scheduled tasks.
         services: Its long-running tasks.
+        typos: Its misspelled defaults. Earlier releases accepted them, so they may not prevent
+            startup.
     """
 
     file: str
@@ -246,6 +248,7 @@ class Binding:
     forwards: tuple[ForwardRule, ...] = ()
     schedules: tuple[ScheduleRule, ...] = ()
     services: tuple[ServiceRule, ...] = ()
+    typos: tuple[BindingProblem, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +256,11 @@ class Bindings:
     """A set of binding files that are active together."""
 
     files: tuple[Binding, ...] = ()
+
+    def reject_typos(self) -> None:
+        """Raise `InvalidBindingsError` if a file has a misspelled default (BIND-007)."""
+        if typos := [typo for binding in self.files for typo in binding.typos]:
+            raise InvalidBindingsError(typos)
 
     @property
     def launches(self) -> tuple[LaunchRule, ...]:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from roost.chassis.toml import Path, find_line
 from roost.manager.core.bindings.launch_expansion import encode_service_request
+from roost.manager.core.bindings.message_fields import find_misspelled_defaults
 from roost.manager.core.bindings.model import (
     Binding,
     BindingProblem,
@@ -130,7 +131,17 @@ def parse_binding(source: BindingSource) -> Binding:
         forwards,
         tuple(filter(None, schedules)),
         tuple(filter(None, services)),
+        tuple(_typos(source, launches)),
     )
+
+
+def _typos(source: BindingSource, launches: Iterable[LaunchRule]) -> Iterator[BindingProblem]:
+    for index, rule in enumerate(launches):
+        for name, intended in find_misspelled_defaults(rule):
+            table = ("launch", index, "defaults")
+            keys = (name,) if (*table, name) in source.lines else name.split(".")
+            text = f"the default '{name}' has no effect (did you mean '{intended}'?)"
+            yield BindingProblem(source.file, find_line(source.lines, (*table, *keys)), text)
 
 
 def _is_condition(item: tuple[str, Any]) -> bool:

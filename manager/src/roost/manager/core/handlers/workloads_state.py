@@ -6,7 +6,7 @@ from typing import Final
 from roost.chassis.core import DeadLettered
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.manager.core.bindings.launch_expansion import render
-from roost.manager.core.bindings.message_fields import fields_read_by
+from roost.manager.core.bindings.message_fields import fields_read_by, output_defaults
 from roost.manager.core.bindings.model import Binding, LaunchRule, TemplateObject
 from roost.manager.core.bindings.string_templates import TemplateContext
 from roost.manager.core.bindings.topics import device_topics
@@ -118,6 +118,12 @@ def publish(changes: ManagerChanges, at: float) -> None:
         launch_fields={
             rule.topic: tuple(fields_read_by(rule)) for rule in changes.bindings.launches
         },
+        output_defaults={
+            rule.topic: defaults
+            for rule in changes.bindings.launches
+            if (defaults := output_defaults(rule))
+        }
+        or None,
         confirmed_topics=tuple(consumers_by_topic(changes)) or None,
     )
     changes.emit(Publish(WORKLOADS_STATE.template, message.encode(), retain=True))
