@@ -230,3 +230,16 @@ def test_non_mqtt_listener_raises_no_broker(monkeypatch: pytest.MonkeyPatch) -> 
         url = f"mqtt://127.0.0.1:{server.getsockname()[1]}"
         with pytest.raises(NoBroker, match="an MQTT broker's port"), BrokerConnection.connect(url):
             pass
+
+
+def test_port_owner_is_found_although_it_closes_other_files(tmp_path):
+    descriptors = tmp_path / "42/fd"
+    descriptors.mkdir(parents=True)
+    for number in range(99):
+        (descriptors / str(number)).touch()  # As for a closed descriptor, `readlink` fails.
+        if number == 50:
+            (descriptors / "99").symlink_to("socket:[4711]")
+    (tmp_path / "net").mkdir()
+    row = "0: 0100007F:075B 00000000:0000 0A 0:0 00:0 0 0 0 4711 1 0 100 0 0 10 0"
+    (tmp_path / "net/tcp").write_text(f"header\n  {row}\n")
+    assert find_port_owner(0x075B, tmp_path).pid == 42

@@ -134,8 +134,10 @@ def _pid_of(inode: str, proc: Path) -> int | None:
         if not process.name.isdigit():
             continue
         try:
-            if any(str(fd.readlink()) == link_target for fd in (process / "fd").iterdir()):
-                return int(process.name)
+            for fd in (process / "fd").iterdir():
+                with suppress(OSError):  # This descriptor has been closed since it was listed.
+                    if str(fd.readlink()) == link_target:
+                        return int(process.name)
         except OSError:  # another user's process, or one that has just ended
             continue
     return None
