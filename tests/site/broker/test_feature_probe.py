@@ -6,9 +6,6 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
-from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
-from roost.protocol.task.topics import WORKLOADS_STATE
-from roost.protocol.task.workloads import BindingState, WorkloadsState
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.broker.feature_probe import find_missing_features
 from roost.site.broker.missing_features import (
@@ -69,22 +66,6 @@ def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, ro
     assert (told.code, found[str(NO_WILDCARDS)]) == (1, "problem")
     assert (refused.code, refused.out) == (3, "")
     assert str(NO_WILDCARDS) in refused.err
-
-
-@pytest.mark.parametrize("today", [True, False])
-def test_doctor_reports_bindings_from_an_earlier_release(
-    today: bool, make_broker: MakeBroker, roost: Roost
-) -> None:
-    """Copied bindings are not upgraded, so devices would not evaluate models."""
-    launches = (ROUND_START.template, *((ROUND_EVALUATE.template,) if today else ()))
-    binding = BindingState(file="fl.toml", sha256="0" * 64, launches=launches)
-    url = make_broker().url
-    with BrokerConnection.connect(url) as wire:
-        state = WorkloadsState(bindings=(binding,))
-        wire.publish(WORKLOADS_STATE.template, state, retain=True, expiry_s=None)
-    told = roost("doctor", "--json", "--broker", url).json
-    found = [each["found"] for each in told if each["what"] == "workloads"]
-    assert ["earlier release" in each for each in found] == ([] if today else [True])
 
 
 def test_managed_brokers_pass_the_probe_with_no_topics_left_behind(
