@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from roost.wire.mqtt_properties import read_varint, varint
-from roost.wire.topic import find_filter_error, find_mqtt_string_error, find_topic_error
+from roost.wire.topic_syntax import find_filter_error, find_mqtt_string_error, find_topic_error
 
 MAX_PACKET_BYTES: Final = 4 * 1024 * 1024
 # The first byte of each packet type, and its bit fields (section 2.1).

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from roost.site.broker.embedded.packets import Message
-from roost.wire.topic import matches
+from roost.wire.topic_syntax import matches
 
 SWEEP_INTERVAL_S: Final = 10.0
 
