@@ -2,10 +2,13 @@
 
 import json
 import os
+import resource
 import statistics
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,19 +19,14 @@ from benchmarks.rounds.run import free_port
 METHOD = (
     "`roost up` with the embedded broker, the dashboard and three proplets, on a new state folder. "
     "CPU time and proportional set size (PSS) cover all its processes when it reports ready. "
-    "`roost proplet list` then runs against that site. The baseline is commit 800f087e with the "
-    "same interpreter and dependencies. Values are medians of five alternating runs, after one "
-    "that compiles the bytecode."
+    "`roost proplet list` runs against one such site. The baseline is commit 800f087e with the "
+    "same interpreter and dependencies. Values are medians of alternating runs with compiled "
+    "bytecode: five of the site and 30 of the command."
 )
 BASELINE = "800f087e"
 ROOT = Path(__file__).parents[2]
-RUNS = 5
-#: The name, unit and highest allowed ratio of each value that `_measure_site` returns.
-ROWS = (
-    ("`roost up`, CPU until ready", "s", 0.4),
-    ("`roost up`, memory before the first task", "MB", 0.65),
-    ("`roost proplet list`, CPU", "s", 0.7),
-)
+ROOST = (sys.executable, "-m", "roost.cli")
+SITE_RUNS, COMMAND_RUNS = 5, 30
 
 
 def _environment(checkout: Path) -> dict[str, str]:
@@ -38,10 +36,11 @@ def _environment(checkout: Path) -> dict[str, str]:
     return {**env, "PYTHONPATH": os.pathsep.join(map(str, sources)), "ROOST_MDNS": "127.0.0.1"}
 
 
-def _measure_site(checkout: Path) -> tuple[float, float, float]:
-    roost, env = [sys.executable, "-m", "roost.cli"], _environment(checkout)
+@contextmanager
+def _site(checkout: Path) -> Iterator[psutil.Process]:
+    """Run `roost up` in a new folder, and yield its process once it is ready."""
     up = [
-        *roost,
+        *ROOST,
         "up",
         "--json",
         "--broker=embedded",
@@ -50,21 +49,40 @@ def _measure_site(checkout: Path) -> tuple[float, float, float]:
     ]
     with (
         tempfile.TemporaryDirectory() as folder,
-        psutil.Popen(up, cwd=folder, env=env, stdout=subprocess.PIPE) as site,
+        psutil.Popen(up, cwd=folder, env=_environment(checkout), stdout=subprocess.PIPE) as site,
     ):
         try:
             ready = next(e for e in map(json.loads, site.stdout) if e.get("event") == "ready")
             assert not ready["missing"], ready
-            processes = [site, *site.children(recursive=True)]
-            cpu_s = sum(sum(process.cpu_times()[:4]) for process in processes)
-            memory_mb = sum(process.memory_full_info().pss for process in processes) / 1e6
-            before_s = sum(os.times()[2:4])
-            listed = subprocess.check_output([*roost, "proplet", "list"], cwd=folder, env=env)
-            assert b"proplet-3" in listed, listed
-            return cpu_s, memory_mb, sum(os.times()[2:4]) - before_s
+            yield site
         finally:
             site.terminate()
             site.communicate()
+
+
+def _measure_site(checkout: Path) -> tuple[float, float]:
+    """Return a site's CPU seconds and megabytes when it is ready."""
+    with _site(checkout) as site:
+        processes = [site, *site.children(recursive=True)]
+        cpu_s = sum(sum(process.cpu_times()[:4]) for process in processes)
+        return cpu_s, sum(process.memory_full_info().pss for process in processes) / 1e6
+
+
+def _measure_command(checkout: Path, folder: str) -> float:
+    """Return the CPU seconds of listing the proplets of the site in a folder."""
+    before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    command = [*ROOST, "proplet", "list"]
+    assert b"proplet-3" in subprocess.check_output(command, cwd=folder, env=_environment(checkout))
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+
+
+def _row(name: str, unit: str, target: float, pairs: Sequence[Sequence[float]]) -> dict[str, Any]:
+    """Compare pairs of a value and its baseline. The first pair compiled the bytecode."""
+    value, baseline = map(statistics.median, zip(*pairs[1:], strict=True))
+    return {
+        "row": name, "value": value, "unit": unit, "peer": "Roost 0.3.0", "peer_value": baseline,
+        "ratio": value / baseline, "budget": f"≤ {target}", "met": value / baseline <= target,
+    }  # fmt: skip
 
 
 def measure() -> list[dict[str, Any]]:
@@ -72,13 +90,16 @@ def measure() -> list[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as folder:
         archive = subprocess.check_output(["git", "archive", BASELINE], cwd=ROOT)
         subprocess.run(["tar", "-xC", folder], input=archive, check=True)
-        runs = [(_measure_site(ROOT), _measure_site(Path(folder))) for _ in range(1 + RUNS)][1:]
-    rows = []
-    for index, (name, unit, target) in enumerate(ROWS):
-        value, baseline = (statistics.median(run[side][index] for run in runs) for side in (0, 1))
-        rows.append({
-            "row": name, "value": value, "unit": unit, "peer": "Roost 0.3.0",
-            "peer_value": baseline, "ratio": value / baseline, "budget": f"≤ {target}",
-            "met": value / baseline <= target,
-        })  # fmt: skip
-    return rows
+        checkouts = ROOT, Path(folder)
+        sites = [list(map(_measure_site, checkouts)) for _ in range(1 + SITE_RUNS)]
+        with _site(ROOT) as site:
+            commands = [
+                [_measure_command(checkout, site.cwd()) for checkout in checkouts]
+                for _ in range(1 + COMMAND_RUNS)
+            ]
+    cpu, memory = ([(new[index], old[index]) for new, old in sites] for index in (0, 1))
+    return [
+        _row("`roost up`, CPU until ready", "s", 0.4, cpu),
+        _row("`roost up`, memory before the first task", "MB", 0.65, memory),
+        _row("`roost proplet list`, CPU", "s", 0.7, commands),
+    ]
