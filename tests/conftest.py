@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
+from roost.chassis.logs import set_level
 
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
@@ -86,6 +87,12 @@ def pytest_collection() -> Generator[None, object, object]:
 def _shared_compiled_guests(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Compile each guest once for all proplets that this worker starts."""
     os.environ["ROOST_COMPILED_DIR"] = str(tmp_path_factory.mktemp("compiled"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _client_log_level() -> None:
+    """Start each file at the client's log level, even if an earlier file has lowered it."""
+    set_level("error")
 
 
 def mosquitto_path() -> str | None:
