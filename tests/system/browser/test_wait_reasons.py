@@ -211,7 +211,8 @@ def test_data_refusal_is_reported_in_the_round_and_device_history(fleet: Fleet) 
     rules = fleet.site.folder / "rules.toml"
     rules.write_text('[[allow]]\nmount = "train"\nimages = ["program:count"]\ntopics = ["a"]\n')
     fleet.start("shy", ROOST_MOUNT_RULES=str(rules))
-    fleet.site.start_round("with-shy", ["shy", "never-seen"], k_of_n=1)
+    fleet.start("absent").kill()  # The round stays open for this proplet.
+    fleet.site.start_round("with-shy", ["shy", "absent"], k_of_n=1)
     fleet.says("with-shy", "shy", "denies this task access to its data")
     (part,) = fleet.until(lambda known: build_history(known, "shy")).rounds
     assert (part.text, part.counted) == ("denies this task access to its data", False)
