@@ -12,7 +12,7 @@ jobs:
     uses: ./.github/workflows/jobs.yml
     with:
       script: .ci/run
-      timeout-minutes: 50
+      timeout-minutes: 60
 
   macos:
     runs-on: macos-15
