@@ -1,7 +1,7 @@
 """A pytest plugin that measures each test file, and starts the longest files first.
 
 All tests of a file run in one worker, so a long file that starts last delays the whole run.
-`--slowest-files=N` prints lines in the format of tests/slowest.txt, which sets the order.
+`--slowest-files=N` prints lines in the format of tests/slowest.txt, by which files are sorted.
 """
 
 import math

@@ -134,7 +134,7 @@ def _breaks(steps: Sequence[VersionRecord]) -> list[int]:
 
 
 def _other_columns(rows: Sequence[Metrics]) -> dict[str, tuple[float | None, ...]]:
-    """Return a column for each metric that has no field of its own and is not a derived figure."""
+    """Return a column for each metric that has no dedicated field and is not derived."""
     names = {name for row in rows for name in row if not name.endswith((SPREAD, WORST_TENTH))}
     shown = sorted(names - set(PLOTTED_METRICS))[:MAX_METRICS]
     return {name: tuple(row.get(name) for row in rows) for name in shown}
