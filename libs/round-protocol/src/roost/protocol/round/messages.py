@@ -15,6 +15,7 @@ from pydantic import (
 )
 from roost.protocol.round.model_ranking import Candidate, select_best
 from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
+from roost.protocol.round.preparation import Waiting
 from roost.protocol.round.privacy import Mechanisms, Spent
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
@@ -827,6 +828,14 @@ class ExperimentState(Message):
     )
     waits: bool | None = Field(
         default=None, description="true if current_round has not started; message gives the reason"
+    )
+    waiting: Waiting | None = Field(
+        default=None,
+        description="what it waits for before its first round; meanwhile, state is running and "
+        "waits is true",
+    )
+    failed_while: Waiting | None = Field(
+        default=None, description="what it was waiting for, if it failed before its first round"
     )
     result: ExperimentResult | None = Field(
         default=None, description="objective and best version; omitted by earlier releases"
