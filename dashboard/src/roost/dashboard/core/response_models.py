@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 from roost.client.state.task_blockers import Blocker
 from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
@@ -228,6 +229,12 @@ class RoundItem(ResponseModel):
     offline: tuple[str, ...] = ()
     failed: Mapping[str, str] = {}
     failures: int = 0
+    notices: tuple[Notice, ...] = Field(
+        default=(), description="notes and warnings, including those that arrive after the outcome"
+    )
+    device_failures: tuple[DeviceFailure, ...] = Field(
+        default=(), description="failures of the first 20 devices"
+    )
     refusals: Mapping[str, int] = {}
     last_refusal: str | None = None
     time_left_s: float | None = None
@@ -290,6 +297,13 @@ class ExperimentItem(ResponseModel):
     message: str | None = None
     measuring: bool = Field(
         default=False, description="whether it has finished and its last version is being evaluated"
+    )
+    notices: tuple[Notice, ...] = Field(
+        default=(), description="notes and warnings from its preparation and all of its rounds"
+    )
+    device_failures: tuple[DeviceFailure, ...] = Field(
+        default=(),
+        description="latest failure of each device and cause; the 20 newest, newest first",
     )
     far: str = Field(description="its progress or outcome, as text")
     verdict: Verdict

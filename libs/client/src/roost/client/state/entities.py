@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from roost.protocol.round.messages import RoundComplete, RoundState, RoundStatus
+from roost.protocol.round.notices import Notice
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.proplet_state import PropletState
@@ -172,10 +173,17 @@ class Round:
         return {} if self.outcome or self.state is None else self.state.transfers or {}
 
     @property
+    def notices(self) -> tuple[Notice, ...]:
+        """The round's notes and warnings. Only its state has those that followed the outcome."""
+        latest = self.state if self.state and self.state.state.final else self.outcome or self.state
+        return latest.notices if latest else ()
+
+    @property
     def fields(self) -> dict[str, Any]:
         """The round's state and outcome merged under protocol field names; the outcome wins."""
         state = {} if self.state is None else vars(self.state)
         end = {} if self.outcome is None else {**vars(self.outcome), "time_left_s": None}
         base = end.get("base_model") or state.get("model_uri") or None
         refusal = end.get("last_refusal") or state.get("last_refusal")
+        end["notices"] = self.notices
         return {**state, **end, "state": self.status, "model_uri": base, "last_refusal": refusal}

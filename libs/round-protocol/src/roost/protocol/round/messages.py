@@ -14,6 +14,7 @@ from pydantic import (
     WrapValidator,
 )
 from roost.protocol.round.model_ranking import Candidate, select_best
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
 from roost.protocol.round.preparation import Waiting
 from roost.protocol.round.privacy import Mechanisms, Spent
@@ -209,6 +210,19 @@ class RoundPolicy(MessagePart):
         "assigned by device speed. A single round also requires `steps`",
     )
 
+    _notices: tuple[Notice, ...] = ()
+
+    @property
+    def notices(self) -> tuple[Notice, ...]:
+        """The notices from the request's preparation, which are sent beside its payload."""
+        return self._notices
+
+    def with_notices(self, notices: tuple[Notice, ...]) -> Self:
+        """Return a copy of the request with these notices and the same payload."""
+        request = self.model_copy()
+        request._notices = notices  # noqa: SLF001 - the same class
+        return request
+
     @property
     def has_timeout(self) -> bool:
         """Whether the request specifies `timeout_s`, rather than leaving it to the coordinator."""
@@ -354,6 +368,12 @@ class RoundState(Message):
         description="model topics whose chunks must be retained, because a participant cannot "
         "request them; if omitted, as by earlier releases, the base model and its quantized copy",
     )
+    notices: tuple[Notice, ...] = Field(
+        default=(), description="notes and warnings, including those that arrive after the outcome"
+    )
+    device_failures: tuple[DeviceFailure, ...] = Field(
+        default=(), description="failures of the first 20 devices"
+    )
 
     @property
     def must_answer(self) -> int:
@@ -470,6 +490,12 @@ class RoundComplete(Message):
     )
     last_refusal: str | None = Field(
         default=None, description="why the last rejected update was rejected, if the round failed"
+    )
+    notices: tuple[Notice, ...] = Field(
+        default=(), description="notes and warnings known when the round ended"
+    )
+    device_failures: tuple[DeviceFailure, ...] = Field(
+        default=(), description="failures of the first 20 devices"
     )
 
 
@@ -851,6 +877,13 @@ class ExperimentState(Message):
     )
     ignored_fields: tuple[str, ...] | None = Field(
         default=None, description="first unknown fields of the request, which had no effect"
+    )
+    notices: tuple[Notice, ...] = Field(
+        default=(), description="notes and warnings from its preparation and all of its rounds"
+    )
+    device_failures: tuple[DeviceFailure, ...] = Field(
+        default=(),
+        description="latest failure of each device and cause; the 20 newest, newest first",
     )
 
     @property

@@ -1,11 +1,34 @@
-"""Removal of tasks' output from the states and outcomes of rounds (`roost.wire.redaction`)."""
+"""Removal of tasks' output from the states of rounds and experiments (`roost.wire.redaction`)."""
 
 from typing import Any, Final
 
+from roost.protocol.round.notices import NoticeCode
 from roost.wire.redaction import HIDDEN, hide_text
 
 STILL_TRAINING_PREFIXES: Final = ("missing: it still trained", "missing: it still trains")
 """Verdict prefixes, current and legacy, for updates that may still count in a later round."""
+_PUBLIC_CODES: Final = (
+    NoticeCode.UNCHANGED,
+    NoticeCode.NO_CONTRIBUTION,
+    NoticeCode.NO_METRICS,
+    NoticeCode.OMITTED,
+    NoticeCode.MODEL_WORSE,
+)
+"""The notices that consist of the coordinator's own words, device names and metrics."""
+
+
+def redact_experiment(state: dict[str, Any]) -> None:
+    """Hide the text that can quote a task's output in the JSON of an `ExperimentState`."""
+    hide_text(state, "message")
+    _redact_notices_and_failures(state)
+
+
+def _redact_notices_and_failures(report: dict[str, Any]) -> None:
+    for notice in report.get("notices", ()):
+        if notice.get("code") not in _PUBLIC_CODES:
+            hide_text(notice, "text")
+    for failure in report.get("device_failures", ()):
+        hide_text(failure, "text")
 
 
 def redact_round(report: dict[str, Any]) -> None:
@@ -14,6 +37,7 @@ def redact_round(report: dict[str, Any]) -> None:
     An explanation can quote a task's error, or the text that it printed instead of an update.
     """
     hide_text(report, "message", "last_refusal")
+    _redact_notices_and_failures(report)
     for reasons in (report.get("failed", {}), report.get("verdicts", {})):
         for participant, reason in reasons.items():
             code, _, explanation = reason.partition(":")

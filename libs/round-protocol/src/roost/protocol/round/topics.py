@@ -18,8 +18,7 @@ from roost.protocol.round.messages import (
     RoundState,
     Speeds,
 )
-from roost.protocol.round.redaction import redact_round
-from roost.wire.redaction import hide_message
+from roost.protocol.round.redaction import redact_experiment, redact_round
 from roost.wire.topic import Topic
 
 OPERATOR, COORDINATOR, MANAGER, PROPLET = "operator", "coordinator", "manager", "proplet"
@@ -147,7 +146,7 @@ EXPERIMENT_STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="Progress of an experiment.",
-    redact=hide_message,
+    redact=redact_experiment,
 )
 EXPERIMENT_CURVE: Final = Topic(
     "fl/experiments/{experiment_id}/curve/{n}",
