@@ -57,8 +57,10 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model_fit import DeviceLimits, binding_limits
+from roost.protocol.round.notices import MAX_PER_CODE, MAX_TEXT_CHARS
 from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_SOURCE
+from roost.protocol.round.request_notices import decode_notices
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES
 from roost.protocol.round.topics import (
     EXPERIMENT_START,
@@ -84,6 +86,7 @@ from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
 from roost.protocol.task.topics import STATE as TASK_STATE
+from roost.protocol.task.warnings import warnings_in
 from roost.protocol.task.workloads import MAX_REFUSED_LAUNCHES, WorkloadsState
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
@@ -327,6 +330,7 @@ def _round_start(
     if start.reserve_for:
         return None
     secret = _strategy_secret(start, seed)
+    start = start.with_notices(decode_notices(received.properties))
     return RoundRequested(at, start, payload.decode(), sha256, received.requester, secret)
 
 
@@ -365,6 +369,7 @@ def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequest
     payload = received.payload
     order, ignored = ExperimentStart.decode_handwritten(payload)
     reject_misplaced_dp_settings(read_json(payload), ExperimentStart.known_fields())
+    order = order.with_notices(decode_notices(received.properties))
     return ExperimentRequested(
         at, order, payload.decode(), _sha256(payload), received.requester, ignored
     )
@@ -449,6 +454,10 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         awaits_confirmation=state.state is TaskStatus.QUEUED
         and state.message_code == MessageCode.AWAITING_CONFIRMATION,
         provenance=_provenance(state),
+        # Exceed each limit by one, so that the notices show what was truncated.
+        warnings=tuple(
+            text[: MAX_TEXT_CHARS + 1] for text in warnings_in(state.progress)[: MAX_PER_CODE + 1]
+        ),
     )
     return TaskStateChanged(at, launch.key, participant, task)
 

@@ -89,6 +89,7 @@ class TaskInfo:
         run_time_s: Its run time in seconds by then, or None if it has not run or was interrupted.
         awaits_confirmation: Whether the manager holds it back until the round is accepted.
         provenance: The code that it ran, if it reported that as progress.
+        warnings: The first warnings in its progress.
     """
 
     task_id: str
@@ -100,6 +101,7 @@ class TaskInfo:
     run_time_s: float | None = None
     awaits_confirmation: bool = False
     provenance: Provenance | None = None
+    warnings: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:

@@ -69,6 +69,7 @@ from roost.coordinator.core.participants import (
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
 from roost.coordinator.core.round import admission, device_speeds, download_queue, transfers
+from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import build_cancel_request
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.state_changes import StateChanges
@@ -270,6 +271,7 @@ def _task_changed(changes: StateChanges, event: TaskStateChanged) -> None:
     if round_ is not None:
         if _is_tracked(changes, round_, event.participant):
             changes.put("task", key, task)
+        round_dispatch.on_script_warnings(RoundContext(changes, round_, event.at), event)
         round_dispatch.dispatch_to_round(changes, round_id, event)
     elif changes.get("past", round_id) is not None:
         if not task.status.final:

@@ -170,6 +170,7 @@ class Participant:
         failed_by_numbers: Whether its task failed because training produced NaN or infinity.
         steps: Its assigned training steps, or 0 if the hyperparameters determine them.
         update_scale: The factor that it applies to its parameter changes. None means 1.
+        refusal_detail: The explanation for `refused`.
     """
 
     accepted: AcceptedUpdate | None = None
@@ -183,6 +184,7 @@ class Participant:
     failed_by_numbers: bool = False
     steps: int = 0
     update_scale: float | None = None
+    refusal_detail: str | None = None
 
     @property
     def diverged(self) -> bool:

@@ -24,6 +24,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model, total_time_s
@@ -262,6 +263,8 @@ class Round:
         requester: The user who started it, or None if the request named nobody.
         ignored_fields: The unknown fields of its request.
         frees_id: Whether its id can be used again if it never opens, because no task has run.
+        notices: Its notes and warnings, which may still grow after it has finished.
+        device_failures: The failures of its first participants, once it has finished.
     """
 
     round_id: str
@@ -306,6 +309,8 @@ class Round:
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
     frees_id: bool = False
+    notices: tuple[Notice, ...] = ()
+    device_failures: tuple[DeviceFailure, ...] = ()
     objective: str | None = None
 
     @property
@@ -440,6 +445,11 @@ class Experiment:
         failed: The number of failed rounds that it continued after.
         requester: The user who started it, or None if the request named nobody.
         ignored_fields: The unknown fields of its request.
+        notices: The notes and warnings from its preparation and its finished rounds.
+        device_failures: The latest failure of each device and cause, newest first.
+        contributed: For each device that delivered or failed in a completed training round,
+            whether any of those rounds used its update.
+        has_metrics: Whether a round had metrics, or may have withheld them for privacy.
         sampling_seed: The seed of client sampling, or None if that follows from the round ids.
         awaits_storage: The devices and services whose storage faults its next round waits out.
         clients: Each client's results, or None unless its strategy selects or configures clients.
@@ -485,6 +495,10 @@ class Experiment:
     failed: int = 0
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
+    notices: tuple[Notice, ...] = ()
+    device_failures: tuple[DeviceFailure, ...] = ()
+    contributed: Mapping[str, bool] = field(default_factory=dict)
+    has_metrics: bool = False
     sampling_seed: int | None = None
     awaits_storage: tuple[str, ...] = ()
     clients: Mapping[str, Client] | None = None

@@ -8,6 +8,7 @@ from typing import Final
 from roost.chassis.core import Event
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.coordinator.core.effects import Tidy
+from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.experiment import event_handlers
 from roost.coordinator.core.model import deletion, rollbacks
 from roost.coordinator.core.model.versioning import active_publications
@@ -24,11 +25,13 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import Transition
 from roost.coordinator.core.round.reports import (
     describe_result,
+    final_device_failures,
     log_event,
     make_outcome,
     outcome_message,
     state_message,
 )
+from roost.coordinator.core.round.script_notices import record_script_warnings
 from roost.coordinator.core.round.task_tracking import release_updates
 from roost.coordinator.core.secure_aggregation import SUMMED
 from roost.coordinator.core.state_changes import StateChanges
@@ -81,9 +84,14 @@ def commit_round(context: RoundContext, transitions: Sequence[Transition] = ()) 
     """Store a changed round, publish its state, and finalize it if it has just finished."""
     if not context.changed:
         return
+    has_finished = bool(transitions) and context.round.status.final
+    if has_finished:
+        for proplet_id in context.invited:  # A task's state may have preceded the round's request.
+            record_script_warnings(context, proplet_id, context.task(proplet_id))
+        context.update_round(device_failures=final_device_failures(context))
     context.changes.put("round", context.round.round_id, context.round)
     _publish_state(context, now=bool(transitions))
-    if transitions and context.round.status.final:
+    if has_finished:
         _finish(context)
 
 
@@ -123,6 +131,14 @@ def on_presence_changed(changes: StateChanges, proplet_id: str, at: float) -> No
             and participant.accepted is None
         ):
             _publish_state(context)
+
+
+def on_script_warnings(context: RoundContext, event: TaskStateChanged) -> None:
+    """Store a task's new warnings, even if its round or experiment has finished."""
+    record_script_warnings(context, event.participant, event.task)
+    commit_round(context)
+    if context.changed and context.round.status.final:
+        event_handlers.add_late_notices(context.changes, context.round)
 
 
 def on_transfer_progress(

@@ -50,7 +50,13 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
             note("request.fields_ignored", "warning", round_id=start.round_id, fields=ignored)
         )
     frees_id = _frees_id(changes, topic, start.round_id)
-    round_ = replace(round_, requester=event.requester, ignored_fields=ignored, frees_id=frees_id)
+    round_ = replace(
+        round_,
+        requester=event.requester,
+        ignored_fields=ignored,
+        frees_id=frees_id,
+        notices=start.notices,
+    )
     if event.requester is not None and not event.requester.is_shared:
         changes.emit(_copy_for_observers(event, topic, event.requester.name))
     context = RoundContext(changes, round_, at)

@@ -11,6 +11,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
 from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
+from roost.coordinator.core.experiment.notices import add_notices, record_round_notices
 from roost.coordinator.core.experiment.results import initial_results, record_round
 from roost.coordinator.core.experiment.sum_encoding import record_wide_support
 from roost.coordinator.core.experiment.training_steps import assign_steps
@@ -65,6 +66,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         max_staleness=order.max_staleness or 0,
         continues=_publish_id_of(changes, unquantized_topic(order.model_uri)),
         requester=event.requester,
+        notices=order.notices,
         ignored_fields=event.ignored_fields,
         sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
         results=initial_results(order),
@@ -174,6 +176,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
         experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
+        experiment = record_round_notices(experiment, context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)
         if causes and lifecycle.can_repeat_round(experiment, round_):
@@ -181,6 +184,19 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         else:
             change = lifecycle.advance_after_round(experiment, round_, at, measured, fleet, last)
         _apply_change(changes, change, at)
+
+
+def add_late_notices(changes: StateChanges, round_: Round) -> None:
+    """Add the notices that a finished round has since received to its experiment, if it has one."""
+    before: Experiment | None = changes.get(
+        "experiment", lifecycle.experiment_id_of(round_.round_id)
+    )
+    if before is None or name_of(before.requester) != name_of(round_.requester):
+        return
+    after = add_notices(before, round_.notices)
+    if after.notices != before.notices:
+        changes.put("experiment", after.experiment_id, after)
+        changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
 
 
 def archive_round_metrics(changes: StateChanges, round_id: str) -> None:

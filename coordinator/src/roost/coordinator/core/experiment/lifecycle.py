@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer, note
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.experiment import early_stopping, participant_selection, time_estimate
+from roost.coordinator.core.experiment.notices import list_notices
 from roost.coordinator.core.experiment.results import build_result
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide
 from roost.coordinator.core.planning import client_sampling
@@ -587,6 +588,8 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         next_round_at=table.next_at if table and waits else None,
         message=experiment.message,
         ignored_fields=experiment.ignored_fields or None,
+        notices=tuple(list_notices(experiment)),
+        device_failures=experiment.device_failures,
         privacy=experiment.privacy,
         order=start_request_fields(experiment.order),
         requested_by=name_of(experiment.requester),

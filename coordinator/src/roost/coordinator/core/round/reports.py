@@ -9,6 +9,7 @@ from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.device_failures import build_failures
 from roost.coordinator.core.round.task_tracking import MAX_DETAILED_FAILURES
 from roost.coordinator.core.states import PublishedRoundOutcome, Round
 from roost.protocol.round import evaluation_rounds
@@ -27,7 +28,8 @@ from roost.protocol.round.metric_aggregation import (
     mean_evaluation_with_spread,
     weighted_metrics,
 )
-from roost.protocol.round.refusals import UNKNOWN_PARTICIPANT
+from roost.protocol.round.notices import DeviceFailure
+from roost.protocol.round.refusals import LATE, NO_SUM, TIMED_OUT, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskStatus
@@ -172,13 +174,17 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         transfers=dict(transfers.unfinished_transfers(context, missing)) or None,
         failed=first_task_failures(context),
         failures=round_.failures,
+        notices=round_.notices,
+        device_failures=round_.device_failures
+        if final
+        else build_failures(context, first_task_failures(context)),
         refusals=dict(round_.refusals),
         last_refusal=round_.last_refusal,
         ignored_fields=round_.ignored_fields or None,
         time_left_s=None if final else round(max(0.0, round_.deadline - context.at), 3),
         message=round_.message,
         measure_on=round_.policy.measure_on,
-        evaluation=base_evaluation(context)
+        evaluation=_reported_evaluation(context)
         if is_measured and not round_.policy.is_row_count_only
         else {},
         privacy=round_.privacy,
@@ -187,6 +193,14 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
     )
     topic = ROUND_STATE.format(round_id=round_.round_id)
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
+
+
+def _reported_evaluation(context: RoundContext) -> Evaluation:
+    """Return an evaluation round's result, from its outcome once its participants are evicted."""
+    if context.is_participant_list_stored:
+        return base_evaluation(context)
+    outcome: PublishedRoundOutcome = context.changes.get("outcome", context.round.round_id)
+    return RoundComplete.model_validate_json(outcome.payload).base_evaluation
 
 
 def _models_to_retain(context: RoundContext) -> tuple[str, ...]:
@@ -212,6 +226,25 @@ def first_task_failures(context: RoundContext) -> dict[str, str]:
     }
 
 
+def device_faults(context: RoundContext) -> dict[str, str]:
+    """Return `failure_reasons` without the stragglers whose updates arrived after the close."""
+    return {
+        name: reason
+        for name, reason in failure_reasons(context).items()
+        if reason.partition(":")[0] != LATE.name
+    }
+
+
+def final_device_failures(context: RoundContext) -> tuple[DeviceFailure, ...]:
+    """Return a finished round's failures. An absent device is at fault only after a timeout."""
+    round_ = context.round
+    timed_out = round_.reason == TIMED_OUT.name or (
+        round_.reason == NO_SUM.name and round_duration_s(round_) >= round_.policy.timeout_s
+    )
+    absent = absence_reasons(context) if timed_out and round_.base else {}
+    return build_failures(context, device_faults(context) | absent)
+
+
 def make_outcome(
     context: RoundContext, work: dict[str, Work] | None = None
 ) -> PublishedRoundOutcome:
@@ -224,6 +257,8 @@ def make_outcome(
         outcome=round_.status,
         reason=round_.reason,
         message=round_.message,
+        notices=round_.notices,
+        device_failures=round_.device_failures,
         worse_than=round_.worse_than,
         model_version=round_.version,
         model_topic=round_.model_topic,

@@ -13,14 +13,8 @@ from roost.coordinator.core.effects import (
     SpooledUpdate,
 )
 from roost.coordinator.core.model import versioning
-from roost.coordinator.core.round import (
-    admission,
-    device_speeds,
-    privacy_accounting,
-    secure_aggregation_limits,
-    transfers,
-)
-from roost.coordinator.core.round.code_agreement import code_warnings
+from roost.coordinator.core.round import admission, privacy_accounting, transfers
+from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
 from roost.coordinator.core.round.task_tracking import (
@@ -31,13 +25,7 @@ from roost.coordinator.core.round.task_tracking import (
     missing_data_timer_key,
     schedule_missing_data_check,
 )
-from roost.coordinator.core.round.training_warnings import (
-    check_test_result,
-    find_degradation,
-    lost_state_warning,
-    non_finite_warning,
-    unchanged_parameters_warning,
-)
+from roost.coordinator.core.round.training_warnings import check_test_result, find_degradation
 from roost.coordinator.core.round.unfit_participants import exclude_unfit_participants
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.states import BaseModelVersion, Round
@@ -113,12 +101,8 @@ def _completed(context: RoundContext) -> None:
     publication, index = context.round.publication, context.index
     if context.round.is_evaluation:
         decline = check_test_result(context, experiment_of(context))
-        notes = (
-            decline.message if decline else None,
-            non_finite_warning(context),
-            *secure_aggregation_limits.warnings(context),
-        )
-        context.update_round(message=". ".join(filter(None, notes)) or None, ended_at=context.at)
+        record_warnings(context, decline)
+        context.update_round(ended_at=context.at)
         return
     assert publication is not None
     assert index is not None
@@ -129,25 +113,9 @@ def _completed(context: RoundContext) -> None:
     listed = {"version": version.version, "model_topic": version.topic}
     context.update_round(objective=declared_objective(context))
     decline = find_degradation(context, context.round.objective)
-    warnings = [
-        decline.message if decline else None,
-        *code_warnings(context, publication.code),
-        unchanged_parameters_warning(context),
-        non_finite_warning(context),
-        lost_state_warning(context),
-        context.round.category_warning,
-    ]
-    warnings += secure_aggregation_limits.warnings(context)
-    message = (
-        ". ".join(
-            warning
-            for warning in (*warnings, device_speeds.step_budget_warning(context))
-            if warning
-        )
-        or None
-    )
-    findings = {"message": message, "worse_than": decline and decline.rollback_version}
-    context.update_round(**listed, **findings, ended_at=context.at)
+    record_warnings(context, decline)
+    worse_than = decline and decline.rollback_version
+    context.update_round(**listed, worse_than=worse_than, ended_at=context.at)
     context.emit(versioning.clear_retry_timer(publication), DropOutgoing(context.round.round_id))
 
 

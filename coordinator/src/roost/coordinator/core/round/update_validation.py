@@ -9,6 +9,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import BaseModelVersion, Round
 from roost.coordinator.core.tensor_shapes import describe_mismatch
 from roost.protocol.round.messages import Evaluation
+from roost.protocol.round.notices import MAX_TEXT_CHARS
 from roost.protocol.round.refusals import (
     BAD_SAMPLES,
     BAD_UPDATE,
@@ -178,7 +179,9 @@ def reject_update(context: RoundContext, sender: str, problem: Problem) -> None:
     participant, round_ = context.participant(sender), context.round
     is_over = round_.ended_at is not None and not round_.max_staleness
     if participant is not None and participant.accepted is None and not is_over:
-        context.update_participant(sender, refused=refusal.name)
+        context.update_participant(
+            sender, refused=refusal.name, refusal_detail=detail[:MAX_TEXT_CHARS]
+        )
     context.update_round(
         uninvited=round_.uninvited + (participant is None and context.is_participant_list_stored)
     )

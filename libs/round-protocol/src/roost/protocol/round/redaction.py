@@ -36,8 +36,8 @@ def redact_round(report: dict[str, Any]) -> None:
 
     An explanation can quote a task's error, or the text that it printed instead of an update.
     """
-    hide_text(report, "message", "last_refusal")
     _redact_notices_and_failures(report)
+    hide_text(report, "message", "last_refusal")
     for reasons in (report.get("failed", {}), report.get("verdicts", {})):
         for participant, reason in reasons.items():
             code, _, explanation = reason.partition(":")

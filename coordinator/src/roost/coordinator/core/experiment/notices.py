@@ -1,0 +1,65 @@
+"""An experiment's notices and device failures, collected from its rounds (NOTICE-004)."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.reports import device_faults
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
+from roost.wire.name_lists import abbreviate_names
+
+_MAX_NAMES_SHOWN: Final = 5
+_NO_METRICS: Final = (
+    "No device reported any metrics. In the script, call `fl.log(loss=…)` to report them, "
+    "and `fl.evaluate` to evaluate each version"
+)
+
+
+def add_notices(experiment: Experiment, notices: Iterable[Notice]) -> Experiment:
+    """Return the experiment with these notices merged into its own."""
+    return replace(experiment, notices=merge_notices(experiment.notices, notices))
+
+
+def record_round_notices(experiment: Experiment, context: RoundContext) -> Experiment:
+    """Add the notices, failures and contributors of a round that has just finished."""
+    round_ = context.round
+    repeated = {(failure.device, failure.cause) for failure in round_.device_failures}
+    earlier = (
+        failure
+        for failure in experiment.device_failures
+        if (failure.device, failure.cause) not in repeated
+    )
+    failures = (*round_.device_failures, *earlier)[:MAX_DEVICES]
+    experiment = replace(add_notices(experiment, round_.notices), device_failures=failures)
+    if round_.privacy or any(
+        update.metrics or update.evaluation for update in context.accepted_updates()
+    ):
+        experiment = replace(experiment, has_metrics=True)
+    began_in_earlier_release = experiment.completed and not experiment.contributed
+    if (
+        round_.is_evaluation
+        or round_.status is not RoundStatus.COMPLETED
+        or began_in_earlier_release
+    ):
+        return experiment
+    accepted = {name: True for name, participant in context.participants() if participant.accepted}
+    failed = dict.fromkeys(device_faults(context), False)
+    return replace(experiment, contributed={**failed, **experiment.contributed, **accepted})
+
+
+def list_notices(experiment: Experiment) -> Iterator[Notice]:
+    """Yield the stored notices and, once the experiment has ended, those about the whole run."""
+    yield from experiment.notices
+    if not (experiment.status.final and experiment.contributed):
+        return
+    if absent := sorted(
+        name for name, has_update in experiment.contributed.items() if not has_update
+    ):
+        names = abbreviate_names(absent, _MAX_NAMES_SHOWN)
+        text = f"the experiment used no update from {names}; see the failures of its rounds"
+        yield Notice.of(NoticeCode.NO_CONTRIBUTION, text, absent)
+    if not (experiment.has_metrics or experiment.measuring):
+        yield Notice.of(NoticeCode.NO_METRICS, _NO_METRICS, level=INFO)

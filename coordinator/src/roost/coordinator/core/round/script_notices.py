@@ -1,0 +1,12 @@
+"""Collection of the warnings that participants' scripts report as task progress (NOTICE-003)."""
+
+from roost.coordinator.core.external_state import TaskInfo
+from roost.coordinator.core.round.context import RoundContext
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
+
+
+def record_script_warnings(context: RoundContext, proplet_id: str, task: TaskInfo | None) -> None:
+    """Add a task's warnings to its round, unless another request with the same id launched it."""
+    if task and task.warnings and task.start_sha256 == context.launched_by(proplet_id).start_sha256:
+        notices = (Notice.of(NoticeCode.SCRIPT, text, [proplet_id]) for text in task.warnings)
+        context.update_round(notices=merge_notices(context.round.notices, notices))
