@@ -14,7 +14,6 @@ import numpy as np
 import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.cli.output import CommandOutput
-from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.simulation.script_runner import _RoundReporter
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.errors import RoostError, UsageError
@@ -25,6 +24,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
 )
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.protocol.round.messages import RoundComplete, RoundStatus
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.simulation import script_output_files
 from roost.simulation.config import SimulationConfig
@@ -185,13 +185,16 @@ def test_warning_is_not_reported_as_the_failure_cause(failed: str | None, says: 
         outcome=RoundStatus.FAILED,
         message="the strategy raised",
         verdicts=verdicts,
+        device_failures=tuple(
+            DeviceFailure(device=name, round_id="try:0001", kind="failed", cause=verdict)
+            for name, verdict in verdicts.items()
+            if verdict not in ("accepted", "missing")
+        ),
     )
     wire = cast("BrokerConnection", SimpleNamespace(collect=collect))
     trial = SimpleNamespace(script="line.py", proplets=["a", "b", "c"])
     lines = ExperimentReporter(CommandOutput(), 2, 1)
-    teller = _RoundReporter(
-        lines, wire, cast("SimulationConfig", trial), WarningReporter(CommandOutput(), wire)
-    )
+    teller = _RoundReporter(lines, wire, cast("SimulationConfig", trial))
     with pytest.raises(RoostError, match=says) as e:
         teller.on_round(complete)
     assert "UserWarning" not in str(e.value)
@@ -201,9 +204,7 @@ def test_repeated_round_message_is_printed_once(capsys: pytest.CaptureFixture[st
     trial = SimpleNamespace(script="line.py", proplets=["a"], rounds=2, devices_per_round=1)
     wire = cast("BrokerConnection", SimpleNamespace(collect=lambda *_: ()))
     lines = ExperimentReporter(CommandOutput(), 2, 1)
-    teller = _RoundReporter(
-        lines, wire, cast("SimulationConfig", trial), WarningReporter(CommandOutput(), wire)
-    )
+    teller = _RoundReporter(lines, wire, cast("SimulationConfig", trial))
     for number in (1, 2):
         made = {"model_topic": f"fl/models/m_v{number}", "updates": 1, "metrics": {"loss": 0.5}}
         teller.on_round(
@@ -223,23 +224,20 @@ def test_repeated_round_message_is_printed_once(capsys: pytest.CaptureFixture[st
 def test_script_warning_is_printed_once_across_rounds_and_devices(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    said = {"a": ["odd: loss 1.5"], "b": ["odd: loss 2e-3", "overflow"]}
-
-    def collect(*topics: str) -> list[ReceivedMessage]:
-        found = []
-        for topic in topics:
-            progress: dict[str, object] = {"loss": 1, "warnings": said[topic.split("/")[1][-1]]}
-            state = TaskState(task_id="t", state=TaskStatus.SUCCEEDED, progress=progress)
-            found.append(ReceivedMessage(topic, state.encode()))
-        return found
-
-    warned = WarningReporter(
-        CommandOutput(), cast("BrokerConnection", SimpleNamespace(collect=collect))
-    )
-    warned.report_from_tasks("try:0001", ["a", "b"])
-    warned.report_from_tasks("try:0002", ["a", "b"])
+    reporter = ExperimentReporter(CommandOutput(), 2, 2)
+    for number, loss in ((1, "1.5"), (2, "2e-3")):
+        complete = RoundComplete(
+            round_id=f"try:000{number}",
+            outcome=RoundStatus.COMPLETED,
+            verdicts=dict.fromkeys("ab", "accepted"),
+            notices=(
+                Notice.of("script", f"odd: loss {loss}", "ab"),
+                Notice.of("script", "overflow", "b"),
+            ),
+        )
+        reporter.report_round(complete, {})
     assert capsys.readouterr().err.splitlines() == [
-        "warning on a: odd: loss 1.5",
+        "warning: odd: loss 1.5",
         "warning on b: overflow",
     ]
 

@@ -1,13 +1,10 @@
 """What an experiment's summary says about its best version, its epsilon and the baseline."""
 
-from unittest.mock import Mock
-
 import numpy as np
 import pytest
 from roost.cli.commands import experiment, model
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.comparison import comparison_rows
-from roost.cli.rounds.experiment_summary import Contributions
 from roost.cli.rounds.progress import format_evaluation, format_metrics, format_metrics_percent
 from roost.client.state.entity_summaries import RoundResult
 from roost.coordinator.core.model.privacy_spend import compose_spend
@@ -18,10 +15,8 @@ from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentState,
     ExperimentStatus,
-    MeasureOn,
     ModelIndex,
     ModelLine,
-    RoundComplete,
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
@@ -44,40 +39,6 @@ def summary(monkeypatch, capsys):
         return capsys.readouterr().out
 
     return show
-
-
-def north_round(verdict, **fields):
-    fields = {"outcome": RoundStatus.COMPLETED, **fields}
-    return RoundComplete(
-        round_id="e:0001", verdicts={"south": "accepted", "north": verdict}, **fields
-    )
-
-
-DIVERGED = north_round("task failed: training diverged")
-
-
-@pytest.mark.parametrize(
-    ("rounds", "is_named"),
-    [
-        ([DIVERGED, north_round("missing"), DIVERGED], True),
-        ([DIVERGED, north_round("accepted", measure_on=MeasureOn.HELD_OUT)], True),
-        ([DIVERGED, north_round("accepted", outcome=RoundStatus.FAILED)], True),
-        ([DIVERGED, north_round("accepted")], False),
-        ([DIVERGED, north_round("missing", staleness={"north": 1})], False),
-        ([north_round("not_asked")], False),
-    ],
-    ids=["always", "only evaluated", "in a failed round", "once", "stale update", "not sampled"],
-)
-def test_a_device_that_failed_and_never_contributed_is_named(monkeypatch, capsys, rounds, is_named):
-    end = ExperimentState(
-        experiment_id="e", state=ExperimentStatus.COMPLETED, rounds=3, rounds_completed=3
-    )
-    monkeypatch.setattr(experiment, "experiment_changes", Mock(return_value=[*rounds, end]))
-    monkeypatch.setattr(experiment, "describe_failures", Mock(return_value=[]))
-    monkeypatch.setattr(experiment, "WarningReporter", Mock())
-    monkeypatch.setattr(experiment, "_model_history", Mock(return_value=None))
-    assert experiment._follow(Mock(out=CommandOutput()), Mock(), "e", Mock()) == 0
-    assert ("used no update from north;" in capsys.readouterr().err) == is_named
 
 
 def scored(accuracy):
@@ -180,10 +141,3 @@ def test_a_comparison_of_experiments_shows_the_baseline(prefix):
     )
     row = {"round": 1, "seconds": 1, f"{prefix}accuracy": 0.8, f"{prefix}baseline_accuracy": 0.75}
     assert comparison_rows([(end, [row])])[0]["majority class"] == 0.75
-
-
-def test_the_count_of_uninvited_updates_is_not_named_as_a_device():
-    contributions = Contributions()
-    verdicts = {"south": "accepted", "(uninvited)": "1 refused"}
-    contributions.add(DIVERGED.model_copy(update={"verdicts": verdicts}))
-    assert contributions.warning() is None

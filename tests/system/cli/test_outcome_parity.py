@@ -1,7 +1,9 @@
 """The command, the SDK, the REST API and `simulate()` agree with a plain loop on the outcome."""
 
+import json
 import re
 import sys
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -16,7 +18,10 @@ from tests.support.ports import free_port
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 GUIDE = (Path(__file__).parents[3] / "docs/guides/training/evaluation.md").read_text("utf-8")
 DECLARATION = re.search(r"^fl\.evaluate\(.*objective.*", GUIDE, re.MULTILINE)[0]
+NOTICES_GUIDE = (Path(__file__).parents[3] / "docs/guides/training/notices.md").read_text("utf-8")
+NOTICES_EXAMPLE = re.search(r"```python\n(.*?)```", NOTICES_GUIDE, re.DOTALL)[1]
 SCRIPT = f"""
+import warnings
 import numpy as np
 import roost.train as fl
 
@@ -30,7 +35,12 @@ if fl.settings.get("declare", True):
     {DECLARATION}
 else:
     fl.evaluate(validate, samples=len(held_out))
+warnings.simplefilter("always", UserWarning)
 for _ in fl.rounds(model, samples=10):
+    if fl.settings.get("faulty") and site == 2:
+        warnings.warn("few labels")
+    if fl.settings.get("faulty") and site == 3:
+        raise ValueError("bad scan")
     model["w"] += site * fl.settings.get("lr", 1)
 """
 
@@ -128,3 +138,51 @@ def test_tuning_follows_the_objective_of_the_request(command):
     """EXP-025."""
     options = "--model tuned --vary lr=1,5 --rounds 1 --objective min:val/dice --json"
     assert command(f"tune --program dice {options}").json[-1]["best"] == {"lr": "5"}
+
+
+def test_front_ends_show_the_same_notices_and_failures(site, command, capfd, caplog):
+    """NOTICE-003, NOTICE-004, NOTICE-005."""
+    (state, api), settings = site, {"faulty": True, "proximal_mu": 0.1}
+    roost = connect(state=state.root)
+    hyperparams = json.dumps(settings, separators=(",", ":"))
+    options = f"--program dice --model trial --on-timeout aggregate --hyperparams {hyperparams}"
+    live = command(f"experiment start --id trial --rounds 1 {options}").err
+    *_, end = roost.experiments("trial").watch()
+    expected = {
+        "proximal_mu": ("script", ("proplet-1", "proplet-2")),
+        "few labels": ("script", ("proplet-2",)),
+        "used no update": ("no_contribution", ("proplet-3",)),
+    }
+    run = partial(
+        simulate, "dice.py", devices=3, rounds=1, hyperparams=settings, name="n", state="runs"
+    )
+    outputs = [live, command("experiment watch trial").err, caplog.text]
+    for _ in ("trained", "stored"):
+        simulated = run()
+        outputs.append(capfd.readouterr().err)
+        assert set(simulated.notices) == set(end.notices)
+    for words, source in expected.items():
+        (notice,) = (notice for notice in end.notices if words in notice.text)
+        assert (notice.code, notice.devices) == source
+        assert [output.count(notice.text) for output in outputs] == [1] * len(outputs)
+
+    rest = api.get("experiments/trial?wait=60").json()
+    for name, value in end.model_dump(mode="json", include={"notices", "device_failures"}).items():
+        assert rest[name] == value
+    for (failure,) in (end.device_failures, simulated.device_failures):
+        assert (failure.device, failure.kind, failure.text) == (
+            "proplet-3",
+            "failed",
+            "ValueError: bad scan",
+        )
+    assert "roost task show trial:0001:proplet-3" in outputs[1]
+    exec(NOTICES_EXAMPLE, {"roost": roost})
+    assert (
+        "proplet-3 trial:0001:proplet-3 exit_code ValueError: bad scan" in capfd.readouterr().out
+    )
+
+    assert (
+        "warning on proplet-2: UserWarning: few" in command(f"round start --id one {options}").err
+    )
+    notices = roost.rounds.outcome("one").model_dump(mode="json")["notices"]
+    assert api.get("rounds/one?wait=60").json()["notices"] == notices

@@ -13,9 +13,9 @@ from roost.cli.rounds.progress import (
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
 from roost.cli.task_formatting import format_task_progress
 from roost.client.errors import RoostError
+from roost.client.formatting.notices import NoticePrinter, format_failure
 from roost.client.formatting.transfers import format_transfer
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.participant_failures import failed_participants
 from roost.client.state.status_reader import SendRequest
 from roost.client.state.time_left import append_time_left, estimate_time_left
 from roost.client.state.watch import (
@@ -24,6 +24,7 @@ from roost.client.state.watch import (
     subscribe_experiment,
     task_changes,
 )
+from roost.client.training_requests import publish_request
 from roost.protocol.round.messages import (
     Evaluation,
     ExperimentStart,
@@ -33,7 +34,6 @@ from roost.protocol.round.messages import (
     RoundState,
 )
 from roost.protocol.round.privacy import format_epsilon
-from roost.protocol.round.topics import EXPERIMENT_START
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.transfers import TransferProgress
 
@@ -97,6 +97,10 @@ class ExperimentReporter:
     _last_state: ExperimentState | None = None
     _shown_warnings: set[str] = field(default_factory=set)
 
+    def __post_init__(self) -> None:
+        """Create the printer for the experiment's notices."""
+        self.notices = NoticePrinter(self.out.note, warnings_only=True)
+
     def follow(
         self,
         connection: BrokerConnection,
@@ -113,9 +117,8 @@ class ExperimentReporter:
             round_s: The maximum duration of a round in seconds.
         """
         subscribe_experiment(connection, experiment_id)
-        start = (
-            None if order is None else partial(connection.publish, EXPERIMENT_START.template, order)
-        )
+        start = None if order is None else partial(publish_request, connection, order)
+        self.notices.skip(order.notices if order else ())
         for change in experiment_changes(
             connection,
             experiment_id,
@@ -195,14 +198,16 @@ class ExperimentReporter:
         )
         for line in format_device_steps(complete.work) if number == self.rounds else ():
             self.out.line(line)
-        faults = [
-            f"{device} sent no update: {reason}"
-            for device, reason in failed_participants(complete).items()
-        ]
-        for warning in (complete.message, *faults):
+        for warning in (complete.message, *map(format_failure, complete.device_failures)):
             if warning is not None and warning not in self._shown_warnings:
                 self._shown_warnings.add(warning)
                 self.out.note(f"round {number}: {warning}")
+        self.notices.show_round(complete)
+
+    def report_end(self) -> None:
+        """Report the experiment's notices that no round has shown."""
+        if self._last_state is not None:
+            self.notices.show_experiment(self._last_state)
 
 
 def wait_for_task(

@@ -13,7 +13,7 @@ from roost.cli.project_options import PROJECT_SECTION, pop_project, project_opti
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows, have_different_populations
 from roost.cli.rounds.curve_export import CurveDestinations, export_options
-from roost.cli.rounds.experiment_summary import Contributions, best_version, epsilon_breakdown
+from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.rounds.progress import (
     format_best_version,
@@ -24,7 +24,6 @@ from roost.cli.rounds.progress import (
     format_ignored_fields,
     format_round_outcome,
 )
-from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
 from roost.client.errors import RoostError, UsageError
@@ -35,6 +34,7 @@ from roost.client.experiments import (
     describe_base_version,
     stop_experiment,
 )
+from roost.client.formatting.notices import NoticePrinter, format_failure
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
@@ -56,6 +56,7 @@ from roost.protocol.round.messages import (
     ModelLine,
     RoundComplete,
 )
+from roost.protocol.round.notices import Notice
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL
 from roost.wire.transfers import TransferProgress
 
@@ -107,6 +108,7 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
             check_repeated_request(fields, earlier)
             call.out.note(f"experiment {experiment_id} was started before; showing its outcome")
             with tracking.open(call.out, connection.url, experiment_id, _hyperparams(earlier)):
+                _RoundReporter(call, connection).report_record(earlier)
                 return _report_outcome(call, connection, earlier)
         request = prepare_experiment(connection, fields, call.timeout_s, call.out.note)
         subscribe_experiment(connection, experiment_id)
@@ -123,6 +125,7 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
                 curve,
                 submit=lambda: publish_request(connection, request),
                 detach=detach,
+                shown=request.notices,
             )
 
 
@@ -252,9 +255,10 @@ def _follow(
     submit: Callable[[], None] | None = None,
     detach: bool = False,
     within_s: float | None = None,
+    shown: Sequence[Notice] = (),
 ) -> int:
     """Watch an experiment, printing a line per round and a status line in between."""
-    rounds = _RoundReporter(call, connection)
+    rounds = _RoundReporter(call, connection, shown)
     timeout_s = within_s or call.timeout_s
     latest: ExperimentState | None = None
 
@@ -278,6 +282,7 @@ def _follow(
             _report_start(call, change, is_new=submit is not None)
         if change.waits and not detach and change.message != (latest and latest.message):
             call.out.note(f"{experiment_id} {change.message}")
+        rounds.report_record(change)
         latest = change
         call.out.status(format_experiment(latest))
         if detach:
@@ -285,13 +290,6 @@ def _follow(
     assert latest is not None
     code = _report_outcome(call, connection, latest, rounds.last_message)
     curve.status = "FAILED" if code else "FINISHED"
-    if warning := rounds.contributions.warning():
-        call.out.note(warning)
-    if rounds.has_no_metrics:
-        call.out.note(
-            "No device reported any metrics. In the script, call `fl.log(loss=…)` to report them, "
-            "and `fl.evaluate` to evaluate each version"
-        )
     return code
 
 
@@ -307,38 +305,37 @@ class _RoundReporter:
     """A reporter that prints one line for each round of an experiment.
 
     Attributes:
-        contributions: The devices that failed or contributed in the printed rounds.
-        has_no_metrics: Whether updates arrived, but none of them had metrics.
         last_message: The message of the last round that was printed.
     """
 
-    def __init__(self, call: CommandContext, connection: BrokerConnection) -> None:
+    def __init__(
+        self, call: CommandContext, connection: BrokerConnection, shown: Sequence[Notice] = ()
+    ) -> None:
         self._call, self._connection = call, connection
-        self._warned = WarningReporter(call.out, connection)
+        self._notices = NoticePrinter(call.out.note, shown)
         self._evaluated: set[str | None] = set()
-        self._had_metrics: list[bool] = []
-        self.contributions = Contributions()
+        self._printed_rounds = set[str]()
         self.last_message = ""
 
-    @property
-    def has_no_metrics(self) -> bool:
-        return bool(self._had_metrics) and not any(self._had_metrics)
+    def report_record(self, state: ExperimentState) -> None:
+        """Print the experiment's new notices and, at its end, the failures of unprinted rounds."""
+        for failure in reversed(state.device_failures) if state.state.final else ():
+            if failure.round_id not in self._printed_rounds:
+                hint = f"; see `roost task show {failure.task_id}`" if failure.task_id else ""
+                self._call.out.note(f"round {failure.round_id}: {format_failure(failure)}{hint}")
+        self._notices.show_experiment(state)
 
     def report(self, complete: RoundComplete) -> None:
         self.last_message = complete.message or ""
-        self.contributions.add(complete)
+        self._printed_rounds.add(complete.round_id)
         faults = describe_failures(self._connection, complete)
         # Do not repeat a version's evaluation when it is the base of the next round.
         is_new = complete.measure_on is not None or complete.base_model not in self._evaluated
         shown = complete if is_new else complete.model_copy(update={"base_evaluation": {}})
         if complete.measure_on is MeasureOn.HELD_OUT:
             self._evaluated.add(complete.base_model)
-        has_metrics = bool(complete.metrics or complete.base_evaluation)
-        self._had_metrics.append(
-            has_metrics or not complete.updates or complete.privacy is not None
-        )
         self._call.out.result(complete, format_round_outcome(shown, faults))
-        self._warned.report_from_tasks(complete.round_id, complete.verdicts)
+        self._notices.show_round(complete)
 
 
 def _final_state(connection: BrokerConnection, experiment_id: str) -> ExperimentState | None:

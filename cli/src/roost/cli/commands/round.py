@@ -1,6 +1,6 @@
 """`roost round`: start, watch, list, show and verify federated rounds."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -21,10 +21,12 @@ from roost.cli.rounds.progress import (
 from roost.cli.table_rows import round_rows, warn_if_truncated
 from roost.cli.wait_with_progress import wait_for_round
 from roost.client.errors import RoostError
+from roost.client.formatting.notices import NoticePrinter
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.state.device_metrics import Metrics, read_device_metrics
+from roost.client.state.entities import Round
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import get_task_states, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind
@@ -38,6 +40,7 @@ from roost.protocol.round.messages import (
     RoundState,
     RoundStatus,
 )
+from roost.protocol.round.notices import Notice
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     EXPERIMENT_STATE,
@@ -88,7 +91,7 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
                 accepted_only=detach,
             )
         if isinstance(end, RoundComplete):
-            return _report_outcome(call, connection, end)
+            return _report_outcome(call, connection, end, shown=request.notices)
     call.out.result(end, format_round_state(end))
     return 0
 
@@ -154,6 +157,7 @@ def show(call: CommandContext, round_id: str) -> None:
         elif state is not None:
             for line in (*describe_failures(connection, state), *format_unused_input(state)):
                 call.out.line(line)
+            NoticePrinter(call.out.note).show(state.notices)
 
 
 def _unknown_round_message(connection: BrokerConnection, round_id: str) -> str:
@@ -224,7 +228,11 @@ def _report_outcome(
     connection: BrokerConnection,
     complete: RoundComplete,
     devices: Mapping[str, Metrics] | None = None,
+    shown: Sequence[Notice] = (),
 ) -> int:
+    state = get_retained(connection, ROUND_STATE, RoundState, round_id=complete.round_id)
+    notices = Round(complete.round_id, state, complete).notices
+    complete = complete.model_copy(update={"notices": notices})
     faults = describe_failures(connection, complete)
     lines = [
         format_round_outcome(complete, faults),
@@ -235,6 +243,7 @@ def _report_outcome(
     summary = complete.model_dump(mode="json", exclude_none=True)
     extra = {"devices": devices} if devices else {}
     call.out.result({**summary, **extra}, "\n".join(lines))
+    NoticePrinter(call.out.note, shown).show_round(complete)
     return 0 if complete.outcome is RoundStatus.COMPLETED else 1
 
 

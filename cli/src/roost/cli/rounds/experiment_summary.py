@@ -1,50 +1,12 @@
-"""An experiment's final summary: its best version, privacy spending and failing devices."""
-
-import re
-from typing import Final
+"""An experiment's final summary: its best version and privacy spending."""
 
 from roost.client.formatting.quantities import format_count
 from roost.client.requests.dp_calibration import privacy_cost
-from roost.client.state.participant_failures import abbreviate_names, failed_participants
-from roost.client.state.stragglers import ACCEPTED
-from roost.protocol.round.messages import (
-    ExperimentState,
-    ModelLine,
-    ModelVersion,
-    RoundComplete,
-    RoundStatus,
-)
+from roost.protocol.round.messages import ExperimentState, ModelLine, ModelVersion
 from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
 from roost.protocol.task import accounting
-from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN
-
-_MAX_NAMES_SHOWN: Final = 5
-
-
-class Contributions:
-    """A record of the devices that failed in an experiment's training rounds, or contributed."""
-
-    def __init__(self) -> None:
-        self._failed, self._accepted = set[str](), set[str]()
-
-    def add(self, complete: RoundComplete) -> None:
-        """Record a round's outcome. Only a completed training round changes the model."""
-        if complete.measure_on is None and complete.outcome is RoundStatus.COMPLETED:
-            self._failed.update(failed_participants(complete))
-            self._accepted.update(
-                complete.staleness,
-                (name for name, verdict in complete.verdicts.items() if verdict == ACCEPTED),
-            )
-
-    def warning(self) -> str | None:
-        """Name the devices that failed and never contributed; None if there are none."""
-        # The verdicts also count the updates of uninvited devices, under a key that is not an id.
-        devices = {name for name in self._failed if re.fullmatch(ID_PATTERN, name)}
-        if not (absent := sorted(devices - self._accepted)):
-            return None
-        names = abbreviate_names(absent, _MAX_NAMES_SHOWN)
-        return f"warning: these rounds used no update from {names}; see the failures above"
+from roost.wire.ids import DERIVED_SEPARATOR
 
 
 def best_version(line: ModelLine, end: ExperimentState) -> ModelVersion | None:

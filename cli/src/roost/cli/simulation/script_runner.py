@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import format_metrics_percent, format_round_outcome
-from roost.cli.rounds.script_warnings import WarningReporter
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.errors import RoostError
+from roost.client.formatting.notices import NoticePrinter
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
 from roost.protocol.round.messages import Evaluation, RoundComplete
@@ -49,6 +49,7 @@ def run_simulation(
             {"event": "already_finished", "name": record.name, "folder": str(site.root)},
             f"run {record.name} has already finished; its files are in {site.root}",
         )
+        NoticePrinter(out.note, warnings_only=True).show(record.notices, simulation.proplets)
         return record.result
     try:
         with start_simulation(out, site, simulation, journal) as run:
@@ -91,13 +92,11 @@ def debug_simulation(
 def _train(out: CommandOutput, run: SimulationRun, curve: LiveCurve) -> ExperimentReporter:
     """Create version 0, then run and print the rounds."""
     connection, simulation = run.connection, run.config
-    warned = WarningReporter(out, connection)
-    request, timeout_s = run.prepare(warned.report)
+    request, timeout_s = run.prepare()
     reporter = _RoundReporter(
         ExperimentReporter(out, simulation.rounds, simulation.devices_per_round),
         connection,
         simulation,
-        warned,
         suggests_debugging=not simulation.is_debugging,
         _rounds=run.resumed_after,
     )
@@ -108,6 +107,7 @@ def _train(out: CommandOutput, run: SimulationRun, curve: LiveCurve) -> Experime
         if run.record_round(complete):
             reporter.on_round(complete)
     reporter.finish()
+    reporter.experiment.report_end()
     return reporter.experiment
 
 
@@ -122,7 +122,6 @@ class _RoundReporter:
     experiment: ExperimentReporter
     wire: BrokerConnection
     simulation: SimulationConfig
-    warnings: WarningReporter
     suggests_debugging: bool = False
     _pending: RoundComplete | None = None
     _rounds: int = 0
@@ -146,6 +145,7 @@ class _RoundReporter:
         self._evaluates |= bool(measured)  # A round's devices may all lack held-out samples.
         self._pending = complete if self._evaluates and complete.model_topic is not None else None
         if complete.model_topic is None:
+            self.experiment.notices.show_round(complete)
             raise RoostError(self._explain_failure(complete))
         if self._pending is None:
             self._report(complete, {})
@@ -162,9 +162,6 @@ class _RoundReporter:
         is_known = measured or complete.metrics
         self.experiment.report_round(
             complete, measured, "" if is_known else self._last_output(complete)
-        )
-        self.warnings.report_from_tasks(
-            complete.round_id, invited_devices(self.simulation, complete)
         )
 
     def _last_output(self, complete: RoundComplete) -> str:

@@ -30,6 +30,7 @@ from roost.client.rounds import (
     RESPONSE_TIMEOUT_S,
     ConnectionFactory,
     Policy,
+    log_warnings,
     round_options_to_fields,
     watch_existing,
 )
@@ -317,7 +318,7 @@ class Experiment:
     def watch(self) -> Iterator[ExperimentState | RoundComplete]:
         """Yield the experiment's state changes and round outcomes as they arrive.
 
-        The last item is the experiment's final state.
+        The last item is the experiment's final state. Warnings from its rounds are also logged.
 
         Raises:
             NotFound: If the experiment is unknown.
@@ -326,7 +327,7 @@ class Experiment:
         with self._connect() as wire:
             subscribe_experiment(wire, self.experiment_id)
             changes = experiment_changes(wire, self.experiment_id, LOOKUP_TIMEOUT_S)
-            yield from watch_existing(wire, "experiment", self.experiment_id, changes)
+            yield from log_warnings(watch_existing(wire, "experiment", self.experiment_id, changes))
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
-from roost.client.formatting.text_table import TabularList
+from roost.client.formatting.notices import NoticePrinter
+from roost.client.formatting.text_table import TabularList, escape_control_characters
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.projects.packing import Project
@@ -18,6 +19,7 @@ from roost.client.requests.defaults import (
     resolve_program,  # noqa: F401 - released
 )
 from roost.client.requests.idempotency import require_unused_id
+from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.entities import Round
 from roost.client.state.queries import list_rounds
@@ -25,7 +27,14 @@ from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
 from roost.client.tabular.model_builder import require_online_table
 from roost.client.training_requests import parse_request, prepare_round, publish_request
-from roost.protocol.round.messages import RoundComplete, RoundPolicy, RoundState, RoundStatus
+from roost.protocol.round.messages import (
+    ExperimentState,
+    RoundComplete,
+    RoundPolicy,
+    RoundState,
+    RoundStatus,
+)
+from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.wire.spelling import spelling_hint
 
@@ -40,6 +49,7 @@ _COLUMNS: Mapping[str, Callable[[Round], object]] = {
 ConnectionFactory: TypeAlias = Callable[[], AbstractContextManager[BrokerConnection]]
 """A factory that opens a broker connection."""
 Change = TypeVar("Change")
+Report = TypeVar("Report", bound=ExperimentState | RoundState | RoundComplete)
 
 RESPONSE_TIMEOUT_S = 30.0
 """The timeout for a service to accept a request."""
@@ -173,6 +183,19 @@ def watch_existing(
         raise NotFound(f"unknown {kind} {id_!r}; {kind}s() lists all {kind}s") from error
 
 
+def log_warnings(reports: Iterator[Report]) -> Iterator[Report]:
+    """Yield reports and log each warning once, except those that `start` has reported."""
+    printer = NoticePrinter(
+        lambda text: log_notice(escape_control_characters(text)), warnings_only=True
+    )
+    for report in reports:
+        if not isinstance(report, RoundState):  # More devices may report the same warning.
+            printer.show(
+                notice for notice in report.notices if notice.code != NoticeCode.PREPARATION
+            )
+        yield report
+
+
 @dataclass(frozen=True)
 class Rounds:
     """The round API. Call it to list the rounds that the broker still retains."""
@@ -230,7 +253,7 @@ class Rounds:
         with self._connect() as wire:
             subscribe_round(wire, require_id("round", round_id))
             changes = round_changes(wire, round_id, LOOKUP_TIMEOUT_S)
-            yield from watch_existing(wire, "round", round_id, changes)
+            yield from log_warnings(watch_existing(wire, "round", round_id, changes))
 
     def outcome(self, round_id: str) -> RoundComplete | None:
         """Return a round's outcome, or None if the round is still running or unknown."""

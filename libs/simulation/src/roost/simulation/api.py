@@ -10,12 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.state.participant_failures import failed_participants
+from roost.client.formatting.notices import NoticePrinter, format_failure
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import DEFAULT_ROUNDS, publish_request
 from roost.coordinator.core.strategies import Strategy
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStatus, RoundComplete
-from roost.protocol.task.warnings import warnings_in
 from roost.simulation.config import (
     DEFAULT_DEVICES,
     MAX_ROUNDS,
@@ -27,7 +26,7 @@ from roost.simulation.custom_strategies import resolve_strategy
 from roost.simulation.function_script import function_sources
 from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import ScriptInterpreter
-from roost.simulation.round_failures import explain_failure, invited_devices, round_tasks
+from roost.simulation.round_failures import explain_failure
 from roost.simulation.runner import SimulationRun, start_simulation
 from roost.simulation.runs.locks import lock_run
 from roost.simulation.runs.results import Run, read_run, state_folder
@@ -38,7 +37,6 @@ from roost.simulation.session_state import changed_constants
 from roost.site.state_dir import StateDir
 
 _ANSWER_S: Final = 60.0
-_MAX_DEVICES_CHECKED: Final = 20
 
 
 def simulate(  # noqa: PLR0913 - one for each option of `roost try`
@@ -152,6 +150,10 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
                 out.note(f"interrupted; to resume, repeat the call with name={name!r}")
                 raise
             remove_checkpoint(folder)
+        else:
+            NoticePrinter(out.note, warnings_only=True).show(
+                journal.record.notices, config.proplets
+            )
         return read_run(folder)
 
 
@@ -177,27 +179,24 @@ def _train(
 ) -> str:
     """Run the rounds, report their warnings, and return the final model's topic."""
     connection, config = run.connection, run.config
-    request, _ = run.prepare(lambda text: note(f"warning: {text}"))
+    request, _ = run.prepare()
+    notices = NoticePrinter(note, request.notices, warnings_only=True)
     subscribe_experiment(connection, request.experiment_id)
     start, end = partial(publish_request, connection, request), None
     for change in experiment_changes(
         connection, request.experiment_id, _ANSWER_S, order=start, tell=note
     ):
         if not isinstance(change, RoundComplete):
-            end = change
+            notices.show_experiment(end := change)
         elif run.record_round(change) and change.measure_on is None:
-            faults = [
-                f"{who} sent no update: {why}" for who, why in failed_participants(change).items()
-            ]
+            notices.show(change.notices, change.verdicts)
+            faults = [format_failure(failure) for failure in change.device_failures]
             if change.model_topic is None:
                 summary = "; ".join(
                     [f"round {change.round_id} failed: {change.message}", *faults[:3]]
                 )
                 raise RoostError(explain_failure(connection, config, change)[0] or summary)
-            devices = invited_devices(config, change)[:_MAX_DEVICES_CHECKED]
-            tasks = round_tasks(connection, change, devices).values()
-            warnings = [text for task in tasks for text in warnings_in(task.progress)]
-            for text in filter(None, (change.message, *faults, *warnings)):
+            for text in faults:
                 note(f"warning: {text}")
             if on_round is not None:
                 on_round(change)

@@ -30,9 +30,7 @@ def explain_failure(
 
     Either is None if the round failed for another reason.
     """
-    # Skip devices whose updates were accepted: their stderr holds only warnings.
-    invited = invited_devices(simulation, complete)
-    suspects = [name for name in invited if complete.verdicts.get(name) != "accepted"]
+    suspects = [failure.device for failure in complete.device_failures]
     tasks = round_tasks(connection, complete, suspects)
     with_stderr = [device for device, state in tasks.items() if state.stderr_tail]
     if with_stderr and any(state.state is TaskStatus.FAILED for state in tasks.values()):

@@ -3,7 +3,7 @@
 import shutil
 import time
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from roost.client.checkpoints.attachments import has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.experiments import Experiment
+from roost.client.formatting.notices import NoticePrinter
 from roost.client.model_download import save_model, temporary_download
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
@@ -26,6 +27,7 @@ from roost.protocol.round.messages import (
     ModelVersion,
     RoundComplete,
 )
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
 from roost.protocol.round.objective import DEFAULT_OBJECTIVES, ExperimentResult, metric_of
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
@@ -65,12 +67,8 @@ class SimulationRun:
         self.resumed_after, self._saved_at = 0, 0.0
         self._has_large_history = self.is_history_deleted = False
 
-    def prepare(self, warn: Callable[[str], None]) -> tuple[ExperimentStart, float]:
-        """Create version 0, and return the experiment request and a round's timeout in seconds.
-
-        Args:
-            warn: Receives the warnings of the script.
-        """
+    def prepare(self) -> tuple[ExperimentStart, float]:
+        """Create version 0, and return the experiment request and a round's timeout in seconds."""
         out, site, connection, simulation = self._out, self._site, self.connection, self.config
         connection.blobs, connection.scratch = BlobFolder(site.blobs), site.root
         connection.on_transfer = TransferDisplay(out)
@@ -82,6 +80,7 @@ class SimulationRun:
             out.note(f"resuming run {self._journal.record.name} after round {self.resumed_after}")
             return request, request.timeout_s
         out.step(f"initializing the model with {simulation.script} …")
+        script_warnings: list[str] = []
         first = create_initial_model(
             connection,
             simulation.name,
@@ -89,8 +88,11 @@ class SimulationRun:
             simulation.proplets[:1],
             hyperparams=simulation.hyperparams,
             timeout_s=simulation.timeout_s,
-            tell=warn,
+            tell=script_warnings.append,
         )
+        creator = simulation.proplets[:1]
+        notices = [Notice.of(NoticeCode.SCRIPT, text, creator) for text in script_warnings]
+        NoticePrinter(out.note).show(notices, creator)
         self._plan_storage(first)
         is_small = bool(self._journal.record.is_small)
         fields = _request_fields(simulation, first.topic, is_small=is_small)
@@ -105,7 +107,7 @@ class SimulationRun:
         fields = parse_request("experiment", {**fields, "timeout_s": timeout_s})
         request = prepare_experiment(connection, fields, _FETCH_S, out.note)
         self._journal.update(request=request.encode().decode())
-        return request, timeout_s
+        return request.with_notices(merge_notices(request.notices, notices)), timeout_s
 
     def _plan_storage(self, first: ModelVersion) -> None:
         # With a large history, a run keeps only its final model, or its newest ones if it fails.
@@ -124,11 +126,13 @@ class SimulationRun:
         return int(complete.round_id.rpartition(":")[2].partition(".")[0]) > self.resumed_after
 
     def save_metrics(self) -> None:
-        """Store the learning curve so far, and whether the experiment has failed."""
+        """Store the learning curve and notices so far, and whether the experiment has failed."""
         warnings.filterwarnings("ignore", ".* no longer retained", module=__name__)
         with suppress(NotFound):
             merge_metrics(self._site.root, self.experiment.rows())
-            if self.experiment.state().state is ExperimentStatus.FAILED:
+            state = self.experiment.state()
+            self._journal.update(notices=state.notices, device_failures=state.device_failures)
+            if state.state is ExperimentStatus.FAILED:
                 self._journal.update(status="failed")
         self._saved_at = time.monotonic()
 

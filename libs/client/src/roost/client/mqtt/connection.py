@@ -235,6 +235,7 @@ class BrokerConnection:
         retain: bool = False,
         expiry_s: float | None = REQUEST_EXPIRY_S,
         content_type: str | None = None,
+        properties: tuple[tuple[str, str], ...] = (),
     ) -> None:
         """Publish a message and wait for the broker's acknowledgement.
 
@@ -248,11 +249,18 @@ class BrokerConnection:
             self.session.wait_subscribed(_ACK_TIMEOUT_S)  # Or the reply could be missed.
         payload = message.encode() if isinstance(message, Message) else message
         effect = Publish(
-            topic, payload, retain=retain, expiry_s=expiry_s, content_type=content_type
+            topic,
+            payload,
+            retain=retain,
+            expiry_s=expiry_s,
+            content_type=content_type,
+            properties=properties,
         )
         requester = None if retain or topic.startswith(_UNATTRIBUTED) else self.requester
         own_topic, label = attributed_topic(requester, topic), sender_properties(requester)
-        problem = self._try_publish(replace(effect, topic=own_topic, properties=label))
+        problem = self._try_publish(
+            replace(effect, topic=own_topic, properties=(*label, *properties))
+        )
         is_operator = requester is not None and requester.role is RequesterRole.OPERATOR
         if (
             is_operator

@@ -88,8 +88,10 @@ def _task_states(
     wire: BrokerConnection, report: RoundComplete | RoundState, names: Iterable[str]
 ) -> dict[str, TaskState]:
     """Return the states of these participants' tasks that ended unsuccessfully."""
+    # Earlier coordinators do not name the tasks.
+    named = {failure.device: failure.task_id for failure in report.device_failures}
     ids = {
-        device: participant_task_id(report, device)
+        device: named.get(device) or participant_task_id(report, device)
         for device in names
         if re.fullmatch(ID_PATTERN, device)
     }

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ConfigDict
 from roost.chassis.files import write_atomic
 from roost.client.errors import UsageError
 from roost.client.experiments import CurveRow
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 
 RECORD_FILE: Final = "run.json"
@@ -32,6 +33,8 @@ class RunRecord(BaseModel):
         is_small: Whether a process for each device fits in memory, or None until it is measured.
         isolation_reason: Why workers are no longer reused, or None.
         restart_reason: Why the run cannot continue from its checkpoint, or None if it can.
+        notices: The experiment's notes and warnings.
+        device_failures: The latest failure of each device and cause, newest first.
         model: The final model's file within the folder, or None if it is not stored there.
         result: The final model's evaluation, or else the last training metrics.
         verdict: The objective and the best version, or None until the run has finished.
@@ -50,6 +53,8 @@ class RunRecord(BaseModel):
     is_small: bool | None = None
     isolation_reason: str | None = None
     restart_reason: str | None = None
+    notices: tuple[Notice, ...] = ()
+    device_failures: tuple[DeviceFailure, ...] = ()
     model: str | None = None
     verdict: ExperimentResult | None = None
     result: dict[str, int | float] = {}

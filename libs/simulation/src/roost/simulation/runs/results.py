@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from roost.client.errors import NotFound, UsageError
 from roost.client.experiments import CurveRow
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
+from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 from roost.simulation.runs.locks import is_running
 from roost.simulation.runs.record import RECORD_FILE, SOURCES_FOLDER, read_metrics, read_record
@@ -33,6 +34,8 @@ class Run:
         script: The script that it ran, which also runs on real devices.
         verdict: The objective and the best version, as in an experiment's `state().result`. None
             if the run is unfinished or from an earlier release.
+        notices: The experiment's notes and warnings.
+        device_failures: The latest failure of each device and cause, newest first.
     """
 
     name: str
@@ -43,6 +46,8 @@ class Run:
     history: list[CurveRow] = field(repr=False)
     script: Path = field(repr=False)
     verdict: ExperimentResult | None = field(default=None, repr=False)
+    notices: tuple[Notice, ...] = field(default=(), repr=False)
+    device_failures: tuple[DeviceFailure, ...] = field(default=(), repr=False)
 
     @property
     def model_file(self) -> Path:
@@ -76,7 +81,16 @@ def read_run(folder: Path) -> Run:
         status = "running" if is_running(folder) else "interrupted"
     script, history = folder / SOURCES_FOLDER / record.entry, read_metrics(folder)
     return Run(
-        record.name, status, record.result, folder, record.settings, history, script, record.verdict
+        record.name,
+        status,
+        record.result,
+        folder,
+        record.settings,
+        history,
+        script,
+        record.verdict,
+        record.notices,
+        record.device_failures,
     )
 
 

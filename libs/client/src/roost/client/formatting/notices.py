@@ -1,0 +1,68 @@
+"""Display of the notices and device failures that the coordinator stores."""
+
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
+
+from roost.protocol.round.messages import ExperimentState, RoundComplete
+from roost.protocol.round.notices import INFO, DeviceFailure, Notice, NoticeCode
+from roost.wire.name_lists import abbreviate_names
+
+_MAX_NAMES_SHOWN: Final = 3
+
+
+def format_notice(notice: Notice, participants: Collection[str] = ()) -> str:
+    """Format a notice. A script's warning names its devices, unless they are all `participants`."""
+    if notice.level == INFO:
+        return notice.text
+    if notice.code != NoticeCode.SCRIPT or set(notice.devices) in (set(), set(participants)):
+        return f"{notice.level}: {notice.text}"
+    names = abbreviate_names(notice.devices, _MAX_NAMES_SHOWN)
+    where = f"more than {len(notice.devices)} devices" if notice.more_devices else names
+    return f"{notice.level} on {where}: {notice.text}"
+
+
+def format_failure(failure: DeviceFailure) -> str:
+    """Format a failure's device and cause on one line."""
+    event = "sent an update that was rejected" if failure.kind == "rejected" else "sent no update"
+    return ": ".join(filter(None, (f"{failure.device} {event}", failure.cause, failure.text)))
+
+
+class NoticePrinter:
+    """A printer that shows each notice once, although successive states repeat it.
+
+    Args:
+        tell: Receives each line.
+        shown: The notices that the user has already seen.
+        warnings_only: Whether to skip informational notices.
+    """
+
+    def __init__(
+        self,
+        tell: Callable[[str], None],
+        shown: Iterable[Notice] = (),
+        *,
+        warnings_only: bool = False,
+    ) -> None:
+        self._tell, self._warnings_only = tell, warnings_only
+        self._shown = {notice.key for notice in shown}
+
+    def skip(self, notices: Iterable[Notice]) -> None:
+        """Treat notices as already shown."""
+        self._shown.update(notice.key for notice in notices)
+
+    def show(self, notices: Iterable[Notice], participants: Collection[str] = ()) -> None:
+        """Print the notices that are new. See `format_notice`."""
+        for notice in notices:
+            if notice.key not in self._shown and not (self._warnings_only and notice.level == INFO):
+                self._shown.add(notice.key)
+                self._tell(format_notice(notice, participants))
+
+    def show_round(self, complete: RoundComplete) -> None:
+        """Print a round's new notices, except those in its `message`, which the caller prints."""
+        separate = (NoticeCode.PREPARATION, NoticeCode.SCRIPT, NoticeCode.OMITTED)
+        self.skip(notice for notice in complete.notices if notice.code not in separate)
+        self.show(complete.notices, complete.verdicts)
+
+    def show_experiment(self, state: ExperimentState) -> None:
+        """Print an experiment's new notices."""
+        self.show(state.notices, (state.order or {}).get("participants") or ())
