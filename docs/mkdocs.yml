@@ -83,6 +83,7 @@ nav:
           - guides/training/ray.md
           - guides/training/tabular-data.md
           - guides/training/evaluation.md
+          - guides/training/reports.md
           - guides/training/notices.md
           - guides/training/client-sampling.md
           - guides/training/stragglers.md

@@ -5,6 +5,7 @@
 
 #include "privacy/dp_sgd.h"
 #include "training/hyperparams.h"
+#include "training/local_baseline.h"
 #include "data/model_data.h"
 #include "model/feature_cache.h"
 #include "model/runner.h"
@@ -153,6 +154,21 @@ static bool only_held_out(const char *subset) {
     fail(EXIT_BAD_INPUT, "unknown samples \"%s\": evaluate takes all or held_out", subset);
 }
 
+/* Repeats a round alone, with the seed that it had. */
+static metrics train_alone(model *m, const dataset *data, hyperparams h) {
+    if (uses_secure_sum()) fail(EXIT_BAD_INPUT, "a local baseline cannot use secure aggregation");
+    char round_id[ID_LIMIT + 1];
+    strcpy(round_id, required_env("ROUND_ID"));
+    char *suffix = strrchr(round_id, '.');
+    if (suffix != NULL) *suffix = '\0';
+    m->uri = required_env("MODEL_URI");
+    h.steps = h.local.steps;
+    uint64_t seed = h.has_seed ? h.seed : derived_seed(round_id, required_env("PROPLET_ID"));
+    metrics result = run_local_step(m, data, &h, round_id, seed);
+    add_extra(&result, LOCAL_BASELINE, 1);
+    return result;
+}
+
 static void run_evaluation(const char *subset) {
     bool held_out = only_held_out(subset);
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
@@ -160,9 +176,10 @@ static void run_evaluation(const char *subset) {
     model *m = load_base_model(&h, &base);
     if (base.has_version) verify_base(&base, getenv("MODEL_URI")); /* Metrics carry no digest. */
     dataset data = load_model_data(m, &h);
-    metrics result = h.is_private ? evaluate_with_dp(m, &data, &h, held_out)
-                     : held_out   ? evaluate_held_out(m, &data, &h)
-                                  : evaluate(m, &data, &h);
+    metrics result = h.is_private           ? evaluate_with_dp(m, &data, &h, held_out)
+                     : h.local.is_requested ? train_alone(m, &data, h)
+                     : held_out             ? evaluate_held_out(m, &data, &h)
+                                            : evaluate(m, &data, &h);
     close_feature_cache(m->cache);
     if (uses_secure_sum()) write_evaluation_sum_input(result, h.is_private);
     else write_evaluation(result, h.is_private);

@@ -39,6 +39,8 @@ NOTES: Final[Mapping[tuple[Feature, Feature], str]] = {
     (_F.DP, _F.BUDGET): "All rounds, evaluation included, must fit into the remaining budget.",
     (_F.DP, _F.SCHEDULE): "A failed round counts toward `--rounds`, so epsilon still holds.",
     (_F.SCAFFOLD, _F.SCRIPT): "The script must read `scaffold` and implement it itself.",
+    (_F.LOCAL_BASELINES, _F.PHONE): "Phones do not train alone.",
+    (_F.LOCAL_BASELINES, _F.SITE): "Child sites do not train alone.",
     (_F.WORK, _F.SITE): "A site ignores the step count and trains for its usual epochs.",
     (_F.SCRIPT, _F.ALLOWLIST): "The owner must allow `program:NAME` for the mount.",
     (_F.BUDGET, _F.RESTORE): "Requests are rejected until the owner runs "

@@ -22,12 +22,14 @@ enum key {
     CHECKPOINT_S,
     OPTIMIZER,
     MAX_GRAD_NORM,
+    LOCAL,
     KEYS
 };
 
 static const char *const names[KEYS] = {
     "epochs", "lr", "batch_size", "momentum", "weight_decay", "proximal_mu", "scaffold", "seed",
-    "dataset", "scale", "holdout", "dp_sgd", "checkpoint_s", "optimizer", "max_grad_norm"};
+    "dataset", "scale", "holdout", "dp_sgd", "checkpoint_s", "optimizer", "max_grad_norm",
+    LOCAL_BASELINE};
 
 static enum key find_key(const json *j, const char *name) {
     for (int key = 0; key < KEYS; key++) {
@@ -143,6 +145,21 @@ static dp_sgd read_dp_sgd(json *j) {
     return dp;
 }
 
+static local_step read_local_step(json *j) {
+    json_expect(j, '{');
+    local_step step = {.is_requested = true};
+    bool first = true;
+    char name[64];
+    while (json_member(j, &first, name, sizeof name)) {
+        size_t value = (size_t)read_integer(j, name, 0, 10000000);
+        if (strcmp(name, "previous") == 0) step.previous = value;
+        else if (strcmp(name, "round") == 0) step.round = value;
+        else if (strcmp(name, "steps") == 0) step.steps = value;
+        else json_fail(j, "unknown key \"%s\" in \"" LOCAL_BASELINE "\"", name);
+    }
+    return step;
+}
+
 static bool is_adamw(json *j) {
     char name[32] = "";
     if (json_peek(j) == '"') json_string(j, name, sizeof name);
@@ -182,6 +199,7 @@ static void read_value(json *j, enum key key, hyperparams *h) {
     case CHECKPOINT_S: h->checkpoint_s = read_double(j, name, &duration); break;
     case OPTIMIZER: h->uses_adamw = is_adamw(j); break;
     case MAX_GRAD_NORM: h->max_grad_norm = read_float(j, name, &penalty); break;
+    case LOCAL: h->local = read_local_step(j); break;
     case KEYS: break;
     }
 }
@@ -215,6 +233,9 @@ hyperparams parse_hyperparams(const char *text) {
     if (h.uses_adamw && !seen[LR]) h.lr = 0.001f;
     if (h.uses_adamw && h.momentum != 0) {
         json_fail(&j, "\"momentum\" applies only to SGD; remove it, or \"optimizer\"");
+    }
+    if (h.is_private && h.local.is_requested) {
+        json_fail(&j, "a local baseline adds no noise, so it cannot have \"dp_sgd\"");
     }
     if (h.is_private && h.scaffold > 0) {
         json_fail(&j,

@@ -15,6 +15,16 @@ typedef struct {
     double count_noise; /* standard deviation of the noise on the number of people */
 } dp_sgd;
 
+/* The key that requests a step of a local baseline, and the metric that confirms it. */
+#define LOCAL_BASELINE "roost.local_baseline"
+
+typedef struct {
+    bool is_requested;
+    size_t previous; /* the round that produced the local model; 0: start from the base model */
+    size_t round; /* the round to repeat alone; 0: only evaluate */
+    size_t steps; /* that round's step budget; or 0 */
+} local_step;
+
 typedef struct {
     size_t epochs; /* passes over the data, 1 .. 100,000 */
     float lr; /* learning rate, above 0, at most 1,000 */
@@ -37,6 +47,7 @@ typedef struct {
     dp_sgd dp;
     size_t steps; /* from STEPS; replaces epochs unless it is 0 */
     float update_scale; /* from UPDATE_SCALE; multiplies the update */
+    local_step local;
 } hyperparams;
 
 /* Parses and validates the JSON object. NULL or blank `text` yields the defaults. */

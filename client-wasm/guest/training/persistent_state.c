@@ -20,7 +20,7 @@ static size_t version_offset(const char *uri) {
     return at > 2 && uri[at - 1] == 'v' && uri[at - 2] == '_' ? at : 0;
 }
 
-static void set_path(state_file *state, const char *uri, const char *kind) {
+void state_set_path(state_file *state, const char *uri, const char *kind) {
     const char *name = strrchr(uri, '/');
     name = name == NULL ? uri : name + 1;
     size_t version = version_offset(name), length = version > 0 ? version - 2 : strlen(name);
@@ -60,7 +60,7 @@ static void read_version(state_file *state, const char *uri) {
 
 state_file state_open(const model *m, const char *kind) {
     state_file state = {0};
-    set_path(&state, m->uri, kind);
+    state_set_path(&state, m->uri, kind);
     state.file = fopen(state.path, "r+b");
     if (state.file != NULL) {
         read_version(&state, m->uri);

@@ -15,6 +15,9 @@ typedef struct {
 /* Returns whether this device provides a persistent /keep directory. */
 bool has_persistent_storage(void);
 
+/* Sets `path` to the state file of the model at `uri`, with the extension `kind`. */
+void state_set_path(state_file *state, const char *uri, const char *kind);
+
 /* Opens the model's state file with the extension `kind`. The file is overwritten in place, so the
  * state is lost if this task fails. */
 state_file state_open(const model *m, const char *kind);

@@ -19,7 +19,7 @@ enum { MAX_CLASS_SHARES = 32, MAX_TRAINING_CLASS_SHARES = 16 };
 
 void add_extra(metrics *result, const char *name, double value) {
     if (result->extras == NULL) {
-        result->extras = allocate(MAX_CLASS_SHARES, sizeof *result->extras, "the metrics");
+        result->extras = allocate(MAX_CLASS_SHARES + 1, sizeof *result->extras, "the metrics");
     }
     named_value *extra = &result->extras[result->extra_count++];
     snprintf(extra->name, sizeof extra->name, "%s", name);

@@ -78,15 +78,6 @@ def test_a_curve_outlives_its_rounds() -> None:
     assert found[-1].evaluation["accuracy"] == pytest.approx(0.03)
 
 
-def test_curve_gets_a_broker_expiry_only_when_its_experiment_ends() -> None:
-    """EXP-015."""
-    world = lively()
-    run(world)
-    told = [each for each in world.of(Publish) if "/curve/" in each.topic]
-    assert {each.expiry_s for each in told[:3]} == {None}
-    assert told[-1].expiry_s == world.keep.expiry_s
-
-
 def test_long_curve_is_split_and_its_oldest_parts_are_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -110,17 +101,6 @@ def test_missing_curve_is_backfilled_before_its_rounds_are_evicted() -> None:
     run(world, "later", rounds=9)
     assert [each.round for each in points(world)] == [1, 2, 3]
     assert points(world)[-1].evaluation["accuracy"] == pytest.approx(0.03)
-
-
-def test_curve_is_evicted_with_its_experiment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """EXP-015."""
-    monkeypatch.setattr(
-        "roost.coordinator.core.experiment.event_handlers._MAX_FINISHED_EXPERIMENTS", 1
-    )
-    world = lively()
-    run(world, "first")
-    run(world, "second")
-    assert set(world.states.all("curve")) == {"fl/experiments/second/curve/0"}
 
 
 def test_round_without_a_valid_number_is_excluded_from_the_curve() -> None:

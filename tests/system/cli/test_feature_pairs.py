@@ -91,6 +91,7 @@ SETTINGS = {
     F.RESERVE: ("reserve", "--reserve", "reserve", [RESERVE]),
     F.SCHEDULE: ("cron", "--at", "at", "* * * * *"),
     F.TEST_SET: ("test_on", "--test-on", "test_on", TESTER),
+    F.LOCAL_BASELINES: ("local_baselines", "--local-baselines", "local_baselines", True),
 }
 PAIRS = [
     frozenset(pair)
@@ -171,7 +172,8 @@ class Request:
         words: list[object] = ["tune", "--vary", "lr=0.1,0.5"] if tunes else ["experiment", "start"]
         for _, option, _, value in self.settings:
             text = ",".join(value) if isinstance(value, list) else value
-            words += [option, json.dumps(value) if isinstance(value, dict) else text]
+            text = json.dumps(value) if isinstance(value, dict) else text
+            words += [option] if value is True else [option, text]
         return words
 
 

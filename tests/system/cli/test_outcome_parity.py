@@ -177,9 +177,7 @@ def test_front_ends_show_the_same_notices_and_failures(site, command, capfd, cap
         )
     assert "roost task show trial:0001:proplet-3" in outputs[1]
     exec(NOTICES_EXAMPLE, {"roost": roost})
-    assert (
-        "proplet-3 trial:0001:proplet-3 exit_code ValueError: bad scan" in capfd.readouterr().out
-    )
+    assert "proplet-3 trial:0001:proplet-3 exit_code ValueError: bad scan" in capfd.readouterr().out
 
     assert (
         "warning on proplet-2: UserWarning: few" in command(f"round start --id one {options}").err

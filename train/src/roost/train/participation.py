@@ -196,10 +196,14 @@ class Participation:
         if made_with or ADAPTER_CONFIG not in metadata:  # a pushed adapter has no fingerprint
             check_frozen(made_with, frozen, self._uri, self._proplet_id)
         self._residuals = replace(self._residuals, publish_id=metadata.get("publish_id", ""))
-        local = self._local_tensors.open(own, self.initial_local)
+        loaded = self._load_tensors(own)
         del own, sent  # they would keep replaced arrays alive
-        self._model.assign({**local, **base})
+        self._model.assign(loaded)
         seed_all(self._task.seed)
+
+    def _load_tensors(self, own: Views) -> Views:
+        """Return the values that replace the script's tensors."""
+        return {**self._local_tensors.open(own, self.initial_local), **self._base.tensors}
 
     def evaluate_base(self, function: EvaluateFunction) -> None:
         """Evaluate the base model, then restore its parameters for training."""

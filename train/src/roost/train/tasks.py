@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,28 @@ from roost.train.steps import StepBudget
 
 DIAGNOSED_VARIABLE = "ROOST_DIAGNOSED"
 """Set in a simulation whose earlier tasks have already checked the script for common mistakes."""
+LOCAL_BASELINE = "roost.local_baseline"
+"""The hyperparameter that requests a step of a local baseline, and the metric that confirms it."""
+
+
+@dataclass(frozen=True)
+class LocalStep:
+    """One step of a local baseline.
+
+    Attributes:
+        previous: The round that produced the local model, or 0 to start from the base model.
+        round: The round to repeat alone, or 0 to only evaluate.
+        steps: That round's step budget, or 0 if it had none.
+    """
+
+    previous: int
+    round: int
+    steps: int
+
+    @property
+    def earlier_rounds(self) -> int:
+        """The number of the experiment's rounds that precede this step."""
+        return self.round - 1 if self.round else self.previous
 
 
 def experiment_of(round_id: str) -> str:
@@ -99,7 +121,17 @@ class Task:
     @cached_property
     def steps(self) -> StepBudget:
         """The step budget that the round gives to this device, if any."""
-        return StepBudget(self.env)
+        step = self.local_step
+        return StepBudget({"STEPS": str(step.steps or "")} if step else self.env)
+
+    @cached_property
+    def local_step(self) -> LocalStep | None:
+        """The step of a local baseline that the task requests; None for any other task."""
+        if self.args[:1] != ("evaluate",) or not (step := self._hyperparams.get(LOCAL_BASELINE)):
+            return None
+        if self.privacy is not None or self.env.get("UPDATE_TYPE") == "sum":
+            raise UsageError("a local baseline cannot use dp_sgd or secure aggregation")
+        return LocalStep(*(int(step[name]) for name in ("previous", "round", "steps")))
 
     @property
     def is_cost_query(self) -> bool:
@@ -110,19 +142,29 @@ class Task:
     @property
     def version(self) -> int:
         """The version number of the base model; 0 if there is none yet."""
+        return self._stored_version + self._local_rounds
+
+    @property
+    def _local_rounds(self) -> int:
+        return self.local_step.earlier_rounds if self.local_step else 0
+
+    @property
+    def _stored_version(self) -> int:
         number = self.env.get("MODEL_URI", "").rpartition("_v")[2]
         return int(number) if number.isdecimal() else 0
 
     @cached_property
     def ancestry(self) -> Ancestry:
         """The training history of the base model."""
-        return Ancestry.read(read_metadata(self.base) if self.base else {}, self.version)
+        stored = Ancestry.read(read_metadata(self.base) if self.base else {}, self._stored_version)
+        return replace(stored, rounds=stored.rounds + self._local_rounds)
 
     @property
     def seed(self) -> int:
         """The random seed of this round on this device."""
         seed = self.settings.get("seed")
         key = self.env.get("ROUND_ID", "") if seed is None else f"{seed}:{self.ancestry.rounds}"
+        key = key.removesuffix(".local") if self.local_step else key
         return seed_of(key, self.env.get("PROPLET_ID", ""))
 
     @property
@@ -134,7 +176,7 @@ class Task:
     @property
     def is_evaluation(self) -> bool:
         """Whether the task only evaluates the model."""
-        return self.args[:1] == ("evaluate",)
+        return self.args[:1] == ("evaluate",) and not (self.local_step and self.local_step.round)
 
     @property
     def has_test_set(self) -> bool:
@@ -144,6 +186,10 @@ class Task:
     @cached_property
     def settings(self) -> Mapping[str, Any]:
         """The round's hyperparameters."""
+        return {name: value for name, value in self._hyperparams.items() if name != LOCAL_BASELINE}
+
+    @cached_property
+    def _hyperparams(self) -> Mapping[str, Any]:
         values = json.loads(self.env.get("HYPERPARAMS") or "{}")
         if not isinstance(values, dict):
             raise UsageError(f"the round's hyperparameters are not an object: {values!r:.80}")

@@ -23,6 +23,7 @@ from roost.train.client_access import notify_access
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
 from roost.train.initial_model import InitialModel
+from roost.train.local_baseline import LocalParticipation
 from roost.train.local_tensors import local_tensors_folder
 from roost.train.model import Model
 from roost.train.model_binding import ModelVariableBinding, caller_frame
@@ -234,7 +235,8 @@ class Trainer:
 
         def join(task: Task, found: Model) -> Participation | None:
             if task.privacy is None:
-                return self._join(task, Participation(task, found, samples, *names))
+                kind = LocalParticipation if task.local_step else Participation
+                return self._join(task, kind(task, found, samples, *names))
             private = PrivateParticipation(task, found, samples, *names, people=people)
             return self._join(task, private)
 
@@ -390,7 +392,7 @@ class Trainer:
         Args:
             otherwise: The value to return in rounds without a step budget, and when run standalone.
         """
-        self._record("steps", lambda task: task.env.get("STEPS"))
+        self._record("steps", lambda task: task.steps.given)
         return (self._current_task().steps.take_all() if self._tasks.has_tasks else 0) or otherwise
 
     def log(self, **metrics: Any) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli.commands import experiment_results
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
@@ -38,6 +39,7 @@ from roost.client.formatting.notices import NoticePrinter, format_failure
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
+from roost.client.results.summary import format_comparison
 from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
@@ -64,6 +66,10 @@ from roost.wire.transfers import TransferProgress
 @click.group(name="experiment")
 def group() -> None:
     """Run and manage multi-round experiments."""
+
+
+group.add_command(experiment_results.results)
+group.add_command(experiment_results.report)
 
 
 @group.command(
@@ -375,6 +381,10 @@ def _report_outcome(
             )
     if state.result and state.result.note:
         lines.append(state.result.note)
+    if line is not None and (state.order or {}).get("local_baselines"):
+        record = Experiment(state.experiment_id, lambda: nullcontext(connection)).results()
+        summary["sites"] = [site.model_dump(mode="json") for site in record.sites]
+        lines += format_comparison(record)
     call.out.result(summary, "\n  ".join(lines))
     return 1 if state.state is ExperimentStatus.FAILED else 0
 

@@ -10,6 +10,7 @@ from roost.cli.options import CommandContext, slow_option, with_local_options
 from roost.cli.request_fields import parse_json
 from roost.cli.rounds.options import (
     epsilon_option,
+    local_baselines_option,
     strategy_option,
     update_type_option,
     work_option,
@@ -42,7 +43,7 @@ _MAX_SEEDS = 100
         "Cluster": "--ray --worker-cpus --worker-gpus",
         "Stored runs": "--name --resume --output",
         "Training": "--rounds --hyperparams --strategy",
-        "Evaluation and tracking": "--evaluate-every --tensorboard --mlflow",
+        "Evaluation and tracking": "--evaluate-every --local-baselines --tensorboard --mlflow",
         "Debugging": "--debug --debug-round --debug-device",
         "Stragglers and timeouts": "--slow --work --round-time",
         "Compression and privacy": "--update-type --epsilon",
@@ -112,6 +113,7 @@ _MAX_SEEDS = 100
     show_default="1 in a small simulation; otherwise only sampled devices evaluate",
     help="Federated evaluation: evaluate on all devices every M rounds, and after the last.",
 )
+@local_baselines_option
 @tracking_options
 @click.option(
     "--debug",

@@ -201,6 +201,13 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
         "size and requires --update-type.",
     ),
 }
+local_baselines_option = click.option(
+    "--local-baselines",
+    is_flag=True,
+    default=None,
+    help="Afterwards, train each device alone with the same initial model and work, and compare "
+    "both models on its held-out samples. This doubles the training time.",
+)
 _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
     "experiment_id": OptionSpec(
         "--id", "Experiment ID. Each ID can be used only once.", "generated"
@@ -256,6 +263,7 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         "Use all of this proplet's data as a test set, and evaluate the new version on it after "
         "each round, or as often as --evaluate-every specifies.",
     ),
+    "local_baselines": local_baselines_option,
     "idle": click.option(
         "--idle",
         is_flag=True,
@@ -311,7 +319,8 @@ TRAINING_SECTIONS = {
         "--reserve --reserve-after"
     ),
     "Compression and privacy": "--update-type --model-type --sum-of --sum-encoding --epsilon",
-    "Evaluation and early stopping": "--evaluate-every --test-on --objective --until",
+    "Evaluation and early stopping": "--evaluate-every --test-on --objective --until "
+    "--local-baselines",
     "Scheduling": "--at --zone --within",
     "Other round settings": " ".join(
         default_flag(name) for name in RoundPolicy.model_fields if name not in _LISTED_FIELDS

@@ -20,7 +20,7 @@ from roost.train.project_imports import imported_modules
 NOTES: Final = "roost.script_option_notes"
 """The key in the context's `meta` for the notes on ambiguous options."""
 _SHARED_FLAGS: Final = frozenset(
-    {"--workers", "--stay", "--no-stay", "--seeds", "--evaluate-every"}
+    {"--workers", "--stay", "--no-stay", "--seeds", "--evaluate-every", "--local-baselines"}
     | {"--tensorboard", "--mlflow", "--debug", "--debug-round", "--debug-device"}
     | {"--resume", "--name", "--isolate", "--ray", "--worker-cpus", "--worker-gpus"}
 )

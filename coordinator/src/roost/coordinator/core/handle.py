@@ -47,7 +47,14 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
     WallClockRead,
 )
-from roost.coordinator.core.experiment import event_handlers, learning_curves, storage_faults
+from roost.coordinator.core.experiment import (
+    event_handlers,
+    learning_curves,
+    local_baselines,
+    result_table,
+    retention,
+    storage_faults,
+)
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,
     PropletInfo,
@@ -125,6 +132,8 @@ class CoordinatorCore:
         "past": UsedRoundIdRecord,
         "experiment": Experiment,
         learning_curves.KIND: LearningCurveChunk,
+        result_table.KIND: result_table.ResultsPart,
+        local_baselines.KIND: local_baselines.RoundWork,
         "rollback": Rollback,
         "rolled_back": CompletedRollback,
         "lineage": OwnedModel,
@@ -133,7 +142,16 @@ class CoordinatorCore:
         STATUS: CoordinatorStatus,
         admission.KIND: RoundBindings,
     }
-    cold = frozenset({"outcome", "past", "rolled_back", learning_curves.KIND})
+    cold = frozenset(
+        {
+            "outcome",
+            "past",
+            "rolled_back",
+            learning_curves.KIND,
+            result_table.KIND,
+            local_baselines.KIND,
+        }
+    )
     volatile = frozenset(
         {
             "connection",
@@ -191,6 +209,7 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
         ancestry.forget_unlisted(changes, event.index)
         rollbacks.cancel_if_deleted(changes, deleted, event.at)
         round_dispatch.clean_up_files(changes, event.at, deleted=True)
+    retention.on_index_read(changes, event.index)
     ownership.claim_local_models(changes, event.index)
     rollbacks.advance_rollbacks(changes, event.at)
     round_dispatch.dispatch_to_running_rounds(changes, event)

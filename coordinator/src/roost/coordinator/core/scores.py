@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.objective import MAX_SAMPLE_RATIO, Split, metric_of, sign_of
+from roost.protocol.round.result_table import ScoreRecord
 from roost.protocol.round.update import NUM_SAMPLES
 
 
@@ -55,6 +56,48 @@ class Score:
 
 
 @dataclass(frozen=True, slots=True)
+class LocalSite:
+    """The progress of one device's local baseline.
+
+    Attributes:
+        previous: The last round that it repeated alone, or 0 if none.
+        rounds: The number of rounds behind `alone`.
+        federated: The score of the compared version on its held-out samples.
+        alone: The score of its local model after the same work.
+        best_alone: The best value of the objective that its local model has reached.
+        note: Why it does not train alone, or None if it does.
+    """
+
+    previous: int = 0
+    rounds: int = 0
+    federated: ScoreRecord | None = None
+    alone: ScoreRecord | None = None
+    best_alone: float | None = None
+    note: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class LocalBaselines:
+    """The progress of an experiment's local baselines.
+
+    Attributes:
+        sites: The devices that contributed.
+        topic: The topic of the version that is compared.
+        version: That version's number.
+        round: The round that produced that version.
+        step: The round that is being repeated.
+        request: The current step's request, or empty during federated training.
+    """
+
+    sites: Mapping[str, LocalSite] = field(default_factory=dict)
+    topic: str = ""
+    version: int = 0
+    round: int = 0
+    step: int = 0
+    request: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Results:
     """An experiment's objective and scores.
 
@@ -71,6 +114,9 @@ class Results:
         reported: The names of the metrics in the last evaluation.
         skipped: The last version that could not be compared with the best one.
         majority: The number of scores that could be compared, minus those that could not.
+        parts: The first stored part of the table of results, and one more than the last.
+        has_versions: Whether the model index lists a version that the experiment produced.
+        baselines: The local baselines, or None if none were requested or they have finished.
     """
 
     objective: str | None = None
@@ -85,6 +131,14 @@ class Results:
     reported: tuple[str, ...] = ()
     skipped: str | None = None
     majority: int = 0
+    parts: tuple[int, int] = (0, 0)
+    has_versions: bool = False
+    baselines: LocalBaselines | None = None
+
+    @property
+    def running_baselines(self) -> LocalBaselines | None:
+        """The local baselines while devices are training alone, otherwise None."""
+        return self.baselines if self.baselines and self.baselines.request else None
 
 
 def improvement(old: Score | None, new: Score) -> float | None:

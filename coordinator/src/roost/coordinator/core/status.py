@@ -49,7 +49,9 @@ def publish_running_rounds(changes: StateChanges) -> None:
         round_.round_id for round_ in changes.all("round").values() if not round_.status.final
     )
     experiments = (
-        run.experiment_id for run in changes.all("experiment").values() if not run.status.final
+        run.experiment_id
+        for run in changes.all("experiment").values()
+        if not run.status.final or run.results.baselines
     )
     after = replace(status, open_rounds=tuple(rounds), running_experiments=tuple(experiments))
     if after != stored:

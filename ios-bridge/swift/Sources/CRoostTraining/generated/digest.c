@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "c2e725bee7937502cdb13a08d826b4044164292ef4764331119d068bf3fd29d0";
+    return "d6a274a59fe18f6a32b12fe64ece1a8ba0d23aa260cfe43ebc686d7df74bc056";
 }

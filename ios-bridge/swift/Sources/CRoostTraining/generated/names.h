@@ -193,6 +193,7 @@
 #define resume_checkpoint roost_training_resume_checkpoint
 #define row_start roost_training_row_start
 #define run_batch roost_training_run_batch
+#define run_local_step roost_training_run_local_step
 #define run_prediction roost_training_run_prediction
 #define safetensors_size roost_training_safetensors_size
 #define sample_row roost_training_sample_row
@@ -209,6 +210,7 @@
 #define state_close roost_training_state_close
 #define state_open roost_training_state_open
 #define state_read roost_training_state_read
+#define state_set_path roost_training_state_set_path
 #define state_skip roost_training_state_skip
 #define state_write roost_training_state_write
 #define step_bias roost_training_step_bias

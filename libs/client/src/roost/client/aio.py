@@ -227,6 +227,7 @@ class Experiment(_AsyncWrapper[experiments.Experiment]):
     rounds = _wrap_method(experiments.Experiment.rounds)
     stop = _wrap_method(experiments.Experiment.stop)
     rows = _wrap_method(experiments.Experiment.rows)
+    results = _wrap_method(experiments.Experiment.results)
     frame = _wrap_method(experiments.Experiment.frame)
     watch = _wrap_generator(experiments.Experiment.watch)
 

@@ -25,6 +25,7 @@ from roost.client.requests.defaults import (
     resolve_program,  # noqa: F401 - released
 )
 from roost.client.requests.idempotency import require_unused_id
+from roost.client.results.record import ExperimentRecord, load_record
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,
     RESPONSE_TIMEOUT_S,
@@ -301,6 +302,17 @@ class Experiment:
             warnings.warn(warning, stacklevel=2)
         return rows
 
+    def results(self) -> ExperimentRecord:
+        """Return every metric by version, device and split, and any comparison with training alone.
+
+        Raises:
+            NotFound: If the experiment is unknown.
+        """
+        state = self.state()
+        points = self._points(state)
+        with self._connect() as wire:
+            return load_record(wire, state, points)
+
     def frame(self) -> DataFrame:
         """Return `rows()` as a pandas DataFrame indexed by round number.
 
@@ -359,6 +371,7 @@ class Experiments:
         until: Mapping[str, float] | None = None,
         evaluate_every: int | None = None,
         test_on: str | None = None,
+        local_baselines: bool = False,
         fresh: bool = False,
         idle: bool = False,
         on_power: bool = False,
@@ -390,6 +403,8 @@ class Experiments:
             evaluate_every: Federated evaluation: after this many rounds, and after the last one,
                 all participants evaluate the new version on held-out samples.
             test_on: A device that evaluates those versions on all its data, as a test set.
+            local_baselines: Afterwards, train each device alone with the same initial model and
+                work. `results().sites` compares both models on each device's held-out samples.
             fresh: Restart from the model's first version, so that learning curves are comparable.
             idle: Invite only devices that are idle when the round starts.
             on_power: Skip devices that are on battery power when the round starts.
@@ -419,6 +434,7 @@ class Experiments:
             "until": criteria,
             "evaluate_every": evaluate_every,
             "test_on": test_on,
+            "local_baselines": local_baselines or None,
             "fresh": fresh or None,
             "idle": idle or None,
             "on_power": on_power or None,

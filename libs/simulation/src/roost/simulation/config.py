@@ -89,6 +89,7 @@ class SimulationConfig:
         is_function: Whether the script was made of a function.
         cluster: The Ray cluster that runs the workers, or None for this machine.
         strategy_sources: The files that were made of a strategy class.
+        local_baselines: Whether each device then trains alone, for comparison.
     """
 
     script: Path
@@ -115,6 +116,7 @@ class SimulationConfig:
     is_function: bool = False
     cluster: RayCluster | None = None
     strategy_sources: Mapping[str, bytes] = field(default_factory=dict)
+    local_baselines: bool | None = None
 
     def __post_init__(self) -> None:
         """Raise `UsageError` for a feature that a cluster does not support."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from roost.chassis.files import write_atomic
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.client.checkpoints.attachments import has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
@@ -19,6 +20,7 @@ from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.initial_model_creation import create_initial_model
+from roost.client.results.summary import format_comparison
 from roost.client.training_requests import parse_request, prepare_experiment
 from roost.protocol.round.messages import (
     Evaluation,
@@ -34,7 +36,7 @@ from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
 from roost.simulation.custom_strategies import addresses_clients, fewest_updates
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
-from roost.simulation.runs.record import RunJournal, merge_metrics
+from roost.simulation.runs.record import RESULTS_FILE, RunJournal, merge_metrics
 from roost.simulation.simulated_site import Connect, simulated_site
 from roost.site.output_file import is_stream, open_output_file
 from roost.site.reporting import Reporter, TransferDisplay
@@ -149,6 +151,10 @@ class SimulationRun:
         if verdict.best and verdict.objective and verdict.objective not in DEFAULT_OBJECTIVES:
             score = f"{metric_of(verdict.objective)} {verdict.best.value:.4g}"
             out.line(f"best version: {verdict.best.topic}, {score}")
+        record = self.experiment.results()
+        write_atomic(site.root / RESULTS_FILE, record.model_dump_json(exclude_none=True).encode())
+        for line in format_comparison(record) if simulation.local_baselines else ():
+            out.line(line)
         self._journal.update(
             status="finished", result=result, verdict=verdict, model=_model_name(simulation)
         )
@@ -214,6 +220,8 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
             fields["evaluate_every"] = 1
     if simulation.evaluate_every is not None:
         fields["evaluate_every"] = simulation.evaluate_every
+    if simulation.local_baselines:
+        fields["local_baselines"] = True
     if simulation.update_type is not None:
         fields["update_type"] = simulation.update_type
     return {

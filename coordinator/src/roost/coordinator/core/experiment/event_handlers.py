@@ -9,7 +9,15 @@ from roost.coordinator.core.events import (
     ExperimentStopRequested,
     WallClockRead,
 )
-from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
+from roost.coordinator.core.experiment import (
+    fedbuff,
+    learning_curves,
+    lifecycle,
+    local_baselines,
+    result_table,
+    retention,
+    storage_faults,
+)
 from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
 from roost.coordinator.core.experiment.notices import add_notices, record_round_notices
 from roost.coordinator.core.experiment.results import initial_results, record_round
@@ -42,8 +50,6 @@ from roost.protocol.round.timeouts import default_timeout_fields, is_large_model
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.refusal import RejectedError
 from roost.wire.requester import name_of, require_owner
-
-_MAX_FINISHED_EXPERIMENTS = 100
 
 
 def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> None:
@@ -140,7 +146,7 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
             BAD_EXPERIMENT,
             f"cannot stop unknown experiment '{event.experiment_id}'",
         )
-    elif not experiment.status.final:
+    elif not lifecycle.published_status(experiment).final:
         action = f"stop experiment '{event.experiment_id}'"
         try:
             require_owner(event.requester, name_of(experiment.requester), action)
@@ -156,6 +162,10 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         "experiment", lifecycle.experiment_id_of(round_.round_id)
     )
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
+        if experiment.results.running_baselines:
+            change = local_baselines.advance(experiment, RoundContext(changes, round_, at))
+            _apply_change(changes, change, at)
+            return
         context, before = (
             RoundContext(changes, round_, at),
             fedbuff.last_training_round(changes, experiment, at),
@@ -174,6 +184,8 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             round_.privacy or experiment.privacy,
         )
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
+        experiment = local_baselines.record_work(experiment, context)
+        experiment = result_table.add_round(experiment, context)
         experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
         experiment = record_round_notices(experiment, context)
@@ -282,7 +294,8 @@ def _retry_waiting(
 
 
 def _apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
-    after, effects = assign_steps(changes, plan_clients(changes, change, at))
+    change = assign_steps(changes, plan_clients(changes, change, at))
+    after, effects = local_baselines.start_when_due(changes, change, at)
     before: Experiment | None = changes.get("experiment", after.experiment_id)
     is_redirected = before is not None and before.restored_uri != after.restored_uri
     last = fedbuff.last_training_round(changes, after, at)
@@ -292,12 +305,5 @@ def _apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at:
     changes.emit(*effects)
     if ReadClock() not in effects:  # Otherwise it is published shortly, with the scheduled time.
         changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
-    if after.status.final and not after.measuring:
-        learning_curves.republish_with_expiry(changes, after)
     publish_running_rounds(changes)
-    ended = [
-        experiment for experiment in changes.all("experiment").values() if experiment.status.final
-    ]
-    for evicted in ended[: max(0, len(ended) - _MAX_FINISHED_EXPERIMENTS)]:
-        changes.put("experiment", evicted.experiment_id, None)
-        learning_curves.delete_curve(changes, evicted)
+    retention.on_changed(changes, after)

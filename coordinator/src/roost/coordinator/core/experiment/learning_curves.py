@@ -27,6 +27,8 @@ def add_round(changes: StateChanges, experiment: Experiment, round_id: str) -> N
     """Add a finished round's metrics to its experiment's curve, unless they are already in it."""
     outcome: PublishedRoundOutcome | None = changes.get("outcome", round_id)
     number = round_id.rpartition(DERIVED_SEPARATOR)[2].partition(".")[0]
+    if evaluation_rounds.is_local_baseline(round_id):
+        return
     if outcome is None or not (number.isdecimal() and int(number)):
         return
     part = (int(number) - 1) // ROUNDS_PER_CURVE_PART
@@ -88,5 +90,6 @@ def _with_outcome(
 def _publish_part(changes: StateChanges, topic: str, experiment: Experiment) -> None:
     part: LearningCurveChunk | None = changes.get(KIND, topic)
     if part is not None:
-        expiry = changes.retention.expiry_s if experiment.status.final else None
+        expires = experiment.status.final and not experiment.results.has_versions
+        expiry = changes.retention.expiry_s if expires else None
         changes.emit(Publish(topic, part.payload.encode(), retain=True, expiry_s=expiry))

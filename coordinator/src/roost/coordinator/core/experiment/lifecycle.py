@@ -117,6 +117,8 @@ def decode_experiment_request(experiment: Experiment) -> ExperimentStart:
 
 def build_start_payload(experiment: Experiment) -> bytes:
     """Build the current round's start request. The same state always yields the same bytes."""
+    if baselines := experiment.results.running_baselines:
+        return baselines.request.encode()
     order, model_uri = decode_experiment_request(experiment), experiment.model_uri
     kind = evaluation_rounds.evaluation_kind_of(experiment.current_round or "")
     if kind is not None and experiment.current_round is not None:
@@ -524,7 +526,7 @@ def find_model_conflict(experiment: Experiment, running: Iterable[Experiment]) -
         (
             candidate
             for candidate in running
-            if candidate.status is _S.RUNNING and model_name(candidate.model_uri) == name
+            if published_status(candidate) is _S.RUNNING and model_name(candidate.model_uri) == name
         ),
         None,
     )
@@ -546,6 +548,8 @@ def fail(experiment: Experiment, message: str) -> ExperimentChange:
 
 def stop(experiment: Experiment, reason: str) -> ExperimentChange:
     """Stop the experiment after its current round, or immediately if it is waiting for one."""
+    if experiment.results.baselines and experiment.status is _S.COMPLETED:
+        return replace(experiment, status=_S.STOPPED, message=reason), ()
     if experiment.status is not _S.RUNNING:
         return experiment, ()
     if is_waiting_for_next_round(experiment):
@@ -568,25 +572,46 @@ def _set_final_status(
     return ended, (ClearTimer(start_retry_timer_key(ended.experiment_id)), log_entry)
 
 
+def published_status(experiment: Experiment) -> ExperimentStatus:
+    """Return the status that users see: an experiment runs until its local baselines have ended."""
+    if experiment.results.baselines is None:
+        return experiment.status
+    pending = {_S.COMPLETED: _S.RUNNING, _S.STOPPED: _S.STOPPING}
+    return pending.get(experiment.status, experiment.status)
+
+
+def _models_in_use(experiment: Experiment) -> tuple[str, ...]:
+    if experiment.results.baselines is None:
+        return experiment.in_use
+    return *experiment.in_use, unquantized_topic(decode_experiment_request(experiment).model_uri)
+
+
+def _progress_message(experiment: Experiment) -> str | None:
+    if (baselines := experiment.results.running_baselines) is None:
+        return experiment.message
+    total = experiment.rounds_ended
+    return f"training each device alone, round {min(max(1, baselines.step), total)} of {total}"
+
+
 def state_message(experiment: Experiment, expiry_s: float) -> Publish:
-    """Build an experiment's retained state message, which expires once it has finished."""
+    """Build an experiment's retained state message, which outlasts its versions by `expiry_s`."""
     waits, table = is_waiting_for_next_round(experiment), experiment.timetable
     state = ExperimentState(
         experiment_id=experiment.experiment_id,
-        state=experiment.status,
+        state=published_status(experiment),
         rounds=experiment.rounds,
         rounds_completed=experiment.completed,
         rounds_failed=experiment.failed or None,
         current_round=experiment.current_round,
         model_topic=experiment.model_uri or None,
-        in_use=experiment.in_use,
+        in_use=_models_in_use(experiment),
         continues=experiment.continues,
         result=build_result(experiment),
-        measuring=experiment.measuring,
+        measuring=experiment.measuring and published_status(experiment).final,
         time_left_s=None if waits or table else time_estimate.time_left_s(experiment),
         waits=waits if experiment.ready or waits else None,
         next_round_at=table.next_at if table and waits else None,
-        message=experiment.message,
+        message=_progress_message(experiment),
         ignored_fields=experiment.ignored_fields or None,
         notices=tuple(list_notices(experiment)),
         device_failures=experiment.device_failures,
@@ -595,5 +620,5 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         requested_by=name_of(experiment.requester),
     )
     topic = EXPERIMENT_STATE.format(experiment_id=experiment.experiment_id)
-    expiry = expiry_s if experiment.status.final else None
+    expiry = expiry_s if experiment.status.final and not experiment.results.has_versions else None
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry)

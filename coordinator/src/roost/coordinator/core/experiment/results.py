@@ -7,7 +7,7 @@ from typing import Final
 
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
-from roost.coordinator.core.scores import DeviceScore, Results, Score, improvement
+from roost.coordinator.core.scores import DeviceScore, LocalBaselines, Results, Score, improvement
 from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
@@ -36,7 +36,12 @@ def initial_results(request: ExperimentStart) -> Results:
     """Return the results of an experiment that has yet to run a round."""
     is_trained = not request.model_uri.endswith("_v0")
     needs_baseline = is_trained and bool(request.test_on) and DP_SGD not in request.hyperparams
-    return Results(request.objective, is_complete=True, needs_baseline=needs_baseline)
+    return Results(
+        request.objective,
+        is_complete=True,
+        needs_baseline=needs_baseline,
+        baselines=LocalBaselines() if request.local_baselines else None,
+    )
 
 
 def record_round(
@@ -53,7 +58,7 @@ def record_round(
     is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     if is_test and not round_.needs_rollback:
         results = replace(results, last_tested=round_.model_uri)
-    evaluation, number = base_evaluation(context), _producing_round(experiment, context)
+    evaluation, number = base_evaluation(context), producing_round(experiment, context)
     if evaluation and (number is not None or is_test):
         assert round_.base is not None
         version, first = round_.base.version, results.first_version
@@ -86,7 +91,7 @@ def _rank(results: Results, score: Score) -> Results:
     return results if gain is None or gain < 0 or is_repeated else replace(results, best=score)
 
 
-def _producing_round(experiment: Experiment, context: RoundContext) -> int | None:
+def producing_round(experiment: Experiment, context: RoundContext) -> int | None:
     """Return the round that produced a round's base model; None if another run produced it.
 
     Version 0 counts as round 0 if nothing else has trained the model.
@@ -156,6 +161,7 @@ def build_result(experiment: Experiment) -> ExperimentResult | None:
         first_version=results.first_version or 0,
         last_version=results.last_version,
         note=_note(results),
+        parts=results.parts,
     )
 
 

@@ -18,6 +18,7 @@ from roost.coordinator.core.round.reports import (
 )
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.refusals import (
     MODEL_TOO_LARGE,
@@ -364,7 +365,7 @@ def _timeout_transition(context: RoundContext, awaited: list[str]) -> Transition
 
 def _guard_aggregating(context: RoundContext) -> Transition | None:
     if context.round.is_evaluation:
-        if base_evaluation(context):
+        if base_evaluation(context) or is_local_baseline(context.round.round_id):
             return Transition(TransitionTrigger.MEASURED)
         return Transition(
             TransitionTrigger.NOT_MEASURED, NOT_MEASURED, "no participant has evaluation samples"
@@ -382,6 +383,7 @@ def _guard_publishing(context: RoundContext) -> Transition | None:
         entry = index.find(context.round.model_uri)
         # An evicted version needs no evaluation.
         is_recorded = entry is None or context.round.round_id in entry.measured_by
+        is_recorded |= is_local_baseline(context.round.round_id)
         return Transition(TransitionTrigger.LISTED) if is_recorded else None
     if publication is None or index is None or versioning.find_in_index(publication, index) is None:
         return None

@@ -66,6 +66,8 @@ def base_evaluation(context: RoundContext) -> Evaluation:
     The spread across devices is included only if the evaluation was explicitly requested. The
     automatic evaluation of an experiment's final version is reported like those of earlier ones.
     """
+    if evaluation_rounds.is_local_baseline(context.round.round_id) and context.round.is_evaluation:
+        return {}
     is_requested = context.round.is_evaluation and not evaluation_rounds.is_final_evaluation(
         context.round.round_id
     )

@@ -66,6 +66,7 @@ _FOURTH: Final = _THIRD.extended(
     (GuestFeature.GRAPHS, GuestFeature.PRIVATE_QUERIES), ("max_grad_norm", "optimizer")
 )
 GUEST_CAPABILITIES: Final = {
+    "c2e725bee793": _FOURTH,
     "194a8a96c5a1": _FOURTH,
     "701c8990fe10": _THIRD,
     "db9afb645da0": _SECOND,

@@ -145,10 +145,10 @@ def experiment_changes(
         received = news.next()
         if complete := decode_received(rounds.ROUND_COMPLETE, received, RoundComplete):
             is_ours = complete.round_id.startswith(f"{experiment_id}:")
-            # Skip the last version's automatic evaluation, which the model's metrics show.
+            # Skip the final evaluation and local baselines, which the results show.
             if (
                 is_ours
-                and not complete.round_id.endswith(".last")
+                and not complete.round_id.endswith((".last", ".local"))
                 and complete.round_id not in seen
             ):
                 seen.add(complete.round_id)

@@ -1,6 +1,7 @@
 """An experiment's evaluation rounds: when they run and who takes part (EXP-009)."""
 
 import math
+import re
 from enum import StrEnum
 
 from roost.protocol.round.messages import (
@@ -22,12 +23,14 @@ class EvaluationKind(StrEnum):
     """The kind of an evaluation round, appended to the id of the training round it evaluates.
 
     `evaluation` and `test` rounds run on request. A `last` round evaluates the final version if
-    the request does not ask for periodic evaluation.
+    the request does not ask for periodic evaluation. A `local` round is a step of the local
+    baselines.
     """
 
     EVALUATION = "evaluation"
     TEST = "test"
     LAST = "last"
+    LOCAL = "local"
 
 
 def has_evaluation_rounds(request: ExperimentStart) -> bool:
@@ -73,6 +76,11 @@ def applicable_evaluation_kinds(
 def is_final_evaluation(round_id: str) -> bool:
     """Return whether a round is the automatic evaluation of an experiment's final version."""
     return round_id.endswith(f"{_SEPARATOR}{EvaluationKind.LAST}") and DERIVED_SEPARATOR in round_id
+
+
+def is_local_baseline(round_id: str) -> bool:
+    """Return whether a round belongs to local baselines, whose scores describe no version."""
+    return re.search(rf"{DERIVED_SEPARATOR}[0-9]{{4,}}\.local\Z", round_id) is not None
 
 
 def evaluation_round_id(round_id: str, kind: EvaluationKind) -> str:
@@ -139,6 +147,6 @@ def longest_round_id(request: ExperimentStart) -> str:
     last = derive_id(request.experiment_id, f"{request.rounds:04d}")
     return (
         evaluation_round_id(last, EvaluationKind.EVALUATION)
-        if has_evaluation_rounds(request)
+        if has_evaluation_rounds(request) or request.local_baselines
         else last
     )

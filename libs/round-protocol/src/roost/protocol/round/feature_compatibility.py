@@ -40,6 +40,7 @@ class Feature(Enum):
     RESERVE = "a reserve", "--reserve (`reserve`)"
     SCHEDULE = "a schedule", "--at (`cron`; `at` in Python)"
     TEST_SET = "a test device", "--test-on (`test_on`)"
+    LOCAL_BASELINES = "local baselines", "--local-baselines (`local_baselines`)"
     TUNING = "tuning", "`roost tune`"
     SCRIPT = "a training script", "--program (`program`)"
 
@@ -138,6 +139,21 @@ CONFLICTS: Final = (
         "the strategy compares all updates at each parameter, and most would be unchanged there",
         "use --update-type I8 or F16 (`update_type`) instead of topk",
     ),
+    FeatureConflict(
+        _F.SECURE_AGGREGATION, _F.LOCAL_BASELINES, "they reveal each device's own scores"
+    ),
+    FeatureConflict(
+        _F.DP, _F.LOCAL_BASELINES, "their training and scores would spend the budget again"
+    ),
+    FeatureConflict(
+        _F.SCHEDULE, _F.LOCAL_BASELINES, "they run last, on other data than the scheduled rounds"
+    ),
+    FeatureConflict(
+        _F.TUNING,
+        _F.LOCAL_BASELINES,
+        "trials are compared only with each other",
+        "use `roost experiment start --local-baselines` with the best settings",
+    ),
     FeatureConflict(_F.SCRIPT, _F.PHONE, "a phone runs only WebAssembly guests"),
     FeatureConflict(_F.SCRIPT, _F.SITE, "a site runs only its own `site` program"),
     FeatureConflict(
@@ -181,6 +197,7 @@ def request_features(fields: Mapping[str, Any]) -> frozenset[Feature]:
         _F.RESERVE: fields.get("reserve"),
         _F.SCHEDULE: fields.get("cron"),
         _F.TEST_SET: fields.get("test_on"),
+        _F.LOCAL_BASELINES: fields.get("local_baselines"),
         _F.SCRIPT: any(name.startswith(_PROGRAM) for name in images if name != SITE_IMAGE),
         **{feature: fields.get("strategy") in names for feature, names in STRATEGIES.items()},
     }

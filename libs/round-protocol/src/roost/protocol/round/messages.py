@@ -281,6 +281,11 @@ class EvaluationStart(RoundStart):
         description="held_out: the samples that a device never trains on; all: every sample, for a "
         "device with a test set",
     )
+    local_hyperparams: dict[Id, dict[str, AnyJson]] | None = Field(
+        default=None,
+        description="hyperparameters by participant, which replace `hyperparams`. Set by the "
+        "coordinator for a step of local baselines",
+    )
     restart_accounting: bool | None = Field(
         default=None,
         description="set on the row count that starts a fresh private run from version 0, so that "
@@ -769,6 +774,11 @@ class ExperimentStart(Message, RoundPolicy):
         default=None,
         description="device whose data is a test set; it evaluates every `evaluate_every` rounds, "
         "or by default after each round",
+    )
+    local_baselines: bool | None = Field(
+        default=None,
+        description="afterwards, train each device alone with the same initial model and work, and "
+        "compare both models on its held-out samples",
     )
     among: Among | None = Field(
         default=None,

@@ -86,6 +86,11 @@ class ExperimentResult(MessagePart):
     first_version: Count = Field(default=0, description="lowest version that was considered")
     last_version: Count = Field(default=0, description="highest version that was considered")
     note: str | None = Field(default=None, description="why evaluated versions were not ranked")
+    parts: tuple[Count, Count] = Field(
+        default=(0, 0),
+        strict=False,
+        description="first retained part of the table of results, and one more than the last",
+    )
 
 
 class VersionRank(MessagePart):

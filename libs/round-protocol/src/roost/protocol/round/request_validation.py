@@ -11,6 +11,7 @@ from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DP_SGD, DpSgd, dp_sgd_of
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
+from roost.protocol.round.result_table import MAX_LISTED_DEVICES
 from roost.protocol.round.strategy_specs import (
     StrategyLookup,
     find_strategy_error,
@@ -43,7 +44,8 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     """Return why an experiment request is invalid, or None. `lookup` finds its strategy."""
     id_ = evaluation_rounds.longest_round_id(request)
     count, available = request.participants_per_round, len(request.participants)
-    if problem := _selection_problem(request) or find_schedule_error(request):
+    problem = _selection_problem(request) or find_schedule_error(request)
+    if problem := problem or _baseline_problem(request):
         return problem
     if count is not None and count > available and request.among is None:
         return f"participants_per_round is {count}, but there are only {available} participants"
@@ -61,6 +63,22 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     fewest = min(request.k_of_n, request.at_least)
     smallest = request.model_copy(update={"k_of_n": fewest})
     return find_policy_error(smallest, id_, lookup, fewest if request.among else 0)
+
+
+def _baseline_problem(request: ExperimentStart) -> str | None:
+    """Return why an experiment cannot have the local baselines that it requests, or None."""
+    if not request.local_baselines:
+        return None
+    if (count := len(request.participants) + len(request.reserve or ())) > MAX_LISTED_DEVICES:
+        return (
+            f"local baselines support at most {MAX_LISTED_DEVICES} devices, got {count}; select "
+            "fewer, or leave out --local-baselines (`local_baselines`)"
+        )
+    if not evaluation_rounds.has_holdout(request):
+        return (
+            "local baselines need held-out samples; remove the hyperparameter `holdout`, which is 0"
+        )
+    return None
 
 
 def _selection_problem(request: ExperimentStart) -> str | None:
@@ -123,13 +141,11 @@ def find_policy_error(
 
 def _override_problem(policy: RoundStart | ExperimentStart) -> str | None:
     """Return an error message if a participant's own hyperparameters change a common one."""
-    overrides = policy.client_hyperparams if isinstance(policy, RoundStart) else None
-    for participant, values in (overrides or {}).items():
-        for name in COMMON_HYPERPARAMS:
-            if values.get(name) != policy.hyperparams.get(name):
-                return (
-                    f"client_hyperparams of {participant} must have the same {name} as hyperparams"
-                )
+    for field in ("client_hyperparams", "local_hyperparams"):
+        for participant, values in (getattr(policy, field, None) or {}).items():
+            for name in COMMON_HYPERPARAMS:
+                if values.get(name) != policy.hyperparams.get(name):
+                    return f"{field} of {participant} must have the same {name} as hyperparams"
     return None
 
 

@@ -19,6 +19,7 @@ from roost.protocol.round.messages import (
     Speeds,
 )
 from roost.protocol.round.redaction import redact_experiment, redact_round
+from roost.protocol.round.result_table import ExperimentResults
 from roost.wire.topic import Topic
 
 OPERATOR, COORDINATOR, MANAGER, PROPLET = "operator", "coordinator", "manager", "proplet"
@@ -156,6 +157,14 @@ EXPERIMENT_CURVE: Final = Topic(
     retained=True,
     about="Metrics of rounds 1 to 50 (n is 0), 51 to 100 (1) and so on.",
 )
+EXPERIMENT_RESULTS: Final = Topic(
+    "fl/experiments/{experiment_id}/results/{n}",
+    ExperimentResults,
+    (COORDINATOR,),
+    (OPERATOR,),
+    retained=True,
+    about="One part of the table of results, with each device's scores.",
+)
 SPEEDS: Final = Topic(
     "fl/speeds/{name}",
     Speeds,
@@ -198,7 +207,7 @@ TOPICS: Final = (
     ROUND_START, ROUND_EVALUATE, ROUND_UPDATE, ROUND_TOTAL, FORWARDED_UPDATE, ROUND_STATE,
     ROUND_COMPLETE, MODEL_PUBLISH, MODEL, QUANTIZED_MODEL, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT,
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
-    COORDINATOR_STATE, TABLE,
+    EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE,
 )  # fmt: skip
 
 

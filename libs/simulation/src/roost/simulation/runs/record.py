@@ -15,6 +15,7 @@ from roost.protocol.round.objective import ExperimentResult
 
 RECORD_FILE: Final = "run.json"
 METRICS_FILE: Final = "metrics.json"
+RESULTS_FILE: Final = "results.json"
 SOURCES_FOLDER: Final = "sources"
 
 

@@ -12,10 +12,17 @@ from numpy.typing import NDArray
 from roost.client.errors import NotFound, UsageError
 from roost.client.experiments import CurveRow
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
+from roost.client.results.record import ExperimentRecord
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 from roost.simulation.runs.locks import is_running
-from roost.simulation.runs.record import RECORD_FILE, SOURCES_FOLDER, read_metrics, read_record
+from roost.simulation.runs.record import (
+    RECORD_FILE,
+    RESULTS_FILE,
+    SOURCES_FOLDER,
+    read_metrics,
+    read_record,
+)
 from roost.site.state_dir import StateDir
 from roost.train.model_files import read_model
 
@@ -61,6 +68,19 @@ class Run:
         reason = "it was saved elsewhere, or deleted to stay within ROOST_RUNS_GB"
         reason = reason if self.status == "finished" else f"its status is {self.status}"
         raise NotFound(f"run {self.name} has no final model: {reason}")
+
+    def results(self) -> ExperimentRecord:
+        """Return every metric by version, device and split, and any comparison with training alone.
+
+        Raises:
+            NotFound: If the run is unfinished, or another release stored it.
+        """
+        try:
+            return ExperimentRecord.model_validate_json((self.folder / RESULTS_FILE).read_bytes())
+        except (OSError, ValueError) as error:
+            reason = "another release stored it, or the file is damaged; run it again"
+            reason = reason if self.status == "finished" else f"its status is {self.status}"
+            raise NotFound(f"cannot read {RESULTS_FILE} of run {self.name}: {reason}") from error
 
     @cached_property
     def model(self) -> dict[str, NDArray[Any]]:

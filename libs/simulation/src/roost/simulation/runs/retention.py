@@ -15,6 +15,7 @@ from roost.simulation.runs.locks import is_running, lock_run
 from roost.simulation.runs.record import (
     METRICS_FILE,
     RECORD_FILE,
+    RESULTS_FILE,
     SOURCES_FOLDER,
     RunJournal,
     read_record,
@@ -26,7 +27,7 @@ _CHECKPOINT: Final = (
     *("coordinator", "model-server", "manager", "sum-server", "broker", "blobs"),
     *("tasks", "work", "sums", "undo", "clock"),
 )
-_SUMMARY: Final = (RECORD_FILE, METRICS_FILE, SOURCES_FOLDER, STRATEGIES_FOLDER)
+_SUMMARY: Final = (RECORD_FILE, METRICS_FILE, RESULTS_FILE, SOURCES_FOLDER, STRATEGIES_FOLDER)
 
 
 def remove_checkpoint(folder: Path) -> None:

@@ -37,6 +37,8 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
             if _is_configuration(file)
         },
     }
+    if simulation.local_baselines:
+        settings["local_baselines"] = True
     if files := strategy_files(simulation):
         settings["strategy_code"] = Sources(files=files).digest[:8]
     return dict(json.loads(json.dumps(settings)))

@@ -1,0 +1,53 @@
+"""Retention of finished experiments, which last as long as any of their versions (EXP-052)."""
+
+from dataclasses import replace
+from typing import Final
+
+from roost.coordinator.core.experiment import learning_curves, lifecycle, result_table
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.messages import ModelIndex
+
+MAX_WITHOUT_VERSIONS: Final = 100
+
+
+def on_index_read(changes: StateChanges, index: ModelIndex) -> None:
+    """Record which experiments have a stored version, and let the finished others expire."""
+    owners = {
+        lifecycle.experiment_id_of(version.publish_id)
+        for line in index.models.values()
+        for version in line.versions
+    }
+    for name, experiment in list(changes.all("experiment").items()):
+        results = experiment.results
+        if results.is_complete and results.has_versions != (name in owners):
+            after = replace(experiment, results=replace(results, has_versions=name in owners))
+            changes.put("experiment", name, after)
+            if _is_finished(after):
+                changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
+                _republish(changes, after)
+
+
+def on_changed(changes: StateChanges, experiment: Experiment) -> None:
+    """Let an experiment that finished without a version expire, and evict the oldest such ones."""
+    if _is_expiring(experiment):
+        _republish(changes, experiment)
+    expiring = [other for other in changes.all("experiment").values() if _is_expiring(other)]
+    for evicted in expiring[:-MAX_WITHOUT_VERSIONS]:
+        changes.put("experiment", evicted.experiment_id, None)
+        learning_curves.delete_curve(changes, evicted)
+        result_table.delete(changes, evicted)
+
+
+def _is_finished(experiment: Experiment) -> bool:
+    return experiment.status.final and not experiment.measuring
+
+
+def _is_expiring(experiment: Experiment) -> bool:
+    return _is_finished(experiment) and not experiment.results.has_versions
+
+
+def _republish(changes: StateChanges, experiment: Experiment) -> None:
+    learning_curves.republish_with_expiry(changes, experiment)
+    expiry_s = changes.retention.expiry_s if _is_expiring(experiment) else None
+    result_table.republish(changes, experiment, expiry_s)

@@ -1,0 +1,1 @@
+"""The stored results of an experiment, and the report that presents them."""

@@ -1,0 +1,156 @@
+"""An experiment's stored record: its state, its table of results and its local baselines."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, Literal
+
+from pydantic import BaseModel, ConfigDict
+from roost.client.mqtt.connection import BrokerConnection, decode_received
+from roost.client.state.device_rows import Row
+from roost.client.state.queries import collect_in_batches, model_index
+from roost.protocol.round.messages import CurvePoint, ExperimentState
+from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
+from roost.protocol.round.objective import Split, metric_of
+from roost.protocol.round.provenance import ModelCode
+from roost.protocol.round.result_table import ExperimentResults, ScoreRecord, SiteComparison
+from roost.protocol.round.topics import EXPERIMENT_RESULTS
+from roost.protocol.round.update import NUM_SAMPLES
+from roost.wire.ids import DERIVED_SEPARATOR
+
+RESULT_COLUMNS: Final = ("version", "round", "device", "split", "metric", "value", "samples")
+
+
+class ExperimentRecord(BaseModel):
+    """The results of an experiment or a simulation, as the coordinator recorded them.
+
+    Attributes:
+        format: The version of this record's format in a simulation's `results.json`.
+        state: The experiment's state, with its settings, best version and notices.
+        scores: The metrics of each model by split, in total and by device.
+        sites: Each device's comparison with its local baseline, once those have finished.
+        code: The code that trained the experiment's stored versions, without duplicates.
+        gap: Why some devices' scores are missing, or None.
+    """
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    format: Literal[1] = 1
+    state: ExperimentState
+    scores: tuple[ScoreRecord, ...] = ()
+    sites: tuple[SiteComparison, ...] = ()
+    code: tuple[ModelCode, ...] = ()
+    gap: str | None = None
+
+    @property
+    def metric(self) -> str | None:
+        """The metric that ranked the versions, or None if none was ranked."""
+        result = self.state.result
+        return metric_of(result.objective) if result and result.best and result.objective else None
+
+    def rows(self) -> list[Row]:
+        """Return the table with one row per version, device, split and metric.
+
+        `device` is None for the mean over devices, and `version` is None for a local model.
+        """
+        return [
+            {
+                "version": score.version,
+                "round": score.round,
+                "device": score.device,
+                "split": score.split.value,
+                "metric": metric,
+                "value": value,
+                "samples": (score.partial or {}).get(metric, score.samples),
+            }
+            for score in self.scores
+            for metric, value in score.metrics.items()
+        ]
+
+    def site_rows(self) -> list[Row]:
+        """Return each device's comparison by the objective, or by every metric without one."""
+        return [
+            {
+                "device": site.device,
+                "samples": site.samples,
+                "rounds": site.rounds if site.alone else None,
+                "metric": metric,
+                "federated": site.federated.get(metric),
+                "alone": site.alone.get(metric),
+                "federation": site.effect.value if site.effect else None,
+                "best_alone": site.best_alone,
+            }
+            for site in self.sites
+            for metric in ([self.metric] if self.metric else list(site.federated) or [""])
+        ]
+
+
+def load_record(
+    connection: BrokerConnection, state: ExperimentState, points: Sequence[CurvePoint]
+) -> ExperimentRecord:
+    """Read an experiment's table. Its curve supplies the means of any parts that are missing."""
+    name, numbers = state.experiment_id, range(*state.result.parts) if state.result else range(0)
+    topics = [EXPERIMENT_RESULTS.format(experiment_id=name, n=number) for number in numbers]
+    received = {
+        message.topic: decode_received(EXPERIMENT_RESULTS, message, ExperimentResults)
+        for message in collect_in_batches(connection, topics)
+    }
+    parts = [part for topic in topics if (part := received.get(topic))]
+    gap = None
+    if len(parts) < len(topics):
+        gap = (
+            "the broker withheld the scores by device. Viewers cannot read them; for other roles, "
+            "update the broker's permissions with `roost broker setup`"
+        )
+    elif numbers.start:
+        gap = "the table reached its size limit, so the earliest rounds have no scores by device"
+    elif state.rounds_completed and not topics:
+        gap = "an earlier release ran this experiment, and recorded no scores by device"
+    scores = [score for part in parts for score in part.scores]
+    return ExperimentRecord(
+        state=state,
+        scores=_first_of_each([*scores, *(_curve_means(points) if gap else ())]),
+        sites=tuple(site for part in parts for site in part.sites),
+        code=_training_code(connection, name),
+        gap=gap,
+    )
+
+
+def _first_of_each(scores: Iterable[ScoreRecord]) -> tuple[ScoreRecord, ...]:
+    """Sort scores by round, and drop repeats: a version is scored again before it is trained."""
+    unique: dict[object, ScoreRecord] = {}
+    for score in scores:
+        unique.setdefault((score.version, score.round, score.device, score.split), score)
+    return tuple(sorted(unique.values(), key=lambda score: (score.version is None, score.round)))
+
+
+def _curve_means(points: Sequence[CurvePoint]) -> Iterator[ScoreRecord]:
+    rounds = {point.model_topic: point.round for point in points}
+    for point in points:
+        for topic, split, values in (
+            (point.base_model, Split.HELD_OUT, point.base_evaluation),
+            (point.model_topic, Split.TRAINING, {**point.metrics, NUM_SAMPLES: point.samples}),
+            (point.model_topic, Split.HELD_OUT, point.evaluation),
+            (point.model_topic, Split.TEST, point.test),
+        ):
+            if topic and values:
+                yield ScoreRecord(
+                    version=int(topic.rpartition("_v")[2]),
+                    round=rounds.get(topic, point.round - 1),
+                    split=split,
+                    metrics={
+                        name: float(value)
+                        for name, value in values.items()
+                        if name != NUM_SAMPLES and not name.endswith((SPREAD, WORST_TENTH))
+                    },
+                    samples=int(values.get(NUM_SAMPLES, 0)) or None,
+                )
+
+
+def _training_code(connection: BrokerConnection, experiment_id: str) -> tuple[ModelCode, ...]:
+    index = model_index(connection)
+    by_digests = {
+        version.code.short_digests: version.code
+        for line in (index.models.values() if index else ())
+        for version in line.versions
+        if version.code and version.publish_id.startswith(experiment_id + DERIVED_SEPARATOR)
+    }
+    return tuple(by_digests.values())

@@ -1,0 +1,51 @@
+"""The comparison with local baselines in words, for the terminal and the report."""
+
+from collections.abc import Iterator
+
+from roost.client.formatting.text_table import format_table
+from roost.client.results.record import ExperimentRecord
+from roost.protocol.round.objective import sign_of
+from roost.protocol.round.result_table import Effect
+from roost.wire.name_lists import abbreviate_names
+
+_MAX_NAMES_SHOWN = 8
+_PHRASES = {Effect.BETTER: "better than", Effect.WORSE: "worse than", Effect.EQUAL: "equal to"}
+
+
+def describe_effects(record: ExperimentRecord) -> Iterator[str]:
+    """Yield sentences that state where federation helped, and which devices were not compared."""
+    if not record.sites:
+        yield _explain_absence(record)
+        return
+    version, result = record.sites[0].version, record.state.result
+    for effect, phrase in _PHRASES.items():
+        if names := [site.device for site in record.sites if site.effect is effect]:
+            yield (
+                f"Version {version} is {phrase} training alone on {len(names)} of "
+                f"{len(record.sites)} devices: {abbreviate_names(names, _MAX_NAMES_SHOWN)}."
+            )
+    if record.metric is None or result is None:
+        yield f"No version is ranked, so the last one, version {version}, is compared."
+    elif names := [
+        site.device
+        for site in record.sites
+        if site.effect in (Effect.BETTER, Effect.EQUAL) and site.best_alone is not None
+        if sign_of(result.objective or "") * (site.best_alone - site.federated[record.metric]) > 0
+    ]:
+        devices = abbreviate_names(names, _MAX_NAMES_SHOWN)
+        yield f"With another number of rounds, training alone was better on {devices}."
+    yield from (f"{site.device}: {site.note}." for site in record.sites if site.note)
+
+
+def _explain_absence(record: ExperimentRecord) -> str:
+    if not (record.state.order or {}).get("local_baselines"):
+        return "No device trained alone. To compare, repeat the run with --local-baselines."
+    if not record.state.state.final:
+        return "The local baselines have not finished yet."
+    return f"There are no local baselines to show: {record.gap or 'no round completed'}."
+
+
+def format_comparison(record: ExperimentRecord) -> list[str]:
+    """Return the comparison as lines for a terminal."""
+    rows = record.site_rows()
+    return [*(format_table(list(rows[0]), rows) if rows else ()), *describe_effects(record)]
