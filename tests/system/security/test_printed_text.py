@@ -46,7 +46,8 @@ class Site:
 
 def printing_guest(exit_code: int) -> bytes:
     """Build a guest that prints the marker to both streams, as a line of progress."""
-    line = json.dumps({f"?{MARKER[1:]}": 1}).encode() + b"\n"  # Images are public: no marker here.
+    masked = f"?{MARKER[1:]}"  # Images are public: no marker here.
+    line = json.dumps({masked: 1, "warnings": [masked]}).encode() + b"\n"
     data = "".join(f"\\{byte:02x}" for byte in bytes([8, 0, 0, 0, len(line), 0, 0, 0]) + line)
     wasi = '"wasi_snapshot_preview1"'
     text = f"""(module
@@ -55,6 +56,7 @@ def printing_guest(exit_code: int) -> bytes:
         (memory (export "memory") 1) (data (i32.const 0) "{data}")
         (func (export "_start")
             (i32.store8 (i32.const 10) (i32.const {ord(MARKER[0])}))
+            (i32.store8 (i32.const {8 + line.rindex(b"?")}) (i32.const {ord(MARKER[0])}))
             (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 512)))
             (drop (call $write (i32.const 2) (i32.const 0) (i32.const 1) (i32.const 512)))
             (call $exit (i32.const {exit_code}))))"""
