@@ -55,7 +55,7 @@ IDS = {
     "client": "c1", "task_id": "r1:p1", "proplet_id": "p1", "round_id": "r1", "version": 3,
     "name": "global_model", "experiment_id": "e1", "owner": "p1", "sha256": "a" * 64, "n": 0,
     "service": "p1", "survey_id": "t1", "sum_id": "s1", "schedule_id": "s1",
-    "reader": "p1", "stream": "0" * 16, "consumer": "c1",
+    "reader": "p1", "stream": "0" * 16, "consumer": "c1", "order_id": "o1",
 }  # fmt: skip
 ALL_TOPICS = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS, *ROUND_TOPICS)
 PREFIX = "house-7/"
@@ -217,7 +217,7 @@ def test_proplet_can_publish_only_under_its_own_id(port: int) -> None:
         f"blobs/p1/{'a' * 64}/{'0' * 16}-p1",
         "services/p1/log-level/now", "services/p1/trouble", "outputs/p1/backup/list",
         "proplets/p1/keys", "tasks/sums/s1/parts/p1", "tasks/sums/s1/agreed/p1",
-        "tasks/sums/s1/opened/p1",
+        "tasks/sums/s1/opened/p1", "fl/first/o1/p1",
     }  # fmt: skip
     others = {topic.replace("p1", "p2") for topic in own} - own
     with connected("witness", port) as witness, connected("p1", port) as proplet:
@@ -325,7 +325,8 @@ def test_anonymous_clients_get_full_access_only_when_enabled(workloads: Workload
     assert "topic readwrite #" in before
 
 
-def test_shipped_binding_covers_all_round_topics_of_the_manager(workloads: WorkloadTopics) -> None:
+def test_shipped_binding_covers_all_round_topics_of_the_manager() -> None:
+    workloads = topics_of(load(WORKLOADS))
     named = {*workloads.launches, *workloads.sources, *workloads.destinations}
     asked = {each.filter for each in ROUND_TOPICS if "manager" in (*each.readers, *each.writers)}
     assert asked <= named

@@ -13,6 +13,7 @@ from roost.wire.topic import Topic, covers, find_filter_error, matches, overlaps
 ALL = (*task_topics.TOPICS, *round_topics.TOPICS, *blob.TOPICS)
 NAMES = (
     *("client", "task_id", "proplet_id", "round_id", "owner", "reader", "stream"),
+    "order_id",
     *("sha256", "n", "name", "version", "experiment_id", "survey_id", "schedule_id", "sum_id"),
     "consumer",
 )

@@ -20,7 +20,6 @@ from roost.client.modeling.architectures import accuracy
 from roost.client.models import create_model, find_version, publish_initial_version
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.requests.time_budget import round_timeout_s
 from roost.client.state.queries import experiment_states, model_index
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
@@ -29,6 +28,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
 )
 from roost.protocol.round.model import parse_model
+from roost.protocol.round.timeouts import round_timeout_s
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.simulation.digits_data import MOUNT, TEST_SPLIT, partition_digits
 from roost.site.broker import BrokerLaunchPlan, parse_broker_url

@@ -11,6 +11,12 @@ SITE_PROGRAM: Final = "site"
 """The program through which a whole site participates in another Roost's rounds."""
 
 
+class GeneratedId(str):
+    """An id that the user did not choose."""
+
+    __slots__ = ()
+
+
 def generate_id(prefix: str) -> str:
     """Generate an ID from the prefix, the date, the time and two random bytes."""
     return f"{prefix}-{time.strftime('%m%d-%H%M%S')}-{secrets.token_hex(2)}"

@@ -13,6 +13,7 @@ from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import PackedProject
 from roost.client.scratch import scratch_directory
 from roost.client.state.service_faults import Notify
+from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import BUNDLE_FILE
@@ -57,10 +58,20 @@ def deliver_project(
         RoostError: If too few can become ready. The message gives each device's reason.
         WaitTimeoutError: If the project's approval timeout passes first.
     """
-    _require_possible(project, progress)
+    task_id = send_project(wire, project, progress)
+    tasks = {derive_id(task_id, name): name for name in progress.devices}
+    wire.subscribe(PRESENCE.filter, STATE.filter)
+    try:
+        _await_approvals(wire, project, progress, tasks, note)
+    finally:
+        wire.unsubscribe(PRESENCE.filter, STATE.filter)
+
+
+def send_project(wire: BrokerConnection, project: PackedProject, progress: ApprovalProgress) -> str:
+    """Launch the task that delivers a project to the devices of `progress`, and return its id."""
+    require_possible(project, progress)
     task_id = generate_id("deliver")
     receivers = [name for name, device in progress.devices.items() if PROJECTS in device.runtimes]
-    tasks = {derive_id(task_id, name): name for name in receivers}
     request = TaskRequest(
         task_id=task_id,
         image=DELIVERY_IMAGE,
@@ -72,11 +83,8 @@ def deliver_project(
     subscribe_task(wire, task_id, retained=False)
     wire.publish(LAUNCH.template, request)
     next(task_changes(wire, task_id, _ACCEPT_TIMEOUT_S))
-    wire.subscribe(PRESENCE.filter, STATE.filter)
-    try:
-        _await_approvals(wire, project, progress, tasks, note)
-    finally:
-        wire.unsubscribe(PRESENCE.filter, STATE.filter, STATE.format(task_id=task_id))
+    wire.unsubscribe(STATE.format(task_id=task_id))
+    return task_id
 
 
 def _upload(wire: BrokerConnection, project: PackedProject) -> tuple[TaskInput, ...]:
@@ -104,11 +112,11 @@ def _await_approvals(
         until = time.monotonic() + _BATCH_S
         while (now := time.monotonic()) < until and (received := wire.next(until - now)):
             _record(received, progress, tasks)
-        _require_possible(project, progress)
+        require_possible(project, progress)
         if (line := f"project {project}: {progress.describe()}") != shown:
             note(shown := line)
         if progress.awaits_owner and not has_hint:
-            note("Each owner runs `roost program review`, then `roost program approve`.")
+            note(REVIEW_HINT)
             has_hint = True
         if not progress.has_enough:
             short_at = now
@@ -135,6 +143,7 @@ def _record(
         progress.failures[tasks[task.task_id]] = task.message or task.state.value
 
 
-def _require_possible(project: PackedProject, progress: ApprovalProgress) -> None:
+def require_possible(project: PackedProject, progress: ApprovalProgress) -> None:
+    """Raise `RoostError` if too few devices can become ready."""
     if not progress.is_possible:
         raise RoostError(f"too few devices can run project {project}: {progress.describe()}")

@@ -6,14 +6,14 @@ arrives through the REST API cannot send the server's files to a device.
 
 import sys
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from roost.client.errors import UsageError
 from roost.client.formatting.text_table import escape_control_characters
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.approvals import ApprovalProgress
-from roost.client.projects.delivery import deliver_project, select_devices
-from roost.client.projects.packing import Project, pack_project
+from roost.client.projects.delivery import deliver_project, require_possible, select_devices
+from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.task_placement import format_names
@@ -27,6 +27,15 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME, PROJECTS
 
 UNPACKED_IMAGE: Final = f"{PROGRAM_SCHEME}project"
 """The image with which a request is validated before its project has a digest."""
+
+
+class TrainingDelivery(NamedTuple):
+    """A packed project, the request fields that run it, and the devices that may train it."""
+
+    fields: RequestFields
+    project: PackedProject
+    progress: ApprovalProgress
+    trainers: list[str]
 
 
 def deliver_for_task(
@@ -54,7 +63,7 @@ def deliver_for_task(
     if not names and request.proplets != "all":
         devices = _prefer_online(devices, needed)
     datasets = [name.removesuffix("?") for name in request.mounts]
-    note = tell or _print_note
+    note = tell or print_note
     packed = pack_project(project, datasets, note, gpu=bool(request.gpu))
     deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
     return request.model_copy(update={"image": packed.image})
@@ -63,9 +72,29 @@ def deliver_for_task(
 def deliver_for_training(
     wire: BrokerConnection, given: RequestFields, tell: Notify | None
 ) -> RequestFields:
-    """Deliver the `project` of a round or experiment, if any, and return the fields that run it."""
-    if not isinstance(project := given.get("project"), Project):
+    """Deliver a request's `project`, if any, await its approval, and return the fields to run it.
+
+    An experiment waits here only if its coordinator cannot; see `roost.client.submissions`.
+    """
+    if not isinstance(given.get("project"), Project):
         return given
+    delivery, note = plan_training_delivery(wire, given, tell), tell or print_note
+    deliver_project(wire, delivery.project, delivery.progress, note)
+    fields, ready = dict(delivery.fields), set(delivery.progress.ready)
+    if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
+        note(
+            f"warning: starting without {format_names(late)}; with --at-least (`at_least`), "
+            "devices join an experiment when they become ready"
+        )
+        if names := fields.get("participants"):
+            fields["participants"] = [name for name in names if name in ready]
+    return fields
+
+
+def plan_training_delivery(
+    wire: BrokerConnection, given: RequestFields, tell: Notify | None
+) -> TrainingDelivery:
+    """Pack the `project` of a round or experiment, and select the devices that receive it."""
     fields = {name: value for name, value in given.items() if name != "project"}
     _check_before_review(fields)
     names = fields.get("participants") or []
@@ -76,25 +105,22 @@ def deliver_for_training(
     quorum = fields.get("at_least") or fields.get("k_of_n") or len(names) or _count_online(trainers)
     minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
     needed = max(count for count in minimums if isinstance(count, int))
-    can_join = "experiment_id" in fields and has_readiness_rule(fields)
-    if not names and not can_join:
+    if not names and not _can_join(fields):
         trainers = _prefer_online(trainers, needed)
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
-    note = tell or _print_note
-    packed = pack_project(project, [str(dataset)], note, must_train=True)
+    note = tell or print_note
+    packed = pack_project(given["project"], [str(dataset)], note, must_train=True)
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
-    deliver_project(wire, packed, progress, note)
-    ready = set(progress.ready)
-    if (late := sorted(trainers.keys() - ready)) and not can_join:
-        note(
-            f"warning: starting without {format_names(late)}; with --at-least (`at_least`), "
-            "devices join an experiment when they become ready"
-        )
-        fields |= {"participants": [name for name in names if name in ready]} if names else {}
-    return {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
+    require_possible(packed, progress)
+    fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
+    return TrainingDelivery(fields, packed, progress, list(trainers))
+
+
+def _can_join(fields: RequestFields) -> bool:
+    return "experiment_id" in fields and has_readiness_rule(fields)
 
 
 def _check_before_review(fields: RequestFields) -> None:
@@ -144,6 +170,6 @@ def _count_online(devices: Mapping[str, Presence]) -> int:
     )
 
 
-def _print_note(text: str) -> None:
+def print_note(text: str) -> None:
     """Print progress for an SDK user, who could otherwise wait for days without knowing why."""
     print(escape_control_characters(text), file=sys.stderr, flush=True)

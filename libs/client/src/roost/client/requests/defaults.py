@@ -30,6 +30,7 @@ from roost.client.requests.sum_encoding import choose_sum_encoding
 from roost.client.requests.time_budget import step_count_fields, with_default_timeout
 from roost.client.requests.validation import (
     TrainingRequest,
+    assume_approved,
     check_devices,
     check_feature_conflicts,
     check_required_secure_aggregation,
@@ -72,6 +73,7 @@ def apply_defaults(
     model_is_checked: bool = False,
     tell: Notify | None = None,
     extra: Features = frozenset(),
+    is_deferred: bool = False,
 ) -> RequestFields:
     """Fill in a training request's missing participants, model, image, quorum and DP noise.
 
@@ -83,6 +85,8 @@ def apply_defaults(
         tell: Receives notes on what `epsilon` means and costs, which devices cannot take part,
             and what a private request leaves unprotected.
         extra: Features from the compatibility table that the fields do not show.
+        is_deferred: Whether the coordinator will await approvals, create the model and calibrate
+            the noise, so that the request is only checked for those.
 
     Raises:
         UsageError: If a default cannot be chosen (the message says what is missing), or the
@@ -98,7 +102,8 @@ def apply_defaults(
     if given.get("epsilon") is not None:
         check_epsilon(given)
     chosen = resolve_labels(wire, given)
-    ensure_program_model(wire, chosen)
+    if not is_deferred:
+        ensure_program_model(wire, chosen)
     filled = fill_round_defaults(wire, chosen)
     base = find_base_version(wire, str(filled["model_uri"]))
     is_graph = base is not None and base.architecture == GRAPH
@@ -116,13 +121,16 @@ def apply_defaults(
     image = str(filled["task_wasm_image"])
     guest = image if is_training_guest(image) else default_image()
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
+    presences = assume_approved(preview, presences) if is_deferred else presences
     check_guest_request(wire, preview, base)
     check_required_secure_aggregation(preview, presences, extra)
     check_devices(preview, presences, extra, tell, find_fit_problems(wire, preview, presences))
     check_training_partners(wire, preview, presences, dataset_name(preview))
     report_disclosures(wire, filled, tell)
     report_lost_guarantee(base, filled, tell)
-    filled = apply_epsilon(wire, filled, tell, preview=preview, is_fresh=_is_fresh(given))
+    filled = apply_epsilon(
+        wire, filled, tell, preview=preview, is_fresh=_is_fresh(given), is_deferred=is_deferred
+    )
     filled = _with_sum_encoding(wire, filled, given, base, dataset_name(preview), tell)
     guest = str(filled["task_wasm_image"]) if is_training_guest(image) else guest
     return restore_device_selector(filled, given, guest) if is_experiment else filled
@@ -233,6 +241,7 @@ def apply_epsilon(
     *,
     preview: TrainingRequest | None = None,
     is_fresh: bool = False,
+    is_deferred: bool = False,
 ) -> RequestFields:
     """Replace a request's `epsilon`, if any, with DP-SGD settings that achieve it.
 
@@ -251,9 +260,9 @@ def apply_epsilon(
     )
     epsilon = check_epsilon(filled)
     hyperparams = calibrate_hyperparams(
-        wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh
+        wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh, is_deferred=is_deferred
     )
-    return {**rest, "hyperparams": hyperparams}
+    return filled if is_deferred else {**rest, "hyperparams": hyperparams}
 
 
 def resolve_labels(wire: BrokerConnection, given: RequestFields) -> RequestFields:

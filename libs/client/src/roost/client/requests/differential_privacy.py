@@ -1,17 +1,15 @@
 """Differentially private requests: checking the budget, counting rows and explaining the cost."""
 
-import math
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.quantities import format_count
+from roost.client.formatting.quantities import format_count  # noqa: F401 - released
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
-from roost.client.requests import dp_calibration
 from roost.client.requests.budget_checks import PrivacyBudgetCheck
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
@@ -20,30 +18,17 @@ from roost.client.requests.privacy_unit import privacy_unit
 from roost.client.requests.validation import TrainingRequest, dataset_name
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import model_index
-from roost.client.state.service_faults import Notify
+from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.state.watch import round_changes, subscribe_round
+from roost.protocol.round import dp_calibration, dp_planning
 from roost.protocol.round.messages import (
     CoordinatorState,
-    EvaluationStart,
     ExperimentStart,
-    MeasureOn,
     ModelVersion,
-    OnTimeout,
     RoundComplete,
-    RoundPolicy,
-    RoundStart,
     RoundStatus,
-    UpdateType,
 )
-from roost.protocol.round.privacy import (
-    DEFAULT_DELTA,
-    DP_SGD,
-    DpSgd,
-    Mechanisms,
-    explain_epsilon,
-    format_epsilon,
-)
-from roost.protocol.round.timeouts import default_timeout_s
+from roost.protocol.round.privacy import DP_SGD, DpSgd, Mechanisms, explain_epsilon, format_epsilon
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
@@ -60,10 +45,10 @@ from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
 from roost.tables import Schema, schema_from_json
 
-MIN_EPSILON: Final = 0.1
+MIN_EPSILON: Final = dp_planning.MIN_EPSILON
 MAX_EPSILON: Final = 100.0
 _RESPONSE_TIMEOUT_S: Final = 30.0
-_COUNT_TIMEOUT_S: Final = 120.0
+_FETCH_TIMEOUT_S: Final = 120.0
 _INPUT: Final = f"hyperparams.{DP_SGD}.input"
 _HYPERPARAM_RANGES: Final = {
     "batch_size": (1, 2**20),
@@ -71,7 +56,6 @@ _HYPERPARAM_RANGES: Final = {
     "momentum": (0, 0.999),
 }
 _DP_OPTION_RANGES: Final = {"clip": (1e-6, 1000), "delta": (1e-15, 1e-3)}
-_SCRIPT_HINT: Final = "A script must use `fl.private`, with roost.train from this release."
 
 
 class TooFewRowsWarning(UserWarning):
@@ -113,6 +97,7 @@ def calibrate_hyperparams(
     *,
     preview: TrainingRequest | None = None,
     is_fresh: bool = False,
+    is_deferred: bool = False,
 ) -> dict[str, Any]:
     """Return hyperparameters that keep a request's final model version within `epsilon`.
 
@@ -126,6 +111,7 @@ def calibrate_hyperparams(
         tell: Receives notes for the user. If None, too few rows cause a `TooFewRowsWarning`.
         preview: The request with its readiness rule filled in, if it has one.
         is_fresh: Whether to restart accounting, ignoring what earlier runs spent on version 0.
+        is_deferred: Whether to only check the request, since the coordinator calibrates it later.
 
     Raises:
         UsageError: If the privacy guarantee cannot be met.
@@ -141,82 +127,61 @@ def calibrate_hyperparams(
     preview = (preview or order).model_copy(update={"epsilon": None})
     # `dp_sgd` may have `clip` and `delta`, but is incomplete until it is calibrated.
     plain = {name: value for name, value in preview.hyperparams.items() if name != DP_SGD}
-    check_coordinator_accepts(wire, preview.model_copy(update={"hyperparams": plain}))
-    budgets = _budgets(wire, order)
-    base, carried = _base_version(wire, order, is_fresh=is_fresh)
-    before = (*(base.mechanisms or ()), *carried)
-    deltas = [limit.delta for limit in (base.privacy, *budgets.values()) if limit is not None]
-    delta = order.hyperparams.get(DP_SGD, {}).get("delta")
+    if not is_deferred:
+        check_coordinator_accepts(wire, preview.model_copy(update={"hyperparams": plain}))
+    limits = PrivacyBudgetCheck(preview, _budgets(wire, order))
+    is_new = is_deferred and find_base_version(wire, order.model_uri) is None
+    base, carried = (None, ()) if is_new else _base_version(wire, order, is_fresh=is_fresh)
     is_guest = PROGRAM_SCHEME not in order.task_wasm_image
-    schema = _schema(wire, base) if is_guest else None
-    unit = privacy_unit(read_model_input(wire, base), is_guest=is_guest)
-    wish = dp_calibration.PrivacyTarget(
-        epsilon,
-        delta or min([DEFAULT_DELTA, *deltas]),
-        before,
-        *_count_rounds(order),
-        measures_last=_evaluates_last(order),
-        devices=order.k_of_n,
-        parameters=base.size // 4 if is_guest else None,
-        hyperparams=order.hyperparams,
+    schema = _schema(wire, base) if base and is_guest else None
+    unit = privacy_unit(read_model_input(wire, base) if base else None, is_guest=is_guest)
+    meaning = f"{explain_epsilon(epsilon, unit.name)} {unit.limits} It never covers a whole device."
+    wish = replace(
+        dp_planning.build_target(order, epsilon, limits, base.privacy if base else None, carried),
+        parameters=base.size // 4 if base and is_guest else None,
         columns=len(schema.inputs) if schema and schema.output.classes else None,
     )
+    topic = unquantized_topic(order.model_uri)
     try:
-        counting = dp_calibration.noisy_row_count_settings(wish)
-        dp_calibration.calibrate(
-            replace(wish, before=(*before, *counting.mechanisms())), 1
-        )  # before anything is spent
-        budget_check = PrivacyBudgetCheck(preview, budgets).require_budget(wish, MIN_EPSILON, tell)
+        counting = dp_planning.plan_row_count(wish)
+        limits = limits.require_budget(wish, MIN_EPSILON, tell)
+        if is_deferred:
+            (tell or noop_notify)(meaning)
+            return order.hyperparams
         rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
-        # With delta = 1 / rows, revealing one entire row would still satisfy the guarantee.
-        target_delta = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
-        target = replace(wish, before=spent_so_far, delta=target_delta)
-        plan = budget_check.fit_plan_to_budgets(target, rows, counting.mechanisms())
+        target, plan = dp_planning.plan_training(
+            wish, limits, counting, rows, devices, spent_so_far
+        )
     except dp_calibration.BudgetExhaustedError:
         spent = format_epsilon(wish.epsilon_spent())
         raise UsageError(
-            f"{base.topic} has already spent epsilon {spent}, which leaves nothing of {epsilon:g}: "
+            f"{topic} has already spent epsilon {spent}, which leaves nothing of {epsilon:g}: "
             "epsilon covers all rounds of a model. Use a larger one, or "
-            f"{_restart_hint(base, order)}"
+            f"{_restart_hint(base, order) if base else 'fewer rounds'}"
         ) from None
     if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
         plan.hyperparams.pop("holdout", None)
     if tell is None:
         if plan.is_too_noisy:
             warnings.warn(
-                _describe_accuracy_cost(plan, rows, schema, unit.name),
+                dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
                 TooFewRowsWarning,
                 stacklevel=4,
             )
         return plan.hyperparams
-    tell(f"{explain_epsilon(epsilon, unit.name)} {unit.limits} It never covers a whole device.")
+    tell(meaning)
     for line in (
-        *_describe_plan(order, plan, rows, schema, unit.name),
-        *_evaluation_cost(target, plan),
+        *dp_planning.describe_plan(order, plan, rows, unit.name, is_table=bool(schema)),
+        *dp_planning.describe_evaluation_cost(target, plan),
     ):
         tell(line)
     if carried:
         tell(
             f"epsilon {epsilon:g} includes "
             f"{format_epsilon(replace(wish, before=carried).epsilon_spent())} from earlier rounds "
-            f"on {base.topic} that failed or only evaluated"
+            f"on {topic} that failed or only evaluated"
         )
     return plan.hyperparams
-
-
-def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
-    """Return the number of training rounds, and of evaluation rounds on participants' rows."""
-    if not isinstance(order, ExperimentStart):
-        return 1, 0
-    planned = math.ceil(order.rounds / (order.evaluate_every or 1))
-    held_out = planned if order.evaluate_every else 0
-    return order.rounds, held_out + (planned if order.test_on in order.participants else 0)
-
-
-def _evaluates_last(order: RoundStart | ExperimentStart) -> bool:
-    """Return whether the final model may be evaluated by default; scripts cannot under DP."""
-    has_guest = any(not image.startswith(PROGRAM_SCHEME) for image in order.task_wasm_image.split())
-    return isinstance(order, ExperimentStart) and not order.evaluate_every and has_guest
 
 
 def _check_binding(wire: BrokerConnection) -> None:
@@ -278,24 +243,10 @@ def _count_rows(
     Raises:
         RoostError: If too few devices report.
     """
-    is_summed, name = order.update_type is UpdateType.SUM, generate_id("rows")
-    base = find_base_version(wire, order.model_uri)  # Devices download it before they count.
-    count_timeout_s = default_timeout_s(base.size if base else 0, _COUNT_TIMEOUT_S)
-    start = EvaluationStart(
-        round_id=name,
-        model_uri=unquantized_topic(order.model_uri),
-        task_wasm_image=order.task_wasm_image,
-        participants=order.participants,
-        hyperparams={**order.hyperparams, DP_SGD: counting.model_dump()},
-        k_of_n=min(order.k_of_n, len(order.participants)),
-        timeout_s=min(order.timeout_s, count_timeout_s),
-        deadline_s=order.deadline_s,
-        on_timeout=OnTimeout.AGGREGATE,
-        max_samples=order.max_samples,
-        update_type=UpdateType.SUM if is_summed else None,
-        sum_of=order.sum_of,
-        measure_on=MeasureOn.ALL,
-        restart_accounting=is_fresh or None,
+    name = generate_id("rows")
+    base = find_base_version(wire, order.model_uri)
+    start = dp_planning.build_row_count_request(
+        order, name, counting, base.size if base else 0, is_fresh=is_fresh
     )
     subscribe_round(wire, name)
     publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
@@ -303,7 +254,7 @@ def _count_rows(
     wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
     assert isinstance(outcome, RoundComplete)
     if outcome.outcome is not RoundStatus.COMPLETED:
-        hint = [_SCRIPT_HINT] if PROGRAM_SCHEME in order.task_wasm_image else []
+        hint = [dp_planning.SCRIPT_HINT] if PROGRAM_SCHEME in order.task_wasm_image else []
         reason = "\n".join([f"{outcome.message}", *describe_failures(wire, outcome), *hint])
         raise RoostError(f"the devices did not report their noisy row counts: {reason}")
     if outcome.privacy is None:
@@ -315,67 +266,7 @@ def _count_rows(
     )
 
 
-def _describe_plan(
-    order: RoundPolicy, plan: dp_calibration.DpPlan, rows: float, schema: Schema | None, unit: str
-) -> Iterator[str]:
-    """Yield lines that describe the chosen DP-SGD settings and their cost in accuracy."""
-    dp_sgd, lr = plan.dp_sgd, plan.hyperparams.get("lr")
-    yield (
-        f"each round has {dp_sgd.steps} steps of about {dp_sgd.rate * rows:,.0f} {unit}s, with "
-        f"gradients clipped to {dp_sgd.clip:g}, noise multiplier {dp_sgd.noise:g}"
-        f"{f' and lr {lr}' if lr else ''}; delta is {dp_sgd.delta:g}"
-    )
-    if plan.is_too_noisy:
-        yield f"warning: {_describe_accuracy_cost(plan, rows, schema, unit)}"
-    elif schema is None:
-        yield _describe_accuracy_cost(plan, rows, schema, unit)
-    is_too_noisy = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
-    if is_too_noisy and not getattr(order, "test_on", None):
-        yield "accuracy is not evaluated, as it would be mostly noise; use a test set (--test-on)"
-
-
-def _evaluation_cost(
-    target: dp_calibration.PrivacyTarget, plan: dp_calibration.DpPlan
-) -> Iterator[str]:
-    """Yield a line that breaks down the epsilon, if evaluation rounds consume part of it."""
-    is_automatic = target.measures_last and plan.hyperparams.get("holdout") != 0
-    if not (evaluations := target.measurings + is_automatic):
-        return
-    training, total = (
-        format_epsilon(target.epsilon_spent(plan.dp_sgd.mechanisms(target.rounds + extra)))
-        for extra in (0, evaluations)
-    )
-    text = (
-        f"training brings epsilon to {training}, and "
-        f"{format_count(evaluations, 'evaluation round')} to {total}"
-    )
-    if is_automatic:
-        text += (
-            ". The last version is evaluated even if the experiment fails or is stopped; "
-            """`--hyperparams '{"holdout": 0}'` turns that off"""
-        )
-    yield text
-
-
 def _schema(wire: BrokerConnection, base: ModelVersion) -> Schema | None:
     """Return the column schema of a tabular model, or None for any other model."""
-    text = fetch_header(wire, base, _COUNT_TIMEOUT_S).metadata.get("schema")
+    text = fetch_header(wire, base, _FETCH_TIMEOUT_S).metadata.get("schema")
     return None if text is None else schema_from_json(text)
-
-
-def _describe_accuracy_cost(
-    plan: dp_calibration.DpPlan, rows: float, schema: Schema | None, unit: str
-) -> str:
-    about = f"about {float(f'{rows:.2g}'):,.0f} {unit}s per device"
-    if schema is not None:
-        return (
-            f"{about} are too few for this epsilon: predictions will be noisy, and probabilities "
-            "may be poorly calibrated. More devices would help"
-        )
-    lost = (
-        f"MNIST loses about {plan.accuracy_points_lost} points of accuracy (simpler tasks lose "
-        "less)"
-    )
-    if not plan.is_too_noisy:
-        return f"with {about} and this noise, {lost}"
-    return f"{about} are too few for this epsilon: at this size {lost}. More devices would help"

@@ -17,34 +17,26 @@ from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
+from roost.protocol.round.initial_model import (
+    build_creation_request,
+    explain_missing_model,
+    explain_policy_refusal,
+)
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
-from roost.protocol.round.privacy import DP_SGD
-from roost.protocol.round.topics import MODEL
+from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S
+from roost.protocol.round.topics import INITIAL_MODEL, INITIAL_MODEL_START
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
 from roost.protocol.task.topics import CANCEL, DISCARD, PRESENCE, STATE
 from roost.protocol.task.warnings import warnings_in
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import derive_id
 from roost.wire.refusal import RejectedError
 
-# These topics must match `workloads/first-model.toml`.
-_REQUEST_TOPIC = "fl/first/start"
-_RESULT_TOPIC = "fl/first/{order_id}/{proplet}"
 _STALL_TIMEOUT_S = 120.0
-_DEFAULT_TIMEOUT_S = 1800.0
-"""How long a program may take to load its data and build its model, which reports no progress."""
-_TRANSFER_DEADLINE_S = 86_400.0
-"""How long the device keeps serving its model if this process is killed before it discards it."""
-_LIBRARY_PREFIX = "roost.train: "
-_SUBMISSION_HINT = (
-    "a Python script submits its model with `import roost.train as fl` and `with fl.round(model, "
-    "samples=n):` around its training loop"
-)
 _ALLOWED_WITHIN_S = 3.0
 """How long to wait for a newly allowed program; proplets reload their allowlist every second."""
 
@@ -59,18 +51,32 @@ def ensure_program_model(wire: BrokerConnection, given: Mapping[str, Any]) -> No
         UsageError: If no online device can run the program.
         RoostError: If the program produces no model.
     """
+    if (creator := find_model_creator(wire, given)) is not None:
+        program, device = creator
+        create_initial_model(
+            wire,
+            given["model_uri"],
+            program,
+            [device],
+            hyperparams=given.get("hyperparams", {}),
+            timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
+        )
+
+
+def find_model_creator(wire: BrokerConnection, given: Mapping[str, Any]) -> tuple[str, str] | None:
+    """Return the program and a device that can create a request's model; None if none is needed.
+
+    Raises:
+        UsageError: If no online device can run the program.
+    """
     image, name = given.get("task_wasm_image"), given.get("model_uri")
     images = image.split(" ") if isinstance(image, str) else []
     program = next(
         (candidate for candidate in images if candidate.startswith(PROGRAM_SCHEME)), None
     )
     if program is None:
-        return
-    if isinstance(name, str) and "/" not in name and not re.fullmatch(MODEL_NAME_PATTERN, name):
-        raise UsageError(
-            f"{name!r} is not a valid name for the model of {program}: choose one of up to 32 "
-            "letters, digits and dashes with --model (in Python, `model`)"
-        )
+        return None
+    check_model_name(name, program)
     capable = _capable_proplets(wire, program)
     proplets = given.get("participants") or online_proplets(wire, draining=False, image=image)
     if not proplets:
@@ -86,13 +92,16 @@ def ensure_program_model(wire: BrokerConnection, given: Mapping[str, Any]) -> No
                 f"there is no model {name!r}, and no online participant can run {program} to "
                 f"create it. {_allow_hint(program)}"
             )
-        create_initial_model(
-            wire,
-            name,
-            program,
-            [maker],
-            hyperparams=given.get("hyperparams", {}),
-            timeout_s=float(given.get("timeout_s") or _DEFAULT_TIMEOUT_S),
+        return program, maker
+    return None
+
+
+def check_model_name(name: object, program: str) -> None:
+    """Raise `UsageError` if a program's model cannot have this name."""
+    if isinstance(name, str) and "/" not in name and not re.fullmatch(MODEL_NAME_PATTERN, name):
+        raise UsageError(
+            f"{name!r} is not a valid name for the model of {program}: choose one of up to 32 "
+            "letters, digits and dashes with --model (in Python, `model`)"
         )
 
 
@@ -157,17 +166,8 @@ def create_initial_model(
         WaitTimeoutError: If no model arrives in time.
     """
     order_id = generate_id("first")
-    request = {
-        "order_id": order_id,
-        "participants": list(proplets),
-        "image": image,
-        "model_uri": MODEL.format(name=name, version=0),
-        "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
-        "timeout_s": timeout_s,
-        "deadline_s": max(timeout_s, _TRANSFER_DEADLINE_S),
-        "on_demand": True,
-    }
-    result_topic = _RESULT_TOPIC.format(order_id=order_id, proplet=proplets[0])
+    request = build_creation_request(order_id, proplets, image, name, hyperparams, timeout_s)
+    result_topic = INITIAL_MODEL.format(order_id=order_id, proplet_id=proplets[0])
     making = _ModelCreation(wire, name, image, result_topic, tell)
     task_ids = [derive_id(order_id, proplet) for proplet in proplets]
     release_topic = CANCEL
@@ -177,7 +177,7 @@ def create_initial_model(
         assert making.output is not None
         model = _download_model(wire, making.output, f"initial model from {proplets[0]}")
     except RejectedError as error:
-        reason = _explain_missing_model(making.stderr.get(proplets[0], ""), error)
+        reason = explain_missing_model(making.stderr.get(proplets[0], ""), str(error))
         raise RoostError(f"{image} on {proplets[0]} produced no model: {reason}") from error
     finally:
         with contextlib.suppress(RoostError):  # The tasks' deadline has the same effect.
@@ -234,7 +234,7 @@ class _ModelCreation:
             return not pending
 
         self.wire.subscribe(*topics)
-        self.wire.publish(_REQUEST_TOPIC, json.dumps(order).encode())
+        self.wire.publish(INITIAL_MODEL_START.template, json.dumps(order).encode())
         try:
             self.wire.await_message(is_over, order["timeout_s"], f"{self.image} produced no model")
         except WaitTimeoutError as error:
@@ -255,7 +255,7 @@ class _ModelCreation:
         elif state.state is not TaskStatus.SUCCEEDED:
             is_refused = state.reason == DATA_REFUSED.name
             reason = (
-                _explain_policy_refusal(self.name) if is_refused else describe_task_failure(state)
+                explain_policy_refusal(self.name) if is_refused else describe_task_failure(state)
             )
             raise RoostError(f"{self.image} on {state.proplet} produced no model: {reason}")
         else:
@@ -263,31 +263,3 @@ class _ModelCreation:
             for text in warnings_in(state.progress):
                 self.tell(text)
         return True
-
-
-def _explain_policy_refusal(name: str) -> str:
-    """Explain what to do when a device's data policy blocks sending the initial model."""
-    return (
-        "the owner's data policy does not let the initial model leave the device. Save the "
-        "untrained model as a safetensors file (in PyTorch: `safetensors.torch.save_file("
-        f"model.state_dict(), 'first.safetensors')`), run `roost model push first.safetensors "
-        f"--name {name}`, then try again. `roost data policy` on the device shows which programs "
-        "may read the data"
-    )
-
-
-def _explain_missing_model(stderr_tail: str, problem: RejectedError) -> str:
-    """Explain why a program exited successfully without a model; often it never submitted one.
-
-    Args:
-        stderr_tail: The program's standard error, where `roost.train` reports a missing submission.
-        problem: The error from parsing what arrived instead, which may be its standard output.
-    """
-    error_line = find_error_line(stderr_tail)
-    if error_line.startswith(_LIBRARY_PREFIX):
-        return error_line.removeprefix(_LIBRARY_PREFIX)
-    stderr = clean_stderr(stderr_tail)
-    return (
-        f"it exited successfully, but its output is not a model ({problem}); "
-        f"{_SUBMISSION_HINT}\n{stderr}"
-    ).strip()

@@ -1,4 +1,4 @@
-"""The coordinator's checks, run before a private request spends budget on counting rows."""
+"""The coordinator's checks, run before a request spends budget or asks for a review."""
 
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
@@ -47,8 +47,14 @@ def _conflicting_experiment(wire: BrokerConnection, request: ExperimentStart) ->
     model = model_name(unquantized_topic(request.model_uri))
     for other in experiment_states(wire):
         name = other.experiment_id
-        if name == request.experiment_id:
+        if name == request.experiment_id and other.failed_while is None:
             return f"experiment {name} already exists: choose another id"
+        awaited = unquantized_topic(str((other.order or {}).get("model_uri")))
+        if other.waiting is not None and model_name(awaited) == model:
+            return (
+                f"experiment {name} is already waiting to train {model}; withdraw it with "
+                f"`roost experiment stop {name}`, or train another model with --model"
+            )
         if other.state is ExperimentStatus.RUNNING and model_name(other.model_topic or "") == model:
             return (
                 f"experiment {name} is training {model}; wait for it to finish, stop it with "

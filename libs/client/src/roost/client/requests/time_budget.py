@@ -1,20 +1,12 @@
 """Default timeouts, and requests that size each device's work to a time budget (`work_s`)."""
 
-from typing import Any, Final
+from typing import Any
 
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.protocol.round.device_speeds import plan_steps, speed_record_key, update_scale_factors
 from roost.protocol.round.messages import RoundStart, Speeds, UpdateType
-from roost.protocol.round.timeouts import BASE_TIMEOUT_S, default_timeout_fields, is_large_model
+from roost.protocol.round.timeouts import default_timeout_fields, is_large_model, round_timeout_s
 from roost.protocol.round.topics import SPEEDS
-from roost.wire.message import MAX_SECONDS
-
-_TIMEOUT_FACTOR: Final = 10
-
-
-def round_timeout_s(work_s: float) -> float:
-    """Return a round timeout that is long enough even for a device that has slowed down."""
-    return float(min(max(BASE_TIMEOUT_S, _TIMEOUT_FACTOR * work_s), MAX_SECONDS))
 
 
 def with_default_timeout(order: dict[str, Any], size: int = 0) -> dict[str, Any]:

@@ -17,9 +17,12 @@ from roost.protocol.round.feature_compatibility import (
     find_conflict,
     request_features,
 )
-from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart
+from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.model_fit import FitProblem
+from roost.protocol.round.quorum import dataset_name as dataset_name  # noqa: PLC0414 - released
+from roost.protocol.round.quorum import has_quorum
 from roost.protocol.task.presence import Presence, image_reader_id
+from roost.protocol.task.projects import project_digest
 from roost.protocol.task.runtimes import can_run_image
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
@@ -134,25 +137,19 @@ def check_required_secure_aggregation(
         raise RoostError(_describe(names, obstacle, _EXCLUDE, "take part"))
 
 
-def has_quorum(request: TrainingRequest, unable: set[str]) -> bool:
-    """Return whether the rounds of a request can complete without some of its devices."""
-    if not unable:
-        return True
-    reserve = request.reserve or ()
-    able = sum(name not in unable for name in (*request.participants, *reserve))
-    needed = min(request.k_of_n, request.at_least or request.k_of_n)
-    if isinstance(request, ExperimentStart) and request.at_least is not None:
-        # Only ready devices are invited, and with `among` more of them may come later.
-        return able > 0 if request.among is not None else able >= request.at_least
-    if request.on_timeout is OnTimeout.AGGREGATE:
-        needed = request.min_updates
-    if _SUM in request_features(dict(request)):
-        needed = max(needed, request.sum_of or MIN_SUM_DEVICES)
-    if isinstance(request, ExperimentStart) and request.participants_per_round:
-        # The sample of a round may contain all devices that are unable.
-        sampled = max(0, request.participants_per_round - len(unable - set(reserve)))
-        able = sampled + sum(name not in unable for name in reserve)
-    return able >= needed
+def assume_approved(request: TrainingRequest, presences: list[Presence]) -> list[Presence]:
+    """Return the presences as they will be once the request's project, if any, is approved.
+
+    A device whose data policy excludes the project is unchanged: its owner may yet add an entry.
+    """
+    image, mount = request.task_wasm_image, dataset_name(request)
+    digest = project_digest(image)
+    return [
+        device.model_copy(update={"programs": (*device.programs, digest)})
+        if digest and device.may_read(mount, image) is not False
+        else device
+        for device in presences
+    ]
 
 
 def warn_excluded(message: str, tell: Notify | None) -> None:
@@ -161,11 +158,6 @@ def warn_excluded(message: str, tell: Notify | None) -> None:
         warnings.warn(message, DeviceExcludedWarning, stacklevel=5)
     else:
         tell(f"warning: {message}")
-
-
-def dataset_name(request: TrainingRequest) -> str:
-    """Return the name of the mount that a request reads."""
-    return str(request.hyperparams.get("dataset", "train"))
 
 
 def _find_obstacle(

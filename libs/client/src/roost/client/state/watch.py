@@ -106,7 +106,7 @@ def subscribe_experiment(wire: BrokerConnection, experiment_id: str) -> None:
     )
 
 
-def experiment_changes(
+def experiment_changes(  # noqa: C901 - one branch per message
     wire: BrokerConnection,
     experiment_id: str,
     answer_s: float,
@@ -154,6 +154,8 @@ def experiment_changes(
                 seen.add(complete.round_id)
                 yield complete
         elif state := decode_received(rounds.EXPERIMENT_STATE, received, ExperimentState):
+            if order is not None and received.retain and state.failed_while and not news.answered:
+                continue  # An earlier try, whose id the request takes over.
             news.answered = True
             if order is not None:
                 _check_rule_supported(wire, state)

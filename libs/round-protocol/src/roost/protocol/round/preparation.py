@@ -41,6 +41,7 @@ class Preparation(MessagePart):
     share: float | None = Field(
         default=None, gt=0, lt=1, description="participants_per_round, if it was a fraction"
     )
+    nonce: Id | None = Field(default=None, description="distinguishes a new try from a resend")
     fingerprint: Sha256 | None = Field(
         default=None, description="digest of the user's options, which identifies a resubmission"
     )
@@ -73,3 +74,9 @@ class Waiting(MessagePart):
     project: str | None = Field(default=None, description="project name and abbreviated digest")
     task_id: DerivedId | None = Field(default=None, description="task that creates the model")
     timed_out: bool | None = Field(default=None, description="true if the wait has expired")
+
+
+def changed_model_name(name: str, digest: str) -> str:
+    """Return the name of the model for a project whose tensors no longer match the model `name`."""
+    head, separator, last = name.rpartition("_")
+    return f"{head}{separator}{last[:23]}-{digest[:8]}"

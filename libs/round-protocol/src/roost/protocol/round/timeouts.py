@@ -16,6 +16,7 @@ _WORK_BYTES_PER_S: Final = 1_000_000  # loading, training and saving the model
 _MASKED_SIZE_FACTOR: Final = 10
 """A masked input has up to 20 bytes per parameter, and a 16-bit model has 2."""
 _DEADLINE_FACTOR: Final = 4
+_WORK_FACTOR: Final = 10
 _MINUTE_S: Final = 60
 
 
@@ -70,3 +71,8 @@ def default_timeout_fields(
         return {"timeout_s": timeout_s}
     deadline_s = min(MAX_SECONDS, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
     return {"timeout_s": timeout_s, "deadline_s": deadline_s}
+
+
+def round_timeout_s(work_s: float) -> float:
+    """Return a round timeout that is long enough even for a device that has slowed down."""
+    return float(min(max(BASE_TIMEOUT_S, _WORK_FACTOR * work_s), MAX_SECONDS))

@@ -165,6 +165,28 @@ EXPERIMENT_RESULTS: Final = Topic(
     retained=True,
     about="One part of the table of results, with each device's scores.",
 )
+INITIAL_MODEL_START: Final = Topic(
+    "fl/first/start",
+    None,
+    (OPERATOR, COORDINATOR),
+    (MANAGER,),
+    about="Run a training program to create its initial model.",
+)
+INITIAL_MODEL: Final = Topic(
+    "fl/first/{order_id}/{proplet_id}",
+    None,
+    (PROPLET,),
+    (OPERATOR, COORDINATOR),
+    about="A program's initial model, or its manifest.",
+)
+INITIAL_MODEL_CREATOR: Final = Topic(
+    "fl/first/creator",
+    None,
+    (COORDINATOR,),
+    (OPERATOR,),
+    retained=True,
+    about="Present if the coordinator prepares experiments, and the broker's ACL permits that.",
+)
 SPEEDS: Final = Topic(
     "fl/speeds/{name}",
     Speeds,
@@ -208,6 +230,7 @@ TOPICS: Final = (
     ROUND_COMPLETE, MODEL_PUBLISH, MODEL, QUANTIZED_MODEL, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT,
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
     EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE,
+    INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR,
 )  # fmt: skip
 
 

@@ -1,0 +1,61 @@
+"""Reporting on an experiment that waits for its first round, or failed while it waited."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from roost.client.errors import RoostError, WaitTimeoutError
+from roost.client.mqtt.connection import BrokerConnection, get_retained
+from roost.client.state.participant_failures import describe_hang
+from roost.client.state.service_faults import Notify
+from roost.protocol.round.messages import ExperimentState, RoundComplete
+from roost.protocol.round.preparation import WaitReason
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.stderr_summary import clean_stderr
+from roost.protocol.task.topics import STATE
+
+REVIEW_HINT: Final = "Each owner runs `roost program review`, then `roost program approve`."
+
+
+def approval_hint(before: ExperimentState | None, state: ExperimentState) -> str | None:
+    """Explain what to do when an experiment begins to wait for owners; otherwise return None."""
+    if not _awaits_owner(state) or (before is not None and _awaits_owner(before)):
+        return None
+    return (
+        f"{REVIEW_HINT} The server starts the experiment then, even if you disconnect; "
+        f"`roost experiment stop {state.experiment_id}` withdraws it."
+    )
+
+
+def _awaits_owner(state: ExperimentState) -> bool:
+    return state.waiting is not None and state.waiting.reason == WaitReason.APPROVAL
+
+
+def await_first_round(
+    state: ExperimentState, changes: Iterable[ExperimentState | RoundComplete], show: Notify
+) -> ExperimentState:
+    """Follow an experiment until it no longer waits, and show the progress of its approvals."""
+    states = (change for change in changes if isinstance(change, ExperimentState))
+    before = None
+    while state.waiting is not None:
+        if state.waiting.project and (before is None or before.message != state.message):
+            show(f"{state.experiment_id} {state.message}")
+        if hint := approval_hint(before, state):
+            show(hint)
+        before, state = state, next(states)
+    return state
+
+
+def preparation_error(wire: BrokerConnection, state: ExperimentState) -> RoostError:
+    """Return the error of an experiment that failed early, with its program's last output."""
+    lines, step = (
+        [state.message or f"experiment {state.experiment_id} failed immediately"],
+        state.failed_while,
+    )
+    if (
+        step
+        and step.task_id
+        and (task := get_retained(wire, STATE, TaskState, task_id=step.task_id))
+    ):
+        output = describe_hang(task) or clean_stderr(task.stderr_tail or "").strip()
+        lines += [] if output in lines[0] else [output]
+    return (WaitTimeoutError if step and step.timed_out else RoostError)("\n".join(lines))

@@ -1,0 +1,65 @@
+"""The request that runs a training program to create version 0, and its errors (MODEL-088)."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.topics import MODEL
+from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
+
+_TRANSFER_DEADLINE_S = 86_400.0
+"""How long the device keeps serving its model if the requester never discards it."""
+_LIBRARY_PREFIX = "roost.train: "
+_SUBMISSION_HINT = (
+    "a Python script submits its model with `import roost.train as fl` and `with fl.round(model, "
+    "samples=n):` around its training loop"
+)
+
+
+def build_creation_request(
+    order_id: str,
+    proplets: Sequence[str],
+    image: str,
+    name: str,
+    hyperparams: Mapping[str, Any],
+    timeout_s: float,
+) -> dict[str, Any]:
+    """Return the fields that `workloads/first-model.toml` reads, without DP-SGD settings."""
+    return {
+        "order_id": order_id,
+        "participants": list(proplets),
+        "image": image,
+        "model_uri": MODEL.format(name=name, version=0),
+        "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
+        "timeout_s": timeout_s,
+        "deadline_s": max(timeout_s, _TRANSFER_DEADLINE_S),
+        "on_demand": True,
+    }
+
+
+def explain_policy_refusal(name: str) -> str:
+    """Explain what to do when a device's data policy blocks sending the initial model."""
+    return (
+        "the owner's data policy does not let the initial model leave the device. Save the "
+        "untrained model as a safetensors file (in PyTorch: `safetensors.torch.save_file("
+        f"model.state_dict(), 'first.safetensors')`), run `roost model push first.safetensors "
+        f"--name {name}`, then try again. `roost data policy` on the device shows which programs "
+        "may read the data"
+    )
+
+
+def explain_missing_model(stderr_tail: str, problem: str) -> str:
+    """Explain why a program exited successfully without a model; often it never submitted one.
+
+    Args:
+        stderr_tail: The program's standard error, where `roost.train` reports a missing submission.
+        problem: The error from parsing what arrived instead, which may be its standard output.
+    """
+    error_line = find_error_line(stderr_tail)
+    if error_line.startswith(_LIBRARY_PREFIX):
+        return error_line.removeprefix(_LIBRARY_PREFIX)
+    stderr = clean_stderr(stderr_tail)
+    return (
+        f"it exited successfully, but its output is not a model ({problem}); "
+        f"{_SUBMISSION_HINT}\n{stderr}"
+    ).strip()
