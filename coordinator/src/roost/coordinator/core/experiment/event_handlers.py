@@ -162,6 +162,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         "experiment", lifecycle.experiment_id_of(round_.round_id)
     )
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
+        experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
         if experiment.results.running_baselines:
             change = local_baselines.advance(experiment, RoundContext(changes, round_, at))
             _apply_change(changes, change, at)
@@ -188,7 +189,6 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         experiment = result_table.add_round(experiment, context)
         experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
-        experiment = record_round_notices(experiment, context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)
         if causes and lifecycle.can_repeat_round(experiment, round_):

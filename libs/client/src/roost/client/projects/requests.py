@@ -15,6 +15,7 @@ from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.delivery import deliver_project, require_possible, select_devices
 from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.preparation_notices import progress_callback
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
@@ -78,7 +79,8 @@ def deliver_for_training(
     """
     if not isinstance(given.get("project"), Project):
         return given
-    delivery, note = plan_training_delivery(wire, given, tell), tell or print_note
+    note = progress_callback(tell, print_note)
+    delivery = plan_training_delivery(wire, given, tell)
     deliver_project(wire, delivery.project, delivery.progress, note)
     fields, ready = dict(delivery.fields), set(delivery.progress.ready)
     if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
@@ -109,7 +111,7 @@ def plan_training_delivery(
         trainers = _prefer_online(trainers, needed)
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
-    note = tell or print_note
+    note = progress_callback(tell, print_note)
     packed = pack_project(given["project"], [str(dataset)], note, must_train=True)
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.state.participant_failures import abbreviate_names
 from roost.client.state.queries import list_proplets
@@ -38,15 +39,19 @@ def warn_offline_devices(
         if device.status is PresenceStatus.OFFLINE
     ]
     if spare := [name for name in offline if name in reserve]:
-        tell(
+        report_devices(
+            tell,
             f"reserve devices offline: {abbreviate_names(spare, _MAX_NAMES_SHOWN)}. They are used "
-            "only while online"
+            "only while online",
+            spare,
         )
     if invites_all and (away := [name for name in offline if name not in reserve]):
-        tell(
+        report_devices(
+            tell,
             f"not invited because offline: {abbreviate_names(away, _MAX_NAMES_SHOWN)}. Name a "
             "device in --on to wait for it, use --at-least to let devices join and "
-            "leave an experiment, or remove it with `roost proplet revoke`"
+            "leave an experiment, or remove it with `roost proplet revoke`",
+            away,
         )
 
 

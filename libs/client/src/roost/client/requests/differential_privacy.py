@@ -14,11 +14,12 @@ from roost.client.requests.budget_checks import PrivacyBudgetCheck
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
+from roost.client.requests.preparation_notices import has_listener, report_to_listener
 from roost.client.requests.privacy_unit import privacy_unit
 from roost.client.requests.validation import TrainingRequest, dataset_name
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import model_index
-from roost.client.state.service_faults import Notify, noop_notify
+from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
 from roost.protocol.round import dp_calibration, dp_planning
 from roost.protocol.round.messages import (
@@ -146,7 +147,7 @@ def calibrate_hyperparams(
         counting = dp_planning.plan_row_count(wish)
         limits = limits.require_budget(wish, MIN_EPSILON, tell)
         if is_deferred:
-            (tell or noop_notify)(meaning)
+            report_to_listener(tell, meaning)
             return order.hyperparams
         rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
         target, plan = dp_planning.plan_training(
@@ -161,25 +162,24 @@ def calibrate_hyperparams(
         ) from None
     if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
         plan.hyperparams.pop("holdout", None)
-    if tell is None:
-        if plan.is_too_noisy:
-            warnings.warn(
-                dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
-                TooFewRowsWarning,
-                stacklevel=4,
-            )
-        return plan.hyperparams
-    tell(meaning)
+    if plan.is_too_noisy and not has_listener(tell):
+        warnings.warn(
+            dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
+            TooFewRowsWarning,
+            stacklevel=4,
+        )
+    report_to_listener(tell, meaning)
     for line in (
         *dp_planning.describe_plan(order, plan, rows, unit.name, is_table=bool(schema)),
         *dp_planning.describe_evaluation_cost(target, plan),
     ):
-        tell(line)
+        report_to_listener(tell, line)
     if carried:
-        tell(
+        report_to_listener(
+            tell,
             f"epsilon {epsilon:g} includes "
             f"{format_epsilon(replace(wish, before=carried).epsilon_spent())} from earlier rounds "
-            f"on {topic} that failed or only evaluated"
+            f"on {topic} that failed or only evaluated",
         )
     return plan.hyperparams
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import image_reference
+from roost.client.requests.preparation_notices import report_to_listener
 from roost.client.requests.readiness_rule import AMONG_FIELD, has_readiness_rule
 from roost.client_wasm import guest_digest, released_guests
 from roost.protocol.round.messages import UpdateType
@@ -142,9 +143,8 @@ def add_fallback_guest_images(
     }
     if blocked and _depends_on(request, blocked):
         raise UsageError("\n".join(blocked.values()))
-    if tell is not None:
-        for explanation in blocked.values():
-            tell(f"warning: {explanation}")
+    for device, explanation in blocked.items():
+        report_to_listener(tell, f"warning: {explanation}", [device])
     is_open = has_readiness_rule(request) or len(devices) < len({*map(str, participants)})
     if not (is_open or any(_might_refuse(card, mount, current) for card in devices)):
         return request

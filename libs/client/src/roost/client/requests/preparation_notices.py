@@ -1,6 +1,6 @@
 """Recording of the notes from a request's preparation, for the coordinator to store."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from roost.client.state.service_faults import Notify
@@ -51,7 +51,9 @@ def report_devices(tell: Notify, text: str, devices: Iterable[str]) -> None:
         tell(text)
 
 
-def report_to_listener(tell: Notify | None, text: str, devices: Iterable[str] = ()) -> None:
+def report_to_listener(
+    tell: Callable[[str], object] | None, text: str, devices: Iterable[str] = ()
+) -> None:
     """Record a note, but display it only if the caller passed a callback."""
     if isinstance(tell, NoticeRecorder):
         tell.record(text, devices)

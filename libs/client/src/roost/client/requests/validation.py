@@ -1,13 +1,14 @@
 """Validation of training requests against the compatibility table and the devices' policies."""
 
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM
 from roost.client.requests.partners import named_partners
+from roost.client.requests.preparation_notices import has_listener, report_to_listener
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.feature_compatibility import (
     REQUIREMENTS,
@@ -117,7 +118,7 @@ def check_devices(
         error_type = _error_type(obstacle.conflict)
         if not can_finish or error_type is UsageError:
             raise error_type(message)
-        warn_excluded(message, tell)
+        warn_excluded(message, tell, names)
 
 
 def check_required_secure_aggregation(
@@ -152,12 +153,11 @@ def assume_approved(request: TrainingRequest, presences: list[Presence]) -> list
     ]
 
 
-def warn_excluded(message: str, tell: Notify | None) -> None:
+def warn_excluded(message: str, tell: Notify | None, devices: Sequence[str] = ()) -> None:
     """Report that a device will refuse rounds of a request that can still complete."""
-    if tell is None:
+    if not has_listener(tell):
         warnings.warn(message, DeviceExcludedWarning, stacklevel=5)
-    else:
-        tell(f"warning: {message}")
+    report_to_listener(tell, f"warning: {message}", devices)
 
 
 def _find_obstacle(

@@ -19,6 +19,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import check_test_device, default_image, select_trainers
+from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.requests.task_placement import format_names
@@ -225,7 +226,7 @@ def _find_compatible_devices(
         details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
         raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {details}")
     for device, reason in reasons.items():
-        survey.tell(f"{device} is left out: {reason}")
+        report_devices(survey.tell, f"{device} is left out: {reason}", [device])
     return fitting
 
 
@@ -244,7 +245,7 @@ def _find_devices_with_data(
             f"--mount {mount}`"
         )
     for device in lacking:
-        survey.tell(f"{device} is left out: it has no data in {mount!r}")
+        report_devices(survey.tell, f"{device} is left out: it has no data in {mount!r}", [device])
     return [name for name in names if name not in lacking] if lacking else None
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
 from roost.client.state.service_faults import Notify
@@ -181,9 +182,9 @@ class SchemaBuilder:
     def _report_left_out(self, replies: TableQueryReplies, left_out: Mapping[str, str]) -> None:
         tell = self.survey.tell
         for name, why in replies.problems.items():
-            tell(f"{name} is left out: {why}")
+            report_devices(tell, f"{name} is left out: {why}", [name])
         for name, why in left_out.items():
-            tell(f"{name} is left out: it {why}")
+            report_devices(tell, f"{name} is left out: it {why}", [name])
         if any("has no column" in why for why in left_out.values()):
             tell(
                 "if a column has another name there, rename it and import the file again; "
@@ -221,11 +222,17 @@ class SchemaBuilder:
         query = TableQuery.COLUMNS if self.protection.is_private else TableQuery.DESCRIBE
         replies = self._ask(query, [device])
         if (table := replies.answers.get(device)) is None:
-            self.survey.tell(f"{device} did not report its classes: {replies.problems[device]}")
+            report_devices(
+                self.survey.tell,
+                f"{device} did not report its classes: {replies.problems[device]}",
+                [device],
+            )
             return schema
         schema = add_label_classes(schema, table)
         if why := describe_schema_mismatch(schema, table):
-            self.survey.tell(f"{device} cannot evaluate the model: it {why}")
+            report_devices(
+                self.survey.tell, f"{device} cannot evaluate the model: it {why}", [device]
+            )
         return schema
 
     def _with_known_classes(self, schema: Schema, devices: list[str]) -> list[str]:
@@ -247,7 +254,7 @@ class SchemaBuilder:
                 f"Instead, {self._use_sample}"
             )
         for name, why in reasons.items():
-            self.survey.tell(f"{name} is left out: {why}")
+            report_devices(self.survey.tell, f"{name} is left out: {why}", [name])
         return [name for name in devices if name not in reasons]
 
     def _scale(self, schema: Schema, tables: _Tables) -> Schema:
