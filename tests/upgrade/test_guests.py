@@ -110,6 +110,6 @@ def test_a_graph_model_lists_only_guests_that_support_graphs():
     request = {**REQUEST, "hyperparams": {"optimizer": "adamw", "max_grad_norm": 1}}
     for cards in (offline, [card("a"), card("b", FOURTH)]):
         completed = add_fallback_guest_images(request, cards, is_graph=True)
-        assert completed["task_wasm_image"] == f"{default_image()} {FOURTH}"
+        assert completed["task_wasm_image"].split() == [default_image(), *EARLIER[:-3]]
     with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
         add_fallback_guest_images(REQUEST, [card("a"), card("b", THIRD)], is_graph=True)

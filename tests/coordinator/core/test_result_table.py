@@ -78,7 +78,10 @@ def sites(world):
 
 def test_mean_counts_only_the_samples_behind_it():
     """EXP-050."""
-    world = play(begin(), lambda start, d: score(start, d) | ({"auc": 0.5} if d == "a" else {}))
+    world = play(
+        begin(objective="max:auc"),
+        lambda start, d: score(start, d) | ({"auc": 0.5} if d == "a" else {}),
+    )
     held_out = [s for s in scores(world) if s.split == "held_out"]
     assert [(s.version, s.device, s.metrics["loss"]) for s in held_out] == [
         (version, device, loss)
@@ -86,6 +89,7 @@ def test_mean_counts_only_the_samples_behind_it():
         for device in (None, "a", "b")
     ]
     assert (held_out[0].samples, held_out[0].partial) == (18, {"auc": 9})
+    assert world.experiment("e").result.best.metrics["num_samples"] == 9
 
 
 def test_table_is_bounded(monkeypatch):

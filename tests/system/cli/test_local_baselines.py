@@ -106,7 +106,7 @@ def test_guest_alone_equals_a_federation_of_one(state, command):
     """EXP-054."""
     for number in SITES:
         x = np.random.default_rng(number).normal(size=(100, 4)).astype("f4")
-        folder = StateDir.at(state).proplet_data(f"proplet-{number}") / "rows"
+        folder = StateDir.at(state).mount(f"proplet-{number}", "rows")
         folder.mkdir(parents=True)
         np.save(folder / "x.npy", x)
         np.save(folder / "y.npy", (x[:, number] > 0).astype("i4"))

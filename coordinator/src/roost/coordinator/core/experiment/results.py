@@ -170,11 +170,12 @@ def _describe_best(experiment: Experiment, best: Score) -> BestScore:
     fleet = request.participants or experiment.ready
     devices = sorted(best.devices if best.split is Split.TEST else fleet)
     digest = hashlib.sha256(" ".join(devices).encode()).hexdigest()[:12]
+    samples = sum(score.samples for score in best.devices.values() if score.value is not None)
     return BestScore(
         topic=best.topic,
         round=best.round,
         value=best.value,
-        metrics=best.metrics,
+        metrics=best.metrics | ({NUM_SAMPLES: samples} if best.has_gaps and samples else {}),
         population=Population(split=best.split, devices=len(devices), digest=digest),
     )
 

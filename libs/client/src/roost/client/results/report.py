@@ -181,7 +181,7 @@ def _settings(record: ExperimentRecord) -> Iterator[str]:
 def _chart(title: str, curves: Mapping[str, Sequence[Point]]) -> str:
     """Draw curves, or list their values if there is no line to draw."""
     values = [abs(value) for points in curves.values() for _, value in points]
-    is_in_range = max(values, default=0) < _MAX_PLOTTED
+    is_in_range = not any(values) or 1 / _MAX_PLOTTED < max(values) < _MAX_PLOTTED
     if is_in_range and any(len(dict(points)) > 1 for points in curves.values()):
         lines = {name: [points] for name, points in curves.items() if points}
         return f"<figure>{draw(escape_control_characters(title), lines, are_shares=False)}</figure>"

@@ -1,0 +1,37 @@
+"""The record of an experiment, and its report."""
+
+from types import SimpleNamespace
+
+import pytest
+from roost.client.results import record as records
+from roost.client.results.record import ExperimentRecord, load_record
+from roost.client.results.report import render_report
+from roost.protocol.round.notices import Notice
+
+from tests.coordinator.core.test_learning_curves import points
+from tests.coordinator.core.test_result_table import begin, play, scores
+
+
+def test_names_settings_and_notices_stay_text():
+    markup = "</svg><script>é"
+    world = begin(objective=f"max:{markup}", hyperparams={markup: markup})
+    play(world, lambda *_: {markup: 1.0, "num_samples": 9})
+    state = world.experiment("e").model_copy(update={"notices": (Notice.of("script", markup),)})
+    html = render_report(ExperimentRecord(state=state, scores=scores(world)), markup)
+    assert "<script" not in html
+    assert "<td>&lt;/svg&gt;&lt;script&gt;é</td>" in html
+
+
+@pytest.mark.parametrize(("value", "is_plotted"), [(0.0, True), (-1e300, False), (5e-324, False)])
+def test_extreme_values_are_listed_instead_of_plotted(value, is_plotted):
+    world = play(begin(), lambda *_: {"loss": value, "num_samples": 9})
+    html = render_report(ExperimentRecord(state=world.experiment("e"), scores=scores(world)))
+    assert ("loss, mean over devices</text>" in html) is is_plotted
+
+
+def test_reader_without_access_to_the_table_gets_its_means_and_the_reason(monkeypatch):
+    monkeypatch.setattr(records, "model_index", lambda _: None)
+    world, viewer = play(begin()), SimpleNamespace(collect=lambda *_: [])
+    record = load_record(viewer, world.experiment("e"), points(world))
+    assert list(record.scores) == [score for score in scores(world) if score.device is None]
+    assert "Viewers cannot read them" in render_report(record)
