@@ -24,9 +24,9 @@ def test_names_settings_and_notices_stay_text():
 
 @pytest.mark.parametrize(("value", "is_plotted"), [(0.0, True), (-1e300, False), (5e-324, False)])
 def test_extreme_values_are_listed_instead_of_plotted(value, is_plotted):
-    world = play(begin(), lambda *_: {"loss": value, "num_samples": 9})
+    world = play(begin(), lambda *_: {"mse": value, "num_samples": 9})
     html = render_report(ExperimentRecord(state=world.experiment("e"), scores=scores(world)))
-    assert ("loss, mean over devices</text>" in html) is is_plotted
+    assert ("mse, mean over devices</text>" in html) is is_plotted
 
 
 def test_reader_without_access_to_the_table_gets_its_means_and_the_reason(monkeypatch):

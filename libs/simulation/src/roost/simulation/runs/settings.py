@@ -23,7 +23,7 @@ _MAX_CONFIG_BYTES: Final = 10**6
 
 def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
     """Return a simulation's settings as flat JSON values."""
-    settings = {
+    settings: dict[str, Any] = {
         "script": simulation.name,
         "code": simulation.sources.digest[:8],
         **{name: getattr(simulation, name) for name in _FIELDS},
