@@ -35,6 +35,7 @@ TOPICS = (
     "rounds",
     *LARGE,
     "sums",
+    "dropouts",
     "slowline",
     "slowdevices",
     "uneven",

@@ -42,6 +42,7 @@ class CoreHarness:
         self.files: dict[str, bytes] = {}
         self.devices: dict[int, Device] = {}
         self.done: list[Any] = []
+        self.written: list[Any] = []
         self.lies: set[int] = set()
         self.refuse: set[int] = set()
         self.said: list[SumState] = []
@@ -55,6 +56,7 @@ class CoreHarness:
         for key, state in decision.puts.items():
             assert key[0] in {*self.core.kinds, *self.core.volatile}, "nobody would store it"
             self.states.put(key, state)
+            self.written.append(state)
         for effect in decision.effects:
             self._do(effect)
 
@@ -139,11 +141,15 @@ class CoreHarness:
         wish = OpenSum.decode(message.payload)
         signatures = {int(n): bytes.fromhex(each) for n, each in wish.signatures.items()}
         boxes = [bytes.fromhex(each) for each in wish.boxes]
-        shares = masks.reveal_shares(self.plan, number, own, wish.present, signatures, boxes)
-        told = SumOpened(shares=(bytes(len(shares)) if number in self.lies else shares).hex())
+        shares = masks.reveal_shares(
+            self.plan, number, own, wish.present, signatures, boxes, wish.page
+        )
+        answer = SumOpened(
+            shares=(bytes(len(shares)) if number in self.lies else shares).hex(), page=wish.page
+        )
         if number in self.refuse:
-            told = SumOpened(refused="already decrypted different shares for this sum")
-        self.happen(SharesReceived(self.now, self.id, name(number), told))
+            answer = SumOpened(refused="already decrypted different shares for this sum")
+        self.happen(SharesReceived(self.now, self.id, name(number), answer))
 
     def _add(self, effect: Add) -> None:
         total = [0] * effect.count

@@ -56,8 +56,8 @@ def test_too_few_inputs_of_equal_length_fail_the_sum() -> None:
     for number in range(5):
         core.hand_in(number, range(3 * (number // 3 + 1)))
     assert core.last.message == (
-        "3 of 5 devices submitted inputs of equal length, 4 are required; missing: device-3, "
-        "device-4; lengths: 2 from device-3, 2 from device-4, 1 from device-0, 1 from device-1, "
+        "3 of 5 devices submitted inputs of equal length, 4 are required; "
+        "lengths: 2 from device-3, 2 from device-4, 1 from device-0, 1 from device-1, "
         "1 from device-2"
     )
 

@@ -160,8 +160,8 @@ def test_each_length_is_reported_if_all_inputs_differ(limit: float | None, words
     for number in range(3):
         core.hand_in(number, range((number + 1) * words))
     assert core.last.message == (
-        "0 of 3 devices submitted inputs of equal length, 3 are required; missing: device-0, "
-        "device-1, device-2; lengths: 1 from device-0, 2 from device-1, 3 from device-2"
+        "1 of 3 devices submitted inputs of equal length, 3 are required; "
+        "lengths: 1 from device-0, 2 from device-1, 3 from device-2"
     )
 
 

@@ -312,3 +312,21 @@ def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -
     world.order("next", WHO, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base)
     finish("next", accuracy)
     assert world.outcome("next").worse_than == worse_than
+
+
+@pytest.mark.parametrize("k", [3, 4])
+def test_device_whose_input_was_excluded_is_not_blamed(k: int) -> None:
+    """SUM-084."""
+    world = opened(k=k)
+    world.task("d", TaskStatus.SUCCEEDED)
+    world.happen(SecureSumFinished(world.now, "r", ("d",), excluded=("d",), exclusion="version 1"))
+    total(world)
+    assert "its update arrived" in world.outcome().verdicts["d"]
+    assert ("version 1" in str(world.outcome().message)) == (k == 4)
+
+
+def test_quorum_that_the_mask_graph_cannot_support_is_rejected() -> None:
+    """SUM-083."""
+    world = World()
+    world.open(who=tuple(f"d{n}" for n in range(65)), k=22, update_type=UpdateType.SUM)
+    assert "raise k_of_n to 23 or more" in str(world.outcome().message)

@@ -1,5 +1,6 @@
 """Tasks whose outputs leave their devices only inside a sum."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -199,3 +200,30 @@ def test_an_invalid_sum_is_rejected_before_any_task_starts(proplets, outputs, re
     world.launch("warm", proplets=proplets, outputs=outputs)
     assert starts(world) == []
     assert reason in str(world.shown()["last_refusal"])
+
+
+@pytest.mark.parametrize("proplets", ["all", 65])
+def test_sum_that_cannot_close_so_early_starts_on_no_device(proplets: str | int) -> None:
+    """SUM-083."""
+    world = rooms(count=65)
+    world.launch("warm", proplets=proplets, outputs=[OUTPUT | {"sum": {"enough": 22}}])
+    world.wait(3)
+    published = world.take()
+    assert not [message for message in published if message.topic.endswith(("/start", "/order"))]
+    assert any(b"raise enough to 23" in message.payload for message in published)
+
+
+@pytest.mark.parametrize("fields", [{}, {"at_least": 3}])
+def test_shipped_binding_plans_the_sum_for_tolerated_dropouts(fields: dict[str, int]) -> None:
+    """SUM-082."""
+    binding = Path(__file__).parents[3] / "workloads/federated-learning.toml"
+    world = rooms(binding.read_text(encoding="utf-8"))
+    request = {
+        "round_id": "r",
+        "model_uri": "fl/models/m_v0",
+        "task_wasm_image": "file:x",
+        "k_of_n": 4,
+    }
+    request |= {"participants": [f"room-{n}" for n in range(4)], "update_type": "sum"}
+    world.receive("fl/rounds/start", request | fields)
+    assert told(world)[0]["tasks/sums/r/order"].get("plan_for") == fields.get("at_least")

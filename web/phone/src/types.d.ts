@@ -47,17 +47,18 @@ export type Verdict = { readiness: string; why: string; low: boolean };
 export type BridgeVerdict = { readiness: string; why: string };
 export type Resources = { cpus: number; memory_mb: number; arch: string };
 /** Public keys, in hexadecimal. */
-export type PhoneKeys = { sign: string; agree: string; signature: string };
+export type PhoneKeys = { sign: string; agree: string; signature: string; plan_version?: number };
 /** Non-extractable private keys, with their public keys in `told`. Stored in IndexedDB. */
 export type SumKeys = { sign: CryptoKey; agree: CryptoKey; told: PhoneKeys; atMs: number; before?: SumKeys | undefined };
 export type SummingDevice = PhoneKeys & { id: string; leaves?: boolean; card?: object | null };
 export type PhoneAsk = {
   sum_id: string;
   agree?: { plan: string; present: number[] } | null;
-  open?: { plan: string; present: number[]; signatures: Record<string, string>; boxes: string[] } | null;
+  open?: { plan: string; present: number[]; signatures: Record<string, string>; boxes: string[]; page?: number | null } | null;
 };
 export type PhoneAnswer = { sum_id: string; agreed?: object; opened?: object };
 export type SumPlan = {
+  v: number;
   sum_id: string;
   devices: SummingDevice[];
   members: number[];

@@ -45,17 +45,17 @@ export class CommitteeMember {
   }
 
   /** @param {string} sumId @param {NonNullable<PhoneAsk["open"]>} wish */
-  async open(sumId, { plan: digest, present, signatures, boxes }) {
+  async open(sumId, { plan: digest, present, signatures, boxes, page = null }) {
     const plan = await this.plan(sumId, digest);
     const index = plan.devices.findIndex(({ id }) => id === this.device);
     const sealedBoxes = boxes.map(fromHex);
     const { agree } = keysForPlan(/** @type {SumKeys} */ (this.keys), plan, this.device);
-    const shares = await revealShares(plan, fromHex(digest), index, agree, present, signatures, sealedBoxes);
+    const shares = await revealShares(plan, fromHex(digest), index, agree, present, signatures, sealedBoxes, page);
     const text = concat([contributorStatement(fromHex(digest), present), ...sealedBoxes]);
     if (!(await this.store.bindOnce(`open ${digest}`, hex(await sha256(text))))) {
       throw new VerificationError("already decrypted different shares for this sum");
     }
-    return { shares: hex(shares) };
+    return { shares: hex(shares), ...(page !== null && { page }) };
   }
 
   /**

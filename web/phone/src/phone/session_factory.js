@@ -1,5 +1,6 @@
 // Connects a session to the bridge and to the client's storage, data and sensors.
 
+import { PLAN_VERSION } from "../sums/plan.js";
 import { randomId } from "../sums/bytes.js";
 import { TAKEN_OVER } from "../ui/messages.js";
 import { Bridge } from "./bridge.js";
@@ -18,7 +19,8 @@ export function makeSession(client, credentials, keys) {
   const { store, datasets, engine, model } = client;
   const bridge = new Bridge(credentials);
   const app = `${client.appName} ${version}${engine.build === "scalar" ? " (no SIMD)" : ""}`;
-  const deviceInfo = { boot_id: randomId(), app, mounts: datasets.mountNames, keys: keys?.told, ...client.identity };
+  const publicKeys = keys ? { ...keys.told, plan_version: PLAN_VERSION } : undefined;
+  const deviceInfo = { boot_id: randomId(), app, mounts: datasets.mountNames, keys: publicKeys, ...client.identity };
   const runner = new TaskRunner({
     bridge,
     store,

@@ -4,7 +4,7 @@
 import { concat } from "../guest/output.js";
 import { hex, utf8 } from "./bytes.js";
 import { LABEL, NONCE_BYTES, deriveKey, verifySignature, seal, sha256, sharedSecret, unseal } from "./keys.js";
-import { VerificationError, neighbours, contributorStatement, streamKey, findUnmaskingRisk } from "./plan.js";
+import { VerificationError, cachedNeighbours, neighbours, contributorStatement, streamKey, findUnmaskingRisk } from "./plan.js";
 import { split } from "./shamir.js";
 
 /** @import { Bytes, SumPlan } from "../types.js" */
@@ -12,9 +12,17 @@ import { split } from "./shamir.js";
 const SEED_BYTES = 16;
 const CHECK_BYTES = 8;
 const BOX_KEY_BYTES = 32;
+const PAGE_SEEDS = 16_384;
+const MAX_RANDOM_BYTES = 65_536; // per call of getRandomValues
 
 /** Return cryptographically secure random bytes. @param {number} size @returns {Bytes} */
-export const randomBytes = (size) => crypto.getRandomValues(new Uint8Array(size));
+export function randomBytes(size) {
+  const bytes = new Uint8Array(size);
+  for (let start = 0; start < size; start += MAX_RANDOM_BYTES) {
+    crypto.getRandomValues(bytes.subarray(start, start + MAX_RANDOM_BYTES));
+  }
+  return bytes;
+}
 
 /**
  * Generate a device's masks and encrypted shares. Call this once per plan.
@@ -62,10 +70,12 @@ export async function createMasks(plan, digest, device, privateKey, random = ran
  * @param {number[]} present indexes of the contributing devices
  * @param {Record<string, string>} signatures committee signatures, keyed by 1-based member number
  * @param {Bytes[]} boxes this member's boxes, in the order of `present`
+ * @param {number | null} page the page of the seeds, or null for all. With a page, `boxes` holds only the nonces, and
+ *   the result is the keystream that decrypts the shares (SUM-086)
  * @returns {Promise<Bytes>}
  */
-export async function revealShares(plan, digest, device, privateKey, present, signatures, boxes) {
-  const { devices, members, need, pair_chance } = plan;
+export async function revealShares(plan, digest, device, privateKey, present, signatures, boxes, page = null) {
+  const { devices, members, need } = plan;
   const risk = await findUnmaskingRisk(plan, digest, present);
   if (risk !== null) throw new VerificationError(risk);
   const text = contributorStatement(digest, present);
@@ -76,17 +86,27 @@ export async function revealShares(plan, digest, device, privateKey, present, si
   if (signatureCount < need || boxes.length !== present.length) {
     throw new VerificationError(`${signatureCount} committee members signed this device list, ${need} are required`);
   }
+  if (page !== null && (plan.v === 1 || boxes.some((box) => box.length !== NONCE_BYTES))) {
+    throw new VerificationError("a request for a page needs a version 2 plan and 12-byte nonces");
+  }
   const presentSet = new Set(present);
   const revealed = [];
+  let position = 0;
   for (const [n, sender] of present.entries()) {
+    const pairs = await cachedNeighbours(plan, digest, sender);
+    // The sender's own seed, and the seeds it shares with devices that dropped out.
+    const required = [0, ...pairs.flatMap((other, index) => (presentSet.has(other) ? [] : [index + 1]))];
+    const indexes = required.filter((_, offset) => page === null || Math.floor((position + offset) / PAGE_SEEDS) === page);
+    position += required.length;
+    if (indexes.length === 0) continue;
     const secret = await sharedSecret(privateKey, devices[sender]?.agree ?? "");
     const key = await deriveKey(secret, digest, `box ${sender} ${device}`, BOX_KEY_BYTES);
-    const share = await unseal(key, /** @type {Bytes} */ (boxes[n]));
-    if (share === null) throw new VerificationError("cannot decrypt a share: wrong key or modified data");
-    const pairs = await neighbours(devices.length, pair_chance, digest, sender);
-    // The sender's own seed, and the seeds it shares with devices that dropped out.
-    const indexes = [0, ...pairs.flatMap((other, index) => (presentSet.has(other) ? [] : [index + 1]))];
-    revealed.push(...indexes.map((index) => share.subarray(SEED_BYTES * index, SEED_BYTES * (index + 1))));
+    const box = /** @type {Bytes} */ (boxes[n]);
+    // Encrypting zeros yields the keystream. The tag must never leave the device.
+    const zeros = new Uint8Array(SEED_BYTES * (1 + pairs.length));
+    const blocks = page === null ? await unseal(key, box) : (await seal(key, box, zeros)).subarray(NONCE_BYTES, NONCE_BYTES + zeros.length);
+    if (blocks === null) throw new VerificationError("cannot decrypt a share: wrong key or modified data");
+    revealed.push(...indexes.map((index) => blocks.subarray(SEED_BYTES * index, SEED_BYTES * (index + 1))));
   }
   return concat(revealed);
 }

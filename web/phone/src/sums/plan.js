@@ -3,6 +3,7 @@
 
 import { concat } from "../guest/output.js";
 import { hex, utf8 } from "./bytes.js";
+import { fixedGraph, privateGraph } from "./graph.js";
 import { LABEL, verifyKeys, sha256 } from "./keys.js";
 
 /** @import { Bytes, PhoneKeys, SumPlan, SummingDevice } from "../types.js" */
@@ -11,12 +12,8 @@ const MIN_DEVICES = 3;
 const MAX_DEVICES = 2000;
 const MAX_MEMBERS = 20;
 const MIN_STABLE_DEVICES = 4;
-/** Rows of [maximum devices, neighbors per device, neighbors that must be present]. */
-const DEGREES = [
-  [64, 64, 1],
-  [256, 42, 22],
-  [2000, 64, 41],
-];
+/** The latest plan version that this client supports (SUM-080). */
+export const PLAN_VERSION = 2;
 const POINT = /^04[0-9a-f]{128}$/;
 const SIGNATURE = /^[0-9a-f]{128}$/;
 
@@ -45,7 +42,8 @@ export function readPlan(text) {
   const { v = 1, sum_id, devices, members, need, at_least, limit = null } = parsed ?? {};
   const { pair_chance = 1, least_pairs = 1 } = parsed ?? {};
   const isValid =
-    v === 1 &&
+    isIntegerIn(v, 1, PLAN_VERSION) &&
+    typeof pair_chance === "number" &&
     Array.isArray(devices) &&
     isIntegerIn(devices.length, MIN_DEVICES, MAX_DEVICES) &&
     devices.every(isDevice) &&
@@ -54,7 +52,7 @@ export function readPlan(text) {
     isIntegerIn(at_least, MIN_DEVICES, MAX_DEVICES) &&
     (limit === null || (typeof limit === "number" && limit > 0));
   if (!isValid) throw new VerificationError("it is malformed");
-  return { sum_id, devices, members, need, at_least, limit, pair_chance, least_pairs };
+  return { v, sum_id, devices, members, need, at_least, limit, pair_chance, least_pairs };
 }
 
 /**
@@ -70,13 +68,13 @@ export async function findPlanError(plan, sumId, device, ownKeys) {
   if (ownEntry?.sign !== ownKeys.sign || ownEntry.agree !== ownKeys.agree) return "it does not list this device with the correct keys";
   const { devices } = plan;
   const members = await selectCommittee(sumId, devices);
-  const [, degree = 0, min] = DEGREES.find(([max = 0]) => devices.length <= max) ?? [];
+  const graph = plan.v === 1 ? fixedGraph(devices.length) : privateGraph(devices.length, plan.pair_chance);
   const isDerived =
     plan.sum_id === sumId &&
     JSON.stringify(plan.members) === JSON.stringify(members) &&
     plan.need === Math.floor((2 * members.length) / 3) + 1 &&
-    plan.pair_chance === Math.min(1, degree / (devices.length - 1)) &&
-    plan.least_pairs === min;
+    plan.pair_chance === graph.pair_chance &&
+    plan.least_pairs === graph.least_pairs;
   if (!isDerived) return "its committee or masking graph was tampered with";
   for (const peer of devices) {
     if (!(await verifyKeys(peer))) return `the keys of ${peer.id} have an invalid signature`;
@@ -126,6 +124,18 @@ export async function neighbours(size, probability, digest, device) {
     if (!blocks.has(at)) blocks.set(at, chachaBlock(key, at));
     return (blocks.get(at)?.[index % 16] ?? 0) < probability * 2 ** 32;
   });
+}
+
+/** The neighbors in the most recent plan, because a committee member needs all of them for every request. */
+let cache = { digest: "", neighbours: /** @type {Map<number, number[]>} */ (new Map()) };
+
+/** Return a device's neighbors in a plan, computing them once. @param {SumPlan} plan @param {Bytes} digest @param {number} device */
+export async function cachedNeighbours({ devices, pair_chance }, digest, device) {
+  if (cache.digest !== hex(digest)) cache = { digest: hex(digest), neighbours: new Map() };
+  const known = cache.neighbours;
+  const pairs = known.get(device) ?? (await neighbours(devices.length, pair_chance, digest, device));
+  known.set(device, pairs);
+  return pairs;
 }
 
 /** @param {number} value @param {number} by */
@@ -179,7 +189,8 @@ export function contributorStatement(digest, present) {
  * @param {number[]} present
  * @returns {Promise<string | null>}
  */
-export async function findUnmaskingRisk({ devices, at_least, pair_chance, least_pairs }, digest, present) {
+export async function findUnmaskingRisk(plan, digest, present) {
+  const { devices, at_least, least_pairs } = plan;
   const isInOrder = present.every((index, n) => isIntegerIn(index, n === 0 ? 0 : (present[n - 1] ?? 0) + 1, devices.length - 1));
   if (!isInOrder) return "the device list must hold unique, sorted indexes into the plan";
   // If any device has a key certificate, count only those that do: the broker's operator could have faked the others.
@@ -188,7 +199,7 @@ export async function findUnmaskingRisk({ devices, at_least, pair_chance, least_
   if (count < at_least) return `too few devices: ${count} of the required ${at_least}`;
   const presentSet = new Set(present);
   for (const index of present) {
-    const pairs = await neighbours(devices.length, pair_chance, digest, index);
+    const pairs = await cachedNeighbours(plan, digest, index);
     if (pairs.filter((other) => presentSet.has(other)).length < least_pairs) {
       return "a device would be exposed: too many of its masking neighbours dropped out";
     }

@@ -485,7 +485,15 @@ def _sum_state(received: ReceivedMessage, at: float, sum_id: str) -> SecureSumFi
     if state is None or not state.state.final:
         return None
     problem = None if state.state is SumStatus.ADDED else state.message or state.reason
-    return SecureSumFinished(at, sum_id, state.missing, problem, state.unextended or ())
+    return SecureSumFinished(
+        at,
+        sum_id,
+        state.missing,
+        problem,
+        state.unextended or (),
+        state.excluded or (),
+        state.message,
+    )
 
 
 def _was_signalled(state: TaskState) -> bool:

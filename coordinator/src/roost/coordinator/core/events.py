@@ -94,12 +94,16 @@ class SecureSumFinished(Event):
         missing: The devices that are not included in the sum.
         problem: The reason why there is no total, or None.
         unextended: The devices that sent no extension, if others did.
+        excluded: The missing devices whose inputs arrived but could not be added.
+        exclusion: The reason for that, or None.
     """
 
     round_id: str
     missing: tuple[str, ...] = ()
     problem: str | None = None
     unextended: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+    exclusion: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

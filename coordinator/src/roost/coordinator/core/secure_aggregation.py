@@ -33,6 +33,8 @@ class SecureSum:
         extension: None if the total has only the compact encoding.
         unextended: The devices that sent no extension, if others did.
         is_wide: Whether the total has the wide encoding, which omits frozen tensors.
+        excluded: The missing devices whose inputs arrived but could not be added.
+        exclusion: The sum server's reason for that, or None.
     """
 
     spool: str = ""
@@ -48,6 +50,8 @@ class SecureSum:
     extension: SecureTotalExtension | None = None
     unextended: tuple[str, ...] = ()
     is_wide: bool = False
+    excluded: frozenset[str] = frozenset()
+    exclusion: str | None = None
 
     @property
     def is_complete(self) -> bool:
@@ -88,8 +92,17 @@ def store_total(changes: StateChanges, round_id: str, total: SecureSum) -> bool:
     if stored.spool:
         return False
     total = replace(total, ended=stored.ended, missing=stored.missing, problem=stored.problem)
+    total = replace(total, excluded=stored.excluded, exclusion=stored.exclusion)
     changes.put(SUMMED, round_id, replace(total, unextended=stored.unextended))
     return True
+
+
+def store_exclusion(
+    changes: StateChanges, round_id: str, excluded: tuple[str, ...], why: str | None
+) -> None:
+    """Record which submitted inputs the sum server could not add to a round's total, and why."""
+    if excluded and (stored := get_secure_sum(changes, round_id)) and stored.problem is None:
+        changes.put(SUMMED, round_id, replace(stored, excluded=frozenset(excluded), exclusion=why))
 
 
 def store_outcome(

@@ -105,12 +105,14 @@ class PhoneSecureSums:
             plan.device_list_statement(wish.present) + b"".join(boxes),
         )
         try:
-            shares = masks.reveal_shares(plan, index, self._own, wish.present, signatures, boxes)
+            shares = masks.reveal_shares(
+                plan, index, self._own, wish.present, signatures, boxes, wish.page
+            )
         except ValueError as error:
             return SumOpened(refused=str(error))
         if self._done.setdefault(f"open {wish.plan}", statement) != statement:
             return SumOpened(refused="already decrypted different shares for this sum")
-        return SumOpened(shares=shares.hex())
+        return SumOpened(shares=shares.hex(), page=wish.page)
 
     def _plan(self, sum_id: str, digest: str) -> PublishedSumPlan | None:
         plan = PublishedSumPlan(self._plans.get(sum_id, b""))

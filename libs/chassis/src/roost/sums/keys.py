@@ -6,7 +6,7 @@ There are two keys, both P-256, because browsers support that curve and bind eac
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from roost.protocol.task.sums import DeviceKeys
+from roost.protocol.task.sums import DeviceKeys, SumPlan
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -36,7 +36,12 @@ def public_device_keys(own: PrivateKeys) -> DeviceKeys:
     """Return a device's public keys, with the agreement key signed by the signing key."""
     agree = public_key_bytes(own.agree)
     signature = sign(own.sign, agreement_key_statement(agree)).hex()
-    return DeviceKeys(sign=public_key_bytes(own.sign).hex(), agree=agree.hex(), signature=signature)
+    return DeviceKeys(
+        sign=public_key_bytes(own.sign).hex(),
+        agree=agree.hex(),
+        signature=signature,
+        plan_version=SumPlan.VERSION,
+    )
 
 
 def dump(key: "EllipticCurvePrivateKey") -> bytes:

@@ -8,6 +8,7 @@ encrypted box that only that member can open.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
+from operator import xor
 from typing import Final, TypeAlias
 
 from roost.protocol.task.sums import PartHead
@@ -17,6 +18,8 @@ from roost.sums.plan import PublishedSumPlan, derive_keystream_key
 
 SEED_BYTES: Final = 16
 CHECK_BYTES: Final = 8
+PAGE_SEEDS: Final = 16_384
+"""The seeds per response of a committee member under a version 2 plan: 512 KiB in hex."""
 _BOX_KEY_BYTES: Final = 32
 RandomBytes: TypeAlias = Callable[[int], bytes]
 """The system's source of random bytes. Never use a simulation's seeded generator."""
@@ -143,6 +146,7 @@ def reveal_shares(
     present: Sequence[int],
     signatures: Mapping[int, bytes],
     boxes: Sequence[bytes],
+    page: int | None = None,
 ) -> bytes:
     """Return a committee member's secret shares of only the mask seeds needed to unmask a sum.
 
@@ -153,6 +157,8 @@ def reveal_shares(
         present: The indexes of the devices included in the sum.
         signatures: The members' signatures, by 1-based member number.
         boxes: This member's box from each included device, in the order of `present`.
+        page: The page of the seeds, or None for all. With a page, `boxes` holds only the nonces,
+            and the result is the keystream that decrypts the shares (SUM-086).
 
     Raises:
         UnmaskError: If too few members signed this device list, or its sum would reveal too much.
@@ -166,13 +172,40 @@ def reveal_shares(
         raise UnmaskError(
             f"{signed} committee members signed this device list, {plan.content.need} are required"
         )
-    opened = {}
-    for sender, box in zip(present, boxes, strict=True):
+    wanted = plan.required_seeds(present)
+    if page is not None:
+        if plan.content.v == 1 or any(len(box) != keys.NONCE_BYTES for box in boxes):
+            raise UnmaskError("a request for a page needs a version 2 plan and 12-byte nonces")
+        wanted = wanted[page * PAGE_SEEDS : (page + 1) * PAGE_SEEDS]
+    opened, box_from = {}, dict(zip(present, boxes, strict=True))
+    for sender in {owner for owner, _ in wanted}:
         secret = keys.shared_secret(own.agree, bytes.fromhex(plan.content.devices[sender].agree))
         key = keys.derive_key(secret, plan.digest, f"box {sender} {device}", _BOX_KEY_BYTES)
-        opened[sender] = keys.unseal(key, box)
-    wanted = plan.required_seeds(present)
-    return b"".join(opened[owner][SEED_BYTES * n : SEED_BYTES * (n + 1)] for owner, n in wanted)
+        if page is None:
+            opened[sender] = keys.unseal(key, box_from[sender])
+        else:  # Encrypting zeros yields the keystream. The tag must never leave the device.
+            zeros = bytes(SEED_BYTES * (1 + len(plan.neighbours(sender))))
+            opened[sender] = keys.seal(key, box_from[sender], zeros)[keys.NONCE_BYTES :][
+                : len(zeros)
+            ]
+    return _select_blocks(opened, wanted)
+
+
+def count_pages(plan: PublishedSumPlan, present: Sequence[int]) -> int:
+    """Return the number of responses that each committee member sends under a version 2 plan."""
+    return -(-len(plan.required_seeds(present)) // PAGE_SEEDS)
+
+
+def decrypt_shares(plan: PublishedSumPlan, boxes: Mapping[int, bytes], keystream: bytes) -> bytes:
+    """Return a committee member's shares, given its box from each included device and its pages."""
+    ciphertexts = {sender: box[keys.NONCE_BYTES :] for sender, box in boxes.items()}
+    return bytes(
+        map(xor, _select_blocks(ciphertexts, plan.required_seeds(sorted(boxes))), keystream)
+    )
+
+
+def _select_blocks(blocks: Mapping[int, bytes], seeds: Sequence[tuple[int, int]]) -> bytes:
+    return b"".join(blocks[owner][SEED_BYTES * n : SEED_BYTES * (n + 1)] for owner, n in seeds)
 
 
 def recover_masks(

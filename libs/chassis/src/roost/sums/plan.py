@@ -6,20 +6,13 @@ from functools import cached_property
 from hashlib import sha256
 from typing import Final
 
+from roost.protocol.task.sum_graph import MaskGraph, fixed_graph, private_graph
 from roost.protocol.task.sums import DeviceKeys, SummingDevice, SumPlan
 from roost.sums.key_certificates import TrustAnchors, find_first_certificate_error
 from roost.sums.keys import LABEL, agreement_key_statement, is_signature_valid, keystream_bytes
 
 MAX_COMMITTEE_SIZE: Final = 20
 _MIN_STAYING_DEVICES: Final = 4
-_DEGREES: Final = ((64, 64, 1), (256, 42, 22), (2_000, 64, 41))
-"""Mask graph parameters: (maximum devices, neighbors per device, minimum neighbors present).
-
-For a plan that is drawn at random, the mask graph exposes a device in fewer than one sum in 2**40,
-even if a tenth of the devices collude with the server and a fifth are missing. The bound does not
-cover the committee (see `choose_committee`), or a server that tries many sum ids: the graph derives
-from the plan's digest, so each id is another draw.
-"""
 
 
 @dataclass(frozen=True)
@@ -112,6 +105,16 @@ class PublishedSumPlan:
             return "a device would be exposed: too many of its masking neighbours dropped out"
         return None
 
+    def includable(self, submitted: Collection[int]) -> list[int]:
+        """Return the largest subset of devices in which each has enough neighbors, sorted."""
+        present = sorted(submitted)
+        while True:
+            counts = zip(present, self._pairs(present), strict=True)
+            remaining = [device for device, count in counts if count >= self.content.least_pairs]
+            if remaining == present:
+                return present
+            present = remaining
+
     def _pairs(self, present: Collection[int]) -> list[int]:
         included = set(present)
         return [len(included.intersection(self.neighbours(device))) for device in present]
@@ -129,18 +132,23 @@ def make_plan(
     limit: float | None,
     *,
     on_demand: bool | None = None,
+    graph: MaskGraph | None = None,
 ) -> SumPlan:
-    """Plan a secure sum deterministically, so a device can verify an untrusted server's plan."""
+    """Plan a secure sum deterministically, so a device can verify an untrusted server's plan.
+
+    The plan has version 2 if `graph` is given, and otherwise version 1 with its fixed graph.
+    """
     size, members = len(devices), choose_committee(sum_id, devices)
-    degree, least_pairs = next(params for max_size, *params in _DEGREES if size <= max_size)
+    pair_chance, least_pairs = graph or fixed_graph(size)
     return SumPlan(
+        v=1 if graph is None else 2,
         sum_id=sum_id,
         devices=tuple(devices),
         members=members,
         need=unmask_threshold(len(members)),
         at_least=at_least,
         limit=limit,
-        pair_chance=min(1.0, degree / (size - 1)),
+        pair_chance=pair_chance,
         least_pairs=least_pairs,
         on_demand=on_demand,
     )
@@ -166,8 +174,14 @@ def find_plan_error(
     entry = None if index is None else content.devices[index]
     if entry is None or (entry.sign, entry.agree) != (own.sign, own.agree):
         return "it does not list this device with the correct keys"
+    graph = None if content.v == 1 else private_graph(len(content.devices), content.pair_chance)
     if content != make_plan(
-        sum_id, content.devices, content.at_least, content.limit, on_demand=content.on_demand
+        sum_id,
+        content.devices,
+        content.at_least,
+        content.limit,
+        on_demand=content.on_demand,
+        graph=graph,
     ):
         return "its committee or masking graph was tampered with"
     for peer in content.devices:

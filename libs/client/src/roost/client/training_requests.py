@@ -25,6 +25,7 @@ from roost.client.requests.device_warnings import (
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.requests.readiness_rule import save_device_selector
+from roost.client.requests.sum_plan_version import report_outdated_sum_devices
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.service_faults import Notify
@@ -108,6 +109,7 @@ def prepare_round(
     kind = EvaluationStart if "measure_on" in given else RoundStart
     request = build_request(kind, complete_fields(wire, given, timeout_s, tell))
     report_secure_sum_requirements(tell or log_notice, request, given)
+    report_outdated_sum_devices(tell or log_notice, wire, request)
     return request
 
 
@@ -121,6 +123,7 @@ def prepare_experiment(
     for problem in filter(None, problems):
         note(f"warning: {problem}")
     report_secure_sum_requirements(note, request, given)
+    report_outdated_sum_devices(note, wire, request)
     return request
 
 

@@ -22,7 +22,8 @@ from roost.site.store.stored_files import folder_with_files
 from roost.sum_server.adapters.totals import compute_total
 from roost.sum_server.core.handle import SumServerCore, build_add_effect
 from roost.sum_server.core.outgoing_messages import get_sum_plan
-from roost.sum_server.core.states import PART, SUM, Part, Sum, masked_input_id
+from roost.sum_server.core.states import PART, Part, Sum, masked_input_id
+from roost.sum_server.core.sum_storage import load_sum
 from roost.sums import masks
 from roost.sums.masked_addition import AdditionError
 
@@ -109,7 +110,7 @@ def _load_stored_sum(
         copy_database(file, copy)
         core = SumServerCore
         with closing(Store(copy, core.kinds, core.effects, migrations_of(core))) as store:
-            stored_sum: Sum | None = store.get((SUM, round_id))
+            stored_sum = load_sum(lambda kind, id_: store.get((kind, id_)), round_id)
             if stored_sum is None or not stored_sum.plan:
                 raise gone
             parts: dict[int, Part] = {

@@ -20,7 +20,7 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import ClearTimer, Note, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.protocol.task.sums import SummingDevice
+from roost.protocol.task.sum_graph import find_early_close_error
 from roost.sum_server.core.effects import (
     SERVICE_EFFECTS,
     Add,
@@ -53,11 +53,25 @@ from roost.sum_server.core.outgoing_messages import (
     state_message,
     unresponsive_committee_members,
 )
-from roost.sum_server.core.states import KEYS, ORDER, PART, SUM, Part, Phase, Sum, masked_input_id
+from roost.sum_server.core.planning import describe_exclusion, describe_outdated_devices, plan_sum
+from roost.sum_server.core.states import (
+    KEYS,
+    ORDER,
+    PART,
+    SEGMENT,
+    SUM,
+    Part,
+    Phase,
+    Segment,
+    Sum,
+    masked_input_id,
+    page_key,
+)
+from roost.sum_server.core.sum_storage import load_sum, store_sum
 from roost.sums import masks
 from roost.sums.fixed_point import WORDS_PER_VALUE, fixed_point_scale
 from roost.sums.partners import find_uncancelled_mask
-from roost.sums.plan import PublishedSumPlan, make_plan
+from roost.sums.plan import PublishedSumPlan
 from roost.wire.ids import DERIVED_SEPARATOR
 
 UNMASK_TIMEOUT_S: Final = 60.0
@@ -85,7 +99,7 @@ _Handlers: TypeAlias = Mapping[type[Any], Callable[[PendingChanges, Any], None]]
 class SumServerCore:
     """The sum server's decision logic. It is pure: the time comes from the events."""
 
-    kinds: Mapping[str, type[Any]] = {SUM: Sum, PART: Part}
+    kinds: Mapping[str, type[Any]] = {SUM: Sum, PART: Part, SEGMENT: Segment}
     volatile = frozenset({KEYS, ORDER})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
@@ -145,19 +159,17 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
         hint = f"update Roost on {keyless}" if keyless else "run it on more devices"
         _end(changes, state, at, (TOO_FEW, f"{reason}: {hint}"))
         return
-    devices = [
-        SummingDevice(id=device, **keys.model_dump(exclude={"v"})) for device, keys in known.items()
-    ]
-    plan = make_plan(
-        event.sum_id, devices, request.at_least, request.limit, on_demand=request.on_demand
-    )
-    state = replace(state, plan=plan.encode().decode())
-    changes.put(SUM, state.id, state)
+    if (error := find_early_close_error(len(known), request.enough)) is not None:
+        _end(changes, state, at, (TOO_FEW, error))
+        return
+    plan = plan_sum(event.sum_id, request, known)
+    state = replace(state, plan=plan.encode().decode(), outdated=describe_outdated_devices(known))
+    store_sum(changes, state)
     changes.emit(
         plan_message(state, request.within_s + PLAN_RETENTION_S),
         state_message(state),
         SetTimer(_deadline_timer(state), state.until),
-        note("sum.begun", sum=state.id, devices=len(devices)),
+        note("sum.begun", sum=state.id, devices=len(known), plan_version=plan.v),
     )
 
 
@@ -181,7 +193,7 @@ def _part_arrived(changes: PendingChanges, event: MaskedInputSaved) -> None:
     part = replace(part, partners=head.partners or {})
     changes.put(PART, masked_input_id(state.id, index), part)
     state = replace(state, here=state.here | {index}, gone=state.gone - {index})
-    changes.put(SUM, state.id, state)
+    store_sum(changes, state)
     if _close_if_complete(changes, state, event.at):
         return
     if len(state.here) % max(1, len(plan.indexes) // _PROGRESS_UPDATES) == 0:
@@ -194,7 +206,7 @@ def _left_out(event: MaskedInputSaved, reason: str) -> Note:
 
 def _collecting(changes: PendingChanges, sum_id: str, device: str) -> tuple[Sum, int] | None:
     """Return a secure sum and a device's index in it if its masked input is due, else None."""
-    state: Sum | None = changes.get(SUM, sum_id)
+    state = load_sum(changes.get, sum_id)
     if state is None or state.phase is not Phase.COLLECTING:
         return None
     index = get_sum_plan(state).indexes.get(device)
@@ -203,7 +215,7 @@ def _collecting(changes: PendingChanges, sum_id: str, device: str) -> tuple[Sum,
 
 def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
     """Handle a finished task: cancel its secure sum, or give up on or request its masked input."""
-    parent: Sum | None = changes.get(SUM, event.task_id)
+    parent = load_sum(changes.get, event.task_id)
     if parent is not None:
         if event.cancelled and parent.phase not in (Phase.ADDING, Phase.ENDED):
             _cancel_fetches(changes, parent)
@@ -220,13 +232,17 @@ def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
     elif index not in state.owed:
         state = replace(state, owed=state.owed | {index})
         changes.emit(SetTimer(_retry_timer(state), next_retry_at(state, event.at)))
-    changes.put(SUM, state.id, state)
+    store_sum(changes, state)
     _close_if_complete(changes, state, event.at)
 
 
 def _close_if_complete(changes: PendingChanges, state: Sum, at: float) -> bool:
     missing = set(get_sum_plan(state).indexes.values()) - state.gone - state.here
-    has_enough = state.enough is not None and len(state.here) >= state.enough
+    has_enough = (
+        state.enough is not None
+        and len(state.here) >= state.enough
+        and len(get_sum_plan(state).includable(state.here)) >= state.enough
+    )
     is_complete = not missing or (has_enough and not missing & _named_partners(changes, state))
     if is_complete:
         _close(changes, state, at)
@@ -261,27 +277,30 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
     counts = Counter(part.count for part in parts.values())
     addable = {count: _addable(state, parts, count) for count in counts}
     usual = max(counts, key=lambda count: (len(addable[count]), count), default=0)
-    present = fitting = addable.get(usual, [])
-    while isolated := [
-        index
-        for index in present
-        if len(set(present).intersection(plan.neighbours(index))) < plan.content.least_pairs
-    ]:
-        present = [index for index in present if index not in isolated]
-    cause = f"; {state.why}" if state.why else ""
+    fitting = addable.get(usual, [])
+    # If too few devices submitted, report that rather than its effect on the mask graph.
+    has_minimum = plan.count_toward_minimum(fitting) >= plan.content.at_least
+    present = plan.includable(fitting) if has_minimum else fitting
+    excluded = set(fitting).difference(present)
+    exclusion = describe_exclusion(state, excluded) if excluded else None
+    cause = "".join(f"; {text}" for text in (exclusion, state.why) if text)
+    if excluded and plan.count_toward_minimum(present) < plan.content.at_least:
+        _end(changes, state, at, (TOO_FEW, cause.removeprefix("; ")))
+        return
     checks = {_name(plan, parts[index]): parts[index].partners for index in present}
     if (error := find_uncancelled_mask(checks)) is not None:
         _end(changes, state, at, (PARTNER_MISSING, f"cannot unmask the sum: {error}{cause}"))
         return
     if plan.count_toward_minimum(present) < plan.content.at_least:
-        absent = [device.id for n, device in enumerate(plan.content.devices) if n not in present]
+        absent = [device.id for n, device in enumerate(plan.content.devices) if n not in parts]
         reason = f"{len(present)} of {len(plan.content.devices)} devices submitted inputs"
         if len(counts) > 1:
             reason += " of equal length"
         if plan.count_toward_minimum(present) < len(present):
             reason += f"; {plan.count_toward_minimum(present)} of them have key certificates"
-        absent_names = format_device_names(absent)
-        text = f"{reason}, {plan.content.at_least} are required; missing: {absent_names}"
+        text = f"{reason}, {plan.content.at_least} are required"
+        if absent:
+            text += f"; missing: {format_device_names(absent)}"
         if len(counts) > 1:
             odd_first = sorted(parts.values(), key=lambda part: part.count == usual)
             sizes = [f"{_value_count(plan, part)} from {_name(plan, part)}" for part in odd_first]
@@ -302,7 +321,7 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
         present=tuple(present),
         until=at + UNMASK_TIMEOUT_S,
         asked=0,
-        apart=apart,
+        apart="; ".join(filter(None, (exclusion, apart))) or None,
         unextended=shortest if len(shortest) < len(present) else (),
     )
     changes.emit(SetTimer(_deadline_timer(closed), closed.until))
@@ -336,14 +355,14 @@ def _send_requests(changes: PendingChanges, state: Sum, at: float) -> None:
     """Send requests to the devices that have not responded, and schedule a retry."""
     changes.emit(*pending_requests(state, _parts(changes, state)))
     changes.emit(SetTimer(_retry_timer(state), next_retry_at(state, at)))
-    changes.put(SUM, state.id, replace(state, asked=state.asked + 1))
+    store_sum(changes, replace(state, asked=state.asked + 1))
 
 
 def _member(
     changes: PendingChanges, sum_id: str, device: str, phase: Phase
 ) -> tuple[Sum, int] | None:
     """Return a secure sum and a device's 1-based committee number, if the sum is in this phase."""
-    state: Sum | None = changes.get(SUM, sum_id)
+    state = load_sum(changes.get, sum_id)
     if state is None or state.phase is not phase:
         return None
     plan = get_sum_plan(state)
@@ -363,7 +382,7 @@ def _agreed(changes: PendingChanges, event: SignatureReceived) -> None:
         return
     state = replace(state, signatures={**state.signatures, str(number): signature})
     if len(state.signatures) < plan.content.need:
-        changes.put(SUM, state.id, state)
+        store_sum(changes, state)
         return
     _send_requests(changes, replace(state, phase=Phase.OPENING, asked=0), event.at)
 
@@ -376,10 +395,29 @@ def _opened(changes: PendingChanges, event: SharesReceived) -> None:
     if event.answer.shares is None:
         changes.emit(_refused(event, event.answer.refused))
         return
-    state = replace(state, answers={**state.answers, str(number): event.answer.shares})
-    changes.put(SUM, state.id, state)
-    if len(state.answers) >= get_sum_plan(state).content.need:
+    if event.answer.page is None:
+        state = replace(state, answers={**state.answers, str(number): event.answer.shares})
+    else:
+        state = _with_page(changes, state, number, event.answer.page, event.answer.shares)
+    store_sum(changes, state)
+    if str(number) in state.answers and len(state.answers) >= get_sum_plan(state).content.need:
         _add(changes, state)
+
+
+def _with_page(changes: PendingChanges, state: Sum, member: int, page: int, text: str) -> Sum:
+    """Record a page of a committee member's answer, and decrypt its shares after the last one."""
+    plan = get_sum_plan(state)
+    expected = [page_key(member, n) for n in range(masks.count_pages(plan, state.present))]
+    if str(member) in state.answers or page >= len(expected):
+        return state
+    pages = {**state.pages, expected[page]: text}
+    if not all(key in pages for key in expected):
+        return replace(state, pages=pages)
+    keystream = bytes.fromhex("".join(pages.pop(key) for key in expected))
+    parts = _parts(changes, state)
+    boxes = {index: bytes.fromhex(parts[index].boxes[member - 1]) for index in state.present}
+    shares = masks.decrypt_shares(plan, boxes, keystream).hex()
+    return replace(state, pages=pages, answers={**state.answers, str(member): shares})
 
 
 def _refused(event: SignatureReceived | SharesReceived, why: str | None) -> Note:
@@ -394,7 +432,10 @@ def _add(changes: PendingChanges, state: Sum) -> None:
     except masks.UnmaskError as error:
         changes.emit(note("sum.closed", "warning", sum=state.id, why=str(error)))
         return
-    changes.put(SUM, state.id, replace(state, phase=Phase.ADDING))
+    store_sum(changes, replace(state, phase=Phase.ADDING, pages={}))
+    if get_sum_plan(state).content.v > 1:  # Its boxes are large, and verification needs none.
+        for index, part in _parts(changes, state).items():
+            changes.put(PART, masked_input_id(state.id, index), replace(part, boxes=()))
     changes.emit(ClearTimer(_retry_timer(state)), ClearTimer(_deadline_timer(state)), adding)
 
 
@@ -426,7 +467,7 @@ def build_add_effect(state: Sum, parts: Mapping[int, Part]) -> Add:
 
 
 def _added(changes: PendingChanges, event: TotalComputed) -> None:
-    state: Sum | None = changes.get(SUM, event.sum_id)
+    state = load_sum(changes.get, event.sum_id)
     if state is not None and state.phase is Phase.ADDING:
         problem = None if event.problem is None else (event.reason, event.problem)
         _end(changes, state, event.at, problem)
@@ -439,7 +480,7 @@ def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str
     thresholds.
     """
     ended = replace(state, phase=Phase.ENDED, until=at + STATE_RETENTION_S, kept=problem is None)
-    changes.put(SUM, state.id, ended)
+    store_sum(changes, ended)
     changes.emit(
         state_message(ended, problem),
         ClearTimer(_retry_timer(state)),
@@ -460,8 +501,12 @@ def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str
 
 def _forget_older_parts(changes: PendingChanges) -> None:
     """Delete the masked inputs of the finished sums that exceed the limits on number and size."""
-    finished = [state for state in changes.all(SUM).values() if state.phase is Phase.ENDED]
-    with_data = sorted((state for state in finished if state.plan), key=lambda state: state.until)
+    finished = [
+        load_sum(changes.get, state.id)
+        for state in changes.all(SUM).values()
+        if state.phase is Phase.ENDED and (state.plan or state.segments)
+    ]
+    with_data = sorted(filter(None, finished), key=lambda state: state.until)
     stored_bytes = 0
     for age, state in enumerate(reversed(with_data)):
         stored_bytes += sum(_WORD_BYTES * part.count for part in _parts(changes, state).values())
@@ -476,19 +521,19 @@ def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
     for index in ended.here:
         changes.put(PART, masked_input_id(ended.id, index), None)
     bare = Sum(ended.id, "", ended.topic, ended.keep_s, ended.until, phase=Phase.ENDED)
-    changes.put(SUM, ended.id, replace(bare, kept=ended.kept, on_demand=ended.on_demand))
+    store_sum(changes, replace(bare, kept=ended.kept, on_demand=ended.on_demand))
 
 
 def _total_missed(changes: PendingChanges, event: TotalResendRequested) -> None:
-    state: Sum | None = changes.get(SUM, event.sum_id)
+    state = load_sum(changes.get, event.sum_id)
     if state is not None and state.kept:
         changes.emit(SendTotal(state.id, state.topic, state.keep_s, state.on_demand))
 
 
 def _total_discarded(changes: PendingChanges, event: TotalDiscarded) -> None:
-    state: Sum | None = changes.get(SUM, event.sum_id)
+    state = load_sum(changes.get, event.sum_id)
     if state is not None and state.kept:
-        changes.put(SUM, state.id, replace(state, kept=False))
+        store_sum(changes, replace(state, kept=False))
         changes.emit(ClearTimer(_total_timer(state)), DropTotal(state.id))
 
 
@@ -510,7 +555,7 @@ def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
         if waiting is not None:
             _begin(changes, replace(waiting, at=event.at))
         return
-    state: Sum | None = changes.get(SUM, sum_id)
+    state = load_sum(changes.get, sum_id)
     if state is None:
         return
     if kind == _TOTAL:

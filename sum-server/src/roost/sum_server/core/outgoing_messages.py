@@ -8,7 +8,9 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.protocol.task.sums import AgreeOnSum, OpenSum, SumState, SumStatus
 from roost.protocol.task.topics import RESEND, SUM_AGREE, SUM_OPEN, SUM_PLAN, SUM_STATE
-from roost.sum_server.core.states import Part, Phase, Sum
+from roost.sum_server.core.states import Part, Phase, Sum, page_key
+from roost.sums.keys import NONCE_BYTES
+from roost.sums.masks import count_pages
 from roost.sums.plan import PublishedSumPlan
 from roost.wire.backoff import backoff
 from roost.wire.ids import derive_id
@@ -59,16 +61,28 @@ def pending_requests(state: Sum, parts: Mapping[int, Part]) -> Iterator[Publish]
             topic = SUM_AGREE.format(sum_id=state.id, proplet_id=device)
             yield Publish(topic, agree, durable=False)
     elif state.phase is Phase.OPENING:
-        chosen = [parts[index] for index in state.present]
-        for number, device in _silent(state, state.answers):
-            message = OpenSum(
-                plan=get_sum_plan(state).digest.hex(),
-                present=state.present,
-                signatures=state.signatures,
-                boxes=tuple(part.boxes[number - 1] for part in chosen),
-            )
-            topic = SUM_OPEN.format(sum_id=state.id, proplet_id=device)
-            yield Publish(topic, message.encode(), durable=False)
+        yield from _share_requests(state, parts)
+
+
+def _share_requests(state: Sum, parts: Mapping[int, Part]) -> Iterator[Publish]:
+    """Yield a request for each outstanding answer, or for each of its outstanding pages."""
+    plan = get_sum_plan(state)
+    is_paged = plan.content.v > 1
+    pages = range(count_pages(plan, state.present) if is_paged else 1)
+    digits = 2 * NONCE_BYTES if is_paged else None
+    for number, device in _silent(state, state.answers):
+        topic = SUM_OPEN.format(sum_id=state.id, proplet_id=device)
+        boxes = tuple(parts[index].boxes[number - 1][:digits] for index in state.present)
+        for page in pages:
+            if page_key(number, page) not in state.pages:
+                message = OpenSum(
+                    plan=plan.digest.hex(),
+                    present=state.present,
+                    signatures=state.signatures,
+                    boxes=boxes,
+                    page=page if is_paged else None,
+                )
+                yield Publish(topic, message.encode(), durable=False)
 
 
 def _silent(state: Sum, answered: Iterable[str]) -> list[tuple[int, str]]:
@@ -99,17 +113,19 @@ def state_message(state: Sum, problem: tuple[str, str] | None = None) -> Publish
     ended = problem is not None or state.phase is Phase.ENDED
     status = _STATUS.get(state.phase, SumStatus.ADDED) if problem is None else SumStatus.FAILED
     indexes = get_sum_plan(state).indexes if state.plan else {}
-    included = state.here if state.phase is Phase.COLLECTING else frozenset(state.present)
+    included = frozenset(state.present) or state.here
     absent = [device for device, index in indexes.items() if index not in included]
+    notice = state.outdated if state.phase is Phase.COLLECTING else state.apart
     message = SumState(
         state=status,
         devices=len(indexes),
         parts=len(included),
         missing=tuple(absent),
+        excluded=tuple(name for name in absent if indexes[name] in state.here) or None,
         unextended=tuple(name for name, n in indexes.items() if n in state.unextended) or None,
         topic=state.topic,
         reason=problem and problem[0],
-        message=state.apart if problem is None else problem[1],
+        message=notice if problem is None else problem[1],
         vouched=bool(state.plan) and get_sum_plan(state).is_certified,
         min_count=None if state.thresholds is None else state.thresholds.min_count,
     )

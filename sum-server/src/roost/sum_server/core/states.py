@@ -8,6 +8,7 @@ from roost.protocol.task.sum_thresholds import SumThresholds
 
 SUM: Final = "sum"
 PART: Final = "part"
+SEGMENT: Final = "segment"
 KEYS: Final = "keys"
 ORDER: Final = "order"
 
@@ -49,6 +50,9 @@ class Sum:
         unextended: The indexes of the devices whose shorter parts truncate the total.
         on_demand: Whether large parts and a large total are sent on demand.
         thresholds: The pooled thresholds for the total, or None.
+        outdated: A notice about the devices that restrict the sum to plan version 1, or None.
+        pages: The pages of incomplete answers in hex, by `page_key`.
+        segments: The names of the segments that hold a large sum's bulk. Empty after `load_sum`.
     """
 
     id: str
@@ -73,6 +77,21 @@ class Sum:
     unextended: tuple[int, ...] = ()
     on_demand: bool = False
     thresholds: SumThresholds | None = None
+    outdated: str | None = None
+    pages: dict[str, str] = field(default_factory=dict)
+    segments: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Segment:
+    """A separately stored portion of a large sum's fields, which `Sum` describes."""
+
+    plan: str = ""
+    here: frozenset[int] = frozenset()
+    gone: frozenset[int] = frozenset()
+    owed: frozenset[int] = frozenset()
+    answers: dict[str, str] = field(default_factory=dict)
+    pages: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +117,11 @@ class Part:
     boxes: tuple[str, ...]
     checks: str
     partners: dict[str, str] = field(default_factory=dict)
+
+
+def page_key(member: int, page: int) -> str:
+    """Return the key of one page of a committee member's answer."""
+    return f"{member}/{page}"
 
 
 def masked_input_id(sum_id: str, device: int) -> str:

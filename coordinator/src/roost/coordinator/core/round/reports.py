@@ -39,6 +39,7 @@ from roost.wire.json import InvalidJsonError, read_json
 UNINVITED: Final = "(uninvited)"
 ACCEPTED: Final = "accepted"
 MISSING: Final = "missing"
+_EXCLUDED: Final = f"{MISSING}: its update arrived, but the secure sum could not include it"
 NOT_ASKED: Final = "not_asked"
 MASKED: Final = "masked: it sent its masked update, but the round ended without the sum"
 STILL_TRAINING: Final = (
@@ -357,6 +358,8 @@ def log_event(context: RoundContext) -> Note:
 def participant_verdicts(context: RoundContext) -> dict[str, str]:
     """Return the verdict on each participant, in the order of the start request."""
     absent = absence_reasons(context) if context.round.status is RoundStatus.FAILED else {}
+    if context.secure_sum is not None:
+        absent = dict.fromkeys(context.secure_sum.excluded, _EXCLUDED) | absent
     absent |= dict.fromkeys(participants_with_masked_updates(context), MASKED)
     absent = {call.who: MISSING for call in context.round.called} | absent
     default = STILL_TRAINING if context.round.max_staleness else MISSING
@@ -421,6 +424,8 @@ def _absence_reason(context: RoundContext, proplet_id: str, *, in_full: bool) ->
             and not context.has_presence_from(proplet_id)
         )
         return UNKNOWN_PARTICIPANT.name if culprit else NOT_ASKED
+    if (total := context.secure_sum) and proplet_id in total.excluded:
+        return _EXCLUDED + (f": {total.exclusion}" if in_full else "")
     away = "it is offline, " if context.is_offline(proplet_id) else ""
     if context.task(proplet_id) is None and context.changes.get("unbound", ROUND_START.template):
         return f"{MISSING}: {away}no binding handles {ROUND_START.template}; run `roost doctor`"

@@ -66,7 +66,7 @@ from roost.coordinator.core.round.update_validation import (
     validate_held_updates,
     validate_manifest,
 )
-from roost.coordinator.core.secure_aggregation import store_outcome, store_total
+from roost.coordinator.core.secure_aggregation import store_exclusion, store_outcome, store_total
 from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.provenance import ModelCode
@@ -147,6 +147,7 @@ def _total_offered(context: RoundContext, event: SecureTotalManifestArrived) -> 
 
 def _sum_ended(context: RoundContext, event: SecureSumFinished) -> None:
     store_outcome(context.changes, event.round_id, event.missing, event.problem, event.unextended)
+    store_exclusion(context.changes, event.round_id, event.excluded, event.exclusion)
     schedule_missing_data_check_by(context, context.at + FIRST_CHECK_S)
     _accept_contributors(context)
 

@@ -20,7 +20,7 @@ from roost.protocol.task.sums import (
 )
 from roost.wire.blob import StablePart
 from roost.wire.ids import DerivedId, Id, Sha256, Token
-from roost.wire.message import AnyJson, Message, MessagePart, SafeInt, Seconds
+from roost.wire.message import AnyJson, Count, Message, MessagePart, SafeInt, Seconds
 
 MINUTES_PER_DAY: Final = 1440
 MAX_MANUAL_READING_AGE_S: Final = 604_800.0
@@ -69,6 +69,9 @@ class PhoneKeys(MessagePart):
     sign: Point = Field(description="key that signs the list of devices in a sum")
     agree: Point = Field(description="key agreement key, for pairwise secrets")
     signature: Signature = Field(description="signature of `agree` by `sign`")
+    plan_version: Count | None = Field(
+        default=None, description="latest version of a sum's plan that it supports; absent: 1"
+    )
 
 
 class PhoneState(Message):

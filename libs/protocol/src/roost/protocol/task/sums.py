@@ -39,6 +39,11 @@ class PrivateSum(MessagePart):
         le=MAX_SUM_DEVICES,
         description="close the sum once this many devices have contributed",
     )
+    plan_for: Count | None = Field(
+        default=None,
+        description="plan the masks for as few as this many inputs, as far as privacy allows. They "
+        "always cover `enough` inputs and two thirds of the devices; 0 or absent: no fewer",
+    )
     limit: float | None = Field(
         default=None,
         gt=0,
@@ -73,6 +78,7 @@ class OrderSum(Message):
     devices: tuple[Id, ...] = Field(min_length=1, max_length=MAX_SUM_DEVICES)
     at_least: int = Field(ge=MIN_SUM_DEVICES, le=MAX_SUM_DEVICES)
     enough: int | None = Field(default=None, ge=MIN_SUM_DEVICES, le=MAX_SUM_DEVICES)
+    plan_for: Count | None = None
     limit: float | None = Field(default=None, gt=0)
     extension_factor: int | None = Field(default=None, ge=2, le=1_000)
     topic: TopicName = Field(description="topic to publish the total to")
@@ -120,6 +126,14 @@ class DeviceKeys(Message):
     card: Card | None = Field(
         default=None, description="key certificate for `sign`; absent if uncertified"
     )
+    plan_version: Count | None = Field(
+        default=None, description="latest version of a sum's plan that it supports; absent: 1"
+    )
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the device lacks support for the latest version of a sum's plan."""
+        return (self.plan_version or 1) < SumPlan.VERSION
 
 
 class SummingDevice(MessagePart):
@@ -138,6 +152,8 @@ class SumPlan(Message):
 
     The digest of the plan's exact bytes goes into every key of the sum.
     """
+
+    VERSION: ClassVar[int] = 2
 
     sum_id: DerivedId
     devices: tuple[SummingDevice, ...] = Field(
@@ -207,7 +223,11 @@ class OpenSum(Message):
     present: tuple[Count, ...]
     signatures: dict[str, Signature] = Field(description="signatures by one-based member number")
     boxes: tuple[HexBytes, ...] = Field(
-        description="this member's encrypted shares from each device in `present`, in order"
+        description="this member's encrypted shares from each device in `present`, in order; "
+        "with `page`, only their nonces"
+    )
+    page: Count | None = Field(
+        default=None, description="zero-based page of the seeds; only for a plan with `v` 2"
     )
 
 
@@ -215,6 +235,9 @@ class SumOpened(Message):
     """A committee member's shares of the requested seeds, or its reason for refusing."""
 
     shares: HexBytes | None = None
+    page: Count | None = Field(
+        default=None, description="the request's `page`; `shares` then holds the shares' keystream"
+    )
     refused: ShortText | None = None
 
 
@@ -239,6 +262,11 @@ class SumState(Message):
     devices: Count = Field(description="number of devices in the plan")
     parts: Count = Field(default=0, description="number of devices that have contributed")
     missing: tuple[Id, ...] = Field(default=(), description="devices that have not contributed")
+    excluded: tuple[Id, ...] | None = Field(
+        default=None,
+        description="devices in `missing` whose inputs arrived but could not be added, as "
+        "`message` explains; absent: none",
+    )
     unextended: tuple[Id, ...] | None = Field(
         default=None, description="devices whose shorter output truncated the total; absent: none"
     )

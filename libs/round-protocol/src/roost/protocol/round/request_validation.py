@@ -19,6 +19,7 @@ from roost.protocol.round.strategy_specs import (
 )
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.cron import MIN_VALID_TIME, next_run_after
+from roost.protocol.task.sum_graph import find_early_close_error
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
 from roost.wire.refusal import RejectedError
@@ -204,7 +205,9 @@ def _secure_aggregation_problem(policy: RoundStart | ExperimentStart) -> str | N
                 f"{name} must be at least {minimum} with secure aggregation, got {count}: the sum "
                 f"of fewer devices reveals too much about each; raise {name} to {minimum} or more"
             )
-    return None
+    if has_selector or (isinstance(policy, ExperimentStart) and policy.at_least):
+        return None  # The number of participants is known only when a round starts.
+    return find_early_close_error(min(listed, sample_size or listed), policy.k_of_n, "k_of_n")
 
 
 def dp_settings_of(policy: RoundStart) -> DpSgd | None:

@@ -48,6 +48,7 @@ TEXT, NUMBER, FLAG = "text", "number", "flag"
 _SUM: Final = {
     "at_least": NUMBER,
     "enough": NUMBER,
+    "plan_for": NUMBER,
     "limit": NUMBER,
     "extension_factor": NUMBER,
     "thresholds": TEXT,

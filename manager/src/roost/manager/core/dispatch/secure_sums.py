@@ -9,6 +9,7 @@ from roost.manager.core.bindings.model import Bindings, secure_sum_topics
 from roost.manager.core.changes import ManagerChanges
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.request import TaskOutput, TaskRequest
+from roost.protocol.task.sum_graph import find_early_close_error
 from roost.protocol.task.sums import MAX_SUM_DEVICES, SUM_REQUEST_RETENTION_S, OrderSum
 from roost.protocol.task.topics import SUM_ORDER, SUM_SERVER
 from roost.wire.name_lists import abbreviate_names
@@ -39,6 +40,8 @@ def check_device_count(requests: Sequence[TaskRequest]) -> None:
         )
     if devices is not None and devices > MAX_SUM_DEVICES:
         raise RejectedError(LAUNCH_TASK, f"{text}, which allows at most {MAX_SUM_DEVICES} devices")
+    if devices is not None and (error := find_early_close_error(devices, output.sum.enough)):
+        raise RejectedError(LAUNCH_TASK, error)
 
 
 def check_total_topic(changes: ManagerChanges, name: str, request: TaskRequest) -> None:
@@ -96,7 +99,7 @@ def too_few_devices_reason(
     ]
     capable, required = len(devices) - len(unable), output.sum.at_least
     if capable >= required:
-        return None
+        return find_early_close_error(capable, output.sum.enough)
     fix = "run it on more devices, or lower the sum's minimum"
     if unable:
         fix = f"update Roost on {abbreviate_names(unable, _MAX_NAMES_SHOWN)}, or {fix}"
@@ -137,6 +140,7 @@ def request_sum(
         devices=tuple(devices),
         at_least=output.sum.at_least,
         enough=output.sum.enough,
+        plan_for=output.sum.plan_for or None,
         limit=output.sum.limit,
         extension_factor=output.sum.extension_factor,
         topic=output.topic,

@@ -105,7 +105,7 @@ class CommitteeMember(BackgroundComponent):
             index = plan.indexes[self.proplet_id]
             private_keys = self.keys.private(plan.content.devices[index].agree)
             shares = masks.reveal_shares(
-                plan, index, private_keys, request.present, signatures, boxes
+                plan, index, private_keys, request.present, signatures, boxes, request.page
             )
         except (UntrustedPlanError, ValueError) as error:
             return SumOpened(refused=str(error))
@@ -113,7 +113,7 @@ class CommitteeMember(BackgroundComponent):
             f"open {request.plan}", plan.device_list_statement(request.present) + b"".join(boxes)
         ):
             return SumOpened(refused="already decrypted different shares for this sum")
-        return SumOpened(shares=shares.hex())
+        return SumOpened(shares=shares.hex(), page=request.page)
 
     def _plan(self, sum_id: str, digest: str) -> PublishedSumPlan:
         plan = self.plans.get(sum_id)

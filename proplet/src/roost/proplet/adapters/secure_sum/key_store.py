@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from roost.chassis.errors import CorruptStateError, TLSConfigError
 from roost.chassis.files import write_atomic, write_file_set
-from roost.protocol.task.sums import Card, DeviceKeys
+from roost.protocol.task.sums import Card, DeviceKeys, SumPlan
 from roost.sums import keys
 from roost.sums.key_certificates import TrustAnchors, parse_ca_keys
 from roost.wire.refusal import RejectedError
@@ -56,7 +56,8 @@ class SumKeys:
     def public(self) -> DeviceKeys:
         """The public keys, stored separately because loading private keys takes much memory."""
         public_keys = self._read_public("public") or self._make()
-        return public_keys.model_copy(update={"card": self.certificate})
+        current = {"card": self.certificate, "plan_version": SumPlan.VERSION}
+        return public_keys.model_copy(update=current)
 
     @property
     def signing_key_if_generated(self) -> str | None:
