@@ -184,3 +184,22 @@ def test_front_ends_show_the_same_notices_and_failures(site, command, capfd, cap
     )
     notices = roost.rounds.outcome("one").model_dump(mode="json")["notices"]
     assert api.get("rounds/one?wait=60").json()["notices"] == notices
+
+
+def test_preparation_notes_outlive_the_front_end_that_started_the_experiment(site, command):
+    """NOTICE-002."""
+    state, api = site
+    experiments = connect(state=state.root).experiments
+    fields = {"program": "dice", "update_type": "sum", "rounds": 1}
+    posted = api.post("experiments?wait=60", json={"experiment_id": "by-rest", **fields}).json()
+    stored = experiments("by-rest").state().notices
+    assert [notice.text for notice in stored] == posted["notes"] != []
+    assert api.get("experiments/by-rest").json()["notices"][0]["text"] == stored[0].text
+    *_, end = experiments.start("by-sdk", **fields).watch()
+    assert end.notices == stored
+    for _ in ("started", "repeated"):
+        printed = command(
+            "experiment start --id by-cli --program dice --update-type sum --rounds 1"
+        )
+        assert printed.err.count(stored[0].text) == 1
+    assert experiments("by-cli").state().notices == stored

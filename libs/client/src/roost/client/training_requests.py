@@ -23,6 +23,7 @@ from roost.client.requests.device_warnings import (
     warn_offline_devices,
 )
 from roost.client.requests.options import TrainingOptions
+from roost.client.requests.preparation_notices import NoticeRecorder
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.sum_plan_version import report_outdated_sum_devices
@@ -33,6 +34,7 @@ from roost.client.tabular.model_builder import QueryContext, prepare_tabular_req
 from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.request_notices import encode_notices
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
 from roost.wire.message import summarize_validation_error
@@ -107,24 +109,25 @@ def prepare_round(
 ) -> RoundStart:
     """Build a round request, or with `measure_on` an evaluation request. See `complete_fields`."""
     kind = EvaluationStart if "measure_on" in given else RoundStart
-    request = build_request(kind, complete_fields(wire, given, timeout_s, tell))
-    report_secure_sum_requirements(tell or log_notice, request, given)
-    report_outdated_sum_devices(tell or log_notice, wire, request)
-    return request
+    note = NoticeRecorder(tell, log_notice)
+    request = build_request(kind, complete_fields(wire, given, timeout_s, note))
+    report_secure_sum_requirements(note, request, given)
+    report_outdated_sum_devices(note, wire, request)
+    return request.with_notices(note.notices)
 
 
 def prepare_experiment(
     wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
 ) -> ExperimentStart:
     """Build an experiment request. See `complete_fields`."""
-    request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, tell))
-    note = tell or log_notice
+    note = NoticeRecorder(tell, log_notice)
+    request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, note))
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
         note(f"warning: {problem}")
     report_secure_sum_requirements(note, request, given)
     report_outdated_sum_devices(note, wire, request)
-    return request
+    return request.with_notices(note.notices)
 
 
 def find_accuracy_error(fields: RequestFields) -> str | None:
@@ -139,5 +142,7 @@ def find_accuracy_error(fields: RequestFields) -> str | None:
 
 
 def publish_request(wire: BrokerConnection, request: TrainingRequest) -> None:
-    """Send a prepared request to the coordinator."""
-    wire.publish(_TOPICS[type(request)].template, request)
+    """Send a prepared request and its notices to the coordinator."""
+    wire.publish(
+        _TOPICS[type(request)].template, request, properties=encode_notices(request.notices)
+    )
