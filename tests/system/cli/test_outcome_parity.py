@@ -21,7 +21,9 @@ DECLARATION = re.search(r"^fl\.evaluate\(.*objective.*", GUIDE, re.MULTILINE)[0]
 NOTICES_GUIDE = (Path(__file__).parents[3] / "docs/guides/training/notices.md").read_text("utf-8")
 NOTICES_EXAMPLE = re.search(r"```python\n(.*?)```", NOTICES_GUIDE, re.DOTALL)[1]
 SCRIPT = f"""
+import os
 import warnings
+from pathlib import Path
 import numpy as np
 import roost.train as fl
 
@@ -97,8 +99,8 @@ def test_front_ends_agree_with_a_plain_loop(site, command, tmp_path):
 
     verdict = connect(state=state.root).experiments("e").state().result
     rest = api.get("experiments/e?wait=60").json()
-    assert verdict.model_dump(exclude_none=True) == end["result"]
-    assert verdict.model_dump() == rest["result"]
+    assert verdict.model_dump(mode="json", exclude_none=True) == end["result"]
+    assert verdict.model_dump(mode="json") == rest["result"]
     assert rest["best"]["version"] == BEST
     assert rest["verdict"]["headline"].startswith(f"{max(SCORES):.3g} val/dice")
     curve = api.get("experiments/e/curve").json()["metrics"]["val/dice"]

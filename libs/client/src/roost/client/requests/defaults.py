@@ -103,7 +103,7 @@ def apply_defaults(
         check_epsilon(given)
     chosen = resolve_labels(wire, given)
     if not is_deferred:
-        ensure_program_model(wire, chosen)
+        ensure_program_model(wire, chosen, tell)
     filled = fill_round_defaults(wire, chosen)
     base = find_base_version(wire, str(filled["model_uri"]))
     is_graph = base is not None and base.architecture == GRAPH

@@ -13,6 +13,7 @@ from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.models import publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
+from roost.client.requests.preparation_notices import report_script_warning
 from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
@@ -41,11 +42,13 @@ _ALLOWED_WITHIN_S = 3.0
 """How long to wait for a newly allowed program; proplets reload their allowlist every second."""
 
 
-def ensure_program_model(wire: BrokerConnection, given: Mapping[str, Any]) -> None:
+def ensure_program_model(
+    wire: BrokerConnection, given: Mapping[str, Any], tell: Notify | None = None
+) -> None:
     """Create the model for a request that names an owner-approved program, unless it exists.
 
     The program runs on the first device that allows it, preferring one without a data policy
-    that requires secure aggregation or noise.
+    that requires secure aggregation or noise. `tell` receives the program's warnings.
 
     Raises:
         UsageError: If no online device can run the program.
@@ -60,6 +63,7 @@ def ensure_program_model(wire: BrokerConnection, given: Mapping[str, Any]) -> No
             [device],
             hyperparams=given.get("hyperparams", {}),
             timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
+            tell=lambda text: report_script_warning(tell, text, device),
         )
 
 

@@ -62,6 +62,14 @@ def report_to_listener(
         tell(text)
 
 
+def report_script_warning(tell: Notify | None, text: str, device: str) -> None:
+    """Record a warning from the script that creates the initial model, and tell any listener."""
+    if isinstance(tell, NoticeRecorder):
+        tell.notices = merge_notices(tell.notices, [Notice.of(NoticeCode.SCRIPT, text, [device])])
+        tell = tell.tell
+    report_to_listener(tell, _WARNING_PREFIX + text)
+
+
 def progress_callback(tell: Notify | None, default: Notify) -> Notify:
     """Return a callback for progress lines, which records only the warnings among them."""
     if not isinstance(tell, NoticeRecorder):
