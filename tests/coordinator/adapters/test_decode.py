@@ -58,6 +58,7 @@ def test_subscriptions_list_the_model_index_before_request_topics() -> None:
         "fl/experiments/start",
         "fl/experiments/+/stop",
         "services/+/trouble",
+        "fl/first/+/+",
     ]
 
 

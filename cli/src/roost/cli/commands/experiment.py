@@ -44,6 +44,7 @@ from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.time_left import estimate_time_left
+from roost.client.state.waiting import approval_hint, preparation_error
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import (
     find_accuracy_error,
@@ -96,7 +97,7 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
     """Start an experiment and watch it until it finishes.
 
     PROJECT is a folder of Python code to train with. It is sent to the devices, and the experiment
-    starts when enough owners have approved it.
+    starts when enough owners have approved it, even if this command has exited.
     """
     options["project"] = pop_project(call, options["project"], options)
     tracking = TrackingTargets(options.pop("tensorboard"), options.pop("mlflow"))
@@ -117,6 +118,9 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
                 _RoundReporter(call, connection).report_record(earlier)
                 return _report_outcome(call, connection, earlier)
         request = prepare_experiment(connection, fields, call.timeout_s, call.out.note)
+        if request.experiment_id != experiment_id:
+            experiment_id = request.experiment_id
+            call.out.note(f"the same request is already waiting as experiment {experiment_id}")
         subscribe_experiment(connection, experiment_id)
         with (
             call.hint_on_interrupt(
@@ -172,6 +176,8 @@ def list_(call: CommandContext) -> None:
         for s in states
     ]
     for row, state in zip(rows, states, strict=True):
+        if state.waiting and not call.out.as_json:
+            row["state"] = "waiting"
         if not call.out.as_json and (left := estimate_time_left(state)) is not None:
             row["message"] = ": ".join(filter(None, [str(left), state.message]))
     call.out.table(
@@ -187,7 +193,7 @@ def list_(call: CommandContext) -> None:
 @click.option("--reason", default="stopped", help="Reason to record in the experiment's state.")
 @with_broker_options
 def stop(call: CommandContext, experiment_id: str, reason: str) -> int:
-    """Stop an experiment after its current round."""
+    """Stop an experiment after its current round, or while it waits."""
     with call.connect() as connection:
         state = stop_experiment(connection, experiment_id, reason, call.timeout_s)
     call.out.result(state, "\n".join([format_experiment(state), *format_ignored_fields(state)]))
@@ -289,11 +295,16 @@ def _follow(
         if change.waits and not detach and change.message != (latest and latest.message):
             call.out.note(f"{experiment_id} {change.message}")
         rounds.report_record(change)
+        if hint := approval_hint(latest, change):
+            call.out.note(hint)
         latest = change
         call.out.status(format_experiment(latest))
         if detach:
             break
     assert latest is not None
+    if latest.failed_while is not None:
+        curve.status = "FAILED"
+        raise preparation_error(connection, latest)
     code = _report_outcome(call, connection, latest, rounds.last_message)
     curve.status = "FAILED" if code else "FINISHED"
     return code
@@ -346,7 +357,7 @@ class _RoundReporter:
 
 def _final_state(connection: BrokerConnection, experiment_id: str) -> ExperimentState | None:
     state = get_retained(connection, EXPERIMENT_STATE, ExperimentState, experiment_id=experiment_id)
-    return state if state is not None and state.state.final else None
+    return state if state is not None and state.state.final and not state.failed_while else None
 
 
 def _report_outcome(

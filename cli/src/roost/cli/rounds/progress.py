@@ -208,6 +208,8 @@ def format_epsilon_spent(spent: Spent | None) -> str:
 
 def format_experiment(state: ExperimentState) -> str:
     """Format an experiment's progress or outcome."""
+    if state.waiting is not None:
+        return f"experiment {state.experiment_id}: {state.message}"
     done = {"name": state.experiment_id, "done": state.rounds_completed, "rounds": state.rounds}
     if state.state is ExperimentStatus.COMPLETED:
         until = (state.order or {}).get("until") or {}

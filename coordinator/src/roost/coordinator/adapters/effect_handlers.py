@@ -10,6 +10,7 @@ from roost.chassis.ports import SessionPort
 from roost.chassis.storage.disk_faults import is_storage_error
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.server import BlobServer
+from roost.coordinator.adapters.initial_models import InitialModelFetcher
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.model_publisher import ModelPublisher
 from roost.coordinator.adapters.update_downloader import UpdateDownloader
@@ -20,6 +21,7 @@ from roost.coordinator.core.effects import (
     CancelFetches,
     DropOutgoing,
     DropSpools,
+    FetchInitialModel,
     FetchModel,
     FetchTotal,
     FetchUpdate,
@@ -69,6 +71,7 @@ class EffectHandlers:
         """Return the handler for each effect type."""
         return {
             FetchModel: self.fetch_model,
+            FetchInitialModel: InitialModelFetcher(self._fetcher, self._models, self._clock),
             FetchUpdate: self._downloader.fetch_update,
             CancelFetches: self._downloader.cancel_fetches,
             FetchTotal: self._downloader.fetch_total,

@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 
 from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
+from roost.coordinator.adapters.initial_models import decode_initial_model, decode_preparation_task
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.events import (
     EvaluationArrived,
@@ -62,10 +63,12 @@ from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_SOURCE
 from roost.protocol.round.request_notices import decode_notices
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES
+from roost.protocol.round.submission import ExperimentSubmission
 from roost.protocol.round.topics import (
     EXPERIMENT_START,
     EXPERIMENT_STOP,
     FORWARDED_UPDATE,
+    INITIAL_MODEL,
     MODEL_ADOPT,
     MODEL_INDEX,
     MODEL_ROLLBACK,
@@ -112,6 +115,7 @@ SUBSCRIPTIONS: Final = (
     EXPERIMENT_START,
     EXPERIMENT_STOP,
     TROUBLE,
+    INITIAL_MODEL,
 )
 SOURCE_TOPIC: Final = "source-topic"
 _STARTS: Final = (ROUND_START.template, ROUND_EVALUATE.template)
@@ -166,7 +170,9 @@ class MessageDecoder:
         if decoder is not None:
             return decoder(received, at)
         if (ids := TASK_STATE.match(received.topic)) is not None:
-            return _task_state(received, at, ids["task_id"])
+            return _task_state(received, at, **ids) or decode_preparation_task(received, at, **ids)
+        if (ids := INITIAL_MODEL.match(received.topic)) is not None:
+            return decode_initial_model(received, at, **ids)
         if (ids := SUM_STATE.match(received.topic)) is not None:
             return _sum_state(received, at, ids["sum_id"])
         if (ids := PRESENCE.match(received.topic)) is not None:
@@ -283,6 +289,8 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         mounts=presence.mounts,
         min_sum_devices=presence.sums_of,
         budgets=frozenset(presence.budgets),
+        budget_details=presence.budgets,
+        projects=presence.projects or (),
         readers=presence.readers or {},
         limits=DeviceLimits.of(presence),
         needs_retained_chunks=not presence.supports_on_demand,
@@ -367,11 +375,14 @@ def _adopt(received: ReceivedMessage, at: float) -> ModelAdoptionRequested:
 
 def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequested:
     payload = received.payload
-    order, ignored = ExperimentStart.decode_handwritten(payload)
-    reject_misplaced_dp_settings(read_json(payload), ExperimentStart.known_fields())
+    kind = ExperimentSubmission if b'"preparation"' in payload else ExperimentStart
+    order, ignored = kind.decode_handwritten(payload)
+    reject_misplaced_dp_settings(read_json(payload), kind.known_fields())
+    preparation = order.preparation if isinstance(order, ExperimentSubmission) else None
+    stored = payload if preparation is None else ExperimentStart.decode(payload).encode()
     order = order.with_notices(decode_notices(received.properties))
     return ExperimentRequested(
-        at, order, payload.decode(), _sha256(payload), received.requester, ignored
+        at, order, stored.decode(), _sha256(payload), received.requester, ignored, preparation
     )
 
 

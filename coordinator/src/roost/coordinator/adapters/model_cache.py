@@ -370,3 +370,13 @@ def model_file_digest(path: Path) -> str:
         if is_json(content):
             return digest(parse_model(content).tensors)
         return digest_file(content, check_file(content))
+
+
+def model_file_shapes(path: Path) -> str:
+    """Return the digest of a model file's tensor names and shapes.
+
+    Raises:
+        RejectedError: If the file is not a model.
+    """
+    with map_readonly(path) as content:
+        return ModelDescription.of(_layout(content)).shapes

@@ -26,6 +26,21 @@ class FetchModel:
 
 
 @dataclass(frozen=True, slots=True)
+class FetchInitialModel:
+    """Cache a device's initial model, in base64 or a blob. Results in `InitialModelFetched`.
+
+    ``compare_with`` is the topic of a version whose shapes make the model unnecessary, or None.
+    """
+
+    order_id: str
+    content: str
+    manifest: Manifest | None = None
+    compare_with: str | None = None
+
+    lane = "initial"
+
+
+@dataclass(frozen=True, slots=True)
 class FetchUpdate:
     """Download an update's blob.
 
@@ -129,7 +144,7 @@ class PublishModel:
     publish_id: str
     name: str
     version: int
-    parent: int
+    parent: int | None
     digest: str
     binary: bool
     metrics: Mapping[str, float] = field(default_factory=dict)
@@ -194,6 +209,7 @@ class ReadClock:
 
 SERVICE_EFFECTS = (
     FetchModel,
+    FetchInitialModel,
     FetchUpdate,
     CancelFetches,
     FetchTotal,

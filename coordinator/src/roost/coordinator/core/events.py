@@ -19,8 +19,10 @@ from roost.protocol.round.messages import (
     Rollback,
     RoundStart,
 )
+from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.topics import ROUND_START
 from roost.protocol.task.request import Limits
+from roost.protocol.task.state import TaskState
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
 from roost.wire.requester import Requester
@@ -302,6 +304,43 @@ class ExperimentRequested(Event):
     sha256: str
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
+    preparation: Preparation | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PreparationTaskChanged(Event):
+    """A task that delivers a project or creates an initial model changed its state."""
+
+    task: TaskState
+
+
+@dataclass(frozen=True, slots=True)
+class InitialModelArrived(Event):
+    """A device sent an initial model that this coordinator may have requested, or its manifest."""
+
+    order_id: str
+    sender: str
+    payload: bytes
+    manifest: Manifest | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class InitialModelFetched(Event):
+    """The result of `FetchInitialModel`. An interrupted download sets only the id.
+
+    Attributes:
+        order_id: The id of the request for the model.
+        digest: The digest of its tensors, if it is now cached.
+        size: The size of its file in bytes.
+        has_same_shapes: Whether it matches the version that it was compared with.
+        problem: Why the output is not a model, or None.
+    """
+
+    order_id: str
+    digest: str | None = None
+    size: int = 0
+    has_same_shapes: bool = False
+    problem: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 from roost.protocol.round.model_fit import DeviceLimits
 from roost.protocol.round.provenance import Provenance
+from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.state import TaskStatus
 
 # Reason names come from outside and may be published thousands of times, so cap their length.
@@ -44,6 +46,8 @@ class PropletCapabilities:
         task_prefixes: The id prefixes of its unfinished tasks, such as the id of their experiment.
         limits: Its memory and output limits.
         needs_retained_chunks: Whether it predates on-demand transfers and cannot request a model.
+        projects: The projects that it has received.
+        budget_details: The size and spend of each privacy budget, by mount.
     """
 
     asleep: bool = False
@@ -58,6 +62,8 @@ class PropletCapabilities:
     task_prefixes: frozenset[str] = frozenset()
     limits: DeviceLimits = field(default_factory=DeviceLimits)
     needs_retained_chunks: bool = False
+    projects: tuple[ProjectStatus, ...] = ()
+    budget_details: Mapping[str, Budget] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,9 +25,12 @@ from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
     ExperimentStopRequested,
+    InitialModelArrived,
+    InitialModelFetched,
     LostUpdatesFound,
     ModelAdoptionRequested,
     ModelIndexReceived,
+    PreparationTaskChanged,
     PropletPresenceCleared,
     PropletPresenceReceived,
     RequestRejected,
@@ -100,6 +103,7 @@ from roost.coordinator.core.status import (
     publish_refusals,
     publish_running_rounds,
 )
+from roost.coordinator.core.submission import handlers as submissions
 from roost.coordinator.core.tensor_shapes import BaseModelShapes
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
@@ -108,6 +112,12 @@ from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
 MAX_PROPLETS: Final = 100_000
+_SUBMISSION_INPUTS: Final = (
+    PropletPresenceReceived,
+    ModelIndexReceived,
+    PreparationTaskChanged,
+    InitialModelFetched,
+)
 
 
 class CoordinatorCore:
@@ -171,6 +181,7 @@ class CoordinatorCore:
             "proplet_count",
             "fetching",
             "read",
+            *submissions.VOLATILE,
         }
     )
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
@@ -183,6 +194,8 @@ class CoordinatorCore:
         """Return the state changes and effects that result from one event."""
         changes = StateChanges(view, self._keep)
         _HANDLERS[type(event)](changes, event)
+        if isinstance(event, _SUBMISSION_INPUTS):
+            submissions.check_soon(changes, event.at)
         return changes.decision()
 
 
@@ -193,6 +206,7 @@ def _started(changes: StateChanges, event: Started) -> None:
 
 def _connected(changes: StateChanges, event: Connected) -> None:
     admission.announce(changes)
+    submissions.on_connected(changes, event.at)
     retained_messages.start_waiting_for_retained(changes, event.at)
     round_dispatch.dispatch_to_running_rounds(changes, event)
 
@@ -410,6 +424,8 @@ def _timer_fired(changes: StateChanges, event: TimerFired) -> None:
         retained_messages.check_retained_complete(changes, event)
     elif kind == early_requests.TIMER:
         early_requests.on_timer_fired(changes, event)
+    elif kind == submissions.TIMER:
+        submissions.check(changes, event.at)
     elif kind == STATUS_TIMER:
         publish_refusals(changes, event.at)
     elif kind == round_dispatch.PUBLISH_TIMER:
@@ -462,6 +478,9 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     DeadLettered: _set_aside,
     RollbackRequested: early_requests.on_requested,
     ModelAdoptionRequested: early_requests.on_requested,
-    ExperimentRequested: event_handlers.on_start_requested,
-    ExperimentStopRequested: event_handlers.on_stop_requested,
+    ExperimentRequested: submissions.on_start_requested,
+    ExperimentStopRequested: submissions.on_stop_requested,
+    PreparationTaskChanged: submissions.on_task_changed,
+    InitialModelArrived: submissions.on_model_arrived,
+    InitialModelFetched: submissions.on_model_fetched,
 }

@@ -12,6 +12,7 @@ from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.planning.schedule import ScheduleState
 from roost.coordinator.core.round_plan import Client
 from roost.coordinator.core.scores import Results
+from roost.coordinator.core.submission_state import Submission
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Evaluation,
@@ -456,6 +457,8 @@ class Experiment:
         client_hyperparams: That strategy's overrides for the current round, by participant.
         wide_devices: The participants known to support secure aggregation's wide encoding, each
             with the round that first showed it.
+        submission: Its preparation, or None if it needed none or has started its rounds.
+        fingerprint: The digest of its submission's options, or None.
         restored_uri: The version that a user's rollback created, from which the next round starts.
             None if there was no rollback since the last round was requested.
         results: Its objective and scores.
@@ -504,8 +507,15 @@ class Experiment:
     clients: Mapping[str, Client] | None = None
     client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     wide_devices: Mapping[str, str] = field(default_factory=dict)
+    submission: Submission | None = None
+    fingerprint: str | None = None
     restored_uri: str | None = None
     results: Results = field(default_factory=Results)
+
+    @property
+    def is_preparing(self) -> bool:
+        """Whether it still waits for approvals, its initial model or a row count."""
+        return self.submission is not None and not self.status.final
 
     @property
     def rounds_ended(self) -> int:

@@ -128,16 +128,20 @@ def _start_round(watch: LiveModelDep, body: RoundBody, wait: WaitSeconds = 0) ->
 @router.post(
     "/experiments", status_code=201, response_model=StartedExperiment, summary="Start an experiment"
 )
-def _start_experiment(watch: LiveModelDep, body: ExperimentBody, wait: WaitSeconds = 0) -> Response:
+def _start_experiment(
+    watch: LiveModelDep, body: ExperimentBody, wait: WaitSeconds = 0, *, detach: bool = False
+) -> Response:
     """Responds once the coordinator has accepted the request.
 
     Omitted fields have the same defaults as for a round. With `data`, the devices are asked for
     their tables' columns. The response's `notes` explain which devices are excluded and why, what
-    `epsilon` means, and what a private request leaves unprotected.
+    `epsilon` means, and what a private request leaves unprotected. With `detach`, the response does
+    not wait for a program to create its initial model.
     """
     notes: list[str] = []
     with limit_concurrency_and_map_errors():
-        name = watch.sharing.roost().experiments.submit(body.fields, notes.append).experiment_id
+        experiments = watch.sharing.roost().experiments
+        name = experiments.submit(body.fields, notes.append, detach=detach).experiment_id
     return created_response(watch, EntityKind.EXPERIMENT, name, wait, notes=notes)
 
 

@@ -8,6 +8,7 @@ from roost.client.state.task_blockers import Blocker
 from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
+from roost.protocol.round.preparation import Waiting
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
@@ -283,6 +284,12 @@ class ExperimentItem(ResponseModel):
     current_round: str | None = None
     waits: bool | None = Field(
         default=None, description="true if the current round has not started; `message` says why"
+    )
+    waiting: Waiting | None = Field(
+        default=None, description="what it waits for before its first round"
+    )
+    failed_while: Waiting | None = Field(
+        default=None, description="what it was waiting for, if it failed before its first round"
     )
     next_round_at: str | None = Field(default=None, description="when the next round is due")
     model_topic: str | None = None

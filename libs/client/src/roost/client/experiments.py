@@ -9,7 +9,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, TypeAlias, Unpack, overload
 
-from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.errors import NotFound, UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import (
@@ -18,6 +18,7 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
+from roost.client.projects.requests import print_note
 from roost.client.requests.defaults import (
     RequestFields,
     apply_defaults,  # noqa: F401 - released
@@ -38,7 +39,9 @@ from roost.client.rounds import (
 from roost.client.state.evaluations import metrics_by_version
 from roost.client.state.queries import collect_in_batches, experiment_states, model_index
 from roost.client.state.service_faults import Notify
+from roost.client.state.waiting import await_first_round, preparation_error
 from roost.client.state.watch import experiment_changes, subscribe_experiment
+from roost.client.submissions import report_late_notices
 from roost.client.tabular.model_builder import require_online_table
 from roost.client.time_zone import local_time_zone
 from roost.client.training_requests import (
@@ -75,7 +78,7 @@ CURVE_COLUMNS = ["round", "outcome", "model", "updates", "samples", "seconds", "
 """The columns that every row has in addition to its metrics."""
 _COLUMNS: Mapping[str, Callable[[ExperimentState], object]] = {
     "experiment_id": lambda state: state.experiment_id,
-    "state": lambda state: state.state.value,
+    "state": lambda state: "waiting" if state.waiting else state.state.value,
     "rounds": lambda state: f"{state.rounds_completed} of {state.rounds}",
     "model": lambda state: state.model_topic,
     "message": lambda state: state.message,
@@ -378,9 +381,10 @@ class Experiments:
         at: str | None = None,
         zone: str | None = None,
         within_s: float | None = None,
+        detach: bool = False,
         **policy: Unpack[Policy],
     ) -> Experiment:
-        """Start an experiment and return it once the coordinator has accepted the request.
+        """Start an experiment and return it once it has its approvals and its initial model.
 
         Training resumes from the model's newest version, whatever created it; see `continues`.
 
@@ -412,6 +416,8 @@ class Experiments:
                 Like `at_least`, each of `idle`, `on_power` and `at` lets devices join and leave.
             zone: The time zone of `at`, such as `"Europe/Berlin"`. Defaults to this machine's.
             within_s: How long after its scheduled time a round may start. Defaults to an hour.
+            detach: Return immediately, even if the experiment waits for approvals or its initial
+                model; see `state().waiting`. It continues without this process in either case.
             **policy: The options for each round; see `roost.client.rounds.Policy`.
 
         Raises:
@@ -444,9 +450,13 @@ class Experiments:
         }
         given = {name: value for name, value in options.items() if value is not None}
         named = [name for name in inspect.signature(self.start).parameters if name != "policy"]
-        return self.submit({**round_options_to_fields(policy, named), "rounds": rounds, **given})
+        return self.submit(
+            {**round_options_to_fields(policy, named), "rounds": rounds, **given}, detach=detach
+        )
 
-    def submit(self, fields: RequestFields, tell: Notify | None = None) -> Experiment:
+    def submit(
+        self, fields: RequestFields, tell: Notify | None = None, *, detach: bool = False
+    ) -> Experiment:
         """Start an experiment from the raw fields of an `fl/experiments/start` message.
 
         Defaults and exceptions are the same as for `start`. The `tell` callback receives the
@@ -455,13 +465,20 @@ class Experiments:
         fields = parse_request("experiment", fields)
         name = fields["experiment_id"]
         with self._connect() as wire:
-            require_unused_id(wire, "experiment", name)
+            known = get_retained(wire, EXPERIMENT_STATE, ExperimentState, experiment_id=name)
+            if known is None or not (known.waiting or known.failed_while):
+                require_unused_id(wire, "experiment", name)
             require_online_table(wire, fields)
             request = prepare_experiment(wire, fields, RESPONSE_TIMEOUT_S, tell)
+            name = request.experiment_id
             subscribe_experiment(wire, name)
             publish = lambda: publish_request(wire, request)  # noqa: E731
-            first = next(experiment_changes(wire, name, RESPONSE_TIMEOUT_S, order=publish))
-        if isinstance(first, ExperimentState) and first.state is ExperimentStatus.FAILED:
-            raise RoostError(first.message or f"experiment {name} failed immediately")
+            changes = experiment_changes(wire, name, RESPONSE_TIMEOUT_S, order=publish)
+            first = next(changes)
+            if isinstance(first, ExperimentState) and first.waiting and not detach:
+                first = await_first_round(first, changes, tell or print_note)
+                report_late_notices(first, request.notices, tell)
+            if isinstance(first, ExperimentState) and first.state is ExperimentStatus.FAILED:
+                raise preparation_error(wire, first)
         continues = describe_base_version(first) if isinstance(first, ExperimentState) else None
         return Experiment(name, self._connect, continues)

@@ -7,7 +7,7 @@ from typing import Final, Literal
 
 from pydantic import ValidationError
 from roost.client.errors import UsageError
-from roost.client.ids import generate_id, require_id
+from roost.client.ids import GeneratedId, generate_id, require_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.requests import deliver_for_training
 from roost.client.requests.defaults import (
@@ -30,11 +30,13 @@ from roost.client.requests.sum_plan_version import report_outdated_sum_devices
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.service_faults import Notify
+from roost.client.submissions import draft_submission
 from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
 from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
 from roost.protocol.round.request_notices import encode_notices
+from roost.protocol.round.submission import ExperimentSubmission
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
 from roost.wire.message import summarize_validation_error
@@ -46,6 +48,7 @@ _TOPICS: Final = {
     RoundStart: ROUND_START,
     EvaluationStart: ROUND_EVALUATE,
     ExperimentStart: EXPERIMENT_START,
+    ExperimentSubmission: EXPERIMENT_START,
 }
 
 
@@ -68,7 +71,7 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
         TrainingOptions.model_validate({**given, **unchecked})
     except ValidationError as error:
         raise UsageError(summarize_validation_error(error)) from None
-    name = require_id(kind, given.get(f"{kind}_id", generate_id(kind[0])))
+    name = require_id(kind, given.get(f"{kind}_id", GeneratedId(generate_id(kind[0]))))
     fields = {**resolve_program(given), f"{kind}_id": name}
     return fields if kind == "round" else save_device_selector(parse_sample_size(fields))
 
@@ -79,6 +82,8 @@ def complete_fields(
     timeout_s: float,
     tell: Notify | None,
     extra: Features = frozenset(),
+    *,
+    is_deferred: bool = False,
 ) -> RequestFields:
     """Select a request's devices, prepare the model for its dataset, and apply all defaults.
 
@@ -88,6 +93,7 @@ def complete_fields(
         timeout_s: How long to wait for the devices to describe their tables.
         tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
         extra: Features that the fields do not show, such as tuning.
+        is_deferred: Whether the coordinator completes the request; see `apply_defaults`.
 
     Raises:
         RoostError: If the request is invalid or bound to fail.
@@ -101,7 +107,14 @@ def complete_fields(
     if (data := fields.pop("data", None)) is not None:
         context = QueryContext(wire, timeout_s, note)
         fields = prepare_tabular_request(context, data, resolve_labels(wire, fields))
-    return apply_defaults(wire, fields, model_is_checked=data is not None, tell=tell, extra=extra)
+    return apply_defaults(
+        wire,
+        fields,
+        model_is_checked=data is not None,
+        tell=tell,
+        extra=extra,
+        is_deferred=is_deferred,
+    )
 
 
 def prepare_round(
@@ -119,9 +132,13 @@ def prepare_round(
 def prepare_experiment(
     wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
 ) -> ExperimentStart:
-    """Build an experiment request. See `complete_fields`."""
+    """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeRecorder(tell, log_notice)
-    request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, note))
+    if (draft := draft_submission(wire, given, note)) is None:
+        request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, note))
+    else:
+        filled = complete_fields(wire, draft.fields, timeout_s, note, is_deferred=True)
+        request = draft.finish(wire, filled)
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
         note(f"warning: {problem}")

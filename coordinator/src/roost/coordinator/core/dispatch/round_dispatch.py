@@ -37,6 +37,7 @@ from roost.coordinator.core.secure_aggregation import SUMMED
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round, UsedRoundIdRecord
 from roost.coordinator.core.status import publish_running_rounds
+from roost.coordinator.core.submission_state import FETCHING
 from roost.protocol.round.messages import ModelIndex, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.wire.ids import DERIVED_SEPARATOR
@@ -256,11 +257,14 @@ def clean_up_files(
     models = [round_.base.digest for round_ in open_ if round_.base]
     models += [training.digest for training in changes.all(TRAINING).values()]
     models += [publication.digest for publication in active_publications(changes)]
+    waiting = (run.submission for run in changes.all("experiment").values() if run.is_preparing)
+    models += [step.creation.digest for step in waiting if step.creation and step.creation.digest]
     published = _newest_that_fit(changes, ended[:_MODELS_KEPT], _model_bytes)
     models += [round_.publication.digest for round_ in published if round_.publication]
     kept = (*open_, *_newest_that_fit(changes, ended[: changes.retention.spools], _update_bytes))
     rounds = [round_id for round_ in kept for round_id in (round_.round_id, *round_.earlier)]
     unknown = any(round_.status is RoundStatus.AGGREGATING for round_ in open_)
+    unknown = unknown or bool(changes.all(FETCHING))
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools_to_retain(changes) if killed else None
     states = _strategy_states_to_retain(changes, ended, files, deleted=deleted)

@@ -43,9 +43,11 @@ from roost.coordinator.core.states import (
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import strategy_class
+from roost.coordinator.core.submission_state import Submission
 from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus, UpdateType
 from roost.protocol.round.refusals import BAD_EXPERIMENT
 from roost.protocol.round.request_validation import find_experiment_error
+from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.timeouts import default_timeout_fields, is_large_model
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.refusal import RejectedError
@@ -56,11 +58,9 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     """Start an experiment, unless its id is already in use or its request cannot be carried out."""
     order = event.request
     existing: Experiment | None = changes.get("experiment", order.experiment_id)
-    if existing is not None:
+    if existing is not None and not _may_replace(existing, event):
         _handle_duplicate(changes, existing, event)
         return
-    # An experiment that continues a model must not repeat the samples of the previous one.
-    is_fresh = order.model_uri.endswith("_v0")
     experiment = Experiment(
         order.experiment_id,
         event.sha256,
@@ -74,7 +74,6 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         requester=event.requester,
         notices=order.notices,
         ignored_fields=event.ignored_fields,
-        sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
         results=initial_results(order),
     )
     if ignored := event.ignored_fields:
@@ -86,7 +85,9 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
                 fields=ignored,
             )
         )
-    problem = find_experiment_error(order, strategy_class)
+    problem = find_experiment_error(
+        without_epsilon(order) if event.preparation else order, strategy_class
+    )
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
@@ -95,12 +96,45 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         conflict := lifecycle.find_model_conflict(experiment, changes.all("experiment").values())
     ) is not None:
         transition = lifecycle.fail(experiment, conflict)
+    elif event.preparation is not None:
+        submission = Submission.of(event.preparation)
+        project = submission.waiting.project
+        waiting = replace(
+            experiment,
+            submission=submission,
+            fingerprint=event.preparation.fingerprint,
+            message=f"waiting for devices to receive project {project}"
+            if project
+            else "waiting for the initial model",
+        )
+        transition = waiting, (note("experiment.submitted", experiment_id=order.experiment_id),)
     else:
-        if order.strategy and strategy_class(order.strategy).addresses_clients:
-            experiment = replace(experiment, clients={})
-        transition = lifecycle.request_next_round(experiment, event.at, FleetSnapshot.of(changes))
-        changes.emit(note("experiment.started", experiment_id=order.experiment_id))
-    _apply_change(changes, transition, event.at)
+        transition = begin(changes, experiment, event.at)
+    apply_change(changes, transition, event.at)
+
+
+def begin(changes: StateChanges, experiment: Experiment, at: float) -> lifecycle.ExperimentChange:
+    """Request the first round of an experiment whose request is complete."""
+    order = lifecycle.decode_experiment_request(experiment)
+    # An experiment that continues a model must not repeat the samples of the previous one.
+    is_fresh = order.model_uri.endswith("_v0")
+    started = replace(
+        experiment,
+        started_at=at,
+        continues=_publish_id_of(changes, experiment.model_uri),
+        sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
+        results=initial_results(order),
+        clients={} if order.strategy and strategy_class(order.strategy).addresses_clients else None,
+    )
+    changes.emit(note("experiment.started", experiment_id=order.experiment_id))
+    return lifecycle.request_next_round(started, at, FleetSnapshot.of(changes))
+
+
+def _may_replace(known: Experiment, event: ExperimentRequested) -> bool:
+    """Return whether a request is its user's new try after a failure before round 1 (EXP-065)."""
+    never_ran = known.submission is not None and known.status is ExperimentStatus.FAILED
+    is_owner = name_of(known.requester) == name_of(event.requester)
+    return never_ran and is_owner and known.order_sha256 != event.sha256
 
 
 def _with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> str:
@@ -125,7 +159,11 @@ def _publish_id_of(changes: StateChanges, model_uri: str) -> str | None:
 
 def _handle_duplicate(changes: StateChanges, known: Experiment, event: ExperimentRequested) -> None:
     progress = f"{known.status} after {known.completed} of {known.rounds} rounds"
-    if known.order_sha256 != event.sha256:
+    fingerprint = event.preparation.fingerprint if event.preparation else None
+    is_resubmitted = known.fingerprint is not None and (
+        fingerprint == known.fingerprint or event.payload == known.order
+    )
+    if known.order_sha256 != event.sha256 and not is_resubmitted:
         detail = (
             f"experiment '{known.experiment_id}' already exists with a different request: "
             f"{progress}"
@@ -153,7 +191,7 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
         except RejectedError as error:
             count_refusal(changes, event.at, error.refusal, error.detail)
             return
-        _apply_change(changes, lifecycle.stop(experiment, event.reason), event.at)
+        apply_change(changes, lifecycle.stop(experiment, event.reason), event.at)
 
 
 def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
@@ -165,7 +203,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
         if experiment.results.running_baselines:
             change = local_baselines.advance(experiment, RoundContext(changes, round_, at))
-            _apply_change(changes, change, at)
+            apply_change(changes, change, at)
             return
         context, before = (
             RoundContext(changes, round_, at),
@@ -195,7 +233,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             change = lifecycle.repeat_round(experiment, round_, causes, at, fleet)
         else:
             change = lifecycle.advance_after_round(experiment, round_, at, measured, fleet, last)
-        _apply_change(changes, change, at)
+        apply_change(changes, change, at)
 
 
 def add_late_notices(changes: StateChanges, round_: Round) -> None:
@@ -253,7 +291,7 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     past: UsedRoundIdRecord | None = changes.get("past", experiment.current_round)
     if past is not None:
         # The id belongs to an evicted round and cannot be started again, so retrying is pointless.
-        _apply_change(changes, lifecycle.fail_on_reused_round_id(experiment, past.outcome), at)
+        apply_change(changes, lifecycle.fail_on_reused_round_id(experiment, past.outcome), at)
     elif round_ is None and lifecycle.is_waiting_for_next_round(experiment):
         if lifecycle.decode_experiment_request(experiment).cron is None:
             _retry_waiting(changes, experiment, at, FleetSnapshot.of(changes))
@@ -290,10 +328,11 @@ def _retry_waiting(
     if after == known:
         changes.emit(*effects)
     else:
-        _apply_change(changes, (after, effects), at)
+        apply_change(changes, (after, effects), at)
 
 
-def _apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
+def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
+    """Store and publish a changed experiment, and evict the oldest finished ones."""
     change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
     before: Experiment | None = changes.get("experiment", after.experiment_id)

@@ -266,7 +266,7 @@ def _request_when_ready(
 
 def is_waiting_for_next_round(experiment: Experiment) -> bool:
     """Return whether the next round is waiting for its scheduled time, devices or storage."""
-    if experiment.status.final or experiment.invited:
+    if experiment.status.final or experiment.invited or experiment.is_preparing:
         return False
     order = decode_experiment_request(experiment)
     has_conditions = order.choose is Choose.FAIR or order.at_least is not None
@@ -533,6 +533,11 @@ def find_model_conflict(experiment: Experiment, running: Iterable[Experiment]) -
     if other is None or not name:
         return None
     id_, number = other.experiment_id, min(other.rounds_ended + 1, other.rounds)
+    if other.is_preparing:
+        return (
+            f"experiment {id_} is already waiting to train {name}; withdraw it with "
+            f"`roost experiment stop {id_}`, or train another model"
+        )
     return (
         f"experiment {id_} is already training {name} (round {number} of {other.rounds}), and "
         "concurrent experiments would interleave their versions. Wait for it to finish or run "
@@ -552,7 +557,7 @@ def stop(experiment: Experiment, reason: str) -> ExperimentChange:
         return replace(experiment, status=_S.STOPPED, message=reason), ()
     if experiment.status is not _S.RUNNING:
         return experiment, ()
-    if is_waiting_for_next_round(experiment):
+    if experiment.is_preparing or is_waiting_for_next_round(experiment):
         return _set_final_status(experiment, _S.STOPPED, reason)
     return replace(experiment, status=_S.STOPPING, message=reason), ()
 
@@ -595,7 +600,10 @@ def _progress_message(experiment: Experiment) -> str | None:
 
 def state_message(experiment: Experiment, expiry_s: float) -> Publish:
     """Build an experiment's retained state message, which outlasts its versions by `expiry_s`."""
-    waits, table = is_waiting_for_next_round(experiment), experiment.timetable
+    waits = experiment.is_preparing or is_waiting_for_next_round(experiment)
+    table, submission = experiment.timetable, experiment.submission
+    step = submission.waiting if submission else None
+    lacks_model = submission is not None and submission.preparation.base == "new"
     state = ExperimentState(
         experiment_id=experiment.experiment_id,
         state=published_status(experiment),
@@ -603,7 +611,10 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         rounds_completed=experiment.completed,
         rounds_failed=experiment.failed or None,
         current_round=experiment.current_round,
-        model_topic=experiment.model_uri or None,
+        model_topic=None if lacks_model else experiment.model_uri or None,
+        waiting=step if experiment.is_preparing else None,
+        failed_while=step if experiment.status is _S.FAILED else None,
+        fingerprint=experiment.fingerprint,
         in_use=_models_in_use(experiment),
         continues=experiment.continues,
         result=build_result(experiment),

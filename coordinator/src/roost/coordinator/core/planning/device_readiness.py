@@ -154,7 +154,7 @@ def _unable_reason(request: ExperimentStart, fleet: FleetSnapshot, proplet_id: s
     needs = ModelNeeds.of(request, fleet.latest_version(request.model_uri), fleet.task_limits)
     problem = find_model_fit_problem(request, needs, capabilities, None)
     return next(
-        _unmet_requirements(request, capabilities), problem and f"{problem.reason} ({problem.fix})"
+        unmet_requirements(request, capabilities), problem and f"{problem.reason} ({problem.fix})"
     )
 
 
@@ -175,7 +175,7 @@ def find_model_fit_problem(
     return find_fit_problem(needs, images, capabilities.limits, disk_free_mb)
 
 
-def _unmet_requirements(
+def unmet_requirements(
     request: ExperimentStart, capabilities: PropletCapabilities
 ) -> Iterator[str]:
     """Yield the reasons why the experiment's task would fail on a proplet."""

@@ -870,6 +870,9 @@ class ExperimentState(Message):
         description="what it waits for before its first round; meanwhile, state is running and "
         "waits is true",
     )
+    fingerprint: Sha256 | None = Field(
+        default=None, description="digest of a submission's options, which identifies a repeat"
+    )
     failed_while: Waiting | None = Field(
         default=None, description="what it was waiting for, if it failed before its first round"
     )

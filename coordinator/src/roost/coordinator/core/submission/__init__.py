@@ -1,0 +1,1 @@
+"""Experiments between submission and round 1: approvals, the initial model and DP noise."""

@@ -1,0 +1,91 @@
+"""The working copy of a waiting experiment during one event."""
+
+import hashlib
+from dataclasses import replace
+from typing import Any, Final
+
+from roost.chassis.effects import Publish
+from roost.coordinator.core.experiment.lifecycle import decode_experiment_request
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.notices import WARNING, Notice, NoticeCode, merge_notices
+from roost.protocol.round.preparation import MAX_WAITING_DEVICES, WaitReason
+from roost.wire.requester import attributed_topic, sender_properties
+
+TASK: Final = "submission_task"
+"""The kind of volatile state that holds the tasks that deliver projects and create models."""
+CHECK_INTERVAL_S: Final = 5.0
+MAX_NAMES_SHOWN: Final = 5
+REQUEST_EXPIRY_S: Final = 60.0
+
+
+class PreparationError(Exception):
+    """An experiment cannot start. The message is published as the reason for its failure."""
+
+
+class SubmissionContext:
+    """A waiting experiment, its request, and the known state of the site.
+
+    Attributes:
+        request: The request, which the steps complete. It is stored only by `store_request`.
+    """
+
+    def __init__(self, changes: StateChanges, experiment: Experiment, at: float) -> None:
+        """Take a snapshot for an experiment that has a submission."""
+        assert experiment.submission is not None
+        self.changes, self.at, self.experiment = changes, at, experiment
+        self.submission = experiment.submission
+        self.preparation = self.submission.preparation
+        self.request = decode_experiment_request(experiment)
+        self.fleet = FleetSnapshot.of(changes)
+        self.index = self.fleet.index or ModelIndex()
+
+    def update(self, **fields: Any) -> None:
+        """Change fields of the submission."""
+        self.submission = replace(self.submission, **fields)
+        self.experiment = replace(self.experiment, submission=self.submission)
+
+    def update_waiting(self, **fields: Any) -> None:
+        """Change fields of the published step."""
+        self.update(waiting=self.submission.waiting.model_copy(update=fields))
+
+    def update_request(self, **fields: Any) -> None:
+        """Change fields of the request."""
+        self.request = self.request.model_copy(update=fields)
+
+    def store_request(self) -> None:
+        """Replace the submitted request with the completed one."""
+        self.experiment = replace(self.experiment, order=self.request.encode().decode())
+
+    def wait(
+        self, reason: WaitReason, devices: dict[str, str], message: str, task_id: str | None = None
+    ) -> None:
+        """Record what the experiment waits for."""
+        shown = dict(list(devices.items())[:MAX_WAITING_DEVICES])
+        self.update_waiting(reason=reason.value, devices=shown, task_id=task_id)
+        self.experiment = replace(self.experiment, message=message)
+
+    def notify(self, text: str, level: str = WARNING, code: str = NoticeCode.PREPARATION) -> None:
+        """Add a notice to the experiment."""
+        notices = merge_notices(self.experiment.notices, [Notice.of(code, text, level=level)])
+        self.experiment = replace(self.experiment, notices=notices)
+
+    def derive_request_id(self, prefix: str) -> str:
+        """Return an id that is unique to this experiment and attempt."""
+        run = self.experiment
+        key = f"{run.order_sha256} {run.started_at} {self.submission.attempts}"
+        return prefix + hashlib.sha256(key.encode()).hexdigest()[:12]
+
+    def send(self, topic: str, payload: bytes) -> None:
+        """Publish a request under the name of the user who submitted the experiment."""
+        user = self.experiment.requester
+        self.changes.emit(
+            Publish(
+                attributed_topic(user, topic),
+                payload,
+                expiry_s=REQUEST_EXPIRY_S,
+                properties=sender_properties(user),
+            )
+        )

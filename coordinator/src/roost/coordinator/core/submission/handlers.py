@@ -1,0 +1,225 @@
+"""Event handlers that take a submitted experiment through its steps, and then start it (EXP-060).
+
+Every check derives the next step from stored and retained state, so a restart only repeats it.
+"""
+
+import base64
+from dataclasses import replace
+from typing import Final
+
+from roost.chassis.effects import Publish, SetTimer
+from roost.coordinator.core.effects import FetchInitialModel
+from roost.coordinator.core.events import (
+    ExperimentRequested,
+    ExperimentStopRequested,
+    InitialModelArrived,
+    InitialModelFetched,
+    PreparationTaskChanged,
+)
+from roost.coordinator.core.experiment import event_handlers, lifecycle
+from roost.coordinator.core.planning.device_readiness import (
+    check_participant_readiness,
+    has_all_device_states,
+)
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import Experiment
+from roost.coordinator.core.strategy_loader import strategy_class
+from roost.coordinator.core.submission import approvals, model_creation, noise_calibration
+from roost.coordinator.core.submission.base_model import await_base_model
+from roost.coordinator.core.submission.context import (
+    CHECK_INTERVAL_S,
+    TASK,
+    PreparationError,
+    SubmissionContext,
+)
+from roost.coordinator.core.submission_state import FETCHING, ModelCreation
+from roost.protocol.round.messages import ModelVersion, UpdateType
+from roost.protocol.round.request_validation import find_experiment_error
+from roost.protocol.round.submission import without_epsilon
+from roost.protocol.round.timeouts import default_timeout_fields, round_timeout_s
+from roost.protocol.round.topics import INITIAL_MODEL_CREATOR, quantized_topic, unquantized_topic
+from roost.protocol.task.topics import CANCEL
+
+TIMER: Final = "submissions"
+"""The timer of the next check, and the kind of volatile state that holds its time."""
+VOLATILE: Final = (TIMER, TASK, FETCHING)
+MAX_TASKS: Final = 10_000
+_BATCH_S: Final = 0.1
+_BRIEF_INTERVAL_S: Final = 0.5
+
+
+def on_connected(changes: StateChanges, at: float) -> None:
+    """Announce that clients may submit unprepared experiments, and resume the waiting ones."""
+    changes.emit(Publish(INITIAL_MODEL_CREATOR.template, b"{}", retain=True, durable=False))
+    if _waiting(changes):
+        _schedule(changes, at + _BATCH_S)
+
+
+def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> None:
+    """Accept an experiment, and begin its preparation if it needs one."""
+    event_handlers.on_start_requested(changes, event)
+    if event.preparation is not None:
+        check(changes, event.at)
+
+
+def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
+    """Stop an experiment, and cancel the tasks that prepare it."""
+    before: Experiment | None = changes.get("experiment", event.experiment_id)
+    event_handlers.on_stop_requested(changes, event)
+    if (
+        before
+        and before.is_preparing
+        and changes.get("experiment", event.experiment_id).status.final
+    ):
+        _cancel_tasks(SubmissionContext(changes, before, event.at))
+
+
+def on_task_changed(changes: StateChanges, event: PreparationTaskChanged) -> None:
+    """Record a task's state. A delivery can end before its experiment is submitted."""
+    if len(tasks := changes.all(TASK)) >= MAX_TASKS:
+        changes.put(TASK, next(iter(tasks)), None)
+    changes.put(TASK, event.task.task_id, event)
+
+
+def on_model_arrived(changes: StateChanges, event: InitialModelArrived) -> None:
+    """Fetch an initial model, if an experiment awaits it from this device."""
+    for _, creation in _awaiting_model(changes, event.order_id):
+        if creation.device == event.sender and not changes.get(FETCHING, event.order_id):
+            changes.put(FETCHING, event.order_id, event.sender)
+            changes.emit(
+                FetchInitialModel(
+                    event.order_id,
+                    base64.b64encode(event.payload).decode(),
+                    event.manifest,
+                    creation.replaces,
+                )
+            )
+
+
+def on_model_fetched(changes: StateChanges, event: InitialModelFetched) -> None:
+    """Record that an initial model is cached, or why it is not."""
+    changes.put(FETCHING, event.order_id, None)
+    for experiment, creation in _awaiting_model(changes, event.order_id):
+        context = SubmissionContext(changes, experiment, event.at)
+        model_creation.record_fetch(context, creation, event)
+        changes.put("experiment", experiment.experiment_id, context.experiment)
+
+
+def check_soon(changes: StateChanges, at: float) -> None:
+    """Bring the next check forward, if any experiment waits. A burst of events causes one check."""
+    if (changes.get(TIMER, "") or at) > at + _BATCH_S:
+        _schedule(changes, at + _BATCH_S)
+
+
+def check(changes: StateChanges, at: float) -> None:
+    """Take the next step of every waiting experiment."""
+    changes.put(TIMER, "", None)
+    if changes.get("index", "") is not None and changes.get("connection", "") is not None:
+        for experiment in _waiting(changes):
+            _advance(SubmissionContext(changes, experiment, at))
+    if waiting := _waiting(changes):
+        is_counting = any(run.submission and run.submission.row_count for run in waiting)
+        is_brief = is_counting or not has_all_device_states(changes)
+        _schedule(changes, at + (_BRIEF_INTERVAL_S if is_brief else CHECK_INTERVAL_S))
+
+
+def _schedule(changes: StateChanges, due: float) -> None:
+    changes.put(TIMER, "", due)
+    changes.emit(SetTimer(TIMER, due, durable=False))
+
+
+def _waiting(changes: StateChanges) -> list[Experiment]:
+    return [run for run in changes.all("experiment").values() if run.is_preparing]
+
+
+def _awaiting_model(changes: StateChanges, order_id: str) -> list[tuple[Experiment, ModelCreation]]:
+    return [
+        (run, creation)
+        for run in _waiting(changes)
+        if run.submission
+        and (creation := run.submission.creation)
+        and creation.order_id == order_id
+        and creation.digest is None
+    ]
+
+
+def _advance(context: SubmissionContext) -> None:
+    changes, before, at = context.changes, context.experiment, context.at
+    try:
+        is_prepared = _prepare(context)
+    except PreparationError as error:
+        _cancel_tasks(context)
+        event_handlers.apply_change(changes, lifecycle.fail(context.experiment, str(error)), at)
+        return
+    if is_prepared:
+        prepared = replace(context.experiment, submission=None, message=None, restored_uri=None)
+        event_handlers.apply_change(changes, event_handlers.begin(changes, prepared, at), at)
+    elif context.experiment != before:
+        changes.put("experiment", before.experiment_id, context.experiment)
+        changes.emit(lifecycle.state_message(context.experiment, changes.retention.expiry_s))
+
+
+def _prepare(context: SubmissionContext) -> bool:
+    """Take all steps that are possible now, and return whether round 1 can start."""
+    if context.submission.row_count is not None:
+        return noise_calibration.await_row_count(context, context.submission.row_count)
+    if context.submission.creation is not None:
+        model_creation.advance(context, context.submission.creation)
+    if context.submission.creation is not None:
+        return False
+    project = context.preparation.project
+    devices = approvals.await_approvals(context, project) if project else _devices(context)
+    if devices is None or (base := await_base_model(context, devices)) is None:
+        return False
+    if project is not None:
+        approvals.restrict_participants(context, devices)
+    _complete_request(context, base)
+    if context.request.epsilon is None:
+        return True
+    noise_calibration.start_row_count(context, base, devices, context.request.epsilon)
+    return False
+
+
+def _devices(context: SubmissionContext) -> list[str] | None:
+    """Return the participants of an experiment without a project, or None until they are known."""
+    request = context.request
+    if request.among is None:
+        return list(request.participants)
+    if not context.fleet.is_complete:
+        return None
+    unconditional = request.model_copy(update={"idle": None, "on_power": None, "choose": None})
+    reasons = check_participant_readiness(unconditional, context.fleet)
+    return [name for name, reason in reasons.items() if reason is None] or list(reasons) or None
+
+
+def _complete_request(context: SubmissionContext, base: ModelVersion) -> None:
+    """Fill in the fields that depend on the model, and validate them before anything is spent."""
+    request, defaults = context.request, context.preparation.defaults
+    is_quantized = unquantized_topic(request.model_uri) != request.model_uri
+    context.update_request(model_uri=quantized_topic(base.topic) if is_quantized else base.topic)
+    if "timeout_s" in defaults:
+        deadline_s = None if "deadline_s" in defaults else request.deadline_s
+        fields = default_timeout_fields(
+            base.size,
+            round_timeout_s(request.work_s or 0.0),
+            deadline_s=deadline_s,
+            is_summed=request.update_type is UpdateType.SUM,
+        )
+        context.update_request(**{"deadline_s": deadline_s, **fields})
+    context.store_request()
+    experiment = context.experiment = replace(context.experiment, model_uri=base.topic)
+    others = (
+        run
+        for name, run in context.changes.all("experiment").items()
+        if name != request.experiment_id
+    )
+    problem = find_experiment_error(without_epsilon(context.request), strategy_class)
+    if problem := problem or lifecycle.find_model_conflict(experiment, others):
+        raise PreparationError(problem)
+
+
+def _cancel_tasks(context: SubmissionContext) -> None:
+    if context.submission.creation is not None:
+        model_creation.release(context, context.submission.creation)
+    if context.preparation.project is not None:
+        model_creation.send_task_request(context, CANCEL, context.preparation.project.task_id)

@@ -1,0 +1,241 @@
+"""Creation of version 0: a device runs the program, and its output is published (EXP-062)."""
+
+import json
+from dataclasses import replace
+from typing import Final
+
+from roost.chassis.effects import Publish
+from roost.coordinator.core.effects import DropOutgoing, PublishModel
+from roost.coordinator.core.events import InitialModelFetched, PreparationTaskChanged
+from roost.coordinator.core.model.versioning import STORED_BYTES_PER_S
+from roost.coordinator.core.planning.device_readiness import is_available
+from roost.coordinator.core.round.task_tracking import OWN_REQUEST
+from roost.coordinator.core.submission.context import (
+    CHECK_INTERVAL_S,
+    MAX_NAMES_SHOWN,
+    REQUEST_EXPIRY_S,
+    TASK,
+    PreparationError,
+    SubmissionContext,
+)
+from roost.coordinator.core.submission_state import CREATION_PREFIX, FETCHING, ModelCreation
+from roost.protocol.round.initial_model import (
+    build_creation_request,
+    explain_missing_model,
+    explain_policy_refusal,
+)
+from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
+from roost.protocol.round.quorum import dataset_name
+from roost.protocol.round.refusals import BLOB_UNAVAILABLE
+from roost.protocol.round.timeouts import transfer_time_s
+from roost.protocol.round.topics import INITIAL_MODEL_START, MODEL
+from roost.protocol.task.report import FailureReason
+from roost.protocol.task.request import MAX_DEADLINE_S
+from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.topics import CANCEL, DISCARD, RESEND
+from roost.wire.name_lists import abbreviate_names
+from roost.wire.topic import Topic
+
+MAX_ATTEMPTS: Final = 5
+OFFLINE_S: Final = 60.0
+"""How long the device may be offline before another one takes over."""
+
+
+def start(
+    context: SubmissionContext, devices: list[str], name: str, replaces: str | None = None
+) -> None:
+    """Ask one of the devices for the model, preferring one whose data policy lets it out.
+
+    Raises:
+        PreparationError: If none has been able to run the program for a week.
+    """
+    mount, program = dataset_name(context.request), _program(context)
+    available = {
+        device: context.fleet.proplets[device].capabilities
+        for device in devices
+        if is_available(context.changes, device)
+    }
+    is_guarded = {
+        device: mount in (*info.min_sum_devices, *info.budgets)
+        for device, info in available.items()
+        if can_run_image(program, info.runtimes, info.programs)
+    }
+    if not is_guarded:
+        message = (
+            f"waiting for a device that can create the initial model with {program}; "
+            f"unavailable: {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
+        )
+        context.wait(WaitReason.DEVICES, dict.fromkeys(devices, "offline"), message)
+        since = context.submission.quorum_since or context.experiment.started_at
+        if context.fleet.is_complete and context.at > since + MAX_DEADLINE_S:
+            context.update_waiting(timed_out=True)
+            raise PreparationError(f"timed out after a week of {message}")
+        return
+    device = min(is_guarded, key=is_guarded.__getitem__)
+    creation = ModelCreation(
+        context.derive_request_id(CREATION_PREFIX), device, name, context.at, replaces
+    )
+    context.update(creation=creation, attempts=context.submission.attempts + 1)
+    message = f"waiting for the initial model from {device}"
+    context.wait(WaitReason.INITIAL_MODEL, {device: "working"}, message, creation.task_id)
+    _send(context, creation, None)
+
+
+def advance(context: SubmissionContext, creation: ModelCreation) -> None:
+    """Continue an attempt, and remove it from the submission once it has ended.
+
+    Raises:
+        PreparationError: If the program produces no model.
+    """
+    task = _task(context, creation)
+    if creation.name in context.index.models:
+        if creation.replaces is not None:
+            context.notify(
+                f"the project's tensors no longer match {creation.replaces}, so it trains the new "
+                f"model {creation.name}; after further edits, continue with --model {creation.name}"
+            )
+            _use_version(context, MODEL.format(name=creation.name, version=0))
+        release(context, creation)
+    elif context.changes.get(FETCHING, creation.order_id):
+        return
+    elif _is_interrupted(context, creation, task) and context.submission.attempts < MAX_ATTEMPTS:
+        release(context, creation)
+    elif task and task.reason == FailureReason.DATA_REFUSED and creation.replaces is not None:
+        _use_version(context, creation.replaces)  # Its shapes cannot be compared.
+        release(context, creation)
+    elif problem := _find_problem(context, creation, task):
+        program = context.submission.waiting.project or _program(context)
+        raise PreparationError(f"{program} on {creation.device} produced no model: {problem}")
+    elif context.at >= creation.resend_at:
+        _send(context, creation, task)
+
+
+def record_fetch(
+    context: SubmissionContext, creation: ModelCreation, event: InitialModelFetched
+) -> None:
+    """Record the result of downloading the task's output."""
+    if event.has_same_shapes and creation.replaces is not None:
+        _use_version(context, creation.replaces)
+        release(context, creation)
+    elif event.digest is not None:
+        context.update(
+            creation=replace(
+                creation, digest=event.digest, size=event.size, since=event.at, resend_at=0.0
+            )
+        )
+    else:
+        context.update(creation=replace(creation, problem=event.problem))
+
+
+def release(context: SubmissionContext, creation: ModelCreation) -> None:
+    """End an attempt, and free its task and files."""
+    task = _task(context, creation)
+    if task is None or not task.state.final:
+        send_task_request(context, CANCEL, creation.task_id)
+    elif task.state is TaskStatus.SUCCEEDED:
+        send_task_request(context, DISCARD, creation.task_id)
+    context.changes.emit(DropOutgoing(creation.order_id))
+    context.update(creation=None)
+
+
+def send_task_request(context: SubmissionContext, topic: Topic, task_id: str) -> None:
+    """Ask the manager to cancel a task, or to resend or discard its output."""
+    context.changes.emit(
+        Publish(topic.format(task_id=task_id), expiry_s=REQUEST_EXPIRY_S, properties=OWN_REQUEST)
+    )
+
+
+def _use_version(context: SubmissionContext, topic: str) -> None:
+    context.experiment = replace(context.experiment, model_uri=topic)
+    context.preparation = context.preparation.model_copy(update={"base": "exact"})
+    context.update(preparation=context.preparation)
+
+
+def _task(context: SubmissionContext, creation: ModelCreation) -> TaskState | None:
+    event: PreparationTaskChanged | None = context.changes.get(TASK, creation.task_id)
+    return None if event is None else event.task
+
+
+def _program(context: SubmissionContext) -> str:
+    images = context.request.task_wasm_image.split(" ")
+    return next((image for image in images if image.startswith(PROGRAM_SCHEME)), images[0])
+
+
+def _timeout_s(context: SubmissionContext) -> float:
+    is_default = "timeout_s" in context.preparation.defaults
+    return INITIAL_MODEL_TIMEOUT_S if is_default else context.request.timeout_s
+
+
+def _is_overdue(context: SubmissionContext, creation: ModelCreation) -> bool:
+    """Return whether an attempt has timed out. The coordinator's downtime does not count."""
+    since: float = max(creation.since, context.changes.get("connection", "").connected_at)
+    return context.at > since + _timeout_s(context) + transfer_time_s(creation.size)
+
+
+def _is_interrupted(
+    context: SubmissionContext, creation: ModelCreation, task: TaskState | None
+) -> bool:
+    """Return whether an attempt has lost its device or its output, so that another may succeed."""
+    if creation.digest is not None:
+        return _is_overdue(context, creation)
+    info = context.fleet.proplets.get(creation.device)
+    if info and info.unavailable_since and context.at > info.unavailable_since + OFFLINE_S:
+        return True
+    if task is None:
+        return False
+    if task.state is TaskStatus.SUCCEEDED:
+        return _is_overdue(context, creation)
+    return task.state is TaskStatus.EXPIRED or task.reason == FailureReason.LOST
+
+
+def _find_problem(
+    context: SubmissionContext, creation: ModelCreation, task: TaskState | None
+) -> str | None:
+    for refusal in context.index.refusals:
+        if refusal.publish_id == creation.order_id and refusal.code != BLOB_UNAVAILABLE.code:
+            return refusal.reason
+    if task is not None and task.state.final and creation.digest is None:
+        if task.reason == FailureReason.DATA_REFUSED:
+            return explain_policy_refusal(creation.name)
+        if task.state is not TaskStatus.SUCCEEDED:
+            return task.message or task.reason or task.state.value
+        if creation.problem is not None:
+            return explain_missing_model(task.stderr_tail or "", creation.problem).splitlines()[0]
+    if not _is_overdue(context, creation):
+        return None
+    context.update_waiting(timed_out=True)
+    return f"timed out after {_timeout_s(context):g} s; allow more with --round-time (`timeout_s`)"
+
+
+def _send(context: SubmissionContext, creation: ModelCreation, task: TaskState | None) -> None:
+    """Send the message that the attempt's current step depends on. Repeating it is safe."""
+    if creation.digest is not None:
+        context.changes.emit(
+            PublishModel(
+                creation.order_id,
+                creation.name,
+                0,
+                None,
+                creation.digest,
+                binary=True,
+                at=context.at,
+                on_demand=bool(context.index.on_demand),
+            )
+        )
+    elif task is None:
+        fields = build_creation_request(
+            creation.order_id,
+            [creation.device],
+            _program(context),
+            creation.name,
+            context.request.hyperparams,
+            _timeout_s(context),
+        )
+        context.send(INITIAL_MODEL_START.template, json.dumps(fields).encode())
+    elif task.state is TaskStatus.SUCCEEDED:
+        send_task_request(context, RESEND, creation.task_id)
+    else:
+        return
+    wait_s = CHECK_INTERVAL_S + creation.size / STORED_BYTES_PER_S
+    context.update(creation=replace(creation, resend_at=context.at + wait_s))

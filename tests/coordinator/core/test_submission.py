@@ -1,0 +1,350 @@
+"""Experiments that wait for approvals, their initial model and a row count."""
+
+import json
+
+import pytest
+from roost.coordinator.core.effects import FetchInitialModel, PublishModel, Tidy
+from roost.coordinator.core.events import (
+    EvaluationArrived,
+    ExperimentRequested,
+    ExperimentStopRequested,
+    InitialModelArrived,
+    InitialModelFetched,
+    PreparationTaskChanged,
+    PropletPresenceReceived,
+)
+from roost.coordinator.core.external_state import PropletCapabilities
+from roost.coordinator.core.submission import handlers
+from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine, RefusedPublish
+from roost.protocol.round.preparation import Preparation
+from roost.protocol.round.privacy import Gaussian, Spent
+from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.projects import ProjectStatus
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.requester import Requester
+
+from tests.coordinator.fleet import Fleet
+from tests.coordinator.world import BASE, sha, version
+
+CODE, WEIGHTS, DAY_S = "ab" * 32, "cd" * 32, 86_400
+RUNTIMES = ("program", "projects", "sums")
+PROJECT = {
+    "name": "study",
+    "digest": CODE,
+    "task_id": "d",
+    "superseded": ("old",),
+    "timeout_s": 7 * DAY_S,
+}
+ANY_DEVICE = {"among": {}, "participants": [], "at_least": 1}
+
+
+class Study(Fleet):
+    """The devices a, b and c, and the experiment `e`."""
+
+    def submit(self, base="latest", needed=3, user=None, steps=(), **fields):
+        """Submit the experiment; with `needed=0`, without a project."""
+        defaults = tuple({"k_of_n", "timeout_s", "deadline_s"} - fields.keys())
+        project = {**PROJECT, "needed": needed} if needed else None
+        steps = {
+            "project": project,
+            "base": base,
+            "defaults": defaults,
+            "fingerprint": sha(str(fields)),
+            **dict(steps),
+        }
+        common = {"experiment_id": "e", "rounds": 2, "k_of_n": 3, "participants": list("abc")}
+        payload = json.dumps(
+            {**common, "model_uri": BASE, "task_wasm_image": f"program:{CODE}", **fields}
+        )
+        request = ExperimentStart.decode(payload.encode())
+        self.happen(
+            ExperimentRequested(
+                self.now, request, payload, sha(f"{payload}{steps}"), user, (), Preparation(**steps)
+            )
+        )
+        return self
+
+    def report(self, names, state, delivery="d", **card):
+        """Let devices report the project's state, or go offline."""
+        status = ProjectStatus(name="study", digest=CODE, state=state, delivery=delivery)
+        card = {
+            "runtimes": RUNTIMES,
+            "programs": (CODE,) * (state == "ready"),
+            "projects": (status,),
+            **card,
+        }
+        for name in names:
+            self.happen(
+                PropletPresenceReceived(
+                    self.now, name, state == "offline", PropletCapabilities(**card)
+                )
+            )
+        self.pass_time(0.2)
+        return self
+
+    def skip(self, seconds):
+        """Jump ahead in time, and run the next check."""
+        self.now += seconds
+        self.pass_time(5)
+
+    def reboot(self, state, downtime_s=0):
+        """Restart the coordinator."""
+        self.restart()
+        self.now += downtime_s
+        self.connect()
+        self.report("abc", state).index()
+        self.pass_time(3)
+
+    def set_task(self, state, task_id=None, **fields):
+        """Report the state of a task, by default the one that creates the model."""
+        task = TaskState.model_construct(
+            task_id=task_id or self.shown.waiting.task_id, state=TaskStatus(state), **fields
+        )
+        self.happen(PreparationTaskChanged(self.now, task))
+        self.pass_time(0.2)
+
+    def fetched(self, **result):
+        """Finish the download of the initial model."""
+        self.happen(InitialModelFetched(self.now, self.order_id, **result))
+        self.pass_time(0.2)
+
+    @property
+    def shown(self):
+        """The published state."""
+        return self.experiment("e")
+
+    @property
+    def order_id(self):
+        """The id of the current request for a model."""
+        return self.shown.waiting.task_id.partition(":")[0]
+
+
+def fleet(state="pending", **options):
+    return Study(**options).wake(*"abc").report("abc", state)
+
+
+def creating(**options):
+    return fleet("ready", versions=[], **options).submit("new")
+
+
+def test_wait_survives_downtime_and_starts_from_the_newest_version():
+    """EXP-060: the wait counts toward no time limit."""
+    study = fleet().submit(until={"seconds": 60}).report("a", "ready").report("b", "offline")
+    assert (study.shown.state, study.shown.waits, study.shown.waiting.reason) == (
+        "running",
+        True,
+        "approval",
+    )
+    assert study.shown.waiting.devices == {"b": "offline", "c": "pending"}
+    study.versions.append(version(1))
+    study.reboot("ready", 9 * DAY_S)
+    assert (study.shown.waiting, study.starts["e:0001"].model_uri) == (None, version(1).topic)
+    study.train("e:0001")
+    assert study.asked("e:0002") == "abc"
+
+
+@pytest.mark.parametrize(
+    ("state", "card", "code"),
+    [
+        ("failed", {}, "failed"),
+        ("ready", {"programs": ()}, "blocked"),
+        ("ready", {"readers": {"train": {}}}, "blocked"),
+    ],
+)
+def test_owner_can_fix_a_fault_after_a_review(state, card, code):
+    """EXP-061."""
+    study = fleet().submit().report("ab", "ready").report("c", state, **card)
+    assert study.shown.waiting.devices == {"c": code}
+    assert study.report("c", "ready").asked("e:0001") == "abc"
+    unattended = fleet("ready").report("c", state, "old", **card).submit()
+    assert unattended.shown.waiting.devices == {"c": "receiving"}
+    assert unattended.report("c", state, **card).shown.failed_while.devices == {"c": code}
+
+
+def test_rejection_and_expiry_fail_and_free_the_id():
+    """EXP-061, EXP-065."""
+    study = fleet().submit().report("b", "rejected")
+    assert "b: rejected by the owner" in study.message
+    study.report("b", "pending").submit().submit(rounds=3, user=Requester.parse("analyst/eve"))
+    assert study.shown.state == "failed"
+    study.submit(rounds=3).skip(7 * DAY_S)
+    assert study.shown.failed_while.timed_out
+    assert "c: cannot receive" in fleet().report("c", "pending", runtimes=()).submit().message
+
+
+def test_lost_deliveries_are_named(monkeypatch):
+    monkeypatch.setattr(handlers, "MAX_TASKS", 2)
+    study = fleet().report("ab", "pending", projects=())
+    for name, state in {"x": "failed", "a": "expired", "b": "succeeded"}.items():
+        study.set_task(state, f"d:{name}")
+    study.submit().skip(30)
+    assert study.shown.waiting.devices == {"a": "undelivered", "b": "undelivered", "c": "pending"}
+
+
+def test_quorum_starts_without_the_others():
+    study = fleet().submit(needed=2, k_of_n=2).report("c", "installing").report("ab", "ready")
+    assert study.shown.waiting.reason == "installation"
+    study.skip(30)
+    assert study.asked("e:0001") == "ab"
+    assert "starting without c" in study.shown.notices[0].text
+    sampled = fleet().submit(needed=2, steps={"share": 0.9}, participants_per_round=3, timeout_s=9)
+    start = sampled.report("ab", "ready").starts["e:0001"]
+    assert (start.k_of_n, start.timeout_s) == (2, 9)
+    tested = fleet().submit(needed=1, test_on="c", **ANY_DEVICE).report("ab", "ready")
+    assert tested.shown.waiting.devices == {"c": "pending"}
+
+
+@pytest.mark.parametrize("fields", [{}, ANY_DEVICE])
+def test_policy_from_the_review_enables_secure_aggregation(fields):
+    study = fleet().submit(needed=1, steps={"defaults": ("at_least",)}, **fields)
+    assert study.report("a", "ready", min_sum_devices={"train": 3}).shown.waiting.needed == 3
+    assert study.report("bc", "ready").starts["e:0001"].update_type == "sum"
+
+
+def test_resubmission_conflict_and_stop():
+    """EXP-065."""
+    study = creating().submit("new", steps={"nonce": "again"}).submit(experiment_id="other")
+    assert "already waiting" in study.experiment("other").message
+    assert study.status().last_refusal is None
+    task_id = study.shown.waiting.task_id
+    study.happen(ExperimentStopRequested(study.now, "e", "no", Requester.parse("analyst/eve")))
+    assert not study.told("tasks/d/cancel")
+    study.happen(ExperimentStopRequested(study.now, "e", "withdrawn"))
+    assert (study.shown.state, study.shown.waiting) == ("stopped", None)
+    assert study.told("tasks/d/cancel") == study.told(f"tasks/{task_id}/cancel") == [b""]
+
+
+def test_model_is_created_once_despite_a_restart_at_each_step():
+    """EXP-062."""
+    study = creating(server_away=True)
+    task_id = study.shown.waiting.task_id
+    study.reboot("ready", DAY_S)
+    first, again = study.told("fl/first/start")
+    assert first == again
+    study.set_task("succeeded")
+    study.skip(5)
+    assert study.told(f"tasks/{task_id}/resend")
+    for sender in "baa":
+        study.happen(InitialModelArrived(study.now, study.order_id, sender, sender.encode()))
+    assert [effect.content for effect in study.of(FetchInitialModel)] == ["YQ=="]
+    study.skip(DAY_S)
+    study.fetched(digest=WEIGHTS)
+    study.server_away = False
+    study.reboot("ready", 60)
+    assert WEIGHTS in study.of(Tidy)[-1].models
+    assert (len(study.versions), study.asked("e:0001")) == (1, "abc")
+
+
+@pytest.mark.parametrize(
+    ("state", "fields", "text"),
+    [
+        ("failed", {"message": "ValueError"}, "ValueError"),
+        ("failed", {"reason": "data_refused"}, "roost model push"),
+        ("succeeded", {}, "its output is not a model (empty)"),
+        ("succeeded", {"stderr_tail": "roost.train: no round"}, "no model: no round"),
+        ("running", {}, "timed out after 1800 s"),
+    ],
+)
+def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
+    study = creating()
+    study.fetched(problem="empty")
+    study.set_task(state, **fields)
+    study.skip(10)
+    study.skip(1800)
+    assert "on a produced no model" in study.message
+    assert text in study.message
+
+
+def test_interrupted_creation_moves_to_another_device():
+    study = fleet("ready", versions=[]).submit("new", needed=0)
+    study.report("abc", "offline").skip(60)
+    assert study.shown.waiting.reason == "devices"
+    study.report("b", "ready")
+    for _ in range(4):
+        assert study.shown.waiting.devices == {"b": "working"}
+        study.set_task("failed", reason="lost")
+    assert study.shown.state == "failed"
+    absent = fleet("offline", versions=[]).submit("new", needed=0, **ANY_DEVICE)
+    absent.reboot("offline", 8 * DAY_S)
+    assert absent.shown.failed_while.timed_out
+
+
+def test_program_starts_once_anyone_has_published_its_model():
+    study = fleet("ready", versions=[]).submit("new", needed=0)
+    study.versions.append(version(0))
+    study.reboot("ready")
+    assert study.asked("e:0001") == "abc"
+
+
+def test_rejected_or_deleted_model_fails():
+    study = creating()
+    refusals = (
+        RefusedPublish(publish_id=name, code=1, reason="NaN") for name in ("x", study.order_id)
+    )
+    study.happen_index(ModelIndex(refusals=tuple(refusals)))
+    study.skip(0)
+    assert study.message.endswith("NaN")
+    assert "was deleted" in fleet("ready", versions=[]).submit().message
+
+
+def test_changed_code_gets_a_model_only_if_its_shapes_differ():
+    """EXP-063."""
+    assert fleet("ready").submit("fresh").starts  # A user pushed this model.
+    same, guarded, changed = (
+        fleet("ready", versions=[version(0), version(1)]).submit("fresh") for _ in range(3)
+    )
+    same.fetched(has_same_shapes=True)
+    guarded.set_task("failed", reason="data_refused")
+    assert same.starts["e:0001"].model_uri == guarded.starts["e:0001"].model_uri == BASE
+    changed.fetched(digest=WEIGHTS)
+    name = changed.of(PublishModel)[-1].name
+    changed.happen_index(
+        ModelIndex(models={name: ModelLine(latest=0, versions=(version(0, name=name),))})
+    )
+    changed.skip(0)
+    assert changed.starts["e:0001"].model_uri == "fl/models/global_model-abababab_v0"
+
+
+def test_request_is_validated_again_for_the_devices_that_remain():
+    study = fleet().submit(needed=2, update_type="sum").report("ab", "ready")
+    assert "secure aggregation needs at least 3" in study.message
+
+
+def test_noise_is_calibrated_from_one_row_count():
+    """EXP-064."""
+    study = fleet("ready", launches=False).submit(epsilon=2, evaluate_every=1)
+    study.launches = True
+    study.reboot("ready")
+    (count,) = study.starts
+    assert study.shown.waiting.reason == "row_count"
+    for name in "abc":
+        study.happen(
+            EvaluationArrived(study.now, count, name, {"num_samples": 50}, is_private=True)
+        )
+    study.skip(0)
+    start = study.starts["e:0001"]
+    assert (start.epsilon, start.hyperparams["dp_sgd"]["epsilon"]) == (None, 2)
+    assert any(
+        "about 50 rows per device are too few" in notice.text for notice in study.shown.notices
+    )
+    silent = fleet("ready").submit(epsilon=2)
+    silent.skip(600)
+    assert "did not report their noisy row counts" in silent.message
+
+
+def test_budget_that_was_spent_during_the_review_fails_before_the_count():
+    """EXP-064."""
+    budget = {"train": Budget(epsilon=0.2, delta=1e-5)}
+    poor = fleet().submit(epsilon=2).report("abc", "ready", budget_details=budget)
+    plain = fleet("ready", versions=[version(0), version(1)]).submit(epsilon=2)
+    spent = Spent(epsilon=5, delta=1e-5, gaussian=(Gaussian(noise=1, rate=1, steps=1),))
+    used = fleet("ready", versions=[version(0).model_copy(update={"privacy": spent})]).submit(
+        epsilon=2
+    )
+    for study, text in (
+        (poor, "nothing was spent"),
+        (plain, "without differential"),
+        (used, "leave nothing"),
+    ):
+        assert text in study.message
+        assert not study.starts
