@@ -253,6 +253,7 @@ def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
     study.skip(1800)
     assert "on a produced no model" in study.message
     assert text in study.message
+    assert [failure.device for failure in study.experiment("e").device_failures] == ["a"]
 
 
 def test_interrupted_creation_moves_to_another_device():

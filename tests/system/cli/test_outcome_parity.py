@@ -38,6 +38,8 @@ if fl.settings.get("declare", True):
 else:
     fl.evaluate(validate, samples=len(held_out))
 warnings.simplefilter("always", UserWarning)
+if fl.settings.get("faulty") and "ROUND_ID" not in Path(os.environ["ROOST_TASK"]).read_text():
+    warnings.warn("no pretrained weights")
 for _ in fl.rounds(model, samples=10):
     if fl.settings.get("faulty") and site == 2:
         warnings.warn("few labels")
@@ -152,6 +154,7 @@ def test_front_ends_show_the_same_notices_and_failures(site, command, capfd, cap
     *_, end = roost.experiments("trial").watch()
     expected = {
         "proximal_mu": ("script", ("proplet-1", "proplet-2")),
+        "no pretrained weights": ("script", ("proplet-1",)),
         "few labels": ("script", ("proplet-2",)),
         "used no update": ("no_contribution", ("proplet-3",)),
     }

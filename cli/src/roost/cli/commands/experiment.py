@@ -337,7 +337,7 @@ class _RoundReporter:
     def report_record(self, state: ExperimentState) -> None:
         """Print the experiment's new notices and, at its end, the failures of unprinted rounds."""
         for failure in reversed(state.device_failures) if state.state.final else ():
-            if failure.round_id not in self._printed_rounds:
+            if failure.round_id and failure.round_id not in self._printed_rounds:
                 hint = f"; see `roost task show {failure.task_id}`" if failure.task_id else ""
                 self._call.out.note(f"round {failure.round_id}: {format_failure(failure)}{hint}")
         self._notices.show_experiment(state)

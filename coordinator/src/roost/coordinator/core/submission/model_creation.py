@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.coordinator.core.effects import DropOutgoing, PublishModel
 from roost.coordinator.core.events import InitialModelFetched, PreparationTaskChanged
+from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.model.versioning import STORED_BYTES_PER_S
 from roost.coordinator.core.planning.device_readiness import is_available
 from roost.coordinator.core.round.task_tracking import OWN_REQUEST
@@ -24,6 +25,7 @@ from roost.protocol.round.initial_model import (
     explain_missing_model,
     explain_policy_refusal,
 )
+from roost.protocol.round.notices import MAX_TEXT_CHARS, DeviceFailure, Notice, NoticeCode
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
 from roost.protocol.round.quorum import dataset_name
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
@@ -34,6 +36,7 @@ from roost.protocol.task.request import MAX_DEADLINE_S
 from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import CANCEL, DISCARD, RESEND
+from roost.protocol.task.warnings import warnings_in
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.topic import Topic
 
@@ -106,6 +109,7 @@ def advance(context: SubmissionContext, creation: ModelCreation) -> None:
         release(context, creation)
     elif problem := _find_problem(context, creation, task):
         program = context.submission.waiting.project or _program(context)
+        _record_failure(context, creation, task, problem)
         raise PreparationError(f"{program} on {creation.device} produced no model: {problem}")
     elif context.at >= creation.resend_at:
         _send(context, creation, task)
@@ -129,8 +133,11 @@ def record_fetch(
 
 
 def release(context: SubmissionContext, creation: ModelCreation) -> None:
-    """End an attempt, and free its task and files."""
+    """End an attempt, store its script's warnings, and free its task and files."""
     task = _task(context, creation)
+    warnings = warnings_in(task.progress if task else None)
+    notices = [Notice.of(NoticeCode.SCRIPT, text, [creation.device]) for text in warnings]
+    context.experiment = add_notices(context.experiment, notices)
     if task is None or not task.state.final:
         send_task_request(context, CANCEL, creation.task_id)
     elif task.state is TaskStatus.SUCCEEDED:
@@ -144,6 +151,20 @@ def send_task_request(context: SubmissionContext, topic: Topic, task_id: str) ->
     context.changes.emit(
         Publish(topic.format(task_id=task_id), expiry_s=REQUEST_EXPIRY_S, properties=OWN_REQUEST)
     )
+
+
+def _record_failure(
+    context: SubmissionContext, creation: ModelCreation, task: TaskState | None, problem: str
+) -> None:
+    failure = DeviceFailure(
+        device=creation.device,
+        round_id="",
+        task_id=task.task_id if task else None,
+        kind="failed",
+        cause=(task.reason if task else None) or "no_model",
+        text=problem[:MAX_TEXT_CHARS],
+    )
+    context.experiment = replace(context.experiment, device_failures=(failure,))
 
 
 def _use_version(context: SubmissionContext, topic: str) -> None:

@@ -73,7 +73,7 @@ class DeviceFailure(MessagePart):
     """The reason why a device contributed nothing to a round."""
 
     device: str
-    round_id: str
+    round_id: str = Field(description="empty if it failed to create the initial model")
     task_id: str | None = Field(
         default=None, description="its task, whose state has any traceback; omitted if it had none"
     )
