@@ -202,7 +202,8 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
         experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
         if experiment.results.running_baselines:
-            change = local_baselines.advance(experiment, RoundContext(changes, round_, at))
+            step = RoundContext(changes, round_, at)
+            change = local_baselines.advance(record_round_notices(experiment, step), step)
             apply_change(changes, change, at)
             return
         context, before = (
