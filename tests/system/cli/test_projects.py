@@ -194,22 +194,17 @@ def test_late_approval_and_secure_aggregation_on_guarded_data(site: Path, roost:
     start = ("experiment", "start", "./masked", "--dataset", "notes")
     for name in DEVICES:
         write_files(site / name, {"data/notes/1.txt": ""})
-    with request(
-        site,
-        ", ".join(DEVICES),
-        *start,
-        "--id",
-        "open",
-        "--at-least",
-        2,
-        "--rounds",
-        1000,
-        "--detach",
-    ):
-        for name in DEVICES[:2]:
-            review_and_approve(roost, site / name, "--python", sys.prefix)
-    review_and_approve(roost, site / "west", "--python", sys.prefix)
+    assert (
+        roost(*start, "--id", "open", "--at-least", 2, "--rounds", 1000, "--detach", *at).code == 0
+    )
     experiment = client.experiments("open")
+    assert any(
+        state.waiting.devices == dict.fromkeys(DEVICES, "pending") for state in experiment.watch()
+    )
+    for name in DEVICES[:2]:
+        review_and_approve(roost, site / name, "--python", sys.prefix)
+    assert any(hasattr(event, "verdicts") for event in experiment.watch())
+    review_and_approve(roost, site / "west", "--python", sys.prefix)
     assert any("west" in getattr(event, "verdicts", ()) for event in experiment.watch())
     experiment.stop()
     list(experiment.watch())

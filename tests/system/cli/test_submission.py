@@ -2,8 +2,11 @@
 
 import io
 import json
+import os
+import subprocess
 import sys
 from contextlib import ExitStack, redirect_stdout, suppress
+from dataclasses import replace
 from pathlib import Path
 
 import httpx
@@ -11,13 +14,14 @@ import numpy as np
 import psutil
 import pytest
 from roost.cli.app import main
-from roost.client import RoostError, WaitTimeoutError, connect
+from roost.client import RoostError, WaitTimeoutError, connect, submissions
 from roost.client.projects.packing import Project
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import await_online, command, proplet
+from tests.support.enrolled_devices import answer, await_online, command, proplet
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
+from tests.support.releases import install_release
 
 pytestmark = [
     pytest.mark.system,
@@ -38,6 +42,7 @@ def validate():
 fl.evaluate(validate, samples=100 * site, objective="max:val/dice")
 for _ in fl.rounds(model, samples=10):
     model["w"] += site
+    model["b"] += 1
 """
 PRIVATE = """
 import torch, roost.train as fl
@@ -242,3 +247,29 @@ def test_private_experiment_survives_a_kill_at_each_step(site, run, approve):
     end = site.outcome("private")
     assert end.state == "completed", end.message
     assert 2.9 < end.privacy.epsilon <= 3
+
+
+@pytest.mark.thorough
+def test_analyst_submits_and_a_released_client_watches(site, run, approve, tmp_path):
+    """EXP-060, EXP-062."""
+    run("user add ada --role analyst")
+    lines = (site.root / "state/broker/people/ada.env").read_text().splitlines()
+    ada = os.environ | dict(line.split("=", 1) for line in lines if line.startswith("ROOST_"))
+    answer(*f"{write_project('own')} --id own --on north --rounds 1 --detach".split(), env=ada)
+    site.await_devices("own", north="pending")
+    (tmp_path / "release").mkdir()
+    released = [install_release(tmp_path / "release", "800f087e"), "-m", "roost.cli", "experiment"]
+    assert b"awaiting the owner" in subprocess.check_output([*released, "list", "--json"], env=ada)
+    approve("own", "north")
+    assert b"own_v1" in subprocess.check_output([*released, "watch", "own"], env=ada)
+    assert site.outcome("own").requested_by == "ada"
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("trusting")
+def test_client_prepares_the_experiment_if_the_coordinator_cannot(run, monkeypatch):
+    """PROJ-031."""
+    absent = replace(submissions.INITIAL_MODEL_CREATOR, template="fl/first/absent")
+    monkeypatch.setattr(submissions, "INITIAL_MODEL_CREATOR", absent)
+    end = run(f"{write_project('earlier')} --on north --rounds 1 --json").json[-1]
+    assert (end["state"], end.get("fingerprint")) == ("completed", None)
