@@ -17,6 +17,9 @@ from roost.protocol.round.messages import (
     RoundState,
     RoundStatus,
 )
+from roost.protocol.round.notices import DeviceFailure
+from roost.protocol.round.objective import BestScore, ExperimentResult, Population
+from roost.protocol.round.result_table import ExperimentResults, ScoreRecord, SiteComparison
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.schedule import MissedRule, ScheduleState
@@ -137,6 +140,39 @@ def learned(
         curve = ExperimentCurve(experiment_id=name, points=part)
         found.append(told(learning.EXPERIMENT_CURVE, curve, experiment_id=name, n=str(n)))
     return found
+
+
+def recorded(
+    name: str, status: str = "completed", last: float = 0.7, **more: Any
+) -> list[ReceivedMessage]:
+    """Return the state, curve and table of an experiment whose best Dice score is version 1's."""
+    means = [{"dice": dice, "auc": 0.5, "num_samples": 1000} for dice in (0.5, 0.75, last)]
+    population = Population(split="held_out", devices=2, digest=name)
+    best = BestScore(topic=model(1), round=1, value=0.75, metrics=means[1], population=population)
+    result = ExperimentResult(objective="max:dice", best=best, parts=(0, 1))
+    mean, federated, alone = ({"dice": dice, "auc": 0.25} for dice in (0.75, 0.625, 0.875))
+    rows = ((1, None, mean), (1, "clinic", federated), (None, "clinic", alone))
+    table = ExperimentResults(
+        scores=tuple(
+            ScoreRecord(version=number, round=1, device=device, split="held_out", metrics=metrics)
+            for number, device, metrics in rows
+        ),
+        sites=(
+            SiteComparison(
+                device="clinic", version=1, federated=federated, alone=alone, effect="worse"
+            ),
+        ),
+    )
+    return [
+        *learned(name, means, status, result=result, **more),
+        told(learning.EXPERIMENT_RESULTS, table, experiment_id=name, n="0"),
+    ]
+
+
+def failure(device: str, round_id: str = "e:0001", **more: Any) -> DeviceFailure:
+    """Return the failure of a device whose script crashed."""
+    fields = {"kind": "failed", "cause": "exit_code", "text": "KeyError", **more}
+    return DeviceFailure(device=device, round_id=round_id, task_id=f"{round_id}:{device}", **fields)
 
 
 def schedule(name: str, *, paused: bool = False, **more: object) -> ReceivedMessage:

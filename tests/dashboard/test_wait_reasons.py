@@ -21,7 +21,7 @@ from roost.protocol.task.state import Durations
 from roost.protocol.task.topics import PROPLET_STATE
 
 from .conftest import DashboardHarness
-from .messages import ended, experiment, launched, presence, running, task, telemetry, told
+from .messages import launched, presence, running, task, telemetry, told
 
 THEN, THEN_S = "1970-01-01T00:01:40+00:00", 100.0
 LEFT = "epoch 1,000 of 4,000, about 30 seconds left"
@@ -164,24 +164,6 @@ def test_data_refusal_alert_uses_the_device_message_as_the_fix(harness: Dashboar
         "ask its owner",
     )
     assert harness.get("tasks/r:p")["waits"]["reason"] == "data_refused"
-
-
-def test_experiment_failure_is_explained_by_device_errors(harness: DashboardHarness) -> None:
-    """Regression: it showed only terms such as "quorum_unreachable" and "k_of_n"."""
-    order = {"hyperparams": {"dataset": "nope"}}
-    harness.tell(experiment("e", "failed", message="round e:0001: failed, quorum_unreachable"))
-    harness.tell(ended("e:0001", "failed", order=order), presence("z", "asleep"), presence("y"))
-    for name in "abcd":
-        harness.tell(presence(name, mounts=("train",)))
-        harness.tell(launched("e:0001", name, "failed", stderr_tail="no data at /data/nope"))
-    harness.tell(launched("e:0001", "x", "failed", stderr_tail="epoch 1\nit diverged.\n"))
-    harness.tell(launched("e:0001", "y", "cancelled"), launched("e:0001", "z", "cancelled"))
-    why = "a, b, c and 1 more: has no dataset “nope”; it has train. x: it diverged. z: is asleep."
-    found = harness.get("experiments/e")
-    assert (found["far"], found["verdict"]["detail"]) == ("failed after 0 of 10 rounds", why)
-    assert [each["why"] for each in harness.get("now")["needs_a_hand"]] == [why]
-    harness.tell(launched("e:0001", "x", "failed", reason="data_refused"))
-    assert "x: denies this task access" in harness.get("experiments/e")["verdict"]["detail"]
 
 
 def test_exhausted_privacy_budget_is_recognized_from_the_proplet_error(

@@ -8,20 +8,21 @@ import pytest
 from roost.coordinator.core.strategy_loader import strategy_names
 from roost.dashboard.adapters.app import PAGE_DIR
 
-from tests.support.built_pages import ROOT, whole
+from tests.support.built_pages import ROOT, read, whole
 
 from .conftest import DashboardHarness
 
 WEB = ROOT / "web" / "dashboard"
-MAX_BYTES = 200_000
-MAX_SCRIPT_BYTES = 150_000
+MAX_INITIAL_BYTES = 150_000
+MAX_ON_DEMAND_BYTES = 50_000
 
 
 def test_built_dashboard_is_complete_and_within_size_limits() -> None:
     """Every referenced file exists, and there is no inline script or style."""
     built = whole(PAGE_DIR)
-    assert sum(map(len, built.values())) < MAX_BYTES
-    assert 0 < sum(len(built[name]) for name in built if name.endswith(".js")) < MAX_SCRIPT_BYTES
+    initial = {place.removeprefix("./") for place in read(PAGE_DIR / "index.html").places}
+    assert sum(len(built[name]) for name in initial) < MAX_INITIAL_BYTES
+    assert max(len(built[name]) for name in built.keys() - initial) < MAX_ON_DEMAND_BYTES
 
 
 def test_content_security_policy_blocks_foreign_code_and_framing(harness: DashboardHarness) -> None:

@@ -16,9 +16,21 @@ from roost.protocol.round.messages import (
     ModelVersion,
     ReserveCall,
 )
+from roost.protocol.round.notices import Notice
 
 from tests.conftest import Mosquitto, mosquitto_path
-from tests.dashboard.messages import ended, experiment, presence, running, task, telemetry, told
+from tests.dashboard.messages import (
+    ended,
+    experiment,
+    failure,
+    launched,
+    presence,
+    recorded,
+    running,
+    task,
+    telemetry,
+    told,
+)
 from tests.ios_bridge.conftest import Operator
 
 from .dashboards import FITS, SAID, fill, shown, visit
@@ -183,6 +195,35 @@ def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> 
     page.when(SAID, ".differs", "0.1\t0.01")
     page.when("document.querySelectorAll('.chart circle').length === 2")
     assert page.run(FITS)
+
+
+def test_record_is_shown_and_its_failure_stays_until_dismissed(
+    both: tuple[Browser, Operator],
+) -> None:
+    page, operator = both
+    failures, notices = (failure("lab", text=EVIL),), (Notice.of("script", "constant seed"),)
+    tell(operator, *recorded("e", device_failures=failures, notices=notices), *recorded("f"))
+    tell(operator, launched("e:0001", "lab", "failed", stderr_tail="Traceback"))
+    visit(page, "experiments/e")
+    page.when(SAID, ".notices", "Warning: constant seed")
+    page.when(SAID, "#baselines", "0.625\t0.875\tworse")
+    fill(page, **{"device-metric": "auc"})
+    page.when(SAID, "#by-device table", "0.25")
+    assert (page.run(_FOREIGN), page.run(FITS)) == (0, True)
+    page.click("traceback")
+    page.when(SAID, "#task pre", "Traceback")
+    visit(page, "compare/e/f")
+    page.when(SAID, ".lead", "cannot be compared")
+    fill(page, device="clinic")
+    page.when("document.querySelectorAll('.chart circle').length === 2")
+    visit(page, "experiments?sort=Best")
+    page.when(SAID, "#experiments", "Ranked separately")
+    visit(page, "")
+    page.when(SAID, "#hands", f"lab failed: {EVIL}")
+    page.click("dismiss-e")
+    page.call("POST", "/refresh")
+    page.when(SAID, "#devices", "online")
+    assert not page.run("return document.querySelector('[data-testid=dismiss-e]')")
 
 
 def test_list_of_a_thousand_devices_is_paginated_and_searchable(

@@ -84,6 +84,8 @@ def test_uploaded_table_trains_a_model_that_predicts(page: Browser, tmp_path: Pa
 
     assert page.when(_RESULT) >= GOOD
     assert page.run("return location.hash") == "#/experiments/fruit-1"
+    assert not page.run("return document.querySelector('.egress').open")
+    page.click("egress")
     for place, said in (
         (".stay", "Every row of the dataset “fruit”"),
         (".leave", "new parameters"),
@@ -173,7 +175,7 @@ def test_dp_experiment_warns_about_few_rows_and_charts_epsilon(used_page: Browse
     page.click("noisy")
     fill(page, rounds="3", epsilon="2")
     page.click("start-go")
-    page.when(SAID, "main .warning", "are too few for this epsilon")
+    page.when(SAID, ".notices", "are too few for this epsilon")
     page.when(SAID, "[data-testid=far]", "Finished")
     page.when(_BEGAN, "0")
     page.when("document.querySelector('.chart path.spent').getAttribute('d').split('L').length > 2")

@@ -118,6 +118,29 @@ def test_front_ends_agree_with_a_plain_loop(site, command, tmp_path):
     assert api.get("models/dice").json()["best"] == BEST
 
 
+def test_front_ends_return_the_same_table_and_report(site, command, tmp_path):
+    """EXP-050, EXP-053."""
+    state, api = site
+    fields = {"rounds": 2, "local_baselines": True}
+    request = {"experiment_id": "table", "program": "dice", "model_uri": "table", **fields}
+    assert api.post("experiments?wait=60", json=request).json()["state"] == "completed"
+    record = connect(state=state.root).experiments("table").results()
+    simulated = simulate("dice.py", devices=3, state="runs", **fields).results()
+    rest = api.get("experiments/table/results").json()
+    assert command("experiment results table --json").json == record.rows() == rest["rows"]
+    assert sorted(simulated.rows(), key=str) == sorted(record.rows(), key=str)
+    assert simulated.sites == record.sites
+    assert rest["sites"] == record.model_dump(mode="json")["sites"]
+    # After two rounds, the federated weight is 4, and each site's own weight is its optimum.
+    assert [(row["federated"]["val/dice"], row["alone"]["val/dice"]) for row in rest["sites"]] == [
+        (pytest.approx(1 / (1 + (4 - 2 * n) ** 2 / 50)), 1) for n in (1, 2, 3)
+    ]
+    for curve in ("experiments/table/curve", "models/table/curve"):
+        assert api.get(curve).json()["metrics"]["val/dice"][-2:] == pytest.approx(SCORES[1:3])
+    command("experiment report table")
+    assert api.get("experiments/table/report").text == (tmp_path / "table.html").read_text("utf-8")
+
+
 def test_no_version_is_best_without_an_objective(site, command):
     """EXP-025."""
     options = '--id none --model none --rounds 1 --hyperparams {"declare":false}'

@@ -2,14 +2,11 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 
+import { useAlerts } from "./alerts.jsx";
 import { useLive, useOverview, useResource } from "./api/hooks.js";
 import { EmptyState, ErrorMessage, View } from "./components.jsx";
-import { DatasetView } from "./data/dataset.jsx";
-import { DatasetsView } from "./data/datasets.jsx";
-import { DeviceView } from "./fleet/device.jsx";
 import { DevicesView } from "./fleet/devices.jsx";
-import { CompareView } from "./learning/compare.jsx";
-import { ExperimentView } from "./learning/experiment.jsx";
+import { lazy } from "./lazy.jsx";
 import { ExperimentsView } from "./learning/experiments.jsx";
 import { GetStarted } from "./learning/get-started.jsx";
 import { ModelView, ModelsView } from "./learning/models.jsx";
@@ -17,14 +14,22 @@ import { RoundView, RoundsView } from "./learning/rounds.jsx";
 import { StartButton } from "./learning/start.jsx";
 import { VersionView } from "./learning/version.jsx";
 import { Login } from "./login.jsx";
-import { Overview, topLevelWork, visibleAlerts } from "./overview.jsx";
+import { Overview, topLevelWork } from "./overview.jsx";
 import { parseRoute } from "./route.js";
 import { SearchField, SearchView } from "./search.jsx";
-import { ScheduleView } from "./tasks/schedules.jsx";
-import { TaskView, TasksView } from "./tasks/tasks.jsx";
 
 /** @import { OverviewData } from "./types.js" */
 /** @typedef {ReturnType<typeof parseRoute>} Route */
+
+// Views that the overview does not depend on are loaded on demand.
+const DatasetView = lazy(async () => (await import("./data/dataset.jsx")).DatasetView);
+const DatasetsView = lazy(async () => (await import("./data/datasets.jsx")).DatasetsView);
+const DeviceView = lazy(async () => (await import("./fleet/device.jsx")).DeviceView);
+const CompareView = lazy(async () => (await import("./learning/compare.jsx")).CompareView);
+const ExperimentView = lazy(async () => (await import("./learning/experiment.jsx")).ExperimentView);
+const ScheduleView = lazy(async () => (await import("./tasks/schedules.jsx")).ScheduleView);
+const TaskView = lazy(async () => (await import("./tasks/tasks.jsx")).TaskView);
+const TasksView = lazy(async () => (await import("./tasks/tasks.jsx")).TasksView);
 
 const NO_BROKER = "The connection to the broker is lost. The dashboard will resume automatically; run `roost doctor` to diagnose the problem.";
 
@@ -92,6 +97,7 @@ const Logo = () => (
 /** @param {{ now: OverviewData | null, route: Route }} props */
 function Header({ now, route }) {
   const running = topLevelWork(now?.running ?? []).length;
+  const alerts = useAlerts(now);
   const isViewer = useResource("session").data?.may_order === false;
   return (
     <header class="top">
@@ -100,7 +106,7 @@ function Header({ now, route }) {
         {TABS.map(([name, sections]) => (
           <a key={name} href={`#/${sections[0]}`} aria-current={sections.includes(route.place) ? "page" : undefined} data-testid={`to-${name.toLowerCase()}`}>
             {name}
-            {sections[0] === "" && visibleAlerts(now).length > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
+            {sections[0] === "" && alerts.count > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
           </a>
         ))}
       </nav>

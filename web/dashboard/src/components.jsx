@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 
 import { serverNow } from "./api/client.js";
 import { useAction, useClock, useIsOperator, useResource } from "./api/hooks.js";
-import { formatAgo, formatClockTime, formatDuration, parseVersionTopic, pluralize, versionName } from "./format.js";
+import { formatAgo, formatClockTime, formatDuration, parseVersionTopic, pluralize, sinceText, versionName } from "./format.js";
 import { routeUrl } from "./route.js";
 
 /** @import { ComponentChildren } from "preact" */
@@ -50,7 +50,7 @@ export const Link = ({ to, children }) => <a href={routeUrl(...to)}>{children ??
 export const VersionLink = ({ topic }) => (parseVersionTopic(topic).length > 0 ? <Link to={["models", ...parseVersionTopic(topic)]}>{versionName(topic)}</Link> : <>{topic}</>);
 
 /** Describe why a device is blocked, as a phrase that follows its name. @param {Wait} wait */
-export const waitText = ({ text, since }) => (since === null ? text : `${text} since ${formatClockTime(since, serverNow())}`);
+export const waitText = ({ text, since }) => (since === null ? text : sinceText(text, formatClockTime(since, serverNow())));
 
 /** A list of labels and values. Entries without a value are omitted. @param {{ of: [string, ComponentChildren][], class?: string }} props */
 export const KeyValueList = ({ of, class: className = "pairs" }) => (

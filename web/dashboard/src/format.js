@@ -3,6 +3,9 @@
 /** @import { Program, Schedule } from "./types.js" */
 
 const MINUTE = 60, HOUR = 3600, DAY = 86_400;
+const MAX_NAMES_SHOWN = 3;
+/** Numbers from this size on are written with an exponent. */
+const HUGE = 1e9;
 
 /** @param {number} count @param {string} noun */
 export const pluralize = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
@@ -13,6 +16,7 @@ export const formatPercent = (share) => `${(Math.floor(share * 1000 + 1e-9) / 10
 /** @param {number} value a loss, or any other value */
 export function formatNumber(value) {
   const size = Math.abs(value);
+  if (size >= HUGE) return value.toExponential(2);
   if (size >= 100) return Math.round(value).toLocaleString("en");
   return value !== 0 && size < 0.001 ? value.toExponential(1) : String(Number(value.toPrecision(3)));
 }
@@ -24,7 +28,8 @@ const MAX_DECIMALS = 12;
  * @param {number[]} values @param {string} metric
  */
 export function formatTicks(values, metric) {
-  const shown = metric === "accuracy" ? values.map((value) => value * 100) : values;
+  if (values.some((value) => Math.abs(value) >= HUGE)) return values.map((value) => (value === 0 ? "0" : Number(value.toPrecision(MAX_DECIMALS)).toExponential()));
+  const shown = metric === "accuracy" && values.every((value) => value < 2) ? values.map((value) => value * 100) : values;
   const step = Math.min(1, ...shown.slice(1).map((value, n) => Math.abs(value - shown[n])));
   const isExact = (/** @type {number} */ decimals) => shown.every((value) => Math.abs(value - Number(value.toFixed(decimals))) < step / 100);
   let decimals = 0;
@@ -55,11 +60,24 @@ export function formatClockTime(at, now) {
 /** Format an epsilon, rounding up so as not to overstate the privacy guarantee. @param {number} epsilon */
 export const epsilonText = (epsilon) => `ε ${Math.ceil(epsilon * 100 - 1e-9) / 100}`;
 
-/** Format a model's accuracy, or else its loss. Empty if it was not evaluated. @param {{ accuracy?: number | null, loss?: number | null } | null} metrics */
-export function qualityText(metrics) {
-  if (typeof metrics?.accuracy === "number") return formatPercent(metrics.accuracy);
-  return typeof metrics?.loss === "number" ? `loss ${formatNumber(metrics.loss)}` : "";
+/** Add the start time to a state such as "attic is offline". @param {string} text @param {string} time */
+export function sinceText(text, time) {
+  const perfect = text.replace(/^(\S+ )?is /, "$1has been ");
+  return perfect === text ? `${text} (since ${time})` : `${perfect} since ${time}`;
 }
+
+/** @param {number | null | undefined} value @param {string} metric */
+export const formatMetric = (value, metric) => (typeof value !== "number" ? "–" : metric === "accuracy" && value <= 1 ? formatPercent(value) : formatNumber(value));
+
+/** Format a model's main metric, or its first few if it has none. @param {Record<string, number>} metrics @param {string} [objective] the objective's metric */
+export function metricsText(metrics, objective = "") {
+  const main = [objective, "accuracy", "loss"].find((name) => Object.hasOwn(metrics, name));
+  const names = main ? [main] : Object.keys(metrics).filter((name) => name !== "num_samples").slice(0, MAX_NAMES_SHOWN);
+  return names.map((name) => `${name === "accuracy" ? "" : `${name} `}${formatMetric(metrics[name], name)}`).join(", ");
+}
+
+/** Format the traffic of a round or an experiment. Empty if it is unknown. @param {{ traffic: number | null, traffic_is_upper_bound: boolean }} item */
+export const trafficText = ({ traffic, traffic_is_upper_bound: isBound }) => (traffic ? `${isBound ? "at most " : ""}${formatBytes(traffic)}` : "");
 
 /** @param {number} size in bytes */
 export function formatBytes(size) {
@@ -71,8 +89,6 @@ export function formatBytes(size) {
 
 /** Describe where a task runs. Null if it has not been placed yet. @param {{ proplet: string | null, devices: number | null }} task */
 export const placementText = ({ proplet, devices }) => proplet ?? (devices === null ? null : pluralize(devices, "device"));
-
-const MAX_NAMES_SHOWN = 3;
 
 /**
  * Describe where a schedule runs. Empty if the manager did not report the placement.
@@ -103,11 +119,14 @@ export const imageName = (image, programs = []) =>
 /** @param {string} word */
 export const capitalize = (word) => word.charAt(0).toUpperCase() + word.slice(1);
 
+/** Return whether a round is a step of the local baselines, which evaluates no version. @param {string} id */
+export const isLocalBaseline = (id) => /:\d+\.local$/.test(id);
+
 /** Name a round by its number and experiment, or by its id if it is standalone. @param {string} id */
 export function roundName(id) {
   const [, experiment, digits, evaluationSuffix] = /^(.*):0*(\d+)(\.\w+)?$/.exec(id) ?? [];
   if (!experiment) return `round ${id}`;
-  return `${evaluationSuffix ? "evaluation " : ""}round ${digits} of ${experiment}`;
+  return `${isLocalBaseline(id) ? "local baseline " : evaluationSuffix ? "evaluation " : ""}round ${digits} of ${experiment}`;
 }
 
 /** A task id generated by `roost task run`, which means nothing to a reader. */

@@ -2,53 +2,26 @@
 
 import { useState } from "preact/hooks";
 
-import { encodeId, serverNow, submit } from "./api/client.js";
+import { Alerts, useAlerts } from "./alerts.jsx";
+import { encodeId, submit } from "./api/client.js";
 import { ofKind, useOverview, useResource } from "./api/hooks.js";
-import { ActionButton, Link, LoadingState, ProgressBar, Section, ShowMore, TextWithCode, View } from "./components.jsx";
+import { ActionButton, Link, LoadingState, ProgressBar, Section, ShowMore, View } from "./components.jsx";
 import { DeviceList } from "./fleet/devices.jsx";
 import { InviteButton } from "./fleet/invite.jsx";
-import { capitalize, fleetSummaryText, formatClockTime, pluralize, roundName } from "./format.js";
+import { capitalize, fleetSummaryText, pluralize, roundName } from "./format.js";
 import { ExperimentCard, RoundProgressList } from "./learning/experiment-card.jsx";
 import { ExperimentTable } from "./learning/experiments.jsx";
 import { GetStarted } from "./learning/get-started.jsx";
 import { LastRound } from "./learning/rounds.jsx";
-import { SECTIONS, routeUrl } from "./route.js";
 import { TaskRow } from "./tasks/task-components.jsx";
 
-/** @import { Alert, Experiment, OverviewData, Page, Resource, Round, Task } from "./types.js" */
+/** @import { Experiment, OverviewData, Page, Resource, Round, Task } from "./types.js" */
 
 /** The number of items shown initially, so that the sections below stay in view. */
 const INITIAL_ROWS = 3;
 
 /** Return the running work, without rounds that belong to a running experiment. @param {OverviewData["running"]} running */
 export const topLevelWork = (running) => running.filter((item) => !("k_of_n" in item) || !running.some((other) => "rounds_completed" in other && other.experiment_id === item.experiment_id));
-
-/** Return the alerts. A missing model and a lost broker connection are shown elsewhere. @param {OverviewData | null} now */
-export const visibleAlerts = (now) => (now?.broker.connected ? now.needs_a_hand.filter(({ kind, id }) => kind !== "model" || id !== null) : []);
-
-/** @param {{ alerts: Alert[] }} props */
-function Alerts({ alerts }) {
-  const [limit, setLimit] = useState(INITIAL_ROWS);
-  return (
-    <Section id="hands" title="Needs attention">
-      <div class="card">
-        <ul class="rows">
-          {alerts.slice(0, limit).map(({ what, why, cure, kind, id, since }) => (
-            <li key={`${kind}${id}${what}`} class="row">
-              <div>
-                <b>{since ? `${what} since ${formatClockTime(since, serverNow())}` : what}</b>
-                <p><TextWithCode text={why} /></p>
-                <p class="quiet"><TextWithCode text={cure} /></p>
-              </div>
-              {kind && id && <a class="small" href={routeUrl(SECTIONS[kind], id)} aria-label={`Show ${id}`}>Show</a>}
-            </li>
-          ))}
-        </ul>
-        <ShowMore shown={limit} total={alerts.length} noun="item" onMore={() => setLimit(limit + 50)} />
-      </div>
-    </Section>
-  );
-}
 
 /** Running work other than the experiments that have a card. @param {{ items: OverviewData["running"], now: OverviewData }} props */
 function Running({ items, now }) {
@@ -104,12 +77,12 @@ export function Overview() {
   /** @type {Resource<Page<Experiment>>} */
   const { data: experiments } = useResource("experiments?limit=5", ofKind("experiment", "model"));
   const { data: now } = resource;
+  const alerts = useAlerts(now);
   if (now === null || experiments === null) return <View title="Overview"><LoadingState resource={resource} /></View>;
-  const alerts = visibleAlerts(now);
   const { proplets_online: online, proplets } = now.counts;
   return (
-    <View title="Overview" aside={alerts.length === 0 && <p class="quiet well" data-well={online === proplets}>{fleetSummaryText(now.counts)}</p>}>
-      {alerts.length > 0 && <Alerts alerts={alerts} />}
+    <View title="Overview" aside={alerts.count === 0 && <p class="quiet well" data-well={online === proplets}>{fleetSummaryText(now.counts)}</p>}>
+      {alerts.count > 0 && <Alerts {...alerts} />}
       <Training now={now} experiments={experiments} />
       <Section id="devices" title={`${online.toLocaleString("en")} of ${pluralize(proplets, "device")} online`} aside={<InviteButton />}>
         <DeviceList filters={{}} size={8} />

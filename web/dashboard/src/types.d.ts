@@ -62,7 +62,56 @@ export interface Schedule {
   problem: string | null;
 }
 
+export interface Notice {
+  level: string;
+  text: string;
+  devices: string[];
+  more_devices: boolean;
+}
+
+export interface Failure {
+  device: string;
+  round_id: string | null;
+  task_id: string | null;
+  headline: string;
+  detail: string;
+}
+
+export interface FailureAlert {
+  key: string;
+  kind: string;
+  id: string;
+  what: string;
+  why: string;
+  task_id: string | null;
+}
+
+export type Split = "held_out" | "test" | "training";
+
+export interface ResultRow {
+  version: number | null;
+  round: number;
+  device: string | null;
+  split: Split;
+  metric: string;
+  value: number;
+  samples: number | null;
+}
+
+export interface Results {
+  rows: ResultRow[];
+  devices: string[];
+  metric: string | null;
+  sites: { device: string; samples: number | null; federated: Record<string, number>; alone: Record<string, number>; best_alone: number | null; effect: string | null }[];
+  comparison: string[];
+  gap: string | null;
+}
+
 export interface Round {
+  notices: Notice[];
+  failure_summaries: Failure[];
+  masked_updates: number;
+  traffic_is_upper_bound: boolean;
   traffic: number | null;
   round_id: string;
   state: string;
@@ -90,11 +139,14 @@ export interface Round {
 export interface Experiment {
   far: string;
   verdict: Verdict | null;
-  accuracy: number | null;
-  loss: number | null;
+  metrics: Record<string, number>;
+  notices: Notice[];
+  failure_summaries: Failure[];
+  waiting: { devices: Record<string, string>; ready: number; needed: number } | null;
+  traffic_is_upper_bound: boolean;
   best_accuracy: number | null;
   best_loss: number | null;
-  result: { objective: string | null; best: { value: number; population: { split: string; digest: string } } | null } | null;
+  result: { objective: string | null; best: { value: number; round: number; metrics: Record<string, number>; population: { split: string; digest: string } } | null } | null;
   goal: string | null;
   goal_accuracy: number | null;
   best: { model: string; version: number; topic: string; round: number | null; accuracy: number | null; loss: number | null } | null;
@@ -134,6 +186,7 @@ export interface Version {
 export interface Model {
   name: string;
   latest: number;
+  objective: string | null;
   best: number | null;
   versions: Version[];
 }
@@ -150,6 +203,7 @@ export interface Alert {
 export interface OverviewData {
   at_work: Record<string, RoundProgress>;
   running: (Experiment | Round | Task)[];
+  failures: FailureAlert[];
   needs_a_hand: Alert[];
   counts: { proplets_online: number; proplets: number; tasks_running: number; rounds: number };
   broker: { connected: boolean };
@@ -159,15 +213,11 @@ type Column = (number | null)[];
 
 export interface Curve {
   samples: Column;
-  verdict: Verdict | null;
   breaks: number[];
   epsilon?: Column;
   rounds: number[];
   round_ids: (string | null)[];
-  accuracy: Column;
-  loss: Column;
-  training_accuracy?: Column;
-  training_loss: Column;
+  test_metrics: Record<string, Column>;
   metrics: Record<string, Column>;
   training_metrics: Record<string, Column>;
   objective: string | null;

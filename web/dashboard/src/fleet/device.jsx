@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 
 import { encodeId, serverNow } from "../api/client.js";
-import { useResource } from "../api/hooks.js";
+import { useOverview, useResource } from "../api/hooks.js";
 import { EmptyState, KeyValueList, Link, LoadingState, ScrollTable, Section, ShowMore, TableHead, TextWithCode, View } from "../components.jsx";
 import { capitalize, formatBytes, formatClockTime, formatDuration, pluralize, roundName } from "../format.js";
 import { RunButton } from "../tasks/run-dialog.jsx";
@@ -77,6 +77,7 @@ export function DeviceView({ name }) {
   /** @type {Resource<DeviceHistory>} */
   const { data: history } = useResource(`proplets/${encodeId(name)}/history`, isRelevant);
   const { data: device } = resource;
+  const waiting = useOverview().data?.running.flatMap((item) => ("waiting" in item && Object.hasOwn(item.waiting?.devices ?? {}, name) ? item : [])) ?? [];
   return (
     <View title={name} parent={["Devices", "#/devices"]} aside={device && <><a class="small" href={`#/tasks?device=${encodeId(name)}`}>View tasks</a><RunButton device={name} /></>}>
       {device === null || history === null ? <LoadingState resource={resource} /> : (
@@ -86,6 +87,11 @@ export function DeviceView({ name }) {
             <Section id="leaves" title="Data that leaves this device"><div class="card padded"><DataEgressList of={history.leaves} /></div></Section>
           </div>
           <div>
+            {waiting.length > 0 && (
+              <Section id="waiting" title="Experiments waiting for this device">
+                <ul class="card rows">{waiting.map(({ experiment_id: id, verdict }) => <li key={id} class="row"><Link to={["experiments", id]} /><small>{verdict?.headline}</small></li>)}</ul>
+              </Section>
+            )}
             <Section id="rounds" title="Rounds" aside={history.rounds.length > 0 && <a href={`#/rounds?device=${encodeId(name)}`}>View all</a>}><RoundHistory history={history} /></Section>
             {history.events.length > 0 && (
               <Section id="events" title="Status history">

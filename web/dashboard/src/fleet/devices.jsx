@@ -22,7 +22,7 @@ export function DeviceStatus({ device }) {
   return (
     <>
       <p>
-        {isBlocked ? <span class="warning">{capitalize(waitText(waits).replace(/^is /, ""))}</span> : <span class="quiet">{capitalize(status)}{status !== "online" && since !== null && <> for <RelativeTime at={since} isDuration /></>}</span>}
+        {isBlocked ? <span class="warning">{capitalize(waitText(waits).replace(/^(is|has been) /, ""))}</span> : <span class="quiet">{capitalize(status)}{status !== "online" && since !== null && <> for <RelativeTime at={since} isDuration /></>}</span>}
         <span class="quiet">{details.map((detail) => (detail ? ` · ${detail}` : "")).join("")}</span>
       </p>
       {status === "offline" && why && <p class="quiet">{capitalize(why)}</p>}

@@ -1,20 +1,30 @@
 // Pure functions for chart axes and paths. They use neither the clock nor the DOM.
 
-/** @import { Curve } from "../types.js" */
+/** @import { Curve, Split } from "../types.js" */
 
-/** Return a metric's values by round. @param {Curve} curve @param {string} name @param {"" | "training_"} [split] */
-export function metricColumn(curve, name, split = "") {
-  const values = name === "accuracy" || name === "loss" ? curve[`${split}${name}`] : curve[`${split}metrics`]?.[name];
+/** Each split's field in a curve and its label, in order of preference. */
+export const SPLITS = /** @type {const} */ ({
+  held_out: { field: "metrics", label: "held-out" },
+  test: { field: "test_metrics", label: "test" },
+  training: { field: "training_metrics", label: "training" },
+});
+
+/** Return a metric's values by round. @param {Curve} curve @param {string} name @param {Split} [split] */
+export function metricColumn(curve, name, split = "held_out") {
+  const values = curve[SPLITS[split].field]?.[name];
   return Array.isArray(values) ? values : [];
 }
+
+/** Return the splits on which a metric has values. @param {Curve[]} curves @param {string} name */
+export const splitsOf = (curves, name) => /** @type {Split[]} */ (Object.keys(SPLITS)).filter((split) => curves.some((curve) => metricColumn(curve, name, split).some((value) => value !== null)));
 
 /** Return the metric of an objective such as `max:dice`. @param {string | null | undefined} objective */
 export const objectiveMetric = (objective) => objective?.slice("max:".length) ?? "";
 
 /** Return the names of the metrics that have values, the objective's first. @param {Curve[]} curves */
 export function metricNames(curves) {
-  const names = [...curves.map(({ objective }) => objectiveMetric(objective)), "accuracy", "loss", ...curves.flatMap((curve) => Object.keys({ ...curve.metrics, ...curve.training_metrics }))];
-  return [...new Set(names)].filter((name) => curves.some((curve) => [...metricColumn(curve, name), ...metricColumn(curve, name, "training_")].some((value) => value !== null)));
+  const names = [...curves.map(({ objective }) => objectiveMetric(objective)), "accuracy", "loss", ...curves.flatMap((curve) => Object.keys({ ...curve.metrics, ...curve.test_metrics, ...curve.training_metrics }))];
+  return [...new Set(names)].filter((name) => splitsOf(curves, name).length > 0);
 }
 
 /** Return the metric to plot by default. @param {Curve[]} curves */
@@ -56,11 +66,11 @@ const SIGNIFICANT_ERRORS = 2 * Math.SQRT2;
 
 /**
  * Check whether the curves' best accuracies are within the sampling error of their held-out data.
- * @param {Pick<Curve, "accuracy" | "samples">[]} curves
+ * @param {Curve[]} curves
  * @returns {number | null} the sample count if so; null if they differ significantly or it is unknown
  */
 export function insignificantSampleCount(curves) {
-  const bests = curves.map(({ accuracy }) => Math.max(...accuracy.filter((value) => value !== null)));
+  const bests = curves.map((curve) => Math.max(...metricColumn(curve, "accuracy").filter((value) => value !== null)));
   const samples = Math.min(...curves.map((curve) => curve.samples.findLast((count) => count !== null) ?? 0));
   const [high, low] = [Math.max(...bests), Math.min(...bests)];
   const pooledAccuracy = (((high + low) / 2) * samples + 1) / (samples + 2);

@@ -4,14 +4,17 @@ import { useEffect, useRef, useState } from "preact/hooks";
 
 import { TableHead } from "../components.jsx";
 import { SegmentedControl, Select } from "../fields.jsx";
-import { epsilonText, formatNumber, formatPercent, formatTicks } from "../format.js";
+import { capitalize, epsilonText, formatMetric, formatNumber, formatTicks } from "../format.js";
 import { navigate, routeUrl } from "../route.js";
-import { defaultMetric, linePath, metricColumn, metricNames, ticks } from "./axes.js";
+import { SPLITS, defaultMetric, linePath, metricColumn, metricNames, splitsOf, ticks } from "./axes.js";
 
-/** @import { Curve } from "../types.js" */
+/** @import { Curve, Split } from "../types.js" */
 /** @typedef {string} Metric */
 /** @typedef {{ id: string, curve: Curve }} Series */
+/** @typedef {{ label: string, curve: Curve, values: (number | null)[], color: number, isDashed: boolean }} Line */
 
+/** The number of curve colors. */
+export const MAX_SERIES = 6;
 const TOP = 10, BOTTOM = 24;
 /** The minimum span of the accuracy axis. On a shorter one, a single sample would look like a drop. */
 const MIN_ACCURACY_SPAN = 0.1;
@@ -40,10 +43,10 @@ function useSize() {
 
 /**
  * Compute the axis ticks and the functions that map values to pixels.
- * @param {Series[]} series @param {Metric} metric @param {{ width: number, height: number, goal: number | null, upTo: number }} frame
+ * @param {Series[]} series @param {Line[]} lines @param {Metric} metric @param {{ width: number, height: number, goal: number | null, upTo: number }} frame
  */
-function computeAxes(series, metric, { width, height, goal, upTo }) {
-  const values = [...series.flatMap(({ curve }) => [...nonNull(metricColumn(curve, metric)), ...(series.length === 1 ? nonNull(metricColumn(curve, metric, "training_")) : [])]), ...nonNull([goal])];
+function computeAxes(series, lines, metric, { width, height, goal, upTo }) {
+  const values = [...lines.flatMap((line) => nonNull(line.values)), ...nonNull([goal])];
   const spent = series.flatMap(({ curve }) => nonNull(curve.epsilon));
   const epsilons = spent.length > 0 ? ticks(0, Math.max(...spent), 4) : [];
   const high = Math.max(...values);
@@ -63,10 +66,10 @@ function computeAxes(series, metric, { width, height, goal, upTo }) {
   };
 }
 
-/** @param {{ series: Series[], metric: Metric, goal: number | null, upTo: number, label: string, at: number | null, onHover: (round: number | null) => void }} props */
-function Plot({ series, metric, goal, upTo, label, at, onHover }) {
+/** @param {{ series: Series[], lines: Line[], metric: Metric, goal: number | null, upTo: number, label: string, at: number | null, onHover: (round: number | null) => void }} props */
+function Plot({ series, lines, metric, goal, upTo, label, at, onHover }) {
   const { ref, width, height } = useSize();
-  const { xs, ys, labels, epsilons, left, right, rounds, x, y, spent } = computeAxes(series, metric, { width, height, goal, upTo });
+  const { xs, ys, labels, epsilons, left, right, rounds, x, y, spent } = computeAxes(series, lines, metric, { width, height, goal, upTo });
   const line = (/** @type {Curve} */ curve, /** @type {(number | null)[]} */ values = [], up = y) => linePath(curve.rounds, values, curve.breaks, (a, b) => `${x(a).toFixed(1)} ${up(b).toFixed(1)}`);
   const hover = (/** @type {PointerEvent} */ { clientX }) => {
     const distance = (/** @type {number} */ round) => Math.abs(x(round) + (ref.current?.getBoundingClientRect().left ?? 0) - clientX);
@@ -85,12 +88,11 @@ function Plot({ series, metric, goal, upTo, label, at, onHover }) {
           {epsilons.map((tick) => <text key={tick} class="spent" x={right + 8} y={spent(tick) + 4}>{`ε ${formatNumber(tick)}`}</text>)}
           {goal !== null && <><line class="goal" x1={left} x2={right} y1={y(goal)} y2={y(goal)} /><text x={left + 4} y={y(goal) + 14}>goal</text></>}
           {at !== null && <line class="cursor" x1={x(at)} x2={x(at)} y1={TOP} y2={height - BOTTOM} />}
-          {series.map(({ id, curve }, color) => (
-            <g key={id} data-color={color}>
-              {series.length === 1 && <path class="training" d={line(curve, metricColumn(curve, metric, "training_"))} />}
-              {epsilons.length > 0 && <path class="spent" d={line(curve, curve.epsilon, spent)} />}
-              <path d={line(curve, metricColumn(curve, metric))} />
-              {curve.rounds.length < MARKER_LIMIT && metricColumn(curve, metric).map((value, n) => value !== null && <circle key={n} cx={x(curve.rounds[n])} cy={y(value)} r="3" />)}
+          {epsilons.length > 0 && series.map(({ id, curve }) => <path key={id} class="spent" d={line(curve, curve.epsilon, spent)} />)}
+          {lines.map(({ label: name, curve, values, color, isDashed }) => (
+            <g key={name} data-color={color}>
+              <path class={isDashed ? "training" : undefined} d={line(curve, values)} />
+              {!isDashed && curve.rounds.length < MARKER_LIMIT && values.map((value, n) => value !== null && <circle key={n} cx={x(curve.rounds[n])} cy={y(value)} r="3" />)}
             </g>
           ))}
         </svg>
@@ -99,8 +101,12 @@ function Plot({ series, metric, goal, upTo, label, at, onHover }) {
   );
 }
 
-/** @param {number | null | undefined} value @param {Metric} metric */
-const formatMetric = (value, metric) => (typeof value !== "number" ? "–" : metric === "accuracy" ? formatPercent(value) : formatNumber(value));
+/** Return a line for each split of a single curve, or for one split of each curve. @param {Series[]} series @param {Metric} metric @param {Split[]} splits @param {Split} shared @returns {Line[]} */
+function linesOf(series, metric, splits, shared) {
+  if (series.length > 1) return series.map(({ id, curve }, color) => ({ label: id, curve, values: metricColumn(curve, metric, shared), color, isDashed: false }));
+  const [{ curve }] = series;
+  return splits.map((split) => ({ label: `${SPLITS[split].label} data`, curve, values: metricColumn(curve, metric, split), color: Number(split === "test"), isDashed: split === "training" && splits.length > 1 }));
+}
 
 /** The curves as tables, for accessibility. @param {{ series: Series[], metric: Metric, noun: string }} props */
 function DataTable({ series, metric, noun }) {
@@ -109,14 +115,15 @@ function DataTable({ series, metric, noun }) {
     <details class="numbers" onToggle={({ currentTarget }) => setOpen(currentTarget.open)}>
       <summary>Data table</summary>
       {isOpen && series.map(({ id, curve }) => {
+        const splits = splitsOf([curve], metric);
         const isPrivate = nonNull(curve.epsilon).length > 0;
         return (
           <table key={id}>
             <caption>{id}</caption>
-            <TableHead names={[noun, "Held-out data", "Training data", ...(isPrivate ? ["Privacy budget spent (ε)"] : [])]} />
+            <TableHead names={[noun, ...splits.map((split) => `${capitalize(SPLITS[split].label)} data`), ...(isPrivate ? ["Privacy budget spent (ε)"] : [])]} />
             <tbody>
               {curve.rounds.map((round, n) => (
-                <tr key={round}><th scope="row">{round}</th><td>{formatMetric(metricColumn(curve, metric)[n], metric)}</td><td>{formatMetric(metricColumn(curve, metric, "training_")[n], metric)}</td>{isPrivate && <td>{nonNull([curve.epsilon?.[n] ?? null]).map(epsilonText)}</td>}</tr>
+                <tr key={round}><th scope="row">{round}</th>{splits.map((split) => <td key={split}>{formatMetric(metricColumn(curve, metric, split)[n], metric)}</td>)}{isPrivate && <td>{nonNull([curve.epsilon?.[n] ?? null]).map(epsilonText)}</td>}</tr>
               ))}
             </tbody>
           </table>
@@ -134,27 +141,31 @@ export function Chart({ series, noun = "Round", goal = null, upTo = 0 }) {
   const [picked, setPicked] = useState(/** @type {Metric | null} */ (null));
   const [at, setAt] = useState(/** @type {number | null} */ (null));
   const curves = series.map(({ curve }) => curve), names = metricNames(curves);
-  const metric = picked ?? defaultMetric(curves);
+  const [pickedSplit, setSplit] = useState("");
+  const isPrivate = curves.some((curve) => nonNull(curve.epsilon).length > 0);
+  if (names.length === 0 && !isPrivate) return null;
+  const metric = names.find((option) => option === picked) ?? defaultMetric(curves);
+  const splits = splitsOf(curves, metric), split = splits.find((option) => option === pickedSplit) ?? splits[0] ?? "held_out";
+  const lines = linesOf(series, metric, splits, split);
   const Picker = names.length > MAX_SEGMENTS ? Select : SegmentedControl;
-  const hoverValues = series.map(({ id, curve }) => {
-    const n = curve.rounds.indexOf(at ?? -1), epsilon = curve.epsilon?.[n], value = metricColumn(curve, metric)[n];
-    return `${series.length > 1 ? `${id} ` : ""}${typeof value === "number" ? formatMetric(value, metric) : "not evaluated"}${typeof epsilon === "number" ? `, ${epsilonText(epsilon)}` : ""}`;
-  });
-  const hasSingleSeries = (/** @type {"" | "training_"} */ split) => series.length === 1 && nonNull(metricColumn(curves[0], metric, split)).length > 0;
+  const hoverValues = [
+    ...lines.map(({ label, curve, values }) => `${label} ${formatMetric(values[curve.rounds.indexOf(at ?? -1)], metric)}`),
+    ...nonNull(curves.map((curve) => curve.epsilon?.[curve.rounds.indexOf(at ?? -1)] ?? null)).map(epsilonText),
+  ];
   const legend = (
     <>
-      {series.length > 1 && series.map(({ id }, color) => <span key={id}><i data-color={color} /> {id}</span>)}
-      {hasSingleSeries("") && <span><i data-color="0" /> held-out data</span>}
-      {hasSingleSeries("training_") && <span><i data-color="0" class="dashed" /> training data</span>}
-      {series.some(({ curve }) => nonNull(curve.epsilon).length > 0) && <span><i class="spent" /> privacy budget spent (ε)</span>}
+      {names.length > 0 && <span>{`${metricLabel(metric)}${series.length > 1 ? ` on ${SPLITS[split].label} data` : ""} by ${noun.toLowerCase()}:`}</span>}
+      {lines.map(({ label, color, isDashed }) => <span key={label}><i data-color={color} class={isDashed ? "dashed" : undefined} /> {label}</span>)}
+      {isPrivate && <span><i class="spent" /> privacy budget spent (ε)</span>}
     </>
   );
   const name = series.map(({ id }) => id).join(", ");
   return (
     <div class="curves">
-      <Plot series={series} metric={metric} goal={metric === "accuracy" ? goal : null} upTo={upTo} label={`Learning curve of ${name}: ${metric} by ${noun.toLowerCase()}`} at={at} onHover={setAt} />
+      <Plot series={series} lines={lines} metric={metric} goal={metric === "accuracy" ? goal : null} upTo={upTo} label={`Learning curve of ${name}: ${metric} by ${noun.toLowerCase()}`} at={at} onHover={setAt} />
       <div class="below">
-        <p class="hint quiet">{at === null ? <><span>{`${metricLabel(metric)} by ${noun.toLowerCase()}:`}</span>{legend}</> : `${noun} ${at}: ${hoverValues.join(" · ")}`}</p>
+        <p class="hint quiet">{at === null ? legend : `${noun} ${at}: ${hoverValues.join(" · ")}`}</p>
+        {series.length > 1 && splits.length > 1 && <SegmentedControl label={`Split to plot for ${name}`} name={`split-${name}`} value={split} options={splits.map((option) => [option, capitalize(SPLITS[option].label)])} onChange={setSplit} />}
         {names.length > 1 && <Picker isLabelHidden label={`Metric to plot for ${name}`} name={`measure-${name}`} value={metric} options={names.map((option) => [option, metricLabel(option)])} onChange={setPicked} />}
       </div>
       <DataTable series={series} metric={metric} noun={noun} />

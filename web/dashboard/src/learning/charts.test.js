@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { defaultMetric, insignificantSampleCount, linePath, ticks } from "./axes.js";
 import { layOutVersions } from "./version-graph.js";
 
-const curve = (accuracy, loss = []) => ({ rounds: accuracy.map((_, n) => n + 1), accuracy, loss, training_loss: [] });
+const curve = (accuracy, loss = []) => ({ rounds: accuracy.map((_, n) => n + 1), metrics: { accuracy, loss } });
 
 test("a regression model plots its loss by default", () => {
   const [regression, classifier] = [curve([null, null], [2, 1]), curve([0.5, null], [2, 1])];
@@ -41,6 +41,6 @@ test("a line skips unevaluated points, and breaks where the lineage does", () =>
 });
 
 test("a 5% gap is significant on 6,000 samples, but not on 60", () => {
-  const close = (count, ...bests) => insignificantSampleCount(bests.map((best) => ({ accuracy: [null, best], samples: [null, count] })));
+  const close = (count, ...bests) => insignificantSampleCount(bests.map((best) => ({ metrics: { accuracy: [null, best] }, samples: [null, count] })));
   assert.deepEqual([close(60, 0.883, 0.833), close(6000, 0.883, 0.833), close(60, 0.9, null), close(null, 0.9, 0.9)], [60, null, null, null]);
 });

@@ -4,9 +4,11 @@ import { encodeId, submit } from "../api/client.js";
 import { useOverview, useResource } from "../api/hooks.js";
 import { ActionButton, ErrorMessage, KeyValueList, Link, ProgressBar, RelativeTime, waitText } from "../components.jsx";
 import { DataEgressList } from "../fleet/data-egress.jsx";
-import { capitalize, epsilonText, formatBytes, formatDuration, pluralize, qualityText } from "../format.js";
+import { capitalize, epsilonText, formatDuration, formatMetric, pluralize, trafficText } from "../format.js";
 import { routeUrl } from "../route.js";
+import { metricNames } from "./axes.js";
 import { Chart } from "./chart.jsx";
+import { NoticeList } from "./notices.jsx";
 import { StartButton } from "./start.jsx";
 import { Downloads, useSignature } from "./version.jsx";
 
@@ -14,7 +16,11 @@ import { Downloads, useSignature } from "./version.jsx";
 
 /** Up to this many planned rounds, the chart's axis spans all of them from the start. */
 const MAX_PLANNED_ROUNDS = 100;
-const MAX_CATEGORIES_SHOWN = 5;
+const MAX_CATEGORIES_SHOWN = 5, MAX_METRICS_SHOWN = 8;
+const WAIT_LABELS = /** @type {Record<string, string>} */ ({
+  pending: "awaits its owner’s approval", receiving: "is receiving the project", installing: "is installing the project", offline: "is offline", working: "is working",
+  rejected: "rejected the project", failed: "could not install the project", undelivered: "did not receive the project", blocked: "is blocked", unsupported: "cannot run projects",
+});
 
 /** @param {string} id the experiment's id @returns {Resource<Curve>} */
 export const useCurve = (id) =>
@@ -41,9 +47,9 @@ export function RoundProgressList({ work }) {
 }
 
 /** Return an experiment's resource usage as labels and values. @param {Experiment} experiment @returns {[string, string | false][]} */
-export const resourceUsage = ({ duration_s: time, traffic, cpu_s: cpu, epsilon }) => [
+export const resourceUsage = ({ duration_s: time, cpu_s: cpu, epsilon, ...rest }) => [
   ["Time", !!time && formatDuration(time)],
-  ["Traffic", !!traffic && formatBytes(traffic)],
+  ["Traffic", trafficText(rest)],
   ["CPU time", !!cpu && formatDuration(cpu)],
   ["Privacy budget spent", typeof epsilon === "number" && epsilonText(epsilon)],
 ];
@@ -73,9 +79,9 @@ function Progress({ experiment, showName, work }) {
           {ended !== null && done === rounds ? `Finished: ${far}` : capitalize(far)}
           {ended !== null && <span class="quiet"> · <RelativeTime at={ended} /></span>}
         </p>
-        {ended === null && <ProgressBar value={done + (work?.done ?? 0)} max={rounds} label={`Rounds of ${id}`} />}
+        {ended === null && !experiment.waiting && <ProgressBar value={done + (work?.done ?? 0)} max={rounds} label={`Rounds of ${id}`} />}
       </div>
-      {state === "running" && <ActionButton label={`Stop ${id}`} action={() => submit(`experiments/${encodeId(id)}/stop`, { reason: "stopped" })}>Stop</ActionButton>}
+      {ended === null && state !== "stopping" && <ActionButton label={`Stop ${id}`} action={() => submit(`experiments/${encodeId(id)}/stop`, { reason: "stopped" })}>Stop</ActionButton>}
     </div>
   );
 }
@@ -87,16 +93,36 @@ function categoriesIn(shape) {
   return columns.filter(({ words }) => words.length > 0).map(({ name, words }) => `The categories of “${name}”, stored in the model: ${truncate(words)}`);
 }
 
-/** An experiment's metrics, with per-device progress while it runs and data egress afterwards. @param {{ experiment: Experiment, work: RoundProgress | undefined, Heading: "h2" | "h3" }} props */
-function Details({ experiment, work, Heading }) {
-  const { accuracy, goal, leaves, rounds_completed: done, ended_at: ended } = experiment;
-  const { data: shape } = useSignature(ended === null ? null : experiment.best);
-  if (ended !== null && done === 0) return null;
+/** The devices that an unfinished experiment is waiting for or training on. @param {{ experiment: Experiment, work: RoundProgress | undefined, Heading: "h2" | "h3" }} props */
+function Devices({ experiment: { waiting, waits }, work, Heading }) {
+  if (!waiting) return <><Heading class="minor">Devices in this round</Heading>{waits ? <p class="quiet">None yet: the round has not started.</p> : <RoundProgressList work={work} />}</>;
+  return (
+    <>
+      <Heading class="minor">{waiting.needed > 0 ? `Devices: ${waiting.ready} ready, ${waiting.needed} needed` : "Devices"}</Heading>
+      <ul class="at-work">{Object.entries(waiting.devices).map(([name, step]) => <li key={name}><Link to={["devices", name]} /><small>{WAIT_LABELS[step] ?? step}</small></li>)}</ul>
+    </>
+  );
+}
+
+/** An experiment's metrics, cost and data egress, with per-device progress while it runs. @param {{ experiment: Experiment, names: string[], work: RoundProgress | undefined, Heading: "h2" | "h3" }} props */
+function Details({ experiment, names, work, Heading }) {
+  const { goal, leaves, result, rounds_completed: done, ended_at: ended } = experiment;
+  const isOver = ended !== null;
+  const { data: shape } = useSignature(isOver ? experiment.best : null);
+  if (isOver && done === 0) return null;
+  const [title, metrics] = isOver && result?.best ? ["Best version", result.best.metrics] : ["Latest evaluation", experiment.metrics];
+  const shown = names.filter((name) => Object.hasOwn(metrics, name)).slice(0, MAX_METRICS_SHOWN);
   return (
     <div>
-      <KeyValueList class="figures" of={[[accuracy === null ? "Current" : "Accuracy", ended === null && qualityText(experiment)], ["Goal", goal], ...resourceUsage(experiment)]} />
-      {ended === null && <><Heading class="minor">Devices in this round</Heading>{experiment.waits ? <p class="quiet">None yet: the round has not started.</p> : <RoundProgressList work={work} />}</>}
-      {ended !== null && leaves && <><Heading class="minor">Data egress per device</Heading><DataEgressList of={{ ...leaves, leaves: [...leaves.leaves, ...categoriesIn(shape)] }} isPast /></>}
+      {shown.length > 0 && <><Heading class="minor">{title}</Heading><KeyValueList class="figures" of={shown.map((name) => [name, formatMetric(metrics[name], name)])} /></>}
+      <KeyValueList class="figures" of={[["Goal", goal], ...resourceUsage(experiment)]} />
+      {!isOver && <Devices experiment={experiment} work={work} Heading={Heading} />}
+      {leaves && (
+        <details class="egress">
+          <summary data-testid="egress">{`Privacy: data that ${isOver ? "left" : "leaves"} each device`}</summary>
+          <DataEgressList of={{ ...leaves, leaves: [...leaves.leaves, ...categoriesIn(shape)] }} isPast={isOver} />
+        </details>
+      )}
     </div>
   );
 }
@@ -118,11 +144,12 @@ export function ExperimentCard({ experiment, showName = false }) {
             <p class="quiet">{verdict?.detail}{verdict?.headline.includes(", from ") && " “From” is the model before round 1."}{experiment.measuring && " The last version is still being evaluated."}</p>
           </div>
           {isOver && <ResultActions experiment={experiment} />}
-          {curve && (curve.rounds.length > 0 || !isOver) && <Chart series={[{ id, curve }]} goal={experiment.goal_accuracy} upTo={isOver || rounds > MAX_PLANNED_ROUNDS ? 0 : rounds} />}
+          {curve && <Chart series={[{ id, curve }]} goal={experiment.goal_accuracy} upTo={isOver || rounds > MAX_PLANNED_ROUNDS ? 0 : rounds} />}
           <ErrorMessage text={status === 0 ? "" : problem} />
         </div>
-        <Details experiment={experiment} work={work} Heading={Heading} />
+        <Details experiment={experiment} names={metricNames(curve ? [curve] : [])} work={work} Heading={Heading} />
       </div>
+      <NoticeList notices={experiment.notices.filter(({ level }) => !showName || level !== "info")} failures={showName ? [] : experiment.failure_summaries} />
     </article>
   );
 }

@@ -2,12 +2,11 @@
 
 import { encodeId } from "../api/client.js";
 import { useResource } from "../api/hooks.js";
-import { KeyValueList, LoadingState, Section, TextWithCode, View } from "../components.jsx";
-import { DataEgressList } from "../fleet/data-egress.jsx";
+import { KeyValueList, LoadingState, Section, View } from "../components.jsx";
 import { parseVersionTopic } from "../format.js";
 import { routeUrl } from "../route.js";
+import { DeviceResults } from "./device-results.jsx";
 import { ExperimentCard } from "./experiment-card.jsx";
-import { experimentNotes } from "./launch.js";
 import { LastRound } from "./rounds.jsx";
 import { labeledSettings } from "./setting-labels.js";
 import { StartButton } from "./start.jsx";
@@ -32,15 +31,14 @@ export function ExperimentView({ id }) {
   const resource = useExperiment(id);
   const { data: experiment } = resource;
   return (
-    <View title={id} parent={["Experiments", "#/experiments"]} aside={experiment && <>{experiment.ended_at !== null && <CompareWithPrevious experiment={experiment} />}<StartButton id="again" like={experiment.order}>Run again with different settings…</StartButton></>}>
+    <View title={id} parent={["Experiments", "#/experiments"]} aside={experiment && <>{experiment.ended_at !== null && <CompareWithPrevious experiment={experiment} />}{experiment.rounds_completed > 0 && <a class="small" data-testid="report" href={`api/v1/experiments/${encodeId(id)}/report`} download>Download report</a>}<StartButton id="again" like={experiment.order}>Run again with different settings…</StartButton></>}>
       {experiment === null ? <LoadingState resource={resource} /> : (
         <>
-          {experimentNotes.get(id)?.map((note) => <p key={note} class={note.startsWith("warning") ? "lead warning" : "lead quiet"}><TextWithCode text={note.replace(/^warning/, "Warning")} /></p>)}
           <ExperimentCard experiment={experiment} />
+          <DeviceResults experiment={experiment} />
           <div class="both">
-            <LastRound experiment={id} />
+            {!experiment.waiting && <LastRound experiment={id} />}
             <div>
-              {experiment.ended_at === null && experiment.leaves && <Section id="leaves" title="Data that leaves each device"><div class="card padded"><DataEgressList of={experiment.leaves} /></div></Section>}
               {Object.keys(experiment.settings).length > 0 && <Section id="settings" title="Settings"><div class="card"><KeyValueList of={labeledSettings(experiment.settings)} /></div></Section>}
             </div>
           </div>

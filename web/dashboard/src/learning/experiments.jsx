@@ -5,17 +5,16 @@ import { useState } from "preact/hooks";
 import { ofKind, useResource } from "../api/hooks.js";
 import { EmptyState, Link, LoadingState, RelativeTime, ScrollTable, ShowMore, View } from "../components.jsx";
 import { toggled } from "../fields.jsx";
-import { formatBytes, formatDuration, formatNumber, qualityText } from "../format.js";
+import { formatDuration, trafficText } from "../format.js";
 import { routeUrl, updateQuery } from "../route.js";
-import { objectiveMetric } from "./axes.js";
+import { MAX_SERIES } from "./chart.jsx";
+import { bestKey, bestText, comparableGroups } from "./scores.js";
 import { labeledSettings } from "./setting-labels.js";
 
 /** @import { ComponentChildren } from "preact" */
 /** @import { Experiment, Page, Resource } from "../types.js" */
 
 const PAGE_SIZE = 50, MAX_LOADED = 1000, MAX_DIFFERENCES_SHOWN = 3;
-/** The maximum number of compared experiments, which is the number of curve colors. */
-export const MAX_COMPARED = 6;
 
 /** Format the first few differing settings. @param {Experiment["differs"]} differs */
 function differences(differs) {
@@ -23,38 +22,29 @@ function differences(differs) {
   return (entries.length > MAX_DIFFERENCES_SHOWN + 1 ? [...entries.slice(0, MAX_DIFFERENCES_SHOWN), `and ${entries.length - MAX_DIFFERENCES_SHOWN} more`] : entries).join(" · ");
 }
 
-/** @param {Experiment} experiment */
-export function bestText({ best_accuracy: accuracy, best_loss: loss, result }) {
-  const name = objectiveMetric(result?.objective);
-  return result?.best && name !== "accuracy" ? `${name} ${formatNumber(result.best.value)}` : qualityText({ accuracy, loss });
-}
-
-/** Return the sort key of an experiment's best score. @param {Experiment} experiment */
-function bestKey({ best_accuracy: accuracy, best_loss: loss, result }) {
-  if (result?.best) return result.objective?.startsWith("min:") ? -1 - result.best.value : result.best.value;
-  return accuracy ?? (loss === null ? null : -1 - loss);
-}
-
 /**
  * Each column's heading, cell content and sort key. The default order is descending.
  * @type {[name: string, shown: (experiment: Experiment) => ComponentChildren, rank: (experiment: Experiment) => number | null][]}
  */
 const COLUMNS = [
-  // Experiments with only a loss rank below all those with an accuracy.
   ["Best", bestText, bestKey],
   ["Rounds", ({ rounds, rounds_completed: done }) => (done === rounds ? done.toLocaleString("en") : `${done.toLocaleString("en")} of ${rounds.toLocaleString("en")}`), (experiment) => experiment.rounds_completed],
   ["Time", ({ duration_s: time }) => time && formatDuration(time), (experiment) => experiment.duration_s],
-  ["Traffic", ({ traffic }) => traffic && formatBytes(traffic), (experiment) => experiment.traffic],
-  ["Ended", ({ state, ended_at: ended }) => (ended === null ? state : <>{state !== "completed" && `${state} `}<RelativeTime at={ended} /></>), (experiment) => experiment.ended_at ?? Number.MAX_VALUE],
+  ["Traffic", trafficText, (experiment) => experiment.traffic],
+  ["Ended", ({ state, waiting, ended_at: ended }) => (ended === null ? (waiting ? "waiting" : state) : <>{state !== "completed" && `${state} `}<RelativeTime at={ended} /></>), (experiment) => experiment.ended_at ?? Number.MAX_VALUE],
 ];
 
-/** @param {Experiment[]} experiments @param {string} sort a column's name, prefixed with a minus for ascending order */
-function sorted(experiments, sort) {
+/** Sort experiments. Scores are sorted within groups that can be compared. @param {Experiment[]} experiments @param {string} sort a column's name, prefixed with a minus for ascending order */
+function sortedGroups(experiments, sort) {
   const rank = COLUMNS.find(([name]) => name === sort.replace("-", ""))?.[2];
   const sign = sort.startsWith("-") ? -1 : 1;
   const sortKey = (/** @type {Experiment} */ experiment) => sign * (rank?.(experiment) ?? -sign * Number.MAX_VALUE);
-  return rank ? experiments.toSorted((a, b) => sortKey(b) - sortKey(a)) : experiments;
+  const groups = rank === bestKey ? comparableGroups(experiments) : [experiments];
+  return rank ? groups.map((group) => group.toSorted((a, b) => sortKey(b) - sortKey(a))) : groups;
 }
+
+/** @param {{ isRanked: boolean }} props */
+const GroupSeparator = ({ isRanked }) => <tr><td class="quiet" colSpan={COLUMNS.length + 1}>{isRanked ? "Ranked separately: other devices, data or objective" : "Not ranked"}</td></tr>;
 
 /**
  * @param {{ experiments: Experiment[], sort?: string, selected?: string[], onSelect?: (id: string) => void }} props
@@ -70,20 +60,20 @@ export function ExperimentTable({ experiments, sort = "", selected = [], onSelec
     <ScrollTable label="Experiments">
       <thead><tr><th scope="col">Experiment and differing settings</th>{COLUMNS.map(([name]) => head(name))}</tr></thead>
       <tbody>
-        {sorted(experiments, sort).map((experiment) => {
+        {sortedGroups(experiments, sort).flatMap((group, n) => [n > 0 && <GroupSeparator key={n} isRanked={bestKey(group[0]) !== null} />, ...group.map((experiment) => {
           const { experiment_id: id, differs } = experiment;
           return (
             <tr key={id} data-state={experiment.state}>
               <th scope="row">
                 <div class="option">
-                  {onSelect && <input type="checkbox" aria-label={`Compare ${id}`} data-testid={`tick-${id}`} checked={selected.includes(id)} disabled={selected.length >= MAX_COMPARED && !selected.includes(id)} onChange={() => onSelect(id)} />}
+                  {onSelect && <input type="checkbox" aria-label={`Compare ${id}`} data-testid={`tick-${id}`} checked={selected.includes(id)} disabled={selected.length >= MAX_SERIES && !selected.includes(id)} onChange={() => onSelect(id)} />}
                   <div><Link to={["experiments", id]} /><small>{differences(differs)}</small></div>
                 </div>
               </th>
               {COLUMNS.map(([name, shown]) => <td key={name} class="number">{shown(experiment) || "–"}</td>)}
             </tr>
           );
-        })}
+        })])}
       </tbody>
     </ScrollTable>
   );
@@ -105,7 +95,7 @@ export function ExperimentsView({ query }) {
       {resource.data && total === 0 && <EmptyState>No experiments yet. An experiment trains a model over several federated rounds. <a href="#/begin">Start with the digits demo or your own data.</a></EmptyState>}
       {total > 0 && (
         <div class="card" id="experiments">
-          <ExperimentTable experiments={sorted(items, sort).slice(0, size)} sort={sort} selected={selected} onSelect={(id) => setSelected(toggled(selected, id))} />
+          <ExperimentTable experiments={sortedGroups(items, sort).flat().slice(0, size)} sort={sort} selected={selected} onSelect={(id) => setSelected(toggled(selected, id))} />
           <ShowMore shown={size} total={Math.min(MAX_LOADED, total)} noun="experiment" onMore={() => setSize(Math.min(MAX_LOADED, size * 4))} />
         </div>
       )}

@@ -6,10 +6,12 @@ import { ofKind, useAction, useResource } from "../api/hooks.js";
 import { Command, EmptyState, ErrorMessage, LoadingState } from "../components.jsx";
 import { DropZone } from "../fields.jsx";
 import { pluralize } from "../format.js";
+import { lazy } from "../lazy.jsx";
 import { launchExperiment } from "./launch.js";
-import { TableImport } from "./table-import.jsx";
 
 /** @import { Datasets, Resource } from "../types.js" */
+
+const TableImport = lazy(async () => (await import("./table-import.jsx")).TableImport);
 
 export function GetStarted() {
   /** @type {Resource<Datasets>} */

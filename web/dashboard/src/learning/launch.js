@@ -4,14 +4,10 @@ import { encodeId, getText, submit } from "../api/client.js";
 import { navigate, routeUrl } from "../route.js";
 import { nextName } from "./request.js";
 
-/** The service's notes on each experiment started from this page, such as which devices were excluded. @type {Map<string, string[]>} */
-export const experimentNotes = new Map();
-
 /** @param {string} path the API path that starts it @param {Record<string, any>} fields @param {string} prefix the prefix of the generated name */
 export async function launchExperiment(path, fields, prefix) {
   /** @type {import("../types.js").Experiment[]} */
   const known = JSON.parse(await getText(`experiments?q=${encodeId(nextName(prefix, []).slice(0, -1))}&limit=50`)).items;
   const started = await submit(path, { experiment_id: nextName(prefix, known.map(({ experiment_id: id }) => id)), ...fields });
-  experimentNotes.set(started.experiment_id, started.notes ?? []);
   navigate(routeUrl("experiments", started.experiment_id));
 }

@@ -5,8 +5,9 @@ import { useState } from "preact/hooks";
 import { encodeId } from "../api/client.js";
 import { ofKind, useIsOperator, useResource } from "../api/hooks.js";
 import { EmptyState, Link, LoadingState, Section, ShowMore, View, usePagination } from "../components.jsx";
-import { epsilonText, formatNumber, formatPercent, roundName } from "../format.js";
+import { epsilonText, formatPercent, metricsText, roundName } from "../format.js";
 import { routeUrl } from "../route.js";
+import { metricNames, objectiveMetric } from "./axes.js";
 import { Chart } from "./chart.jsx";
 import { layOutVersions } from "./version-graph.js";
 
@@ -34,16 +35,16 @@ function origin({ publish_id: id, parent }) {
   return id.startsWith("rollback:") ? `rollback to version ${parent}` : roundName(id);
 }
 
-/** @param {Version} version */
-function quality({ evaluation: { accuracy, accuracy_worst_tenth: worst, loss }, test }) {
-  const tested = test.accuracy === undefined ? "" : `, ${formatPercent(test.accuracy)} on the test set`;
-  const unequal = worst === undefined ? "" : `, ${formatPercent(worst)} for the worst 10% of devices`;
-  if (accuracy !== undefined) return `${formatPercent(accuracy)} accuracy${unequal}${tested}`;
-  return loss === undefined ? tested.slice(2) : `loss ${formatNumber(loss)}${tested}`;
+/** @param {Version} version @param {string} metric the objective's metric */
+function quality({ evaluation, test }, metric) {
+  const [heldOut, tested] = [evaluation, test].map((metrics) => metricsText(metrics, metric));
+  const isAccuracy = heldOut.endsWith("%"), worst = evaluation.accuracy_worst_tenth;
+  const unequal = isAccuracy && worst !== undefined && `${formatPercent(worst)} for the worst 10% of devices`;
+  return [isAccuracy ? `${heldOut} accuracy` : heldOut, unequal, tested && `${tested} on the test set`].filter(Boolean).join(", ");
 }
 
 /** @param {{ model: Model, first: number }} props `first` is the number of versions shown initially */
-function VersionGraph({ model: { name, versions, latest, best }, first }) {
+function VersionGraph({ model: { name, versions, latest, best, objective }, first }) {
   const [limit, setLimit] = useState(first);
   const nodes = layOutVersions(versions);
   const shown = nodes.slice(0, limit);
@@ -59,7 +60,7 @@ function VersionGraph({ model: { name, versions, latest, best }, first }) {
               <Link to={["models", name, version]}>{`Version ${version}`}</Link>
               {version === latest && <span class="tag">newest</span>}
               {version === best && <span class="tag">best</span>}
-              <p class="quiet">{[quality(node.version), privacy && epsilonText(privacy.epsilon), origin(node.version)].filter(Boolean).join(" · ")}</p>
+              <p class="quiet">{[quality(node.version, objectiveMetric(objective)), privacy && epsilonText(privacy.epsilon), origin(node.version)].filter(Boolean).join(" · ")}</p>
             </li>
           );
         })}
@@ -86,7 +87,7 @@ export function ModelView({ name }) {
       {resource.data === null ? <LoadingState resource={resource} /> : (
         <div class="both wide">
           <Section id="curve" title="Metrics by version">
-            {curve?.rounds.length ? <div class="card padded"><Chart series={[{ id: name, curve }]} noun="Version" /></div> : <EmptyState>No version has been trained yet.</EmptyState>}
+            {curve && (metricNames([curve]).length > 0 || curve.epsilon?.some(Boolean)) ? <div class="card padded"><Chart series={[{ id: name, curve }]} noun="Version" /></div> : <EmptyState>No version has metrics yet.</EmptyState>}
           </Section>
           <Section id="models" title="Versions"><VersionGraph model={resource.data} first={10} /></Section>
         </div>

@@ -22,12 +22,14 @@
  * @property {string} patience the number of rounds without improvement before stopping early
  * @property {string} testOn the device that evaluates each version on its test set
  * @property {boolean} isSecureAggregation whether updates are masked for secure aggregation
+ * @property {string} objective the metric that ranks the versions, such as max:val/dice
+ * @property {boolean} hasLocalBaselines whether each device also trains alone
  * @property {boolean} rollsBack whether to roll back if a new version is much worse
  */
 
-/** Fields that are not copied from an earlier request, because they are specific to it or to its devices. */
+/** Fields that are not copied from an earlier request, because the form sets them or they are specific to that request. */
 const NOT_COPIED = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates",
-  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s", "deadline_s"];
+  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s", "deadline_s", "local_baselines", "objective"];
 /** Fields that only experiments have. */
 const EXPERIMENT_ONLY = ["choose", "until", "evaluate_every", "test_on", "max_staleness"];
 
@@ -105,6 +107,8 @@ export function buildRequest(values, like) {
     if (Object.keys(request.until).length === 0) delete request.until;
     delete request.test_on;
     if (values.testOn) request.test_on = values.testOn;
+    if (values.hasLocalBaselines) request.local_baselines = true;
+    if (values.objective) request.objective = values.objective;
   } else for (const name of EXPERIMENT_ONLY) delete request[name];
   setNumber(request, "timeout_s", values.timeout);
   request.hyperparams = buildHyperparams(values, request.hyperparams);
@@ -116,14 +120,16 @@ const timeoutText = ({ timeout_s: seconds = "", deadline_s: limit }) => (limit =
 
 /** Return the form's initial values. @param {Record<string, any> | null} like @returns {FormValues} */
 export function initialValues(like) {
-  const { model_uri: model = "", rounds = 10, hyperparams = {}, until, test_on: testOn, on_worse: worse } = like ?? {};
+  const request = like ?? {};
+  const { model_uri: model = "", rounds = 10, hyperparams = {}, until, test_on: testOn, on_worse: worse } = request;
   const { dataset: data = DEFAULT_DATASET, dp_sgd: noise } = hyperparams;
   const { epochs = "", lr = "", batch_size: batch = "" } = noise ? {} : hyperparams; // with differential privacy, Roost chooses these
   return {
     isExperiment: true, name: "", model: unquantizedTopic(model), data, rounds: String(rounds), chosen: null, updates: "",
-    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: timeoutText(like ?? {}), isNoisy: !!noise, epsilon: String(noise?.epsilon ?? 3),
-    strategy: strategyText(like ?? {}), perRound: "", accuracy: String(until?.accuracy ?? ""), patience: String(until?.patience ?? ""),
+    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: timeoutText(request), isNoisy: !!noise, epsilon: String(noise?.epsilon ?? 3),
+    strategy: strategyText(request), perRound: "", accuracy: String(until?.accuracy ?? ""), patience: String(until?.patience ?? ""),
     testOn: testOn ?? "", rollsBack: worse === "rollback", isSecureAggregation: like?.update_type === "sum",
+    objective: request.objective ?? "", hasLocalBaselines: !!request.local_baselines,
   };
 }
 

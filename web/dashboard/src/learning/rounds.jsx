@@ -6,7 +6,7 @@ import { encodeId } from "../api/client.js";
 import { ofKind, useClock, useResource } from "../api/hooks.js";
 import { EmptyState, Link, LoadingState, RelativeTime, ScrollTable, Section, TableHead, VersionLink, View, usePagination } from "../components.jsx";
 import { Select } from "../fields.jsx";
-import { capitalize, formatBytes, formatDuration, roundName } from "../format.js";
+import { capitalize, formatDuration, roundName, trafficText } from "../format.js";
 import { routeUrl, updateQuery } from "../route.js";
 import { RoundCard } from "./timeline.jsx";
 
@@ -65,7 +65,7 @@ export function LastRound({ experiment = "" }) {
   const shown = useHeld(loaded);
   return (
     <Section id="round" title={shown ? capitalize(roundName(shown.round.round_id)) : "Last round"} aside={<a href={`#/rounds?${filter}`}>All rounds</a>}>
-      {shown ? <RoundCard {...shown} /> : page?.total === 0 ? <EmptyState>No rounds to show.</EmptyState> : <LoadingState resource={resource} />}
+      {shown ? <RoundCard {...shown} isBrief={!!experiment} /> : page?.total === 0 ? <EmptyState>No rounds to show.</EmptyState> : <LoadingState resource={resource} />}
     </Section>
   );
 }
@@ -99,13 +99,13 @@ export function RoundsView({ query }) {
           <ScrollTable label="Rounds">
             <TableHead names={["Round", "Model", "Devices", "Time", "Traffic", "Ended"]} />
             <tbody>
-              {rounds.map(({ round_id: id, state, model_topic: topic, updates, participants, duration_s: time, traffic, ended_at: ended }) => (
+              {rounds.map(({ round_id: id, state, model_topic: topic, updates, participants, duration_s: time, masked_updates: masked, ended_at: ended, ...rest }) => (
                 <tr key={id} data-state={state}>
                   <th scope="row"><Link to={["rounds", id]}>{capitalize(roundName(id))}</Link></th>
                   <td>{topic ? <VersionLink topic={topic} /> : "–"}</td>
-                  <td>{`${updates} of ${participants ?? updates}`}</td>
+                  <td>{`${updates + masked} of ${participants ?? updates}`}</td>
                   <td>{time === null ? "–" : formatDuration(time)}</td>
-                  <td>{traffic ? formatBytes(traffic) : "–"}</td>
+                  <td>{trafficText(rest) || "–"}</td>
                   <td>{ended === null ? "running" : <>{state === "failed" && "failed "}<RelativeTime at={ended} /></>}</td>
                 </tr>
               ))}

@@ -7,8 +7,9 @@ import { ofKind, useAction, useIsOperator, useResource } from "../api/hooks.js";
 import { Dialog, ErrorMessage } from "../components.jsx";
 import { Checkbox, Field, ID_CONSTRAINTS, SegmentedControl, Select, useForm } from "../fields.jsx";
 import { DevicePicker } from "../fleet/device-picker.jsx";
-import { epsilonText, parseVersionTopic, pluralize, qualityText } from "../format.js";
+import { epsilonText, metricsText, parseVersionTopic, pluralize } from "../format.js";
 import { navigate, routeUrl } from "../route.js";
+import { objectiveMetric } from "./axes.js";
 import { launchExperiment } from "./launch.js";
 import { buildRequest, inheritedSettings, initialValues, privacyNotice } from "./request.js";
 
@@ -21,8 +22,8 @@ import { buildRequest, inheritedSettings, initialValues, privacyNotice } from ".
 const STRATEGIES = ["fedadagrad", "fedadam", "fedavg", "fedavgm", "fednova", "fedyogi", "median", "multikrum", "normclip", "trimmedmean"];
 
 /** @param {Model} model @returns {Options} */
-const versionOptions = ({ name, latest, best, versions }) => versions.toReversed().map(({ version, topic, parent, evaluation }) => [
-  topic, [`${name} v${version}`, parent === null ? "untrained" : qualityText(evaluation), parent !== null && (version === best ? "best" : version === latest && "newest")].filter(Boolean).join(", "),
+const versionOptions = ({ name, latest, best, versions, objective }) => versions.toReversed().map(({ version, topic, parent, evaluation }) => [
+  topic, [`${name} v${version}`, parent === null ? "untrained" : metricsText(evaluation, objectiveMetric(objective)), parent !== null && (version === best ? "best" : version === latest && "newest")].filter(Boolean).join(", "),
 ]);
 
 /** Return the best version of the most recently trained model, or else of the first model. @param {Model[]} models @param {string | null} last a version's topic */
@@ -79,6 +80,7 @@ const AggregationFields = ({ values, set, bind, devices, invited }) => (
         <>
           <Field label="Devices per round" type="number" min="1" max={Math.max(1, invited)} placeholder={`all ${invited}`} {...bind("perRound")} />
           <Select label="Device with a test set" options={[["", "none"], ...devices.map(({ proplet }) => /** @type {[string, string]} */ ([proplet, proplet]))]} {...bind("testOn")} />
+          <Field label="Objective" placeholder="automatic" pattern="(max|min):\S.*" title="max: or min: and a metric, such as max:val/dice" {...bind("objective")} />
           <Field label="Target accuracy (0 to 1)" type="number" min="0" max="1" step="any" placeholder="none" {...bind("accuracy")} />
           <Field label="Patience (rounds without improvement)" type="number" min="1" placeholder="none" {...bind("patience")} />
         </>
@@ -165,6 +167,7 @@ function StartForm({ like, from, models, onClose }) {
       </div>
       {lacksData && <p class="warning">{`No online device has a dataset named “${values.data}”.`}</p>}
       <DevicePicker devices={devices} all={`All online devices${names ? " with this dataset" : ""} (${count.toLocaleString("en")})`} chosen={chosen} onChange={pick} />
+      {values.isExperiment && <Checkbox id="baselines" checked={values.hasLocalBaselines} onChange={(hasLocalBaselines) => set({ hasLocalBaselines })}>Local baselines: also train each device alone, to see whether federation helps. This doubles the training time, and cannot be combined with the privacy options</Checkbox>}
       <PrivacyFields {...form} versions={versions} />
       <HyperparameterFields {...form} />
       <AggregationFields {...form} devices={devices} invited={invited} />

@@ -1,28 +1,23 @@
 // Pure functions that describe a round's stragglers and rejected updates. They use neither the clock nor the DOM.
 
-import { capitalize, formatDuration, formatNumber, formatPercent, pluralize } from "../format.js";
+import { capitalize, formatDuration, metricsText, pluralize } from "../format.js";
 
-/** @import { Lane, Timeline } from "../types.js" */
+/** @import { Failure, Lane, Timeline } from "../types.js" */
 
 /** A device is a straggler only if it takes more than this many times as long as the fastest. */
 const STRAGGLER_FACTOR = 1.25;
 
-const METRICS = /** @type {const} */ ([
-  { name: "accuracy", format: (/** @type {number} */ value) => `${formatPercent(value)} accuracy` },
-  { name: "loss", format: (/** @type {number} */ value) => `a loss of ${formatNumber(value)}` },
-]);
-
 /** Describe the model's evaluation on one device. Empty if the round did not evaluate it. @param {Lane} lane */
 export function evaluationText({ evaluation = {} }) {
-  const metric = METRICS.find(({ name }) => name in evaluation);
-  return metric ? `The model had ${metric.format(evaluation[metric.name])} on this device` : "";
+  const text = metricsText(evaluation);
+  return text && `Evaluation on this device: ${text}${text.endsWith("%") ? " accuracy" : ""}`;
 }
 
 /** Explain why a device did not contribute to the model. Empty if it did, or if that is not known yet. @param {string | null} verdict */
 export function verdictText(verdict) {
   if (verdict === null || verdict === "accepted") return "";
   if (verdict === "missing") return "Its update had not arrived when the round closed";
-  return capitalize(verdict.replace(/^missing: /, "").replace(/^[a-z]+(_[a-z]+)+/, (name) => name.replaceAll("_", " ")));
+  return capitalize(verdict.replace(/^(missing|masked|exit_code): /, "").replace(/^[a-z]+(_[a-z]+)+/, (name) => name.replaceAll("_", " ")));
 }
 
 /** Describe the staleness of an accepted update. Empty if it was trained for this round. @param {Lane} lane */
@@ -53,14 +48,15 @@ export const startTime = ({ from, devices }) => from || Math.min(...devices.flat
 
 /**
  * Describe a round's slowest device, or the devices that it is waiting for.
- * @param {Timeline} timeline
+ * @param {Timeline} timeline @param {Failure[]} [failures] the failures that the coordinator recorded
  * @returns {{ slowest: string | null, headline: string, detail: string }}
  */
-export function stragglerSummary(timeline) {
+export function stragglerSummary(timeline, failures = []) {
   const from = startTime(timeline);
   const lanes = bySlowness(timeline);
   const done = lanes.filter((lane) => doneAt(lane) !== null);
   const pending = lanes.filter((lane) => doneAt(lane) === null);
+  if (failures.length > 0 && timeline.to !== null) return failureSummary(failures);
   if (lanes.length === 0) return { slowest: null, headline: "No device has started", detail: "" };
   const took = (/** @type {Lane} */ lane) => formatDuration(timeTaken(lane, from));
   if (timeline.to === null && pending.length > 0) {
@@ -69,20 +65,16 @@ export function stragglerSummary(timeline) {
   }
   const fastest = done.filter((lane) => hasState(lane, "sent")).at(-1);
   const fastestText = fastest ? ` ${fastest.proplet} was the fastest: ${took(fastest)}.` : "";
-  const failed = done.filter((lane) => hasState(lane, "refused"));
-  return failed.length > 0 ? failureSummary(failed, fastestText) : timingSummary(timeline, { done, pending, fastest, fastestText });
+  if (failures.length > 0) return failureSummary(failures);
+  if (done.some((lane) => hasState(lane, "refused"))) return { slowest: null, headline: "Not every device contributed", detail: fastestText.trim() };
+  return timingSummary(timeline, { done, pending, fastest, fastestText });
 }
 
 /** @param {Lane} lane @param {string} wanted */
 const hasState = ({ bars }, wanted) => bars.some(({ state }) => state === wanted);
 
-/** Describe the first device to fail. @param {Lane[]} failed slowest first @param {string} fastestText */
-function failureSummary(failed, fastestText) {
-  const { proplet, verdict } = failed[failed.length - 1];
-  const headline = verdict === null || verdict.startsWith("missing") ? `${proplet} failed` : `The update of ${proplet} was rejected`;
-  const others = failed.length > 1 ? ` ${pluralize(failed.length - 1, "other device")} also failed.` : "";
-  return { slowest: null, headline, detail: `${verdictText(verdict).replace(/([^.])$/, "$1.")}${others}${fastestText}`.trim() };
-}
+/** @param {Failure[]} failures */
+const failureSummary = ([{ headline }, ...others]) => ({ slowest: null, headline, detail: others.length > 0 ? "Other devices also failed." : "" });
 
 /** Describe a round without failures. @param {Timeline} timeline @param {{ done: Lane[], pending: Lane[], fastest?: Lane, fastestText: string }} lanes */
 function timingSummary(timeline, { done, pending, fastest, fastestText }) {

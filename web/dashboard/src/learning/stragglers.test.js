@@ -34,7 +34,7 @@ test("explains why a device did not contribute", () => {
 
 test("describes a device's evaluation result", () => {
   const describe = (/** @type {Record<string, number>} */ evaluation) => evaluationText({ ...lane("a"), evaluation });
-  assert.deepEqual([describe({ loss: 0.5, accuracy: 0.975 }), describe({ loss: 0.25 }), describe({}), evaluationText(lane("a"))], ["The model had 97.5% accuracy on this device", "The model had a loss of 0.25 on this device", "", ""]);
+  assert.deepEqual([describe({ loss: 0.5, accuracy: 0.975 }), describe({ dice: 0.25 }), describe({}), evaluationText(lane("a"))], ["Evaluation on this device: 97.5% accuracy", "Evaluation on this device: dice 0.25", "", ""]);
 });
 
 test("a device about as fast as the others is not a straggler", () => {
@@ -42,10 +42,8 @@ test("a device about as fast as the others is not a straggler", () => {
   assert.deepEqual(summary, { slowest: null, headline: "No stragglers", detail: "The last device finished after 1.1 s." });
 });
 
-test("a device that failed is the headline, and is never the fastest", () => {
-  const failed = { ...lane("a", ["training", 10, 11], ["refused", 11, 11]), verdict: "missing: out of memory" };
-  const summarize = (...others) => stragglerSummary({ from: 10, to: 15, kth: null, devices: [failed, ...others] });
-  assert.deepEqual(summarize(lane("b", ["training", 10, 14], ["late", 14, 14])), { slowest: null, headline: "a failed", detail: "Out of memory." });
-  failed.verdict = "not_finite";
-  assert.deepEqual(summarize(done("b", 14)), { slowest: null, headline: "The update of a was rejected", detail: "Not finite. b was the fastest: 4.0 s." });
+test("only a recorded failure names a culprit", () => {
+  const round = { from: 10, to: 15, kth: null, devices: [lane("a", ["training", 10, 11], ["refused", 11, 11]), done("b", 14)] };
+  assert.equal(stragglerSummary(round, [{ headline: "c failed" }]).headline, "c failed");
+  assert.deepEqual(stragglerSummary(round), { slowest: null, headline: "Not every device contributed", detail: "b was the fastest: 4.0 s." });
 });

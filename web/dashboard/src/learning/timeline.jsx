@@ -4,10 +4,11 @@ import { useState } from "preact/hooks";
 
 import { useClock } from "../api/hooks.js";
 import { Link, RelativeTime, ShowMore, VersionLink, waitText } from "../components.jsx";
-import { capitalize, formatBytes, formatDuration, pluralize } from "../format.js";
+import { capitalize, formatDuration, isLocalBaseline, pluralize, trafficText } from "../format.js";
+import { NoticeList, TaskLink } from "./notices.jsx";
 import { bySlowness, doneAt, evaluationText, stalenessText, startTime, stragglerSummary, timeTaken, verdictText } from "./stragglers.js";
 
-/** @import { Lane, Round, Timeline } from "../types.js" */
+/** @import { Failure, Lane, Round, Timeline } from "../types.js" */
 
 const INITIAL_LANES = 10;
 const PHASES = /** @type {Record<string, string>} */ ({ preparing: "Preparing", aggregating: "Aggregating the updates", publishing: "Storing the new model" });
@@ -17,19 +18,19 @@ const BAR_LABELS = /** @type {Record<string, string>} */ ({
   training: "Training",
   uploading: "Uploading its update",
   sent: "Sent its update",
-  refused: "Update rejected",
+  refused: "Failed or rejected",
   late: "Too late",
 });
 
 /**
- * @param {{ lane: Lane, from: number, to: number, kth: number | null, isSlowest: boolean }} props
+ * @param {{ lane: Lane, from: number, to: number, kth: number | null, isSlowest: boolean, failure?: Failure }} props
  */
-function DeviceLane({ lane, from, to, kth, isSlowest }) {
+function DeviceLane({ lane, from, to, kth, isSlowest, failure }) {
   const at = (/** @type {number} */ time) => `${Math.max(0, Math.min(100, (100 * (time - from)) / Math.max(0.001, to - from)))}%`;
   const last = lane.bars[lane.bars.length - 1];
   const status = doneAt(lane) === null ? capitalize(lane.waits ? waitText(lane.waits) : lane.text ?? BAR_LABELS[last?.state] ?? "not started") : formatDuration(timeTaken(lane, from));
   const evaluation = evaluationText(lane);
-  const verdict = stalenessText(lane) || verdictText(lane.verdict);
+  const verdict = failure?.detail || stalenessText(lane) || verdictText(lane.verdict);
   return (
     <li class={isSlowest ? "lane slowest" : "lane"}>
       <span class="name"><Link to={["devices", lane.proplet]} /></span>
@@ -40,25 +41,26 @@ function DeviceLane({ lane, from, to, kth, isSlowest }) {
         ))}
         {kth !== null && <i class="kth" style={{ left: at(kth) }} />}
       </span>
-      {verdict ? <small>{verdict}</small> : evaluation && <small class="quiet">{evaluation}</small>}
+      {verdict ? <small>{verdict} {failure && <TaskLink id={failure.task_id} />}</small> : evaluation && <small class="quiet">{evaluation}</small>}
     </li>
   );
 }
 
-/** @param {{ timeline: Timeline, isLive: boolean }} props */
-function Lanes({ timeline, isLive }) {
+/** @param {{ timeline: Timeline, isLive: boolean, failures: Failure[] }} props */
+function Lanes({ timeline, isLive, failures }) {
   const [limit, setLimit] = useState(INITIAL_LANES);
   const time = useClock(isLive ? 500 : 0);
-  const lanes = bySlowness(timeline);
+  const failureOf = (/** @type {Lane} */ lane) => failures.find(({ device }) => device === lane.proplet);
+  const lanes = bySlowness(timeline).sort((a, b) => Number(!failureOf(a)) - Number(!failureOf(b)));
   const from = startTime(timeline);
   const ends = lanes.flatMap(({ bars }) => bars.map((bar) => bar.to ?? (isLive ? time : bar.from)));
   const to = Math.max(from + 0.1, timeline.to ?? time, ...ends);
-  const { slowest } = stragglerSummary(timeline);
+  const { slowest } = stragglerSummary(timeline, failures);
   const { kth } = timeline;
   return (
     <>
-      <ol class="lanes" aria-label="Devices, slowest first">
-        {lanes.slice(0, limit).map((lane) => <DeviceLane key={lane.proplet} lane={lane} from={from} to={to} kth={kth?.at ?? null} isSlowest={lane.proplet === slowest} />)}
+      <ol class="lanes" aria-label="Devices, failed and slowest first">
+        {lanes.slice(0, limit).map((lane) => <DeviceLane key={lane.proplet} lane={lane} failure={failureOf(lane)} from={from} to={to} kth={kth?.at ?? null} isSlowest={lane.proplet === slowest} />)}
       </ol>
       <ShowMore shown={limit} total={lanes.length} noun="device" onMore={() => setLimit(limit + 100)} />
       <p class="row text hint">
@@ -73,30 +75,32 @@ function Lanes({ timeline, isLive }) {
 function Outcome({ round }) {
   const { state, message, reason, updates, participants, traffic, ended_at: ended, model_topic: topic } = round;
   if (state === "open") return null;
+  if (state === "failed" && round.failure_summaries.length > 0) return <details class="row text"><summary class="problem">The round failed</summary>{message}</details>;
   if (state === "failed") return <p class="row text problem">{`Failed: ${message ?? reason?.replaceAll("_", " ") ?? "reason unknown"}`}</p>;
   if (state !== "completed") return <p class="row text">{PHASES[state] ?? capitalize(state)}</p>;
   return (
     <>
       <p class="row text">
-        {`${updates.toLocaleString("en")} of ${pluralize(participants ?? updates, "device")} ${topic ? "trained" : "evaluated"} `}
+        {`${updates.toLocaleString("en")} of ${pluralize(participants ?? updates, "device")} ${topic ? "trained" : isLocalBaseline(round.round_id) ? "trained alone, starting from" : "evaluated"} `}
         <VersionLink topic={topic ?? round.model_uri} />
         {ended !== null && <>, <RelativeTime at={ended} /></>}
-        {!!traffic && `. ${formatBytes(traffic)} transferred.`}
+        {!!traffic && `. ${capitalize(trafficText(round))} transferred.`}
       </p>
-      {message !== null && <p class="row text">{capitalize(message)}</p>}
+      {message !== null && round.notices.length === 0 && <p class="row text">{capitalize(message)}</p>}
     </>
   );
 }
 
-/** @param {{ round: Round, timeline: Timeline }} props */
-export function RoundCard({ round, timeline }) {
-  const { headline, detail } = stragglerSummary(timeline);
+/** @param {{ round: Round, timeline: Timeline, isBrief?: boolean }} props isBrief: its experiment already shows the notices */
+export function RoundCard({ round, timeline, isBrief }) {
+  const { headline, detail } = stragglerSummary(timeline, round.failure_summaries);
   return (
     <div class="card">
       <div class="row headline" data-testid="slowest"><div><h3>{headline}</h3><p class="quiet">{detail}</p></div></div>
-      <Lanes key={round.round_id} timeline={timeline} isLive={timeline.to === null} />
+      <Lanes key={round.round_id} timeline={timeline} failures={round.failure_summaries} isLive={timeline.to === null} />
       {round.reserve_told.map((line) => <p key={line} class="row text" data-testid="reserve">{capitalize(line)}.</p>)}
       <Outcome round={round} />
+      {!isBrief && <NoticeList notices={round.notices} />}
     </div>
   );
 }

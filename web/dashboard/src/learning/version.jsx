@@ -4,12 +4,14 @@ import { download, encodeId, submit } from "../api/client.js";
 import { useAction, useResource } from "../api/hooks.js";
 import { ActionButton, EmptyState, ErrorMessage, KeyValueList, Link, LoadingState, Section, View } from "../components.jsx";
 import { capitalize, formatBytes, pluralize, roundName } from "../format.js";
+import { lazy } from "../lazy.jsx";
 import { navigate, routeUrl } from "../route.js";
-import { Inference } from "./inference.jsx";
 import { ofModel } from "./models.jsx";
 import { StartButton } from "./start.jsx";
 
 /** @import { Model, ModelSignature, Resource, VersionDetails } from "../types.js" */
+
+const Inference = lazy(async () => (await import("./inference.jsx")).Inference);
 
 const MAX_TENSORS_SHOWN = 20;
 

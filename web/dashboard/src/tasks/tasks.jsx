@@ -25,9 +25,9 @@ export function TaskView({ id }) {
 /** @param {{ query: URLSearchParams }} props */
 export function TasksView({ query }) {
   const [show, proplet] = ["show", "device"].map((name) => query.get(name) ?? "");
-  // Hide round tasks by default, because an experiment's tasks would crowd out all others.
-  const filters = { status: { running: RUNNING, failed: "failed,expired" }[show] ?? "", rounds: String(show !== ""), ...(proplet ? { proplet } : { group: "" }) };
-  const filter = <Select isLabelHidden label="Filter tasks" name="show" value={show} options={[["", "All except training"], ["all", "All"], ["running", "Running"], ["failed", "Failed"]]} onChange={(value) => updateQuery({ show: value })} />;
+  // Hide round tasks unless they failed, because an experiment's tasks would crowd out all others.
+  const filters = { status: { running: RUNNING, failed: "failed,expired" }[show] ?? "", routine: String(show !== ""), ...(proplet ? { proplet } : { group: "" }) };
+  const filter = <Select isLabelHidden label="Filter tasks" name="show" value={show} options={[["", "All except routine training"], ["all", "All"], ["running", "Running"], ["failed", "Failed"]]} onChange={(value) => updateQuery({ show: value })} />;
   return (
     <View title={proplet ? `Tasks on ${proplet}` : "Tasks"} aside={<RunButton device={proplet || undefined} />}>
       {!proplet && <ScheduleList />}

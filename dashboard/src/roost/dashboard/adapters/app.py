@@ -18,6 +18,7 @@ from roost.dashboard.adapters import (
     invitation_route,
     program_routes,
     query_routes,
+    result_routes,
     statistics_routes,
     token_auth,
 )
@@ -44,6 +45,7 @@ PAGE_DIR: Final = Path(__file__).parents[1] / "page"
 _ROUTE_MODULES: Final = (
     query_routes,
     detail_routes,
+    result_routes,
     events,
     action_routes,
     invitation_route,

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
+from functools import partial
 from itertools import islice
 from math import inf
 from typing import Annotated, Final
@@ -16,7 +17,7 @@ from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.mqtt.retained_marker import RetainedMarker
-from roost.client.shared_connection import SharedConnectionFactory
+from roost.client.shared_connection import RetainedCache, SharedConnectionFactory
 from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel, redact
 from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
@@ -37,6 +38,7 @@ class LiveReadModel:
     Attributes:
         feed: The change feed.
         sharing: The shared connection for submitting requests.
+        share_with_cache: Shares the same connection, with another source of retained messages.
     """
 
     def __init__(
@@ -57,7 +59,10 @@ class LiveReadModel:
             user: The dashboard's name at the broker.
         """
         self.feed = ChangeFeed()
-        self.sharing = SharedConnectionFactory(session, url, user, self)
+        self.share_with_cache: Callable[[RetainedCache], SharedConnectionFactory] = partial(
+            SharedConnectionFactory, session, url, user
+        )
+        self.sharing = self.share_with_cache(self)
         self._session, self._clock, self._site = session, clock, site
         self._marker = RetainedMarker(session, user)
         self._lock = threading.Lock()

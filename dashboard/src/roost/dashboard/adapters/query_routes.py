@@ -109,6 +109,10 @@ class _TaskQuery(_RoundQuery):
         "each multi-device task once, without its per-device tasks",
     )
     rounds: bool = Field(default=True, description="whether to include tasks launched by rounds")
+    routine: bool = Field(
+        default=True,
+        description="whether to include rounds' tasks and project deliveries that have not failed",
+    )
 
 
 class _PageInfo(BaseModel):

@@ -13,7 +13,7 @@ from roost.client.state.stragglers import ACCEPTED, MISSING
 from roost.client.state.task_blockers import BlockerCause
 from roost.dashboard.core import data_egress
 from roost.dashboard.core.response_models import DataEgress, ResponseModel
-from roost.dashboard.core.round_progress_summary import device_progress
+from roost.dashboard.core.round_progress_summary import MASKED, device_progress
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.report import Usage
@@ -87,6 +87,8 @@ def _participation(site: ReadModel, name: str, line: EntitySummary) -> Participa
             if progress.waits.reason is BlockerCause.FAILED
             else progress.text
         )
+    elif verdict is not None and verdict.startswith(MASKED):
+        text = "sent its masked update, but the round ended without the sum"
     elif verdict is not None and not verdict.startswith(MISSING):
         text = f"was rejected: {verdict}"
     else:

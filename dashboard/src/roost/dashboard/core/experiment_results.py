@@ -15,6 +15,7 @@ from roost.client.state.accuracy_trend import (
 )
 from roost.client.state.read_model import ReadModel, format_topic
 from roost.client.state.time_left import TimeEstimate, append_time_left, estimate_time_left
+from roost.dashboard.core.failure_text import explain_failures, final_failures
 from roost.dashboard.core.majority_class_baseline import describe_baseline_accuracy
 from roost.dashboard.core.model_version_history import (
     Metrics,
@@ -24,17 +25,23 @@ from roost.dashboard.core.model_version_history import (
 )
 from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ranking
 from roost.dashboard.core.response_models import BestVersion, Verdict
-from roost.dashboard.core.round_progress_summary import explain_round_failure
+from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
+from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.topics import EXPERIMENT_STATE
-from roost.wire.ids import derive_id
 
 _HEADLINES: Final = {
     "early": "Too early to tell",
     "better": "The model is still improving",
     "same": "The model has stopped improving",
     "worse": "The model is getting worse",
+}
+_WAIT_SUBJECTS: Final = {
+    "approval": "the owners' approval",
+    "installation": "the project's installation",
+    "initial_model": "the initial model",
+    "row_count": "the devices' row counts",
 }
 _GOALS: Final[Mapping[str, Callable[[Any], str]]] = {
     "accuracy": lambda value: f"{format_percent(value).replace('.0%', '%')} accuracy",
@@ -77,20 +84,15 @@ def _round_totals(site: ReadModel, state: ExperimentState) -> dict[str, Any]:
     In totals, each evicted round counts as the mean of the known rounds.
     """
     steps = experiment_version_history(site, state.experiment_id)
-    newest = next(
-        (
-            metrics
-            for metrics in map(_preferred_metrics, reversed(steps))
-            if primary_metric([metrics])
-        ),
-        {},
-    )
+    evaluated = _newest_evaluated(steps)
+    newest = _preferred_metrics(evaluated) if evaluated else {}
     ranking = experiment_ranking(site, state)
     best, until = ranking.best, (state.order or {}).get("until")
     goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}
     results = [entry.result for entry in steps if entry.result is not None]
     scale = max(1.0, state.rounds_completed / max(1, len(results)))
     return {
+        "metrics": newest,
         "accuracy": newest.get("accuracy"),
         "loss": newest.get("loss"),
         "goal": " or ".join(describe(goals[k]) for k, describe in _GOALS.items() if k in goals)
@@ -112,10 +114,12 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
     )
     if state.state is not ExperimentStatus.FAILED:
         return verdict
-    failed_round = derive_id(state.experiment_id, f"{state.rounds_ended + 1:04d}")
-    reason = explain_round_failure(site, failed_round) or state.message or "No reason was reported"
+    reason = explain_failures(final_failures(state)) or state.message or "No reason was reported"
     model_detail = f" {verdict.detail}" if state.rounds_completed else ""
-    headline = f"Failed in round {state.rounds_ended + 1:,}"
+    when = (
+        "before the first round" if state.failed_while else f"in round {state.rounds_ended + 1:,}"
+    )
+    headline = f"Failed {when}"
     return Verdict(
         tone="failed", headline=headline, detail=f"{reason.removesuffix('.')}.{model_detail}"
     )
@@ -124,13 +128,43 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
 def _assess_model(site: ReadModel, state: ExperimentState) -> Verdict:
     steps = experiment_version_history(site, state.experiment_id)
     ranking = experiment_ranking(site, state)
-    if not state.state.final:
+    if state.waiting and not state.state.final:
+        subject = _WAIT_SUBJECTS.get(state.waiting.reason, "devices")
+        detail = "Training starts automatically, even if you close this page."
+        return Verdict(tone="early", headline=f"Waiting for {subject}", detail=detail)
+    if not state.state.final and not is_local_baseline(state.current_round or ""):
         return assess_trend(steps, ranking, "after round")
     if state.measuring and ranking.best is None and ranking.note is None:
         return Verdict(
             tone="early", headline="Not evaluated yet", detail="Devices are evaluating it now."
         )
-    return assess_result(site, steps, ranking, "round")
+    verdict = assess_result(site, steps, ranking, "round")
+    if any(notice.code == NoticeCode.MODEL_WORSE for notice in state.notices or ()):
+        return _add_decline(verdict, _newest_evaluated(steps), ranking)
+    return verdict
+
+
+def _add_decline(verdict: Verdict, last: VersionRecord | None, ranking: Ranking) -> Verdict:
+    """Add the last score to the verdict on a model that got much worse, unless it recovered."""
+    objective, best, _ = ranking
+    if not (
+        objective
+        and best
+        and last
+        and metric_of(objective) in _preferred_metrics(last)
+        and is_significantly_better(_preferred_metrics(best), _preferred_metrics(last), objective)
+    ):
+        return verdict
+    return Verdict(
+        tone="worse",
+        headline=f"{verdict.headline}, but the model then got much worse",
+        detail=f"{verdict.detail} Version {last.version} has {_quality_text(last, objective)}.",
+    )
+
+
+def _newest_evaluated(steps: Sequence[VersionRecord]) -> VersionRecord | None:
+    evaluated = (step for step in reversed(steps) if describe_metrics(_preferred_metrics(step)))
+    return next(evaluated, None)
 
 
 def assess_trend(steps: Sequence[VersionRecord], ranking: Ranking, at: str) -> Verdict:
@@ -219,9 +253,8 @@ def _unevaluated_verdict(steps: Sequence[VersionRecord]) -> Verdict:
         primary_metric([last.trained]),
         _NO_HOLDOUT if last.epsilon is None else _TOO_FEW_ROWS_FOR_DP,
     )
-    headline = (
-        f"{describe_quality(last.trained, measure)} during training" if measure else "not evaluated"
-    )
+    quality = describe_quality(last.trained, measure) if measure else describe_metrics(last.trained)
+    headline = f"{quality} during training" if quality else "not evaluated"
     return Verdict(
         tone="done",
         headline=_sentence(headline).removesuffix("."),
@@ -281,6 +314,10 @@ def _progress_text(state: ExperimentState, left: TimeEstimate | None) -> str:
     if state.state.final:
         total = format_count(rounds, "round")
         return total if done == rounds else f"{state.state} after {done:,} of {total}{reason}"
+    if state.waiting:
+        return f"not started: {state.message}"
+    if is_local_baseline(state.current_round or ""):
+        return f"training each device alone, after {format_count(done, 'federated round')}"
     current = f"round {min(rounds, done + 1):,} of {rounds:,}"
     if state.state is ExperimentStatus.STOPPING:
         return f"stopping after {current}"

@@ -24,6 +24,7 @@ from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.round.update import MAX_METRICS
 
 DEFAULT_MAX_POINTS: Final = 500
+_DATA_STATISTICS: Final = set(PLOTTED_METRICS) - {"accuracy", "loss"}
 
 Point = TypeVar("Point")
 
@@ -45,10 +46,13 @@ class Curve(ResponseModel):
     )
     training_loss: tuple[float | None, ...]
     metrics: dict[str, tuple[float | None, ...]] = Field(
-        description="a column for every other metric on held-out samples, up to 64"
+        description="a column for every metric on held-out samples, up to 64"
     )
     training_metrics: dict[str, tuple[float | None, ...]] = Field(
-        description="a column for every other training metric, up to 64"
+        description="a column for every training metric, up to 64"
+    )
+    test_metrics: dict[str, tuple[float | None, ...]] = Field(
+        description="a column for every metric on the test set, up to 64"
     )
     objective: str | None = Field(description="not a column: such as max:val/dice")
     models: tuple[str | None, ...] = Field(description="model topics")
@@ -133,10 +137,10 @@ def _breaks(steps: Sequence[VersionRecord]) -> list[int]:
     ]
 
 
-def _other_columns(rows: Sequence[Metrics]) -> dict[str, tuple[float | None, ...]]:
-    """Return a column for each metric that has no dedicated field and is not derived."""
+def _metric_columns(rows: Sequence[Metrics]) -> dict[str, tuple[float | None, ...]]:
+    """Return a column for each metric that measures the model and is not derived."""
     names = {name for row in rows for name in row if not name.endswith((SPREAD, WORST_TENTH))}
-    shown = sorted(names - set(PLOTTED_METRICS))[:MAX_METRICS]
+    shown = sorted(names - _DATA_STATISTICS)[:MAX_METRICS]
     return {name: tuple(row.get(name) for row in rows) for name in shown}
 
 
@@ -155,8 +159,9 @@ def _build_curve(
         samples=tuple(None if count is None else round(count) for count in samples),
         training_accuracy=tuple(step.trained.get("accuracy") for step in shown),
         training_loss=tuple(step.trained.get("loss") for step in shown),
-        metrics=_other_columns([step.evaluation for step in shown]),
-        training_metrics=_other_columns([step.trained for step in shown]),
+        metrics=_metric_columns([step.evaluation for step in shown]),
+        training_metrics=_metric_columns([step.trained for step in shown]),
+        test_metrics=_metric_columns([step.test for step in shown]),
         objective=objective,
         models=tuple(step.topic for step in shown),
         traffic=tuple(None if step.result is None else step.result.traffic for step in shown),

@@ -11,6 +11,8 @@ from roost.dashboard.core.response_builders import experiment_id_of_round
 from roost.protocol.round.messages import MAX_RESERVE
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
 from roost.protocol.round.topics import ROUND_STATE
+from roost.protocol.task.runtimes import DELIVERY_IMAGE
+from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import derive_id
 
 _CURSOR_SEPARATOR: Final = "~"
@@ -31,6 +33,7 @@ class Filters:
             multi-device task once and omit its per-device tasks.
         rounds: Whether to include tasks that rounds launched.
         labels: Only devices that have all of these labels, such as `room=attic`.
+        routine: Whether to include rounds' tasks and project deliveries that have not failed.
     """
 
     status: frozenset[str] = frozenset()
@@ -40,6 +43,7 @@ class Filters:
     group: str | None = None
     rounds: bool = True
     labels: frozenset[str] = frozenset()
+    routine: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +115,8 @@ def _apply_filters(
         lines = (line for line in lines if _involves_proplet(site, kind, line, filters.proplet))
     if not filters.rounds:
         lines = (line for line in lines if not line.is_of_round)
+    if not filters.routine:
+        lines = (line for line in lines if not _is_routine(site, line))
     if filters.group is not None:
         lines = (line for line in lines if _group(site, line) == filters.group)
     if filters.labels:
@@ -138,6 +144,12 @@ def matches_search_words(
     labels = device_label_strings(site, line.id) if kind is EntityKind.PROPLET else ()
     text = " ".join((line.id, *labels)).casefold()
     return all(word in text for word in words)
+
+
+def _is_routine(site: ReadModel, line: EntitySummary) -> bool:
+    """Return whether a task belongs to a round or delivers a project, and has not failed."""
+    is_delivery = line.id.startswith("deliver-") and site.task(line.id).image == DELIVERY_IMAGE
+    return line.status != TaskStatus.FAILED and (line.is_of_round or is_delivery)
 
 
 def _group(site: ReadModel, line: EntitySummary) -> str:

@@ -7,7 +7,8 @@ from typing import NamedTuple
 from roost.client.state.entity_summaries import RoundResult, spent_epsilon
 from roost.client.state.evaluations import metrics_by_version
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.messages import ExperimentState, ModelIndex
+from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.wire.ids import DERIVED_SEPARATOR
 
 Metrics = Mapping[str, float]
@@ -79,7 +80,9 @@ def _compute_experiment_steps(site: ReadModel, experiment_id: str) -> list[Versi
         ((res.base, res.measured) for res in chain(rounds.values(), points.values())),
         ((res.made, res.evaluation) for res in points.values()),
     )
-    measured = metrics_by_version(pairs, index)
+    # The index also has other runs' scores, possibly on other data. Only earlier releases need it.
+    state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
+    measured = metrics_by_version(pairs, None if state and state.result else index)
     return [_step(number, ids.get(number), res, measured) for number, res in produced]
 
 

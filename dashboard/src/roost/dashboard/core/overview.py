@@ -10,6 +10,8 @@ from roost.client.state.entity_summaries import EntitySummary, natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel, format_topic
 from roost.client.state.task_blockers import Blocker, BlockerCause
 from roost.client.state.time_left import estimate_round_time_left
+from roost.dashboard.core.failure_alerts import FailureAlert, build_failure_alerts
+from roost.dashboard.core.failure_text import explain_round_failure
 from roost.dashboard.core.response_builders import build_entity_response, is_subtask
 from roost.dashboard.core.response_models import (
     DeviceProgress,
@@ -20,7 +22,6 @@ from roost.dashboard.core.response_models import (
 )
 from roost.dashboard.core.round_progress_summary import (
     RoundProgress,
-    explain_round_failure,
     participant_progress,
     round_progress,
 )
@@ -80,6 +81,9 @@ class Overview(ResponseModel):
         description="progress of each running round, by id"
     )
     needs_a_hand: tuple[Alert, ...]
+    failures: tuple[FailureAlert, ...] = Field(
+        description="up to 50 experiments and 50 rounds with failures, newest first"
+    )
     counts: Counts
     broker: BrokerStatus
 
@@ -111,13 +115,14 @@ def build_overview(site: ReadModel, *, connected: bool) -> Overview:
         at_work={
             round_.round_id: round_progress(
                 devices,
-                round_.updates,
+                round_.updates + round_.masked_updates,
                 round_.k_of_n or 0,
                 estimate_round_time_left(site, round_.round_id, site.time),
             )
             for round_, devices in rounds
         },
         needs_a_hand=tuple(_alerts(site, rounds, connected=connected)),
+        failures=tuple(build_failure_alerts(site)),
         counts=Counts(
             proplets_online=online,
             proplets=len(proplets),
@@ -395,10 +400,9 @@ def _last_round_alerts(site: ReadModel) -> Iterator[Alert]:
     for line in islice(finished, 1):
         round_ = site.round(line.id)
         if round_.status is RoundStatus.FAILED:
-            explanation = explain_round_failure(site, line.id) or round_.fields["message"]
             yield Alert(
                 what=f"Round {line.id} failed",
-                why=explanation or round_.fields.get("reason") or "The coordinator gave no reason.",
+                why=explain_round_failure(site, line.id),
                 cure="Fix the cause and start another round.",
                 kind=EntityKind.ROUND,
                 id=line.id,

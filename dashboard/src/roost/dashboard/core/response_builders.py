@@ -11,6 +11,7 @@ from roost.client.state.task_blockers import BlockerCause
 from roost.client.state.time_left import estimate_time_left
 from roost.dashboard.core import data_egress, experiment_results
 from roost.dashboard.core.experiment_settings import describe_settings, differing_settings
+from roost.dashboard.core.failure_text import summarize_failures
 from roost.dashboard.core.response_models import (
     ExperimentItem,
     ModelItem,
@@ -21,6 +22,7 @@ from roost.dashboard.core.response_models import (
     TaskItem,
     Transfer,
 )
+from roost.dashboard.core.round_progress_summary import count_masked_updates
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.task.schedule import ScheduleState
@@ -78,6 +80,8 @@ def _round(site: ReadModel, line: EntitySummary) -> Fields:
         **round_.fields,
         "experiment_id": experiment_id_of_round(line.id),
         "started_at": started_at,
+        "failure_summaries": summarize_failures(site, round_.fields["device_failures"]),
+        "masked_updates": count_masked_updates(site, round_),
         "transfers": {name: Transfer.of(progress) for name, progress in round_.transfers.items()},
         "reserve_told": describe_reserve_calls(latest)
         if (latest := round_.outcome or round_.state)
@@ -110,6 +114,7 @@ def _experiment(site: ReadModel, line: EntitySummary) -> Fields:
         **vars(state),
         **experiment_results.compute_result_fields(site, state),
         "epsilon": spent_epsilon(state.privacy),
+        "failure_summaries": summarize_failures(site, state.device_failures or ()),
         "settings": describe_settings(site, line.id),
         "differs": differing_settings(site, line.id),
         "leaves": data_egress.experiment_egress(site, state),
@@ -120,7 +125,7 @@ def _model(site: ReadModel, line: EntitySummary) -> Fields:
     """Return a model's fields from the model index."""
     listed = site.index.models[line.id]
     best = listed.best and listed.best.version
-    return {**vars(listed), "name": line.id, "best": best}
+    return {**vars(listed), "name": line.id, "best": best, "objective": listed.objective}
 
 
 def _schedule(site: ReadModel, line: EntitySummary) -> Fields:

@@ -47,6 +47,16 @@ class Verdict(ResponseModel):
     detail: str
 
 
+class FailureSummary(ResponseModel):
+    """A device's failure, as text."""
+
+    device: str
+    round_id: str | None = Field(description="null if it failed to create the initial model")
+    task_id: str | None = Field(description="null if it had no task, or that is no longer retained")
+    headline: str
+    detail: str
+
+
 class BestVersion(ResponseModel):
     """The recommended model version of an experiment."""
 
@@ -226,6 +236,9 @@ class RoundItem(ResponseModel):
     reserve_told: tuple[str, ...] = Field(default=(), description="`reserve` as text")
     participants: int | None = Field(default=None, description="number of selected devices")
     updates: int = 0
+    masked_updates: int = Field(
+        default=0, description="updates that were sent to a secure sum, but not unmasked"
+    )
     missing: tuple[str, ...] = ()
     offline: tuple[str, ...] = ()
     failed: Mapping[str, str] = {}
@@ -236,6 +249,9 @@ class RoundItem(ResponseModel):
     device_failures: tuple[DeviceFailure, ...] = Field(
         default=(), description="failures of the first 20 devices"
     )
+    failure_summaries: tuple[FailureSummary, ...] = Field(
+        default=(), description="`device_failures` as text"
+    )
     refusals: Mapping[str, int] = {}
     last_refusal: str | None = None
     time_left_s: float | None = None
@@ -244,6 +260,9 @@ class RoundItem(ResponseModel):
     worse_than: int | None = None
     samples: int = 0
     traffic: int = Field(default=0, description="bytes transferred")
+    traffic_is_upper_bound: bool = Field(
+        default=False, description="whether it counts frozen tensors that devices may have cached"
+    )
     epsilon: Epsilon = None
     metrics: Mapping[str, float] = {}
     base_evaluation: Mapping[str, int | float] = {}
@@ -312,8 +331,12 @@ class ExperimentItem(ResponseModel):
         default=(),
         description="latest failure of each device and cause; the 20 newest, newest first",
     )
+    failure_summaries: tuple[FailureSummary, ...] = Field(
+        default=(), description="`device_failures` as text"
+    )
     far: str = Field(description="its progress or outcome, as text")
     verdict: Verdict
+    metrics: Mapping[str, float] = Field(description="all metrics of the newest evaluated version")
     accuracy: float | None = Field(description="of the newest evaluated version")
     loss: float | None = Field(description="of the same version as accuracy")
     goal: str | None = Field(description="its early stopping criteria, as text")
@@ -334,6 +357,9 @@ class ExperimentItem(ResponseModel):
         "others",
     )
     traffic: int = Field(default=0, description="bytes transferred in those rounds")
+    traffic_is_upper_bound: bool = Field(
+        default=False, description="whether it counts frozen tensors that devices may have cached"
+    )
     cpu_s: float | None = Field(
         default=None, description="CPU seconds on the devices that report them"
     )
@@ -359,6 +385,7 @@ class ModelItem(ResponseModel):
 
     name: str
     latest: int
+    objective: str | None = Field(default=None, description="such as max:val/dice")
     best: int | None = Field(
         default=None, description="the version with the best evaluation, if any has one"
     )

@@ -1,4 +1,4 @@
-"""Per-device progress in a running round, and the reasons why a round failed."""
+"""Per-device progress in a running round."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,9 +6,10 @@ from typing import Final
 from pydantic import Field
 from roost.client.formatting.quantities import format_count
 from roost.client.formatting.transfers import format_transfer
+from roost.client.state.entities import Round
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.client.state.task_blockers import BlockerCause
+from roost.client.state.reserve_devices import parent_id
 from roost.client.state.time_left import (
     TimeEstimate,
     append_time_left,
@@ -16,15 +17,14 @@ from roost.client.state.time_left import (
     parse_progress,
 )
 from roost.dashboard.core.response_models import DeviceProgress, ResponseModel, Transfer
-from roost.protocol.round.messages import RoundComplete
-from roost.protocol.round.topics import ROUND_COMPLETE
+from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
-from roost.wire.name_lists import abbreviate_names
 from roost.wire.transfers import TransferDirection
 
 MAX_SHOWN: Final = 24
-_MAX_NAMES_SHOWN: Final = 3
+MASKED: Final = "masked"
+"""The verdict on a device that delivered its update to a secure sum that was never unmasked."""
 _FINAL_STATUS_TEXT: Final = {
     TaskStatus.SUCCEEDED: "sent",
     TaskStatus.CANCELLED: "was stopped",
@@ -65,7 +65,7 @@ def round_progress(
 
     Args:
         devices: The progress of each participant.
-        updates: The number of accepted updates.
+        updates: The number of accepted or masked updates.
         needed: The quorum. The round's progress is the mean over that many of the fastest devices.
         left: The estimated time remaining.
     """
@@ -98,6 +98,8 @@ def device_progress(
     done: float | None = float(task.state is TaskStatus.SUCCEEDED)
     if (transfer := site.transfer(task)) is not None:
         done, text = transfer.bytes / transfer.total, f"is {format_transfer(transfer)}"
+    elif task.state is TaskStatus.RUNNING and is_local_baseline(parent_id(task.task_id)):
+        done, text = _running_progress(task, "is training alone")
     elif task.state is TaskStatus.RUNNING:
         done, text = _running_progress(task, "is evaluating" if is_evaluation else "is training")
     elif task.state is TaskStatus.DISPATCHED:
@@ -116,49 +118,18 @@ def device_progress(
     )
 
 
-def explain_round_failure(site: ReadModel, round_id: str) -> str | None:
-    """Explain why a round's devices sent no updates, based on their tasks; None if unknown."""
-    outcome = site.read(ROUND_COMPLETE, RoundComplete, round_id)
-    hyperparams = ((outcome and outcome.order) or {}).get("hyperparams")
-    data = hyperparams.get("dataset", "train") if isinstance(hyperparams, dict) else "train"
-    devices_by_reason: dict[str, list[str]] = {}
-    for task in map(
-        site.task, sorted(site.child_ids(EntityKind.TASK, round_id), key=natural_sort_key)
-    ):
-        if (reason := _failure_reason(site, task, str(data))) is not None:
-            devices_by_reason.setdefault(reason, []).append(task.proplet or "")
-    commonest = sorted(devices_by_reason.items(), key=lambda entry: -len(entry[1]))[
-        :_MAX_NAMES_SHOWN
-    ]
-    return (
-        " ".join(
-            f"{abbreviate_names(names, _MAX_NAMES_SHOWN)}: {reason}." for reason, names in commonest
-        )
-        or None
+def count_masked_updates(site: ReadModel, round_: Round) -> int:
+    """Count the updates that devices sent to a round's secure sum, unless that was unmasked."""
+    if round_.updates:
+        return 0
+    if round_.outcome is not None:
+        return sum(verdict.startswith(MASKED) for verdict in round_.outcome.verdicts.values())
+    tasks = site.summaries(EntityKind.TASK)
+    return sum(
+        site.transfer(site.task(task_id)) is None
+        for task_id in site.child_ids(EntityKind.TASK, round_.round_id)
+        if tasks[task_id].summed and tasks[task_id].status == TaskStatus.SUCCEEDED
     )
-
-
-def _failure_reason(site: ReadModel, task: TaskState, data: str) -> str | None:
-    """Explain why a task had no result, from its failure or else its device's current state."""
-    device = site.summaries(EntityKind.PROPLET).get(task.proplet or "")
-    if task.state is not TaskStatus.FAILED:
-        is_late = task.state is not TaskStatus.SUCCEEDED
-        return device.waits.text if is_late and device and device.waits else None
-    presence, waits = site.presence(task.proplet or ""), site.task_blocker(task)
-    assert waits is not None
-    if waits.reason is not BlockerCause.FAILED:
-        return waits.text
-    if (
-        presence is not None
-        and f"/data/{data}" in (task.stderr_tail or "")
-        and data not in presence.mounts
-    ):
-        return (
-            f"has no dataset “{data}”; it has "
-            f"{abbreviate_names(presence.mounts, _MAX_NAMES_SHOWN) or 'none'}"
-        )
-    last = (task.stderr_tail or "").strip().rpartition("\n")[2]
-    return (last or waits.cure or waits.text).removesuffix(".")
 
 
 def _running_progress(task: TaskState, activity: str) -> tuple[float | None, str]:

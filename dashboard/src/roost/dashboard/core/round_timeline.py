@@ -13,7 +13,8 @@ from roost.client.state.stragglers import ACCEPTED, MISSING
 from roost.client.state.task_blockers import Blocker
 from roost.dashboard.core.response_builders import build_entity_response
 from roost.dashboard.core.response_models import ResponseModel, RoundDetail, Transfer
-from roost.dashboard.core.round_progress_summary import device_progress
+from roost.dashboard.core.round_progress_summary import MASKED, device_progress
+from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
@@ -102,12 +103,13 @@ def build_timeline(site: ReadModel, round_id: str) -> Timeline | None:
     }
     begins |= {name: begin + call.after_s for name, call in (round_.reserve or {}).items()}
     names = [name for name in round_.verdicts if not name.startswith(_UNINVITED)]
+    is_evaluation = round_.measure_on is not None and not is_local_baseline(round_id)
     lanes = tuple(
         Lane(
             proplet=name,
             verdict=round_.verdicts.get(name),
             rounds_late=round_.staleness.get(name, 0),
-            evaluation=_reported_metrics(runs.get(name)) if round_.measure_on else {},
+            evaluation=_reported_metrics(runs.get(name)) if is_evaluation else {},
             bars=tuple(_bars(runs.get(name), begins.get(name, begin), round_.verdicts.get(name))),
             **_progress_fields(site, name, runs.get(name), round_),
         )
@@ -195,7 +197,7 @@ def _bars(run: _Run | None, begin: float, verdict: str | None) -> Iterator[Bar]:
 
 def _final_phase(status: TaskStatus, verdict: str | None) -> Phase:
     """Classify how a device's work in a round ended, for the last bar of its timeline."""
-    if verdict == ACCEPTED or (verdict is None and status is TaskStatus.SUCCEEDED):
+    if verdict.startswith((ACCEPTED, MASKED)) if verdict else status is TaskStatus.SUCCEEDED:
         return "sent"
     is_late = (
         verdict is not None and verdict.startswith(MISSING) and status is not TaskStatus.FAILED
