@@ -29,7 +29,7 @@ DRAIN_S = 3600.0 + 2 * TIMEOUT_S
 _LOOK_S = 2.0
 _LASTING = frozenset({"prune", f"until {sums.SUM}"})
 """Timers that never end, or after a week."""
-_ANNOUNCEMENT = "workloads/consumers/coordinator"
+_ANNOUNCEMENTS = ("workloads/consumers/coordinator", "fl/first/creator")
 
 
 class World:
@@ -193,8 +193,9 @@ class World:
                 yield f"the broker does not hold {name}'s {topic}"
         if name in PROPLETS:
             yield from self._presence(name, process)
-        if name == "coordinator" and not self.broker.payload(_ANNOUNCEMENT):
-            yield f"the broker does not hold {_ANNOUNCEMENT}"
+        for topic in _ANNOUNCEMENTS if name == "coordinator" else ():
+            if not self.broker.payload(topic):
+                yield f"the broker does not hold {topic}"
         if name == "model-server":
             for file in process.disk.names("models/"):
                 topic = f"fl/{file}"
@@ -213,7 +214,9 @@ class World:
         """Hold the outcomes against what the faults allow, and the broker against the owners."""
         owned = {row[0] for p in self.processes.values() for row in rows(p.disk, "retained")}
         for topic, _ in list(self.broker.living()):
-            own = topic in (*owned, _ANNOUNCEMENT) or topic.startswith(("proplets/", "fl/models/"))
+            own = topic in (*owned, *_ANNOUNCEMENTS) or topic.startswith(
+                ("proplets/", "fl/models/")
+            )
             if not own:
                 raise Broken(f"nobody owns what the broker holds on {topic}")
         if self.sum is not None:
