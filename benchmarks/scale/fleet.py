@@ -30,6 +30,8 @@ from benchmarks.scale.connections import Connections
 
 BOOT: Final = "simulated"
 TELEMETRY_S: Final = 10.0
+ARRIVALS_PER_S: Final = 800
+"""The highest rate at which real idle proplets reconnect (TASK-263)."""
 TICK_S: Final = 0.25
 FETCH_S: Final = 1.0
 FETCHES: Final = 500
@@ -70,9 +72,10 @@ class Fleet:
     def run(self, *, separate: bool) -> None:
         """Connect and announce all proplets, then serve until standard input ends."""
         (self._clients.open_separate if separate else self._clients.open_shared)(self._names)
-        with self._clients.lock:
-            for proplet in self._names:
+        for proplet in self._names:
+            with self._clients.lock:
                 last = self._presence(proplet)
+            time.sleep(1 / ARRIVALS_PER_S)
         last.wait_for_publish(120)
         print("ready", flush=True)
         threading.Thread(target=self._tick, daemon=True).start()

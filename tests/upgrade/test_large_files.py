@@ -24,6 +24,7 @@ from roost.proplet.__main__ import build_presence
 from roost.proplet.adapters.idle_detection import IdleWatcher
 from roost.proplet.core.effects import Sweep
 from roost.proplet.core.migrations import TASK
+from roost.proplet.heartbeat_schedule import HeartbeatSchedule
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.request import Limits
@@ -131,7 +132,7 @@ def test_the_idle_process_reads_a_handover(recording: Any, *, has_disk: bool) ->
     config, client = recording["idle"], Mock()
     if not has_disk:
         del config["disk"]
-    publish_telemetry(client, config)
+    publish_telemetry(client, config, HeartbeatSchedule())
     telemetry = Telemetry.model_validate_json(client.publish.call_args.args[1])
     assert (telemetry.disk_free_mb is not None) == has_disk
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from roost.client.mqtt.connection import BrokerConnection, get_retained
-from roost.protocol.task.presence import Presence
+from roost.protocol.task.presence import FleetPace, Presence, Telemetry
 from roost.protocol.task.proplet_requests import DrainProplet
-from roost.protocol.task.topics import DRAIN, PRESENCE, TELEMETRY
+from roost.protocol.task.topics import DRAIN, FLEET_PACE, PRESENCE, TELEMETRY
 from roost.site.broker import BrokerLaunchPlan
 
 pytestmark = pytest.mark.system
@@ -56,6 +56,7 @@ def test_sleeping_proplet_stays_online_and_handles_requests(
                 assert card.status == "online"
                 wire.publish(DRAIN.format(proplet_id="p"), DrainProplet(drain=True))
                 wait_until(proplet, "roost.proplet")
+                wire.publish(FLEET_PACE.template, FleetPace(idle_period_s=1.0), retain=True)
                 wire.subscribe(PRESENCE.format(proplet_id="p"))
                 ends = time.monotonic() + DEADLINE_S
                 while (
@@ -68,7 +69,7 @@ def test_sleeping_proplet_stays_online_and_handles_requests(
                     broker.url
                 ) as later:  # what has connected says goodbye
                     later.subscribe(TELEMETRY.format(proplet_id="p"), retained=False)
-                    assert later.next(DEADLINE_S) is not None
+                    assert Telemetry.decode(later.next(DEADLINE_S).payload).period_s == 1
                 proplet.terminate()
                 assert proplet.wait(DEADLINE_S) == 0
                 card = get_retained(wire, PRESENCE, Presence, proplet_id="p")

@@ -272,6 +272,8 @@ def build(
         packet_loss=PacketLossMeter(context.session.segments).sample,
         disk_free_mb=cache.reclaimable_disk_mb,
         transfers=meter,
+        schedule=upkeep.pace.schedule,
+        is_busy=upkeep.is_busy,
     )
     executor.disk.on_shortage = sampler.sample
 

@@ -71,6 +71,7 @@ def decode(received: ReceivedMessage, at: float) -> Any:
             pause_reason,
             strain,
             telemetry.clock,
+            telemetry.period_s,
         )
     return _request(received, at)
 

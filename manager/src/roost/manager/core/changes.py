@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
-from roost.chassis.effects import ClearTimer
+from roost.chassis.effects import ClearTimer, Publish
 from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement import capacity, task_queues
 from roost.manager.core.placement.proplet import BrokerLink, Proplet
@@ -110,6 +110,10 @@ class ManagerChanges(pending_changes.PendingChanges):
         """Return how many entities of a kind there were before this event."""
         return len(self._view.all(kind))
 
+    def removed(self, kind: str) -> list[str]:
+        """Return the ids of the entities of a kind that this event has deleted so far."""
+        return [id_ for id_, state in self._puts.get(kind, {}).items() if state is None]
+
     def ended_tasks(self) -> list[Task]:
         """Return the tasks that this event has ended so far."""
         return [state for state in self._puts.get(ENDED, {}).values() if state is not None]
@@ -156,10 +160,13 @@ class ManagerChanges(pending_changes.PendingChanges):
         """Return the number of tasks that a proplet has now; services take no slot (TASK-172)."""
         return capacity.used_slots(self, proplet)
 
-    def advance_task(self, task: Task, event: TaskEvent) -> Task:
-        """Apply an event to a task, store and return the result, and emit its effects."""
+    def advance_task(self, task: Task, event: TaskEvent, *, may_start: bool = True) -> Task:
+        """Apply an event to a task, store and return the result, and emit its effects.
+
+        Unless `may_start` is set, a start request among them is omitted.
+        """
         after, effects = advance_task(task, event)
-        self.emit(*effects)
+        self.emit(*(e for e in effects if may_start or not (isinstance(e, Publish) and e.tell)))
         if after is not task:
             place = (_holder(task), _in_slot(task))
             self.store_task(after)

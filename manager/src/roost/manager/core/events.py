@@ -90,6 +90,7 @@ class Heartbeat:
     rests: str | None = None
     strain: NodePressure = NodePressure.NONE
     clock: float | None = None
+    period_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

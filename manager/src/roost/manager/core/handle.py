@@ -43,7 +43,7 @@ from roost.manager.core.events import (
     ReportArrived,
     RequestReceived,
 )
-from roost.manager.core.fleet import alerts, eviction, proplet_records
+from roost.manager.core.fleet import alerts, eviction, pacing, proplet_records
 from roost.manager.core.handlers import (
     declared_services,
     held_launches,
@@ -56,6 +56,7 @@ from roost.manager.core.handlers import (
 )
 from roost.manager.core.migrations import MIGRATIONS
 from roost.manager.core.states import (
+    DEFERRED_START,
     ENDED,
     ON_DISK_ONLY,
     REQUEST,
@@ -111,6 +112,7 @@ class ManagerCore:
         _notify_ended(changes, event.at)
         rolling_updates.advance_affected_updates(changes, event.at)
         dispatcher.fill_free_slots(changes)
+        start_requests.send_deferred_starts(changes, view.all(DEFERRED_START), event.at)
         if changes.count(ENDED) > MAX_ENDED + PRUNE_SLACK:
             _prune(changes, event.at)
         return changes.decision()
@@ -161,6 +163,7 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
         dispatcher.restore_offline_proplets(changes, event.at)
     if event.key == proplet_records.TIMER:
         proplet_records.check_silent_proplets(changes, event.at, heard_at)
+        pacing.announce_idle_period(changes)
         alerts.check_alerts(changes, event.at)
     elif event.key == group_selection.TIMER:
         group_selection.schedule_discovery_check(changes, event.at)

@@ -34,6 +34,9 @@ OFFERED: Final = "offer"
 """The images that devices can get from the broker."""
 KNOWN_PROPLET: Final = "known"
 """The record of every enrolled proplet."""
+IDLE_PERIOD: Final = "idle_period"
+START_WINDOW: Final = "start_window"
+DEFERRED_START: Final = "deferred_start"
 HEARD: Final = "heard"
 """A time until which the manager is known to have received proplet messages."""
 CONSUMER: Final = "consumer"
@@ -212,6 +215,7 @@ class KnownProplet:
         clock_since: When that jump was detected.
         lost: The labels, mounts and programs that it lost most recently, and when.
         why_code: The `OfflineCode` of `why`; None unless it is offline.
+        idle_period_s: The long heartbeat period that it last reported, or 0 for a short one.
     """
 
     card: Presence
@@ -228,6 +232,7 @@ class KnownProplet:
     clock_since: float | None = None
     lost: tuple[tuple[str, float], ...] = ()
     why_code: str | None = None
+    idle_period_s: float = 0.0
 
 
 STORED_KINDS: Final[Mapping[str, type[Any]]] = {
@@ -243,6 +248,7 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     OFFERED: OfferedImage,
     KNOWN_PROPLET: KnownProplet,
     HEARD: float,
+    IDLE_PERIOD: float,
     CONSUMER: LaunchConsumer,
     HELD_LAUNCH: HeldLaunch,
 }
@@ -250,5 +256,6 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
 VOLATILE_KINDS: Final = frozenset(
     {PROPLET, LINK, BINDINGS, CLOCK, TASKS_BY_PROPLET, PENDING_START, PACE, WAIT_REASON, DEPENDENTS,
-     QUEUE, QUEUED, TICKET, LOAD, SLOW, RANK, RANKED, MATCH_CACHE, INSPECTION, COMPONENT}
+     QUEUE, QUEUED, TICKET, LOAD, SLOW, RANK, RANKED, MATCH_CACHE, INSPECTION, COMPONENT,
+     START_WINDOW, DEFERRED_START}
 )  # fmt: skip

@@ -17,6 +17,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.session import SESSION_EXPIRY_S, Session
 from roost.chassis.service import PeriodicTask
 from roost.chassis.storage.store import STORE_NAME, open_readonly
+from roost.proplet.adapters.fleet_pace import PaceFollower
 from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.adapters.last_will import clean_shutdown_presence
 from roost.proplet.device_resources import DISK_RESERVE_MB
@@ -47,6 +48,7 @@ class IdleWatcher:
         will: Returns the proplet's last will.
         exec_command: Shuts down the proplet and replaces this process with the given command.
         clock: Returns Unix time in seconds, as used by timers.
+        pace: The follower of the manager's pace, or None to ignore it.
     """
 
     settings: PropletSettings
@@ -55,6 +57,7 @@ class IdleWatcher:
     will: Callable[[], Publish]
     exec_command: Callable[[Sequence[str]], None]
     clock: Callable[[], float]
+    pace: PaceFollower | None = None
     _since: float = field(default_factory=boot_time)
 
     @property
@@ -122,6 +125,9 @@ class IdleWatcher:
             "lock": str(settings.state_dir.absolute() / "lock"),
             "until": until,
         }  # fmt: skip
+        if self.pace is not None:
+            config["schedule"] = [self.pace.schedule.phase, self.pace.schedule.idle_period_s]
+            config["reconnect_delay_s"] = self.pace.reconnect_delay_s
         file = settings.state_dir.absolute() / _HANDOVER_FILE
         write_atomic(file, json.dumps(config).encode(), mode=0o600)
         return [sys.executable, "-m", "roost.proplet.idle", str(file)]

@@ -11,6 +11,7 @@ from roost.chassis.transfer.transport import MqttTransport
 from roost.images.signature import TrustedKey
 from roost.proplet.adapters.device_info import python_version
 from roost.proplet.adapters.executor import Executor
+from roost.proplet.adapters.fleet_pace import PaceFollower
 from roost.proplet.adapters.idle_detection import IdleWatcher
 from roost.proplet.adapters.update_program_check import ProgramRegressionCheck
 from roost.proplet.adapters.update_trial import PostUpdateHealthCheck
@@ -53,10 +54,14 @@ class Maintenance:
     Attributes:
         programs: Roost's built-in programs, by name.
         background: The background services.
+        pace: The follower of the manager's pace.
+        is_busy: Returns whether anything is running, apart from Roost's version maintenance.
     """
 
     programs: dict[str, RunnableImage]
     background: tuple[BackgroundComponent, ...]
+    pace: PaceFollower
+    is_busy: Callable[[], bool]
 
     @classmethod
     def create(
@@ -96,6 +101,14 @@ class Maintenance:
                 programs=check,
             )
             background.append(trial)
+
+        def is_busy() -> bool:
+            return executor.running > len(settled) or has_other_work()
+
+        pace = PaceFollower(context.session, settings.proplet_id)
+        context.session.reconnect_delay_s = lambda: (
+            0.0 if not pace.reconnect_delay_s or is_busy() else pace.reconnect_delay_s
+        )
         # A proplet that serves metrics over HTTP must stay awake.
         if (
             settings.idle_s
@@ -103,12 +116,7 @@ class Maintenance:
             and sys.platform == "linux"
         ):
             watch = IdleWatcher(
-                settings,
-                context.session,
-                lambda: executor.running > len(settled) or has_other_work(),
-                will,
-                context.exec_program,
-                context.clock,
+                settings, context.session, is_busy, will, context.exec_program, context.clock, pace
             )
             background.append(watch.periodic_task)
-        return cls(programs, tuple(background))
+        return cls(programs, (*background, pace), pace, is_busy)

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
+from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
@@ -13,6 +14,7 @@ from roost.proplet.adapters.data.mounts import Mounts, find_policies, read_tags
 from roost.proplet.adapters.device_info import sample_telemetry
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.events import DataMountsReported
+from roost.proplet.heartbeat_schedule import HeartbeatSchedule
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.protocol.task import topics
 from roost.protocol.task.presence import TELEMETRY_RETENTION_PERIODS
@@ -41,6 +43,8 @@ class TelemetrySampler(PeriodicTask):
         is_disk_full: Callable[[], bool] = bool,
         disk_free_mb: Callable[[], int | None] = lambda: None,
         transfers: TransferMeter | None = None,
+        schedule: HeartbeatSchedule | None = None,
+        is_busy: Callable[[], bool] = bool,
     ) -> None:
         """Set up periodic telemetry sampling and polling of the data mounts.
 
@@ -59,6 +63,8 @@ class TelemetrySampler(PeriodicTask):
             is_disk_full: Returns whether the fault that `trouble` reports is a full disk.
             disk_free_mb: Returns the disk space available for tasks, in MiB.
             transfers: The meter of long downloads and uploads.
+            schedule: The schedule of heartbeats while the device is idle.
+            is_busy: Returns whether the device has work.
         """
         super().__init__(period_s, "sampler", self._tick)
         self._session = session
@@ -70,6 +76,7 @@ class TelemetrySampler(PeriodicTask):
         self._is_paused, self._reported_paused = is_paused, False
         self._packet_loss = packet_loss
         self._disk_free_mb, self._transfers = disk_free_mb, transfers or TransferMeter()
+        self._schedule, self._is_busy = schedule or HeartbeatSchedule(), is_busy
         self._known: object = None
         self._stamp: object = None
         self._poll_lock = threading.Lock()
@@ -104,7 +111,7 @@ class TelemetrySampler(PeriodicTask):
             self._known = state
             self._post(DataMountsReported(self._clock(), *state))
 
-    def sample(self) -> None:
+    def sample(self, *, if_due: bool = False) -> None:
         """Publish one telemetry sample of this device, if the broker is connected."""
         if self._session.connected:
             # Report faults here, because messages that wait for the disk cannot report its failure.
@@ -121,10 +128,14 @@ class TelemetrySampler(PeriodicTask):
                     "transfers": self._transfers.current or None,
                 }
             )
-            timing = {"clock": round(time.time(), 0), "period_s": self._period_s}
+            is_idle = not (self._is_busy() or sample.transfers or paused)
+            period_s = max(self._period_s, self._schedule.idle_period_s if is_idle else 0)
+            timing = {"clock": round(time.time(), 0), "period_s": period_s}
+            if not self._schedule.is_due(dict(sample) | timing, boot_time()) and if_due:
+                return
             payload, expiry_s = (
                 sample.model_copy(update=timing).encode(),
-                self._period_s * TELEMETRY_RETENTION_PERIODS,
+                period_s * TELEMETRY_RETENTION_PERIODS,
             )
             self._session.publish(
                 Publish(self._topic, payload, retain=True, expiry_s=expiry_s, durable=False)
@@ -142,4 +153,4 @@ class TelemetrySampler(PeriodicTask):
 
     def _tick(self) -> None:
         self.poll_mounts()
-        self.sample()
+        self.sample(if_due=True)

@@ -17,6 +17,7 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.chassis.network.connector import flush_tunnels, open_connection
 from roost.chassis.network.route import TunnelRoute
+from roost.proplet.heartbeat_schedule import HeartbeatSchedule
 from roost.proplet.host_stats import read_host_stats
 
 assert sys.platform == "linux"
@@ -87,14 +88,20 @@ def hold_broker_session(client: IdleClient, config: dict[str, Any]) -> bool:
         time.monotonic() + config["telemetry_s"],
         modification_times(config["files"]),
     )
+    schedule = HeartbeatSchedule(*config.get("schedule", ()))
     while not received:
         is_lost = client.loop(POLL_S) != paho.MQTT_ERR_SUCCESS
+        if is_lost:
+            resume_at = time.monotonic() + config.get("reconnect_delay_s", 0)
+            while not received and time.monotonic() < resume_at:
+                time.sleep(POLL_S)
+            return not received
         is_due = time.clock_gettime(time.CLOCK_BOOTTIME) >= config["until"]
-        if is_lost or is_due or client.has_message or modification_times(config["files"]) != stamps:
+        if is_due or client.has_message or modification_times(config["files"]) != stamps:
             return True
         if time.monotonic() >= sample_at:
             sample_at += config["telemetry_s"]
-            publish_telemetry(client, config)
+            publish_telemetry(client, config, schedule)
     return False
 
 
@@ -111,14 +118,19 @@ def reclaimable_disk_mb(disk: dict[str, Any]) -> int:
     return total_mb - total_mb % int(disk["step_mb"])
 
 
-def publish_telemetry(client: IdleClient, config: dict[str, Any]) -> None:
-    """Publish telemetry in the same format as the full proplet."""
+def publish_telemetry(
+    client: IdleClient, config: dict[str, Any], schedule: HeartbeatSchedule
+) -> None:
+    """Publish telemetry in the same format as the full proplet, if it is due."""
     stats = {name: value for name, value in read_host_stats().items() if value is not None}
     if "disk" in config:  # An earlier release's handover file lacks it.
         stats["disk_free_mb"] = reclaimable_disk_mb(config["disk"])
     properties = Properties(PacketTypes.PUBLISH)  # type: ignore[no-untyped-call]
-    properties.MessageExpiryInterval = int(config["telemetry_s"] * _SAMPLES_KEPT)
-    timing = {"clock": round(time.time()), "period_s": config["telemetry_s"]}
+    period_s = max(config["telemetry_s"], schedule.idle_period_s)
+    properties.MessageExpiryInterval = int(period_s * _SAMPLES_KEPT)
+    timing = {"clock": round(time.time()), "period_s": period_s}
+    if not schedule.is_due({**stats, **timing}, time.clock_gettime(time.CLOCK_BOOTTIME)):
+        return
     payload = json.dumps({"v": 1, **stats, "running": 0, **timing})
     client.publish(config["telemetry"], payload, 1, retain=True, properties=properties)
 
@@ -136,7 +148,7 @@ def main() -> None:
     except OSError:
         resume = True  # the full proplet can try other broker addresses
     else:
-        if not resume:
+        if not resume and client.is_connected():
             topic, _, stopped = config["presence"]
             message, deadline = (
                 client.publish(topic, stopped, 1, retain=True),

@@ -61,6 +61,7 @@ class Session(SessionBase):
         fault: The fatal broker fault, or None if there is none.
         on_refused: Called with the reason when the broker refuses the connection, which is then
             retried. If None, a refusal is fatal unless it is transient.
+        reconnect_delay_s: Returns the shortest wait before reconnecting, when a connection is lost.
         on_forbidden: Called with the filter and reason for each rejected subscription.
         redacted_topics: The topics whose messages are also published as redacted copies.
     """
@@ -109,6 +110,7 @@ class Session(SessionBase):
         self.fault: BrokerFault | None = None
         self.on_refused: Callable[[str], None] | None = None
         self.on_forbidden: Callable[[str, str], None] = lambda _topic_filter, _reason: None
+        self.reconnect_delay_s: Callable[[], float] = float
         self.redacted_topics: Sequence[Topic] = ()
         self._client = self._make_client(rng, will)
         self._outgoing = OutgoingMessages(self._client, client_id, self._prefix, clock)
@@ -128,10 +130,8 @@ class Session(SessionBase):
         username = self._settings.username
         client = make_client(self._settings, self.client_id, username=username, will=will)
         client.resends = self._resends
-        client.reconnect_delay_set(
-            rng.uniform(*MIN_BACKOFF_S),  # type: ignore[arg-type] # seconds; fractions work
-            rng.uniform(*MAX_BACKOFF_S),  # type: ignore[arg-type]
-        )
+        self._backoff_s = rng.uniform(*MIN_BACKOFF_S), rng.uniform(*MAX_BACKOFF_S)
+        client.reconnect_delay_set(*self._backoff_s)  # type: ignore[arg-type] # fractions work
         client.on_connect = self._on_connect
         client.on_connect_fail = self._on_connect_fail
         client.on_disconnect = self._on_disconnect
@@ -312,6 +312,8 @@ class Session(SessionBase):
         self._subscriptions.closed()
         if not was_connected:
             return
+        delays_s = [max(delay_s, self.reconnect_delay_s()) for delay_s in self._backoff_s]
+        self._client.reconnect_delay_set(*delays_s)  # type: ignore[arg-type] # fractions work
         broker_reason = reason if flags.is_disconnect_packet_from_server else None
         if not self._is_stopping:  # A deliberate disconnect is no sign of a duplicate client ID.
             self._give_up(self._faults.on_disconnected(self._clock(), broker_reason))

@@ -325,8 +325,19 @@ TELEMETRY_RETENTION_PERIODS: Final = 12
 """Number of reporting periods for which the broker retains a telemetry message."""
 
 
+class FleetPace(Message):
+    """Retained pace of a large fleet's heartbeats."""
+
+    idle_period_s: float = Field(
+        default=0.0,
+        ge=0,
+        le=604_800,
+        description="seconds between an idle proplet's heartbeats; 0 leaves it to the proplet",
+    )
+
+
 class Telemetry(Message):
-    """Load, memory, battery and temperature of a proplet's device, sent every 10 s."""
+    """Load, memory, battery and temperature of a proplet's device; also its heartbeat."""
 
     load: float | None = Field(default=None, ge=0, description="one-minute load average")
     memory_free_mb: Count | None = None

@@ -3,7 +3,7 @@
 from typing import Final
 
 from roost.protocol.task.logs import LogPage, ReadLog
-from roost.protocol.task.presence import Presence, Telemetry
+from roost.protocol.task.presence import FleetPace, Presence, Telemetry
 from roost.protocol.task.proplet_requests import DrainProplet, StartTask, StopTask
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.report import Report
@@ -135,7 +135,15 @@ TELEMETRY: Final = Topic(
     (PROPLET,),
     (ANYONE,),
     retained=True,
-    about="A device's telemetry and heartbeat, sent every 10 s.",
+    about="A device's telemetry and heartbeat, every 10 s unless it is idle in a large fleet.",
+)
+FLEET_PACE: Final = Topic(
+    "proplets/pace",
+    FleetPace,
+    (MANAGER,),
+    (ANYONE,),
+    retained=True,
+    about="The heartbeat period of idle proplets; published above 2,000 proplets.",
 )
 PROPLET_STATE: Final = Topic(
     "proplets/{proplet_id}/state",
@@ -324,7 +332,7 @@ CONSUMER_DECISION: Final = Topic(
 TOPICS: Final = (
     LAUNCH, LAUNCH_REPLY, CANCEL, RESEND, DISCARD, RERUN, STATE,
     SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE, SCHEDULE_STATE,
-    PRESENCE, TELEMETRY, PROPLET_STATE, DRAIN, START, STOP, RESEND_OUTPUTS, REPORT,
+    PRESENCE, TELEMETRY, FLEET_PACE, PROPLET_STATE, DRAIN, START, STOP, RESEND_OUTPUTS, REPORT,
     FOLLOW, PRINTED, LOG, LOGGED,
     KEYS, SUM_ORDER, SUM_PLAN, SUM_PART, SUM_AGREE, SUM_AGREED, SUM_OPEN, SUM_OPENED, SUM_STATE,
     SUM_RESEND, SUM_DISCARD,

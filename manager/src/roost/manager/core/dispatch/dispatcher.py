@@ -22,7 +22,7 @@ from roost.manager.core.dispatch.images import (
     mark_image_for_republish,
 )
 from roost.manager.core.events import Heartbeat, PresenceArrived, ReportArrived
-from roost.manager.core.fleet import eviction, offline_task_status, proplet_records
+from roost.manager.core.fleet import eviction, offline_task_status, pacing, proplet_records
 from roost.manager.core.legacy_messages import is_component_refusal
 from roost.manager.core.placement import capacity, task_queues, wait_reasons
 from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
@@ -443,12 +443,14 @@ def on_heartbeat(changes: ManagerChanges, event: Heartbeat) -> None:
         telemetry_at=event.at,
         rests=event.rests,
         strain=event.strain,
+        idle_period_s=pacing.idle_period_of(event.period_s),
     )
     _update(changes, updated, known, event.at)
     if updated.rests and not known.rests:
         _reassign_from_paused(changes, updated, event.at)
     proplet_records.update_record(changes, updated, known, event.at)
     proplet_records.record_fault(changes, known.id, event.trouble, event.at)
+    proplet_records.record_idle_period(changes, updated)
     if event.clock is not None:
         proplet_records.record_clock_offset(changes, known.id, event.clock - event.at, event.at)
 
@@ -470,9 +472,22 @@ def _mark_alive(changes: ManagerChanges, proplet_id: str, at: float) -> None:
 
 
 def restore_offline_proplets(changes: ManagerChanges, at: float) -> None:
-    """Restore, as offline, the stored proplets for which the broker has no retained presence."""
+    """Restore, as offline, the stored proplets for which the broker has no retained presence.
+
+    An idle proplet with a long period stays online, since its next heartbeat may be minutes away.
+    """
     for id_, known in changes.all(KNOWN_PROPLET).items():
-        if changes.proplet(id_) is None:
+        if known.idle_period_s and known.card.status is PresenceStatus.ONLINE:
+            before = changes.proplet(id_) or Proplet(id_)
+            after = replace(
+                before,
+                presence=before.presence or known.card,
+                seen_at=at,
+                silent=False,
+                idle_period_s=known.idle_period_s,
+            )
+            _update(changes, after, before, at)
+        elif changes.proplet(id_) is None:
             presence = known.card.model_copy(update={"status": PresenceStatus.OFFLINE})
             _update(changes, Proplet(id_, presence=presence), Proplet(id_), at)
 
@@ -595,7 +610,7 @@ def _check_lease(changes: ManagerChanges, task: Task, at: float, heard_at: float
     if _is_better_elsewhere(changes, task, at, heard_at):
         reason = f"proplet '{task.proplet}' did not start the task within {LEASE_S:g} s"
         return _lose(changes, task, at, reason)
-    return changes.advance_task(task, LeaseRenewed(at, expires_at))
+    return changes.advance_task(task, LeaseRenewed(at, min(expires_at, at + LEASE_S)))
 
 
 def _is_better_elsewhere(changes: ManagerChanges, task: Task, at: float, heard_at: float) -> bool:

@@ -6,13 +6,21 @@ The same happens after each reconnect, since the broker may have lost them. Prop
 duplicate requests.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.core import Published
 from roost.chassis.effects import SetTimer
 from roost.manager.core.changes import START_TIMER, ManagerChanges
-from roost.manager.core.states import PACE, PENDING_START, SINGLETON_ID, TASK
+from roost.manager.core.states import (
+    DEFERRED_START,
+    PACE,
+    PENDING_START,
+    SINGLETON_ID,
+    START_WINDOW,
+    TASK,
+)
 from roost.manager.core.task.model import PropletAssigned, StartResendDue, Task
 from roost.protocol.task.state import TaskStatus
 from roost.wire.backoff import backoff
@@ -22,6 +30,8 @@ QUIET_S: Final = 2.0
 WAIT_PER_PENDING_S: Final = 0.02
 """Extra wait per pending request, since thousands of acceptances take over 2 s to process."""
 MAX_WAIT_S: Final = 60.0
+MAX_UNANSWERED: Final = 100
+"""The window of start requests. Their replies fit into a broker's default queue of 1,000."""
 _SOON_S: Final = 0.5
 
 
@@ -56,13 +66,39 @@ class AcceptanceProgress:
 def send_start(
     changes: ManagerChanges, task: Task, event: PropletAssigned | StartResendDue
 ) -> Task:
-    """Send or resend a task's start request and return the updated task."""
-    after = changes.advance_task(task, event)
+    """Send or resend a task's start request once the window has room, and return the task."""
+    window = _window(changes) | {task.id}
+    has_room = len(window) <= MAX_UNANSWERED
+    after = changes.advance_task(task, event, may_start=has_room)
+    changes.put(DEFERRED_START, task.id, None if has_room else event.at)
+    if has_room:
+        changes.put(START_WINDOW, SINGLETON_ID, window)
     before: PendingStart | None = changes.get(PENDING_START, task.id)
     same_attempt = before is not None and before.attempt == after.attempt
     sends = before.sends if before is not None and same_attempt else 0
-    changes.put(PENDING_START, task.id, PendingStart(after.attempt, sends + 1))
+    changes.put(PENDING_START, task.id, PendingStart(after.attempt, sends + has_room))
     return after
+
+
+def send_deferred_starts(changes: ManagerChanges, deferred: Iterable[str], at: float) -> None:
+    """Remove answered requests from the window, and fill it with the oldest deferred ones."""
+    if answered := [id_ for id_ in changes.removed(PENDING_START) if id_ in _window(changes)]:
+        _release(changes, answered)
+    for task_id in deferred:
+        if len(_window(changes)) >= MAX_UNANSWERED:
+            return
+        is_wanted = changes.get(DEFERRED_START, task_id) and changes.get(PENDING_START, task_id)
+        changes.put(DEFERRED_START, task_id, None)
+        if is_wanted and at < (task := changes.get(TASK, task_id)).deadline_at:
+            send_start(changes, task, StartResendDue(at))
+
+
+def _window(changes: ManagerChanges) -> frozenset[str]:
+    return changes.get(START_WINDOW, SINGLETON_ID) or frozenset()
+
+
+def _release(changes: ManagerChanges, task_ids: Iterable[str]) -> None:
+    changes.put(START_WINDOW, SINGLETON_ID, _window(changes).difference(task_ids) or None)
 
 
 def resend_pending_starts(changes: ManagerChanges, at: float) -> None:
@@ -86,6 +122,8 @@ def on_start_request_sent(changes: ManagerChanges, event: Published) -> None:
     if order is None or str(order.attempt) != attempt:
         return  # already accepted or ended
     changes.put(PENDING_START, task_id, replace(order, sent_at=event.at))
+    if order.sends > 1:
+        _release(changes, [task_id])
     _wait(changes, task_id, event.at + resend_delay_s(order.sends - 1))
 
 
@@ -94,6 +132,7 @@ def on_resend_timer(changes: ManagerChanges, task_id: str, at: float) -> None:
     order: PendingStart | None = changes.get(PENDING_START, task_id)
     if order is None or order.sent_at is None:
         return  # no longer pending, or already resent
+    _release(changes, [task_id])  # A silent proplet must not hold up the others.
     waited = at - order.sent_at
     timeout_s = resend_delay_s(order.sends - 1) + changes.count(PENDING_START) * WAIT_PER_PENDING_S
     remaining_s = min(timeout_s, MAX_WAIT_S) - waited

@@ -109,6 +109,13 @@ def record_clock_offset(
         _store(changes, replace(known, clock_ahead_s=ahead_s, clock_since=at), known)
 
 
+def record_idle_period(changes: ManagerChanges, proplet: Proplet) -> None:
+    """Store a proplet's heartbeat period, so that a restarted manager waits long enough for it."""
+    known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet.id)
+    if known is not None and known.idle_period_s != proplet.idle_period_s:
+        changes.put(KNOWN_PROPLET, proplet.id, replace(known, idle_period_s=proplet.idle_period_s))
+
+
 def delete_record(changes: ManagerChanges, proplet_id: str) -> None:
     """Delete a proplet's record and clear its retained state."""
     if changes.get(KNOWN_PROPLET, proplet_id) is not None:

@@ -58,6 +58,7 @@ class Proplet:
         silent: Whether it was found silent for 30 s and has sent nothing since.
         rests: Why it is paused and gets no unpinned tasks; None if it is not.
         strain: Its resource pressure, which lowers its rank.
+        idle_period_s: The long heartbeat period that it last reported, or 0 for a short one.
     """
 
     id: str
@@ -70,6 +71,12 @@ class Proplet:
     silent: bool = False
     rests: str | None = None
     strain: NodePressure = NodePressure.NONE
+    idle_period_s: float = 0.0
+
+    @property
+    def grace_s(self) -> float:
+        """The seconds after a message that do not count as silence; none after a last will."""
+        return 2 * self.idle_period_s if self.online_status else 0.0
 
     @property
     def online_status(self) -> bool:
@@ -115,8 +122,8 @@ class Proplet:
         return f"proplet '{self.id}' is being drained and takes no new task"
 
     def online(self, at: float) -> bool:
-        """Return whether the proplet is online, with a live message in the last 30 s."""
-        return self.online_status and not self.silent and _recent(self.seen_at, at)
+        """Return whether the proplet is online, and has not been silent for 30 s."""
+        return self.online_status and not self.silent and _recent(self.seen_at, at - self.grace_s)
 
     def is_selectable(self, at: float) -> bool:
         """Return whether the proplet can be selected for a task now."""
@@ -216,8 +223,9 @@ def _recent(moment: float | None, at: float) -> bool:
 
 def quiet_since(proplet: Proplet | None, link: BrokerLink) -> float:
     """Return when a proplet fell silent, but no earlier than the last broker connection change."""
-    seen = proplet.seen_at if proplet is not None else None
-    return max(link.since, seen) if seen is not None else link.since
+    if proplet is None or proplet.seen_at is None:
+        return link.since
+    return max(link.since, proplet.seen_at) + proplet.grace_s
 
 
 def is_offline(proplet: Proplet | None, link: BrokerLink, at: float) -> bool:

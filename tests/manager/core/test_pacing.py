@@ -1,0 +1,89 @@
+"""The pace of idle heartbeats, and the window of start requests."""
+
+import json
+import random
+
+import pytest
+from roost.manager.core.dispatch import start_requests
+from roost.manager.core.fleet import pacing
+
+from tests.manager.world import make_world, starts
+
+
+def paced_world():
+    world = make_world()
+    world.presence("p")
+    world.receive("proplets/p/telemetry", {"period_s": 640})
+    return world
+
+
+def test_idle_period_follows_the_size_of_the_fleet(monkeypatch):
+    """TASK-260."""
+    world = paced_world()
+    world.wait(60)
+    assert "proplets/pace" not in world.retained
+    for size, period_s in (2_001, 20), (1_999, 20), (100_000, 640), (10**7, 2560), (100, 0):
+        monkeypatch.setattr(pacing, "HEARTBEATS_PER_S", 200 / size)
+        world.wait(60)
+        assert json.loads(world.retained["proplets/pace"])["idle_period_s"] == period_s
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_offline_rule_follows_each_proplets_period(restarts):
+    """TASK-215, TASK-262."""
+    world = paced_world()
+    world.presence("released")
+    if restarts:
+        world.restart()
+        world.connect()
+    world.wait(1200)
+    assert [world.health(name)["status"] for name in ("p", "released")] == ["online", "offline"]
+    world.launch("t")
+    assert starts(world) == [("p", 1)]
+    world.wait(240)
+    assert world.health("p")["status"] == "offline"
+
+
+@pytest.mark.parametrize("sends_will", [False, True])
+def test_busy_or_departed_proplet_has_the_usual_lease(sends_will):
+    """TASK-262."""
+    world = paced_world()
+    world.launch("t")
+    world.report("p", "t", 1, "running")
+    if sends_will:
+        world.presence("p", "offline")
+        assert world.health("p")["status"] == "offline"
+    else:
+        world.receive("proplets/p/telemetry", {"period_s": 10})
+    world.wait(31)
+    assert world.state("t")["state"] == "queued"
+
+
+def launch_on(world, names):
+    for name in names:
+        world.presence(name)
+        world.launch(name, proplet=name)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_each_start_is_sent_once_and_within_the_window(monkeypatch, seed):
+    """TASK-264."""
+    monkeypatch.setattr(start_requests, "MAX_UNANSWERED", 3)
+    world, rng, names = make_world(), random.Random(seed), [f"p{n}" for n in range(12)]
+    launch_on(world, names)
+    world.order(f"tasks/{names.pop(7)}/cancel", b"")
+    unanswered, answered = [], []
+    while unanswered := unanswered + [name for name, _ in starts(world)]:
+        assert len(unanswered) == min(3, len(names) - len(answered))
+        answered.append(name := unanswered.pop(rng.randrange(len(unanswered))))
+        world.report(name, name, 1, "running")
+    assert sorted(answered) == sorted(names)
+
+
+def test_silent_proplets_do_not_block_the_window(monkeypatch):
+    """TASK-264."""
+    monkeypatch.setattr(start_requests, "MAX_UNANSWERED", 1)
+    world = make_world()
+    launch_on(world, "abc")
+    world.wait(5)
+    assert {name for name, _ in starts(world)} == {*"abc"}
