@@ -85,6 +85,13 @@ def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
     )
 
 
+def test_device_is_not_blamed_for_a_round_that_failed_on_the_server(harness):
+    fields = {"message": "the strategy crashed", "device_failures": (failure("a"),)}
+    harness.tell(experiment("e", "failed", **fields))
+    harness.tell(ended("e:0001", "failed", reason="strategy_failed", **fields))
+    assert harness.get("experiments/e")["verdict"]["detail"] == "the strategy crashed."
+
+
 def test_alert_key_changes_only_with_a_new_failure(harness):
     def key(*failures):
         harness.tell(experiment("e", device_failures=failures))

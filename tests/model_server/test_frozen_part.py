@@ -10,8 +10,10 @@ from roost.client.modeling.graph_models import graph_model
 from roost.ios_bridge.adapters.file_parts import cache_file
 from roost.ios_bridge.adapters.file_stores import FileCache
 from roost.model_server.adapters.frozen_part import find_frozen_part
+from roost.protocol.round.frozen_ranges import FrozenPart
 from roost.protocol.round.model import encode_model
 from roost.protocol.round.non_trainable import FROZEN
+from roost.protocol.round.tensorfile import UPDATE_DTYPES, read_layout
 
 from tests.support.frozen_models import frozen_mlp
 from tests.support.tensor_files import quantize_model
@@ -63,3 +65,15 @@ def test_bridge_offers_only_parts_that_belong_to_the_file(part_of, tmp_path):
     assert cache.find(file.parts.rest).stat().st_size == len(FIRST) - part.size
     path.write_bytes(FIRST.replace(b"xxxx", b"yyyy"))
     assert cache_file(cache, "model", path, part).parts is None
+
+
+def test_coordinator_identifies_the_part_that_devices_cache(part_of):
+    """MODEL-066."""
+    small = encode_model(frozen_mlp(16))
+    contents = [small, *(encode_model(frozen_mlp(8192, seed=seed)) for seed in (0, 1))]
+    inline, first, second = (
+        FrozenPart.of(read_layout(content, UPDATE_DTYPES), content) for content in contents
+    )
+    assert inline is None
+    assert first.size == second.size == part_of(contents[1]).size
+    assert first != second

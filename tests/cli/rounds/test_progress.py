@@ -171,6 +171,8 @@ def test_traffic_is_an_upper_bound_if_frozen_tensors_may_be_cached() -> None:
     fields = {"model_topic": "fl/models/m_v1", "traffic": 45_000_000, "non_trainable": 100}
     complete = RoundComplete(round_id="r", outcome=RoundStatus.COMPLETED, **fields)
     assert "at most 45 MB" in format_round_outcome(complete)
+    cached = complete.model_copy(update={"cached_traffic": 44_900_000})
+    assert "about 0.1 MB" in format_round_outcome(cached)
 
 
 def test_outcome_shows_ignored_fields_and_why_an_update_was_rejected() -> None:

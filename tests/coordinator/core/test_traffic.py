@@ -2,10 +2,12 @@
 
 from dataclasses import replace
 
-from roost.coordinator.core.events import PropletPresenceReceived
+from roost.coordinator.core.events import BaseModelRead, PropletPresenceReceived
+from roost.coordinator.core.external_state import PropletCapabilities
+from roost.protocol.round.frozen_ranges import FrozenPart
 from roost.protocol.round.topics import quantized_topic
 
-from tests.coordinator.world import BASE, World
+from tests.coordinator.world import BASE, SHAPES, TENSORS, World
 
 from .test_fedbuff import Async
 
@@ -51,3 +53,31 @@ def test_straggler_model_download_is_not_counted_twice() -> None:
     run.arrive("c", 1, size=40)
     run.arrive("a", 2, size=80)
     assert run.world.outcome("e:0002").traffic == 2 * MODEL + 120
+
+
+def test_frozen_part_counts_as_cached_once_a_device_has_used_it() -> None:
+    """MODEL-066. Device c runs a release without the cache."""
+    world = lively()
+    world.hold_base = True
+    for name in "ab":
+        capabilities = PropletCapabilities(caches_stable_parts=True)
+        world.happen(
+            PropletPresenceReceived(world.now, name, offline=False, capabilities=capabilities)
+        )
+    backbone, other, huge = FrozenPart(900, "x"), FrozenPart(900, "y"), FrozenPart(2**30, "z")
+    steps = [
+        (None, "ab", None),
+        (backbone, "ac", 0),
+        (backbone, "ab", 900),
+        (other, "ab", 0),
+        (backbone, "ab", 1800),
+        (huge, "ab", 0),
+        (huge, "ab", 0),
+    ]
+    for number, (part, senders, cached) in enumerate(steps):
+        round_id = f"r{number}"
+        world.order(round_id, ("a", "b", "c"), 2)
+        world.happen(BaseModelRead(world.now, round_id, SHAPES, TENSORS, frozen_part=part))
+        for name in senders:
+            world.arrive(name, round_id)
+        assert world.outcome(round_id).cached_traffic == cached

@@ -73,12 +73,16 @@ def run_round(phone, name, version, action="start"):
     assert len({received[f"fl/rounds/{round_id}/updates/{device}"][0] for device in devices}) == 1
     requests = received.get(f"blobs/{LINUX[0]}/requests/model-server", [])
     requested = sum(json.loads(request)["length"] for request in set(requests))
-    return requested, phone.browser.run("return window.downloaded")
+    downloads = requested, phone.browser.run("return window.downloaded")
+    if version:
+        reported = outcome["traffic"] - outcome["cached_traffic"]
+        assert reported == pytest.approx(sum(downloads), abs=10_000)
+    return downloads
 
 
 @pytest.mark.parametrize("megabytes", [2, pytest.param(91, marks=pytest.mark.thorough)])
 def test_later_rounds_download_only_the_head(phone, photos, megabytes, tmp_path):
-    """BLOB-030, MODEL-065, PHONE-090, PHONE-091."""
+    """BLOB-030, MODEL-065, MODEL-066, PHONE-090, PHONE-091."""
     name, file = f"frozen{megabytes}-{phone.device}", tmp_path / "model.safetensors"
     file.write_bytes(encode_model(classifier(4000 * megabytes)))
     connect(phone.site.broker.url, state=tmp_path).models.push(file, name=name)

@@ -66,7 +66,7 @@ const problemRow = ({ what, why, cure, kind, id, since }) => (
 /** @param {FailureAlert} failure */
 const failureRow = (failure) => (
   <li key={failure.key} class="row failure">
-    <div><b>{failure.what}</b><p>{failure.why}</p></div>
+    <div><b>{failure.what}</b><p><TextWithCode text={failure.why} /></p></div>
     <span class="acts">
       <ShowLink kind={failure.kind} id={failure.id} />
       <TaskLink id={failure.task_id} />

@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { epsilonText, fleetSummaryText, formatAgo, formatBytes, formatClockTime, formatDuration, formatNumber, formatPercent, formatTicks, imageName, placementText, roundName, schedulePlacementText, taskName, versionName } from "./format.js";
+import { epsilonText, fleetSummaryText, formatAgo, formatBytes, formatClockTime, formatDuration, formatNumber, formatPercent, formatTicks, imageName, placementText, roundName, schedulePlacementText, taskName, versionName, trafficText } from "./format.js";
 import { parseRoute, routeUrl } from "./route.js";
 
 test("formats numbers and names", () => {
   assert.deepEqual([0.04, 9.9, 61, 200, 7300, 400_000].map(formatDuration), ["0.04 s", "9.9 s", "61 s", "3 min", "2 h", "5 days"]);
   assert.deepEqual([formatAgo(100, 98), formatAgo(100, 107), formatAgo(0, 600)], ["just now", "10 s ago", "10 min ago"]);
   assert.deepEqual([0, 999, 407_000, 1_500_000].map(formatBytes), ["0 bytes", "999 bytes", "407 KB", "1.5 MB"]);
-  assert.deepEqual([0.5, 0.000_02, 123.4, 1200].map(formatNumber), ["0.5", "2.0e-5", "123", "1,200"]);
+  assert.deepEqual([0.5, 0.000_02, 123.4, 1200].map((value) => formatNumber(value)), ["0.5", "2.0e-5", "123", "1,200"]);
   assert.deepEqual([roundName("digits-1:0012"), roundName("r-1")], ["round 12 of digits-1", "round r-1"]);
   assert.equal(roundName("digits-1:0012.evaluation"), "evaluation round 12 of digits-1");
   assert.equal(versionName("fl/models/digits_v3"), "digits v3");
@@ -63,4 +63,8 @@ test("a time includes its date unless it is today", () => {
 test("any name round-trips through a URL", () => {
   for (const name of ["digits:0007", "a/b?c#d", "50%", "<img src=x>", "Küche"]) assert.deepEqual(parseRoute(routeUrl("devices", name)).ids, [name]);
   assert.deepEqual([parseRoute("#/devices/50%").ids, parseRoute("").place, parseRoute("#/search?q=a?b").query.get("q")], [["50%"], "", "a?b"]);
+});
+
+test("traffic omits the frozen parts that devices had cached", () => {
+  assert.deepEqual([null, 0, 400_850_000].map((cached) => trafficText({ traffic: 401e6, cached_traffic: cached })), ["401 MB", "at most 401 MB", "about 150 KB"]);
 });

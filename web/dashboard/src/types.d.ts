@@ -111,7 +111,7 @@ export interface Round {
   notices: Notice[];
   failure_summaries: Failure[];
   masked_updates: number;
-  traffic_is_upper_bound: boolean;
+  cached_traffic: number | null;
   traffic: number | null;
   round_id: string;
   state: string;
@@ -143,7 +143,7 @@ export interface Experiment {
   notices: Notice[];
   failure_summaries: Failure[];
   waiting: { devices: Record<string, string>; ready: number; needed: number } | null;
-  traffic_is_upper_bound: boolean;
+  cached_traffic: number | null;
   best_accuracy: number | null;
   best_loss: number | null;
   result: { objective: string | null; best: { value: number; round: number; metrics: Record<string, number>; population: { split: string; digest: string } } | null } | null;

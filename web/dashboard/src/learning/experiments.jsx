@@ -30,7 +30,7 @@ const COLUMNS = [
   ["Best", bestText, bestKey],
   ["Rounds", ({ rounds, rounds_completed: done }) => (done === rounds ? done.toLocaleString("en") : `${done.toLocaleString("en")} of ${rounds.toLocaleString("en")}`), (experiment) => experiment.rounds_completed],
   ["Time", ({ duration_s: time }) => time && formatDuration(time), (experiment) => experiment.duration_s],
-  ["Traffic", trafficText, (experiment) => experiment.traffic],
+  ["Traffic", trafficText, (experiment) => (experiment.traffic ?? 0) - (experiment.cached_traffic ?? 0)],
   ["Ended", ({ state, waiting, ended_at: ended }) => (ended === null ? (waiting ? "waiting" : state) : <>{state !== "completed" && `${state} `}<RelativeTime at={ended} /></>), (experiment) => experiment.ended_at ?? Number.MAX_VALUE],
 ];
 
@@ -44,7 +44,7 @@ function sortedGroups(experiments, sort) {
 }
 
 /** @param {{ isRanked: boolean }} props */
-const GroupSeparator = ({ isRanked }) => <tr><td class="quiet" colSpan={COLUMNS.length + 1}>{isRanked ? "Ranked separately: other devices, data or objective" : "Not ranked"}</td></tr>;
+const GroupSeparator = ({ isRanked }) => <tr><td class="quiet separator" colSpan={COLUMNS.length + 1}>{isRanked ? "Ranked separately: other devices, data or objective" : "Not ranked"}</td></tr>;
 
 /**
  * @param {{ experiments: Experiment[], sort?: string, selected?: string[], onSelect?: (id: string) => void }} props

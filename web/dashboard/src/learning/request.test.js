@@ -51,3 +51,10 @@ test("differential privacy is requested only if selected, and then Roost chooses
 test("experiment names are numbered consecutively", () => {
   assert.deepEqual([nextName("fruit", []), nextName("fruit", ["fruit-9", "fruit-2", "fruit-x", "dry-fruit-20"]), nextName("global_model", ["run-1"])], ["fruit-1", "fruit-10", "run-2"]);
 });
+
+test("local baselines and the objective follow the form, and only for experiments", () => {
+  const like = { local_baselines: true, objective: "max:dice" };
+  const fields = (change) => Object.keys(like).map((name) => buildRequest({ ...initialValues(like), ...change }, like)[name]);
+  assert.deepEqual(fields({}), [true, "max:dice"]);
+  for (const change of [{ isExperiment: false }, { hasLocalBaselines: false, objective: "" }]) assert.deepEqual(fields(change), [undefined, undefined]);
+});

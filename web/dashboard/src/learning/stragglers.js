@@ -17,7 +17,8 @@ export function evaluationText({ evaluation = {} }) {
 export function verdictText(verdict) {
   if (verdict === null || verdict === "accepted") return "";
   if (verdict === "missing") return "Its update had not arrived when the round closed";
-  return capitalize(verdict.replace(/^(missing|masked|exit_code): /, "").replace(/^[a-z]+(_[a-z]+)+/, (name) => name.replaceAll("_", " ")));
+  if (verdict.startsWith("missing: ")) return capitalize(verdict.slice("missing: ".length).replaceAll(" is ", " was "));
+  return capitalize(verdict.replace(/^(masked|exit_code): /, "").replace(/^[a-z]+(_[a-z]+)+/, (name) => name.replaceAll("_", " ")));
 }
 
 /** Describe the staleness of an accepted update. Empty if it was trained for this round. @param {Lane} lane */

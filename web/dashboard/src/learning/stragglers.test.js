@@ -28,7 +28,7 @@ test("a stale update counts from the round that it started in", () => {
 });
 
 test("explains why a device did not contribute", () => {
-  assert.deepEqual([null, "accepted", "not_asked", "missing: it is offline, its task is running"].map(verdictText), ["", "", "Not asked", "It is offline, its task is running"]);
+  assert.deepEqual([null, "accepted", "not_asked", "missing: it is offline, its task is running"].map(verdictText), ["", "", "Not asked", "It was offline, its task was running"]);
   assert.match(verdictText("missing"), /had not arrived/);
 });
 

@@ -75,7 +75,7 @@ function Lanes({ timeline, isLive, failures }) {
 function Outcome({ round }) {
   const { state, message, reason, updates, participants, traffic, ended_at: ended, model_topic: topic } = round;
   if (state === "open") return null;
-  if (state === "failed" && round.failure_summaries.length > 0) return <details class="row text"><summary class="problem">The round failed</summary>{message}</details>;
+  if (state === "failed" && round.failure_summaries.length > 0) return <details class="row text" open={reason !== "quorum_unreachable"}><summary class="problem">The round failed</summary>{message}</details>;
   if (state === "failed") return <p class="row text problem">{`Failed: ${message ?? reason?.replaceAll("_", " ") ?? "reason unknown"}`}</p>;
   if (state !== "completed") return <p class="row text">{PHASES[state] ?? capitalize(state)}</p>;
   return (

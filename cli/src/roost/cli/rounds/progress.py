@@ -319,9 +319,10 @@ def format_evaluation_round(complete: RoundComplete) -> str:
 
 def _traffic_text(complete: RoundComplete) -> str:
     """Format a round's network traffic to and from devices; empty if unknown."""
-    # The coordinator does not know which devices had cached the frozen tensors of a large model.
-    bound = "at most " if complete.non_trainable and complete.traffic > INLINE_LIMIT else ""
-    megabytes = max(0.01, round(complete.traffic / 1e6, 2))
+    cached = complete.cached_traffic or 0
+    may_be_cached = complete.non_trainable and complete.traffic > INLINE_LIMIT
+    bound = "about " if cached else "at most " if may_be_cached else ""
+    megabytes = max(0.01, round((complete.traffic - cached) / 1e6, 2))
     return f", {bound}{megabytes:.10g} MB" if complete.traffic else ""
 
 

@@ -94,7 +94,14 @@ class EffectHandlers:
         at, for_id = self._clock(), effect.for_id
         return [
             BaseModelRead(
-                at, for_id, model.shapes, model.tensors, model.f16, model.bf16, model.frozen
+                at,
+                for_id,
+                model.shapes,
+                model.tensors,
+                model.f16,
+                model.bf16,
+                model.frozen,
+                model.frozen_part,
             )
         ]
 

@@ -26,6 +26,7 @@ from roost.coordinator.core.events import UntrainedCategories
 from roost.coordinator.core.participants import StaleUpdateOrigin
 from roost.coordinator.core.strategies import Strategy
 from roost.coordinator.core.tensor_shapes import Tensors
+from roost.protocol.round.frozen_ranges import FrozenPart
 from roost.protocol.round.model import (
     MAX_JSON_BYTES,
     Model,
@@ -62,9 +63,12 @@ class ModelDescription:
     f16: tuple[str, ...]
     bf16: tuple[str, ...]
     frozen: tuple[str, ...]
+    frozen_part: FrozenPart | None = None
 
     @classmethod
-    def of(cls, layout: SafetensorsLayout) -> "ModelDescription":
+    def of(
+        cls, layout: SafetensorsLayout, frozen_part: FrozenPart | None = None
+    ) -> "ModelDescription":
         """Describe the tensors of a file."""
         tensors = tuple((entry.name, entry.shape) for entry in layout.entries)
         return cls(
@@ -73,6 +77,7 @@ class ModelDescription:
             tuple(entry.name for entry in layout.entries if entry.dtype == DTYPES["F16"]),
             tuple(entry.name for entry in layout.entries if entry.dtype == DTYPES["BF16"]),
             tuple(sorted(declared_frozen(layout.metadata))),
+            frozen_part,
         )
 
 
@@ -171,7 +176,8 @@ class ModelCache:
         path = self.path(model_digest)
         try:
             with map_readonly(path) as content:
-                return ModelDescription.of(_layout(content))
+                layout = _layout(content)
+                return ModelDescription.of(layout, FrozenPart.of(layout, content))
         except RejectedError:
             self._files.delete(path)
             raise

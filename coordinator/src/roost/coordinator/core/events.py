@@ -11,6 +11,7 @@ from roost.coordinator.core.planning.client_sampling import PowerState
 from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.coordinator.core.states import RoundBindings
 from roost.coordinator.core.tensor_shapes import Tensors
+from roost.protocol.round.frozen_ranges import FrozenPart
 from roost.protocol.round.messages import (
     Adopt,
     Evaluation,
@@ -229,6 +230,7 @@ class BaseModelRead(Event):
     f16: tuple[str, ...] = ()
     bf16: tuple[str, ...] = ()
     frozen: tuple[str, ...] = ()
+    frozen_part: FrozenPart | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,6 +46,7 @@ class PropletCapabilities:
         task_prefixes: The id prefixes of its unfinished tasks, such as the id of their experiment.
         limits: Its memory and output limits.
         needs_retained_chunks: Whether it predates on-demand transfers and cannot request a model.
+        caches_stable_parts: Whether it downloads a model's frozen part only once.
         projects: The projects that it has received.
         budget_details: The size and spend of each privacy budget, by mount.
     """
@@ -62,6 +63,7 @@ class PropletCapabilities:
     task_prefixes: frozenset[str] = frozenset()
     limits: DeviceLimits = field(default_factory=DeviceLimits)
     needs_retained_chunks: bool = False
+    caches_stable_parts: bool = False
     projects: tuple[ProjectStatus, ...] = ()
     budget_details: Mapping[str, Budget] = field(default_factory=dict)
 

@@ -78,7 +78,13 @@ from roost.coordinator.core.participants import (
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
-from roost.coordinator.core.round import admission, device_speeds, download_queue, transfers
+from roost.coordinator.core.round import (
+    admission,
+    device_speeds,
+    download_queue,
+    frozen_downloads,
+    transfers,
+)
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import build_cancel_request
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
@@ -181,6 +187,7 @@ class CoordinatorCore:
             "proplet_count",
             "fetching",
             "read",
+            *frozen_downloads.VOLATILE,
             *submissions.VOLATILE,
         }
     )
@@ -264,6 +271,7 @@ def _proplet_gone(changes: StateChanges, event: PropletPresenceCleared) -> None:
         _proplet_seen(changes, PropletPresenceReceived(event.at, proplet_id, offline=True))
         return
     changes.put("proplet", proplet_id, None)
+    changes.put(frozen_downloads.DEVICE_PARTS, proplet_id, None)
     changes.put("proplet_count", "", changes.get("proplet_count", "") - 1)
 
 

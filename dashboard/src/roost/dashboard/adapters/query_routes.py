@@ -111,7 +111,7 @@ class _TaskQuery(_RoundQuery):
     rounds: bool = Field(default=True, description="whether to include tasks launched by rounds")
     routine: bool = Field(
         default=True,
-        description="whether to include rounds' tasks and project deliveries that have not failed",
+        description="if false, omit the tasks that run or prepare rounds, unless they failed",
     )
 
 

@@ -90,6 +90,7 @@ def _round_totals(site: ReadModel, state: ExperimentState) -> dict[str, Any]:
     best, until = ranking.best, (state.order or {}).get("until")
     goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}
     results = [entry.result for entry in steps if entry.result is not None]
+    cached = [entry.cached_traffic for entry in results if entry.cached_traffic is not None]
     scale = max(1.0, state.rounds_completed / max(1, len(results)))
     return {
         "metrics": newest,
@@ -103,6 +104,7 @@ def _round_totals(site: ReadModel, state: ExperimentState) -> dict[str, Any]:
         "best_loss": best and _preferred_metrics(best).get("loss"),
         "updates": sum(entry.updates for entry in results) * scale,
         "duration_s": round(sum(entry.duration_s for entry in results) * scale, 3),
+        "cached_traffic": round(sum(cached) * scale) if cached else None,
         "traffic": round(sum(entry.traffic for entry in results) * scale),
     }
 
@@ -114,7 +116,9 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
     )
     if state.state is not ExperimentStatus.FAILED:
         return verdict
-    reason = explain_failures(final_failures(state)) or state.message or "No reason was reported"
+    reason = (
+        explain_failures(final_failures(site, state)) or state.message or "No reason was reported"
+    )
     model_detail = f" {verdict.detail}" if state.rounds_completed else ""
     when = (
         "before the first round" if state.failed_while else f"in round {state.rounds_ended + 1:,}"

@@ -55,6 +55,7 @@ _HIDDEN_FIELDS: Final = ("v", "rounds")
 _UNSET: Final = "not set"
 _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
     ("update_type", "sum"): "secure aggregation",
+    ("local_baselines", True): "yes",
     ("idle", True): "yes",
     ("on_power", True): "yes",
 }

@@ -44,7 +44,9 @@ def _experiment_alerts(site: ReadModel) -> Iterator[FailureAlert]:
     for line in _with_failures(site, EntityKind.EXPERIMENT, EXPERIMENT_STATE):
         state = site.require_message(EXPERIMENT_STATE, ExperimentState, line.id)
         has_failed = state.state is ExperimentStatus.FAILED
-        failures = failure_text.final_failures(state) if has_failed else state.device_failures or ()
+        failures = (
+            failure_text.final_failures(site, state) if has_failed else state.device_failures or ()
+        )
         why = failure_text.explain_failures(failures) or state.message or ""
         yield _build_alert(site, EntityKind.EXPERIMENT, line, failures, why)
 
@@ -55,7 +57,7 @@ def _round_alerts(site: ReadModel, reported: Container[str | None]) -> Iterator[
         # An experiment outlives a failed evaluation, and records its devices' failures.
         is_auxiliary = experiment is not None and not line.id[-1].isdecimal()
         if experiment not in reported and not is_auxiliary:
-            failures = site.round(line.id).fields["device_failures"]
+            failures = failure_text.round_failures(site, line.id)
             why = failure_text.explain_round_failure(site, line.id)
             yield _build_alert(site, EntityKind.ROUND, line, failures, why)
 

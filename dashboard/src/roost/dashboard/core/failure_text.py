@@ -8,11 +8,13 @@ from roost.client.state.read_model import EntityKind, ReadModel
 from roost.dashboard.core.response_models import FailureSummary
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.notices import DeviceFailure
+from roost.protocol.round.refusals import NO_SUM, QUORUM_UNREACHABLE, TIMED_OUT
 from roost.wire.ids import derive_id
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.redaction import HIDDEN
 
 _MAX_SHOWN: Final = 3
+_DEVICE_REASONS: Final = (None, NO_SUM.name, QUORUM_UNREACHABLE.name, TIMED_OUT.name)
 _HEADLINES: Final = {
     "rejected": "The update from {} was rejected",
     "missing": "{} did not respond in time",
@@ -48,16 +50,24 @@ def explain_round_failure(site: ReadModel, round_id: str) -> str:
     """Explain what went wrong in a listed round."""
     fields = site.round(round_id).fields
     return (
-        explain_failures(fields["device_failures"])
+        explain_failures(round_failures(site, round_id))
         or fields["message"]
         or fields.get("reason")
         or "The coordinator gave no reason."
     )
 
 
-def final_failures(state: ExperimentState) -> list[DeviceFailure]:
+def round_failures(site: ReadModel, round_id: str) -> list[DeviceFailure]:
+    """Return a listed round's failures, unless it failed for another reason, such as a strategy."""
+    fields = site.round(round_id).fields
+    return list(fields["device_failures"]) if fields.get("reason") in _DEVICE_REASONS else []
+
+
+def final_failures(site: ReadModel, state: ExperimentState) -> list[DeviceFailure]:
     """Return the failures of the step in which an experiment failed, without earlier ones."""
     last_round = derive_id(state.experiment_id, f"{state.rounds_ended + 1:04d}")
+    if last_round in site.summaries(EntityKind.ROUND) and not round_failures(site, last_round):
+        return []
     return [item for item in state.device_failures or () if item.round_id in ("", last_round)]
 
 
@@ -68,5 +78,7 @@ def _headline(kind: str, devices: Iterable[str]) -> str:
 
 def _detail(failure: DeviceFailure) -> str:
     if failure.text and failure.text != HIDDEN:
-        return failure.text.removesuffix(".")
+        text = failure.text.removeprefix("error: ").removesuffix(".")
+        # The coordinator described an absent device when the round ended.
+        return text.replace(" is ", " was ") if failure.kind == "missing" else text
     return _CAUSES.get(failure.cause, failure.cause.replace("_", " "))

@@ -10,7 +10,7 @@ from roost.client.state.read_model import EntityKind, ReadModel, format_topic
 from roost.dashboard.core.response_builders import experiment_id_of_round
 from roost.protocol.round.messages import MAX_RESERVE
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
-from roost.protocol.round.topics import ROUND_STATE
+from roost.protocol.round.topics import INITIAL_MODEL_START, ROUND_STATE
 from roost.protocol.task.runtimes import DELIVERY_IMAGE
 from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import derive_id
@@ -33,7 +33,7 @@ class Filters:
             multi-device task once and omit its per-device tasks.
         rounds: Whether to include tasks that rounds launched.
         labels: Only devices that have all of these labels, such as `room=attic`.
-        routine: Whether to include rounds' tasks and project deliveries that have not failed.
+        routine: Whether to include the tasks that run or prepare rounds, and have not failed.
     """
 
     status: frozenset[str] = frozenset()
@@ -147,9 +147,14 @@ def matches_search_words(
 
 
 def _is_routine(site: ReadModel, line: EntitySummary) -> bool:
-    """Return whether a task belongs to a round or delivers a project, and has not failed."""
-    is_delivery = line.id.startswith("deliver-") and site.task(line.id).image == DELIVERY_IMAGE
-    return line.status != TaskStatus.FAILED and (line.is_of_round or is_delivery)
+    """Return whether a task belongs to a round or prepares one, and has not failed."""
+    if line.status == TaskStatus.FAILED:
+        return False
+    if line.is_of_round or not line.id.startswith(("deliver-", "initial-")):  # Avoids parsing.
+        return line.is_of_round
+    task = site.task(line.id)
+    creates_model = task.launch is not None and task.launch.topic == INITIAL_MODEL_START.template
+    return creates_model or task.image == DELIVERY_IMAGE
 
 
 def _group(site: ReadModel, line: EntitySummary) -> str:

@@ -22,6 +22,13 @@ Timestamp = Annotated[
         "times are estimated from the message's remaining expiry interval"
     ),
 ]
+CachedTraffic = Annotated[
+    int | None,
+    Field(
+        description="estimated bytes of `traffic` that devices had cached and did not download; "
+        "null if the model has no frozen part"
+    ),
+]
 Epsilon = Annotated[
     float | None,
     Field(
@@ -260,9 +267,7 @@ class RoundItem(ResponseModel):
     worse_than: int | None = None
     samples: int = 0
     traffic: int = Field(default=0, description="bytes transferred")
-    traffic_is_upper_bound: bool = Field(
-        default=False, description="whether it counts frozen tensors that devices may have cached"
-    )
+    cached_traffic: CachedTraffic = None
     epsilon: Epsilon = None
     metrics: Mapping[str, float] = {}
     base_evaluation: Mapping[str, int | float] = {}
@@ -357,9 +362,7 @@ class ExperimentItem(ResponseModel):
         "others",
     )
     traffic: int = Field(default=0, description="bytes transferred in those rounds")
-    traffic_is_upper_bound: bool = Field(
-        default=False, description="whether it counts frozen tensors that devices may have cached"
-    )
+    cached_traffic: CachedTraffic = None
     cpu_s: float | None = Field(
         default=None, description="CPU seconds on the devices that report them"
     )

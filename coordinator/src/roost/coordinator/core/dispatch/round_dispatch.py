@@ -20,7 +20,13 @@ from roost.coordinator.core.participants import (
     participant_key,
     target_round_id,
 )
-from roost.coordinator.core.round import device_speeds, privacy_accounting, state_machine, transfers
+from roost.coordinator.core.round import (
+    device_speeds,
+    frozen_downloads,
+    privacy_accounting,
+    state_machine,
+    transfers,
+)
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import Transition
 from roost.coordinator.core.round.reports import (
@@ -163,7 +169,9 @@ def on_transfer_progress(
 
 def _finish(context: RoundContext) -> None:
     changes, round_id = context.changes, context.round.round_id
-    outcome = make_outcome(context, device_speeds.update_speeds(context))
+    outcome = make_outcome(
+        context, device_speeds.update_speeds(context), frozen_downloads.record_downloads(context)
+    )
     changes.put("outcome", round_id, outcome)
     changes.emit(outcome_message(round_id, outcome, changes.retention.expiry_s), log_event(context))
     changes.put("start", round_id, None)

@@ -101,6 +101,12 @@ def total_samples(context: RoundContext) -> int:
     return sum(update.num_samples for update in context.accepted_updates())
 
 
+def downloads_model(context: RoundContext, proplet_id: str, participant: Participant) -> bool:
+    """Return whether a participant's download of the base model counts toward this round."""
+    starts_here = participant.since is None or context.is_reserve(proplet_id)
+    return starts_here and (participant.accepted is not None or not context.is_offline(proplet_id))
+
+
 def traffic_bytes(context: RoundContext) -> int:
     """Return the bytes transferred: one model download per online device, plus the updates."""
     round_, total = context.round, 0
@@ -108,10 +114,8 @@ def traffic_bytes(context: RoundContext) -> int:
         return total
     compression = _QUANTIZATION_RATIO if round_.short_copy and round_.base.binary else 1
     for proplet_id, participant in context.participants():
-        accepted, is_late = participant.accepted, participant.since is not None
-        if (not is_late or context.is_reserve(proplet_id)) and (
-            accepted or not context.is_offline(proplet_id)
-        ):
+        accepted = participant.accepted
+        if downloads_model(context, proplet_id, participant):
             total += round_.base.size // compression
         total += accepted.size if accepted else 0
     return total
@@ -249,7 +253,7 @@ def final_device_failures(context: RoundContext) -> tuple[DeviceFailure, ...]:
 
 
 def make_outcome(
-    context: RoundContext, work: dict[str, Work] | None = None
+    context: RoundContext, work: dict[str, Work] | None = None, cached_traffic: int | None = None
 ) -> PublishedRoundOutcome:
     """Build a finished round's outcome. `work` reports the training steps of each device."""
     round_ = context.round
@@ -271,6 +275,7 @@ def make_outcome(
         staleness=staleness_by_participant(context),
         samples=total_samples(context),
         traffic=traffic_bytes(context),
+        cached_traffic=cached_traffic,
         metrics=mean_metrics(context),
         base_evaluation=base_evaluation(context),
         measure_on=round_.policy.measure_on,

@@ -32,7 +32,7 @@ from roost.coordinator.core.events import (
 from roost.coordinator.core.model import versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
-from roost.coordinator.core.round import dropouts, reserve_participants, transfers
+from roost.coordinator.core.round import dropouts, frozen_downloads, reserve_participants, transfers
 from roost.coordinator.core.round.code_agreement import code_reports
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import (
@@ -246,6 +246,8 @@ def _base_read(context: RoundContext, event: BaseModelRead) -> None:
     if base is None or base.shapes is not None:
         return
     context.store_base_tensor_shapes(event.tensors, event.bf16, event.frozen)
+    if event.frozen_part:
+        context.changes.put(frozen_downloads.ROUND_PART, context.round.round_id, event.frozen_part)
     context.update_round(base=replace(base, shapes=event.shapes, f16=event.f16), message=None)
     validate_held_updates(context)
 

@@ -44,6 +44,7 @@ class RoundResult(NamedTuple):
         evaluation: The new model's metrics, if an evaluation-only round computed them.
         test: The new model's metrics on a test set, likewise.
         epsilon: The privacy budget spent so far; None if there is no privacy guarantee.
+        cached_traffic: The bytes of `traffic` that devices had cached; None without a frozen part.
     """
 
     base: str | None
@@ -57,6 +58,7 @@ class RoundResult(NamedTuple):
     evaluation: Mapping[str, float]
     test: Mapping[str, float]
     epsilon: float | None
+    cached_traffic: int | None = None
 
     @classmethod
     def of(cls, told: RoundComplete | CurvePoint) -> Self:
@@ -70,6 +72,7 @@ class RoundResult(NamedTuple):
         return cls(
             told.base_model, told.model_topic, measured, trained, told.updates, told.samples,
             told.duration_s, told.traffic, evaluation, test, spent_epsilon(told.privacy),
+            told.cached_traffic,
         )  # fmt: skip
 
 

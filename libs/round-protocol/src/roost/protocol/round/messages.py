@@ -449,6 +449,11 @@ class RoundComplete(Message):
         description="bytes transferred: the base model to each online participant, plus the "
         "accepted updates; an upper bound if devices have cached frozen tensors",
     )
+    cached_traffic: Count | None = Field(
+        default=None,
+        description="estimated bytes of `traffic` that devices had cached and did not download; "
+        "omitted if the model has no frozen part",
+    )
     metrics: dict[str, float] = Field(
         default_factory=dict, description="averages over participants, weighted by num_samples"
     )
@@ -916,6 +921,7 @@ class CurvePoint(MessagePart):
     samples: Count = 0
     duration_s: Seconds = 0.0
     traffic: Count = Field(default=0, description="bytes transferred")
+    cached_traffic: Count | None = Field(default=None, description="as in the round's outcome")
     metrics: dict[str, float] = Field(
         default_factory=dict, description="training metrics, averaged over participants"
     )
