@@ -77,3 +77,8 @@ def test_coordinator_identifies_the_part_that_devices_cache(part_of):
     assert inline is None
     assert first.size == second.size == part_of(contents[1]).size
     assert first != second
+
+
+def test_metadata_with_other_escapes_is_not_part_of_it(part_of):
+    escaped = FIRST.replace(b"xxxxxx", rb"\u0078", 1)
+    assert part_of(escaped).size < part_of(FIRST).size - 5000

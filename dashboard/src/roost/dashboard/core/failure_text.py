@@ -8,13 +8,13 @@ from roost.client.state.read_model import EntityKind, ReadModel
 from roost.dashboard.core.response_models import FailureSummary
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.notices import DeviceFailure
-from roost.protocol.round.refusals import NO_SUM, QUORUM_UNREACHABLE, TIMED_OUT
+from roost.protocol.round.refusals import NO_SUM, TIMED_OUT, UNREACHABLE_QUORUM
 from roost.wire.ids import derive_id
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.redaction import HIDDEN
 
 _MAX_SHOWN: Final = 3
-_DEVICE_REASONS: Final = (None, NO_SUM.name, QUORUM_UNREACHABLE.name, TIMED_OUT.name)
+_DEVICE_REASONS: Final = (None, NO_SUM.name, UNREACHABLE_QUORUM.name, TIMED_OUT.name)
 _HEADLINES: Final = {
     "rejected": "The update from {} was rejected",
     "missing": "{} did not respond in time",
