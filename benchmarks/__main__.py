@@ -40,6 +40,7 @@ TOPICS = (
     "slowdevices",
     "uneven",
     "scale",
+    "enrollment",
     "store",
     "tasks",
     "projects",

@@ -1,4 +1,4 @@
-"""`roost phone bridge`, `invite`, `list`, `revoke`, `simulate`."""
+"""`roost phone bridge`, `invite`, `list`, `restrict`, `revoke`, `simulate`."""
 
 from __future__ import annotations
 
@@ -153,6 +153,36 @@ def _require_writable(path: Path) -> None:
         raise RoostError(f"cannot write the QR code to {path}: {error.strerror}") from error
     if not existed:
         path.unlink()
+
+
+@group.command()
+@not_on_windows
+@click.option("--undo", is_flag=True, help="Let the bridge use any name that no device has.")
+@with_broker_options
+def restrict(call: CommandContext, undo: bool) -> None:
+    """Limit the bridge to the current phones, for large fleets.
+
+    The broker then needs far fewer rules per device. Run this on the server. Phones that you invite
+    there are added automatically; after an invitation from another machine, run it again.
+    """
+    from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - not for the other commands
+    from roost.site.phone_invitations import get_phones_state, phone_ids  # noqa: PLC0415
+
+    folder = BrokerFolder(call.state.broker)
+    allowed = folder.site().phones or ()
+    if undo:
+        folder.restrict_bridge(None)
+        call.out.result({"phones": None}, "the phone bridge may use any name that no device has")
+        return
+    with call.connect() as connection:
+        # Earlier names stay, because a restarted broker may not have the bridge's list yet.
+        phones = sorted(phone_ids(get_phones_state(connection)).union(allowed))
+    folder.restrict_bridge(phones)
+    call.out.result(
+        {"phones": phones},
+        f"the phone bridge is restricted to these phones: {', '.join(phones) or 'none'}\n"
+        "Invite further phones on this machine, or run this command again afterwards",
+    )
 
 
 @group.command("list")

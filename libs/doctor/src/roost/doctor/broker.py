@@ -25,7 +25,7 @@ from roost.doctor.finding import (
 )
 from roost.site import certificates as certificates_
 from roost.site.broker import parse_broker_url
-from roost.site.broker_folder import BrokerFolder
+from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.site.certificate_renewal import RENEW_BEFORE, certificate_expiries
 from roost.site.context import SiteContext
 from roost.site.mdns import discover_brokers, format_discovered_broker
@@ -39,6 +39,8 @@ _REMOTE_TIMEOUT_S = 3.0
 """The connection timeout for a remote broker, which may be behind a slow link."""
 _SPARE_BYTES = 1_000_000
 _IPV6 = 6
+LARGE_FLEET = 3_000
+"""The number of devices from which per-device rules pause the broker noticeably."""
 _MAX_NAMES_SHOWN = 20
 _WRITTEN_WITHIN = timedelta(seconds=10)
 
@@ -93,11 +95,14 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
         texts = [file.read_text(errors="replace") for file in changed if file.exists()]
     except OSError:
         return  # They belong to another user.
+    if folder.exists and not folder.paths.is_team:
+        yield from _check_per_device_rules(folder)
     if changed:
-        mentioned = set.intersection(*(set(re.findall(r"[\w.-]+", text)) for text in texts or [""]))
-        names = [
-            name for name in folder.users().names_with_role(Role.DEVICE) if name not in mentioned
-        ]
+        # An ACL with patterns admits devices that it does not name.
+        listings = [text for text in texts or [""] if "\npattern " not in text]
+        mentioned = [set(re.findall(r"[\w.-]+", text)) for text in listings]
+        devices = folder.users().names_with_role(Role.DEVICE)
+        names = [name for name in devices if any(name not in words for words in mentioned)]
         locked_out = f", and locks out {abbreviate_names(names, _MAX_NAMES_SHOWN)}" if names else ""
         yield fault_finding(
             "broker",
@@ -107,6 +112,22 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
             since=max(map(modified_at, changed)),
             why=f"{', '.join(map(str, changed))} do not match its users and workloads",
         )
+
+
+def _check_per_device_rules(folder: BrokerFolder) -> Iterator[Finding]:
+    """Warn about avoidable ACL rules that a large site repeats for each device."""
+    site, users = folder.site(), folder.users()
+    if (count := len(users.names_with_role(Role.DEVICE))) < LARGE_FLEET:
+        return
+    remedies = ["Run `roost phone restrict`"] if site.phones is None else []
+    if topics := folder.auth_files(site, users, workload_topics(site)).per_device_topics():
+        remedies.append(
+            f"Disable the bindings that use {', '.join(topics)}, each with an empty file of the "
+            f"same name in {site.workloads}, and run `roost workload reload`"
+        )
+    if remedies:
+        cause = f"reloads rules for each of {count:,} devices, so it pauses at every enrollment"
+        yield fault_finding("broker", cause, ". ".join(remedies), level=WARNING)
 
 
 def check_broker_disk_space(call: SiteContext) -> Iterator[Finding]:

@@ -2,8 +2,8 @@
 
 The file lists every user by name: ``manager``, ``manager-fwd`` (forwarding has its own
 connection and permissions), ``coordinator``, ``model-server``, people and proplets, whose user
-name is their id. Unlisted users have no permissions. There are no ``pattern`` lines, because
-Mosquitto applies them to every user.
+name is their id. Unlisted users have no permissions. In a large site, `roost.site.role_acl`
+replaces the proplets' sections with patterns.
 
 Analysts and administrators may send requests only under their own names (`roost.wire.requester`).
 
@@ -11,7 +11,7 @@ The manager's permissions come from the task protocol's table and from the bindi
 the tables of a workload's own protocol, so it can access only the workload topics in bindings.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -32,7 +32,7 @@ from roost.protocol.task.topics import (
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.service_registry import SERVICES as ALL_SERVICES
 from roost.site.service_registry import ServiceDefinition, service_names
-from roost.site.topic_filters import ANY, template_to_filter
+from roost.site.topic_filters import ANY, minimal_filters, template_to_filter
 from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
 from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
@@ -75,15 +75,24 @@ _REQUESTS: Final = tuple(
 """The requests that can be attributed, besides the launches of workloads."""
 _ANALYST_TOPICS: Final = (FOLLOW, LOG, SUM_RESEND, SUM_DISCARD)
 """The other topics that analysts need to follow their work and collect its results."""
+_DEVICE_SUBTREES: Final = (f"proplets/{USER}/#", f"tasks/sums/+/+/{USER}")
+"""Filters that each cover several topics of one device, and no topic of another user."""
 
 
 @dataclass
-class _Permissions:
+class Permissions:
     """One user's permissions, as MQTT topic filters."""
 
     read: list[str] = field(default_factory=list)
     write: list[str] = field(default_factory=list)
     deny: list[str] = field(default_factory=list)
+
+    def for_user(self, user: str) -> "Permissions":
+        """Return the grants, with Mosquitto's %u placeholder replaced by a user's name."""
+        return Permissions(
+            [topic.replace(USER, user) for topic in self.read],
+            [topic.replace(USER, user) for topic in self.write],
+        )
 
 
 def mosquitto_acl(  # noqa: PLR0913 - one argument per role
@@ -115,6 +124,31 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
             on a loopback listener alone.
         user_prefix: The prefix of every user name at the broker, as used for teams.
     """
+    users = user_permissions(
+        workloads,
+        proplets=proplets,
+        operators=operators,
+        administrators=administrators,
+        analysts=analysts,
+        viewers=viewers,
+        sensors=sensors,
+        user_prefix=user_prefix,
+    )
+    return render_acl(users, prefix=prefix, anonymous=anonymous, user_prefix=user_prefix)
+
+
+def user_permissions(
+    workloads: WorkloadTopics,
+    *,
+    proplets: Iterable[str],
+    operators: Iterable[str],
+    administrators: Iterable[str],
+    analysts: Iterable[str],
+    viewers: Iterable[str],
+    sensors: Iterable[str],
+    user_prefix: str,
+) -> dict[str, Permissions]:
+    """Return the permissions of each user, by name. The arguments are those of `mosquitto_acl`."""
     users = _service_permissions(workloads)
     people = {
         RequesterRole.OPERATOR: operators,
@@ -125,14 +159,30 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
         for name in members:
             users[name] = _requester_permissions(Requester(role, name), user_prefix, workloads)
     users |= {name: _viewer_permissions(user_prefix + name) for name in viewers}
-    users |= {name: _Permissions(write=[_owntracks_of(name)]) for name in sensors}
-    names = list(proplets)
-    users |= {name: _for_user(_proplet_permissions(workloads), name) for name in names}
+    users |= {name: Permissions(write=[_owntracks_of(name)]) for name in sensors}
+    names, device = list(proplets), proplet_permissions(workloads)
+    users |= {name: device.for_user(name) for name in names}
     users[BRIDGE] = _bridge_permissions(workloads, names)
     users[PHONES] = _table_permissions(PHONE_TOPICS, PHONE_ROLE)
+    return users
+
+
+def render_acl(
+    users: Mapping[str, Permissions],
+    *,
+    prefix: str,
+    anonymous: bool,
+    user_prefix: str = "",
+    patterns: Permissions | None = None,
+) -> str:
+    """Render an ACL with a section for each user. Mosquitto applies `patterns` to all users."""
     lines = ["# Generated from the topic tables and the workload bindings; do not edit.", ""]
     if anonymous:
         lines += ["# Without a name: only from this machine.", "topic readwrite #", ""]
+    elif patterns is not None:
+        lines += ["# Anonymous clients.", "topic deny #", ""]
+    if patterns is not None:
+        lines += ["# The device role.", *_topic_lines(patterns, prefix, "pattern"), ""]
     for user, rights in users.items():
         lines += [f"user {user_prefix}{user}", *_topic_lines(rights, prefix), ""]
     return "\n".join(lines)
@@ -140,24 +190,24 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
 
 def proplet_owned_topics(proplet: str, workloads: WorkloadTopics) -> list[str]:
     """Return the topic filters that only this proplet may write."""
-    writable = _proplet_permissions(workloads).write
+    writable = proplet_permissions(workloads).write
     return [topic.replace(USER, proplet) for topic in writable if USER in topic]
 
 
-def _topic_lines(rights: _Permissions, prefix: str) -> Iterator[str]:
+def _topic_lines(rights: Permissions, prefix: str, keyword: str = "topic") -> Iterator[str]:
     # Mosquitto checks deny rules first, regardless of their position.
     verbs = (("deny", rights.deny), ("read", rights.read), ("write", rights.write))
     for verb, filters in verbs:
         for topic in sorted(set(filters)):
-            yield f"topic {verb} {prefix}{topic}"
+            yield f"{keyword} {verb} {prefix}{topic}"
 
 
-def _service_permissions(workloads: WorkloadTopics) -> dict[str, _Permissions]:
-    manager = _for_user(_table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, ANYONE), MANAGER)
+def _service_permissions(workloads: WorkloadTopics) -> dict[str, Permissions]:
+    manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, ANYONE).for_user(MANAGER)
     manager.read += workloads.launches
     return {
         MANAGER: _with_attributed(manager, workloads),
-        FORWARDER: _Permissions(list(workloads.sources), list(workloads.destinations)),
+        FORWARDER: Permissions(list(workloads.sources), list(workloads.destinations)),
         **{
             service.name: _with_attributed(_role_permissions(service, workloads), workloads)
             for service in _OTHER_SERVICES
@@ -165,7 +215,7 @@ def _service_permissions(workloads: WorkloadTopics) -> dict[str, _Permissions]:
     }
 
 
-def _with_attributed(rights: _Permissions, workloads: WorkloadTopics) -> _Permissions:
+def _with_attributed(rights: Permissions, workloads: WorkloadTopics) -> Permissions:
     """Let a service read its requests under any user's name, and send them on users' behalf.
 
     The coordinator starts the rounds of users' experiments, and the dashboard acts for its users.
@@ -173,34 +223,34 @@ def _with_attributed(rights: _Permissions, workloads: WorkloadTopics) -> _Permis
     requests = {*_REQUESTS, *workloads.launches}
     read = attributed_filters(requests.intersection(rights.read))
     write = attributed_filters(requests.intersection(rights.write))
-    return _Permissions([*rights.read, *read], [*rights.write, *write])
+    return Permissions([*rights.read, *read], [*rights.write, *write])
 
 
-def _role_permissions(service: ServiceDefinition, workloads: WorkloadTopics) -> _Permissions:
+def _role_permissions(service: ServiceDefinition, workloads: WorkloadTopics) -> Permissions:
     """Return the permissions of a service's roles. The operator role adds workload topics."""
     if OPERATOR not in service.roles:
         rights = _table_permissions(_SERVED, *service.roles, OWNER, SERVICE, ANYONE)
         if SUM_SERVER in service.roles:  # it publishes for devices
             rights.write += (*workloads.totals, RESULTS)
-        return _for_user(rights, service.name)
+        return rights.for_user(service.name)
     operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, OWNER, SERVICE, ANYONE)
     # Programs and large models that it uploads for people belong to `operator`, like theirs.
-    operator_rights.write += _for_user(_table_permissions(BLOB_TOPICS, OWNER), OPERATOR).write
-    return _with_workloads(_for_user(operator_rights, service.name), workloads)
+    operator_rights.write += _table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write
+    return _with_workloads(operator_rights.for_user(service.name), workloads)
 
 
 def _requester_permissions(
     requester: Requester, user_prefix: str, workloads: WorkloadTopics
-) -> _Permissions:
+) -> Permissions:
     """Return the permissions of an operator, an administrator or an analyst."""
     table = _table_permissions(_ALL_TOPICS, OPERATOR, OWNER, ANYONE)
-    rights = _with_workloads(_for_user(table, OPERATOR), workloads)
+    rights = _with_workloads(table.for_user(OPERATOR), workloads)
     requests = (*_REQUESTS, *workloads.launches)
     if requester.role is RequesterRole.ADMINISTRATOR:
         rights.write = [topic for topic in rights.write if topic not in requests]
     elif requester.role is RequesterRole.ANALYST:
         rights.write = [
-            *_for_user(_table_permissions(BLOB_TOPICS, OWNER), OPERATOR).write,
+            *_table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write,
             *(topic.filter for topic in _ANALYST_TOPICS),
             LAUNCH_REPLY.template.format(client=user_prefix + requester.name),
         ]
@@ -208,7 +258,7 @@ def _requester_permissions(
     return rights
 
 
-def _with_workloads(rights: _Permissions, workloads: WorkloadTopics) -> _Permissions:
+def _with_workloads(rights: Permissions, workloads: WorkloadTopics) -> Permissions:
     """Extend a user's permissions to launch workloads and read their outputs.
 
     Read access is added only for outputs that no topic table covers.
@@ -217,10 +267,10 @@ def _with_workloads(rights: _Permissions, workloads: WorkloadTopics) -> _Permiss
     results = (pattern.replace(USER, ANY) for pattern in written)
     tables = [topic.filter for topic in _ALL_TOPICS]
     readable = [pattern for pattern in results if not any(overlaps(pattern, t) for t in tables)]
-    return _Permissions([*rights.read, *readable], [*rights.write, *workloads.launches])
+    return Permissions([*rights.read, *readable], [*rights.write, *workloads.launches])
 
 
-def _viewer_permissions(name: str) -> _Permissions:
+def _viewer_permissions(name: str) -> Permissions:
     """Return a viewer's permissions: read public topics, request blobs, and use its reply topic.
 
     A viewer reads no output of a task: only the redacted copy of a state that can quote it, and no
@@ -237,10 +287,10 @@ def _viewer_permissions(name: str) -> _Permissions:
     blobs = [_blobs_of(owner, topic) for owner in owners for topic in BLOB_TOPICS]
     reply_topic = template_to_filter(LAUNCH_REPLY.template, lambda _field: name)
     requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in owners]
-    return _Permissions([*states, *blobs, reply_topic], [reply_topic, *requests])
+    return Permissions([*states, *blobs, reply_topic], [reply_topic, *requests])
 
 
-def _proplet_permissions(workloads: WorkloadTopics) -> _Permissions:
+def proplet_permissions(workloads: WorkloadTopics) -> Permissions:
     """Return a proplet's permissions: its own topics (%u is its name) and public topics."""
     rights = _table_permissions(_STATES, PROPLET, SERVICE, ANYONE)
     rights.read += (*_public_blobs(workloads), *workloads.inputs, RESULTS)
@@ -248,27 +298,53 @@ def _proplet_permissions(workloads: WorkloadTopics) -> _Permissions:
     return rights
 
 
-def _bridge_permissions(workloads: WorkloadTopics, proplets: Iterable[str]) -> _Permissions:
-    """Return the phone bridge's permissions: it may act as any proplet but an enrolled device.
+def _bridge_permissions(
+    workloads: WorkloadTopics, proplets: Iterable[str], phones: Sequence[str] = (ANY,)
+) -> Permissions:
+    """Return the phone bridge's permissions: it may act as `phones`, but not as a device.
 
     A deny rule also blocks reading, so devices' blobs are not denied when workloads are chained,
     because they are then inputs.
     """
     as_proplet = _table_permissions((*TASK_TOPICS, *ROUND_TOPICS), PROPLET, ANYONE)
-    as_proplet.read += workloads.inputs
+    as_proplet.read += (*workloads.inputs, *_public_blobs(workloads))
     as_proplet.write += (*workloads.outputs, RESULTS)
     blobs = _table_permissions(BLOB_TOPICS, OWNER).write
     per_proplet = [topic for topic in (*as_proplet.read, *as_proplet.write) if USER in topic]
     per_proplet += () if _is_chained(workloads) else blobs
-    as_bridge = _for_user(
-        _table_permissions((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, ANYONE), BRIDGE
-    )
-    any_proplet = _for_user(_Permissions(as_proplet.read, [*as_proplet.write, *blobs]), ANY)
-    return _Permissions(
-        [*as_bridge.read, OWNTRACKS.filter, *any_proplet.read, *_public_blobs(workloads)],
-        [*as_bridge.write, *any_proplet.write],
+    as_proplet.write += blobs
+    as_bridge = _table_permissions((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, ANYONE)
+    grants = [as_bridge.for_user(BRIDGE), *map(as_proplet.for_user, phones)]
+    return Permissions(
+        [OWNTRACKS.filter, *{topic for rights in grants for topic in rights.read}],
+        [*{topic for rights in grants for topic in rights.write}],
         [topic.replace(USER, name) for name in proplets for topic in per_proplet],
     )
+
+
+def compact_bridge_permissions(
+    workloads: WorkloadTopics, devices: Sequence[str], phones: Iterable[str] | None
+) -> Permissions:
+    """Return the phone bridge's permissions with as few denials per device as possible.
+
+    Args:
+        workloads: The topics used by the active bindings.
+        devices: The enrolled devices, whose topics the bridge must not access.
+        phones: The names under which the bridge may act, or None for any other name.
+    """
+    names = [ANY] if phones is None else sorted(set(phones).difference(devices))
+    rights = _bridge_permissions(workloads, [USER], names)
+    granted = (*rights.read, *rights.write)
+    denied = minimal_filters([*rights.deny, *_DEVICE_SUBTREES])
+    # A grant reaches a device's topic through a wildcard, or through a level equal to its name.
+    reachable = [topic for topic in denied if any(overlaps(topic, grant) for grant in granted)]
+    levels = {level for grant in granted for level in grant.split("/")}
+    rights.deny = [
+        topic.replace(USER, name)
+        for name in devices
+        for topic in (denied if name in levels else reachable)
+    ]
+    return rights
 
 
 def _owntracks_of(name: str) -> str:
@@ -294,17 +370,9 @@ def _blobs_of(owner: str, topic: Topic) -> str:
     return template_to_filter(topic.template, lambda name: owner if name == OWNER else ANY)
 
 
-def _for_user(rights: _Permissions, user: str) -> _Permissions:
-    """Replace Mosquitto's %u placeholder with a user's name in a set of permissions."""
-    return _Permissions(
-        [topic.replace(USER, user) for topic in rights.read],
-        [topic.replace(USER, user) for topic in rights.write],
-    )
-
-
-def _table_permissions(topics: Iterable[Topic], *roles: str) -> _Permissions:
+def _table_permissions(topics: Iterable[Topic], *roles: str) -> Permissions:
     """Return the permissions that a topic table grants to `roles`."""
-    rights = _Permissions()
+    rights = Permissions()
     for topic in topics:
         if readers := frozenset(roles).intersection(topic.readers):
             rights.read.append(_filter(topic, readers))

@@ -26,15 +26,8 @@ from roost.client.errors import RoostError, UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError
 from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
-from roost.site.acl import (
-    BRIDGE,
-    FORWARDER,
-    MANAGER,
-    OPERATOR,
-    PHONES,
-    REDACTING_SERVICES,
-    mosquitto_acl,
-)
+from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, REDACTING_SERVICES
+from roost.site.auth_files import AuthFiles
 from roost.site.certificate_renewal import ensure_certificates, needs_renewal
 from roost.site.dashboard_users import update_dashboard
 from roost.site.invitations import InvitationStore
@@ -71,7 +64,6 @@ _SECOND_USER = {MANAGER: (FORWARDER, "FORWARDER"), BRIDGE: (PHONES, "PHONE")}
 _MAX_NAME_CHARS = 64
 _AUDIT_LABELS = (ANONYMOUS, BINDING_FILE, SERVER)
 _TAKEN = "Roost has a service of that name"
-_DASHBOARD = "dashboard"
 _LOCK_HOLDERS: set[tuple[int, Path]] = set()
 """The thread and the directory of each lock that this process holds."""
 
@@ -296,6 +288,22 @@ class BrokerFolder:
                 stored = SiteSettings.parse(self.paths.site.read_text())
                 write_private(self.paths.site, replace(stored, public_url=url).dump())
 
+    def restrict_bridge(self, phones: Iterable[str] | None) -> None:
+        """Let the phone bridge act only as `phones`, or with None under any name but a device's.
+
+        Raises:
+            UsageError: If this is a team's directory, or the ACL cannot be generated.
+        """
+        if self.paths.is_team:
+            raise UsageError("only the site's phone bridge can be restricted: omit --team")
+        names = None if phones is None else tuple(sorted(set(phones)))
+        with self.edit_users():
+            site = replace(self.site(), phones=names)
+            self.auth_files(site, self.users(), workload_topics(site)).check_size()
+            stored = SiteSettings.parse(self.paths.site.read_text())
+            write_private(self.paths.site, replace(stored, phones=names).dump())
+            self.regenerate_acl()
+
     def add_user(self, name: str, role: Role, password: str) -> None:
         """Add a broker user.
 
@@ -460,57 +468,25 @@ class BrokerFolder:
         """
         with lock_folder(self.paths.site_root):
             site = self.site()
-            expected = self._render_auth_files(site, self.users(), workload_topics(site))
+            expected = self.auth_files(site, self.users(), workload_topics(site)).render()
             actual = {file: file.read_bytes() for file in expected if file.exists()}
         return [file for file, text in expected.items() if actual.get(file) != text.encode()]
 
     def _write_auth_files(
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
     ) -> None:
-        for file, text in self._render_auth_files(site, users, workloads).items():
+        for file, text in self.auth_files(site, users, workloads).render().items():
             write_private(file, text, owner=site.run_as)
         if self.paths.is_team:
             parent = BrokerFolder(self.paths.site_root)
             parent._write_auth_files(parent.site(), parent.users(), workload_topics(parent.site()))
 
-    def _render_auth_files(
+    def auth_files(
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
-    ) -> dict[Path, str]:
-        """Render the password files and the ACL, by path."""
-        everyone, user_prefix = tuple(Role), self.user_name("")
-        teams = [team.paths for team in self.teams()]
-        listeners = {
-            "everyone": everyone,
-            "devices": (Role.SERVICE, Role.DEVICE, Role.VIEWER, Role.SENSOR),
-            "people": (*REQUESTERS, Role.BRIDGE),
-        }
-        passwords = {
-            self.paths.passwords(name): users.password_file(*roles, user_prefix=user_prefix)
-            + _concatenate(team.passwords(name) for team in teams)
-            for name, roles in listeners.items()
-        }
-        is_shared = self.membership is not None
-        if is_shared and _DASHBOARD in users.by_name:  # Each server's dashboard has a connection.
-            dashboard = BrokerUsers({_DASHBOARD: users.by_name[_DASHBOARD]})
-            passwords[self.paths.passwords("people")] += dashboard.password_file(Role.SERVICE)
-        acl = mosquitto_acl(
-            workloads,
-            prefix=site.prefix,
-            proplets=users.names_with_role(Role.DEVICE),
-            operators=users.names_with_role(Role.OPERATOR),
-            administrators=users.names_with_role(Role.ADMINISTRATOR),
-            analysts=users.names_with_role(Role.ANALYST),
-            viewers=users.names_with_role(Role.VIEWER),
-            sensors=users.names_with_role(Role.SENSOR),
-            anonymous=(site.loopback_port is not None or is_shared) and not self.paths.is_team,
-            user_prefix=user_prefix,
-        )
-        return {**passwords, self.paths.acl: acl + _concatenate(team.acl for team in teams)}
-
-
-def _concatenate(files: Iterable[Path]) -> str:
-    """Concatenate the teams' generated files, skipping those that do not exist yet."""
-    return "".join(file.read_text() for file in files if file.exists())
+    ) -> AuthFiles:
+        """Return the generator of this directory's password files and ACL."""
+        teams, is_shared = [team.paths for team in self.teams()], self.membership is not None
+        return AuthFiles(self.paths, site, users, workloads, self.user_name(""), teams, is_shared)
 
 
 def workload_topics(site: SiteSettings) -> WorkloadTopics:

@@ -49,16 +49,16 @@ def invite(
         images: Where the device gets registry images.
 
     Raises:
-        UsageError: If the name is taken or invalid.
+        UsageError: If the name is taken or invalid, or the ACL would become too large.
     """
     with folder.edit_users():
         users, invitations = folder.users(), InvitationStore(folder.paths.invites)
         if name is None:
             taken = {*users.by_name, *(pending.name for pending in invitations.pending(now))}
             name = next(candidate for n in count(1) if (candidate := f"board-{n}") not in taken)
-        users.with_user(User(name, Role.DEVICE, ""))
+        site, enlarged = folder.site(), users.with_user(User(name, Role.DEVICE, ""))
+        folder.auth_files(site, enlarged, workload_topics(site)).check_size()
         token = invitations.create(Invitation(name, now + valid, dict(labels), images), now)
-    site = folder.site()
     fingerprint = certificates.fingerprint(folder.paths.ca_file.read_bytes())
     return InvitationUrl(site.hosts[0], site.join_port, token, fingerprint, site.public_url), name
 

@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal
 from pydantic import BaseModel, ConfigDict, Field
 from roost.protocol.task.sums import Card, CardAnswer, Point
 from roost.site import key_certificate_issuer
-from roost.site.broker_folder import BrokerFolder
+from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.site.invitations import EnrollmentError, InvitationStore
 from roost.site.users import Role, User, hash_password, password_matches_hash
 from roost.sums.key_certificates import CERTIFICATE_LIFETIME_S
@@ -82,6 +82,7 @@ def redeem_invitation_token(
 
     Raises:
         EnrollmentError: If the token is unknown, has expired or was used by another device.
+        UsageError: If the ACL would become too large.
     """
     invited = (
         team for team in folder.teams() if InvitationStore(team.paths.invites).has(request.token)
@@ -101,6 +102,8 @@ def redeem_invitation_token(
         if existing is None:
             hashed = hash_password(request.password)
             users = users.with_user(User(invitation.name, Role.DEVICE, hashed, invitation.labels))
+            site = folder.site()
+            folder.auth_files(site, users, workload_topics(site)).check_size()
         if request.key is not None:
             users = users.with_approved_key(invitation.name, request.key)
         store(users)  # Also on a retry, because the first attempt may have been interrupted.

@@ -151,6 +151,7 @@ def invite_phone(
         text, feed = json.dumps(details.as_json(), ensure_ascii=False), details.feed
     request = build_invite(token, device, minutes * _MINUTE_S, text, feed)
     if site is not None and os.access(SitePaths(site).invites, os.W_OK):
+        _allow_phone(site, device)
         record_invited_phone(site, request.token_sha256, device)
     connection.subscribe(PHONES.template)
     connection.publish(INVITE.template, request)
@@ -169,6 +170,19 @@ def invite_phone(
         connection.unsubscribe(PHONES.template)
     assert card.url is not None
     return PhoneInvitation(device, card.url, token, minutes, card.trust_url, card.trust_sha256)
+
+
+def _allow_phone(site: Path, device: str) -> None:
+    """Let a bridge that `roost phone restrict` has restricted act as one more phone."""
+    from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - only on the server
+
+    folder = BrokerFolder(site)
+    if folder.paths.is_team or not os.access(folder.paths.site, os.R_OK):
+        return
+    if folder.site().phones is not None:
+        with folder.locked():
+            if (phones := folder.site().phones) is not None and device not in phones:
+                folder.restrict_bridge([*phones, device])
 
 
 def record_invited_phone(site: Path, token_sha256: str, device: str) -> None:

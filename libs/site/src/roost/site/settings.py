@@ -42,6 +42,7 @@ class SiteSettings:
         chosen_hosts: Whether the hosts were set with ``--host`` and so are never updated.
         builtin_workloads: The directory of the bindings that `workloads` extends, or empty.
         public_url: The HTTPS URL through which all ports can be reached, or empty.
+        phones: The names under which the phone bridge may act, or None for any but a device's.
     """
 
     listen: str
@@ -58,6 +59,7 @@ class SiteSettings:
     chosen_hosts: bool = False
     builtin_workloads: str = ""
     public_url: str = ""
+    phones: tuple[str, ...] | None = None
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -1,8 +1,10 @@
 """Convert topic templates to MQTT filters for subscriptions and ACLs."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
+
+from roost.wire.topic import covers
 
 _FIELD: Final = re.compile(r"\{(\w+)\}")
 ANY: Final = "+"
@@ -15,6 +17,15 @@ def template_to_filter(template: str, replace: Callable[[str], str]) -> str:
     other text becomes ``+``, because MQTT has no narrower wildcard.
     """
     return "/".join(_level(level, replace) for level in template.split("/"))
+
+
+def minimal_filters(filters: Iterable[str]) -> list[str]:
+    """Return the filters in sorted order, without those that another one covers."""
+    minimal = set(filters)
+    for topic in sorted(minimal):
+        if any(other != topic and covers(other, topic) for other in minimal):
+            minimal.remove(topic)
+    return sorted(minimal)
 
 
 def _level(level: str, replace: Callable[[str], str]) -> str:

@@ -15,6 +15,7 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 
 from pydantic import TypeAdapter, ValidationError
 from roost.client.errors import RoostError, UsageError
@@ -68,6 +69,8 @@ class User:
 
 
 _LIST = TypeAdapter(list[User])
+_LATEST: list[tuple[str, BrokerUsers]] = []
+"""The last text that was parsed or dumped, with its users. Parsing a large fleet is slow."""
 RESERVED_NAMES: Mapping[str, Role] = {
     **dict.fromkeys(SERVICES, Role.SERVICE),
     **dict.fromkeys((BRIDGE, PHONES), Role.BRIDGE),
@@ -91,6 +94,9 @@ class BrokerUsers:
         Raises:
             RoostError: If the text is corrupt.
         """
+        for cached_text, cached in tuple(_LATEST):
+            if cached_text == text:
+                return cached
         try:
             users = _LIST.validate_json(text)
         except ValidationError as problem:
@@ -98,12 +104,16 @@ class BrokerUsers:
                 f"users.json is damaged: {summarize_validation_error(problem)}; "
                 "restore it from a backup"
             ) from None
-        return cls({user.name: user for user in users})
+        parsed = cls({user.name: user for user in users})
+        _LATEST[:] = [(text, parsed)]
+        return parsed
 
     def dump(self) -> str:
         """Serialize the users as the contents of `users.json`."""
         users = [self.by_name[name] for name in sorted(self.by_name)]
-        return _LIST.dump_json(users, indent=1).decode()
+        text = _LIST.dump_json(users, indent=1).decode()
+        _LATEST[:] = [(text, BrokerUsers({user.name: user for user in users}))]
+        return text
 
     def with_user(self, user: User) -> BrokerUsers:
         """Return a copy with `user` added.
@@ -142,7 +152,14 @@ class BrokerUsers:
 
     def names_with_role(self, *roles: Role) -> list[str]:
         """Return the sorted names of the users with any of `roles`."""
-        return sorted(name for name, user in self.by_name.items() if user.role in roles)
+        return sorted(name for role in set(roles) for name in self._names_by_role[role])
+
+    @cached_property
+    def _names_by_role(self) -> dict[Role, list[str]]:
+        names: dict[Role, list[str]] = {role: [] for role in Role}
+        for name, user in self.by_name.items():
+            names[user.role].append(name)
+        return names
 
     def password_file(self, *roles: Role, user_prefix: str = "") -> str:
         """Render a Mosquitto `password_file` for the users with any of `roles`."""

@@ -95,6 +95,7 @@ def resolve_site_settings(options: SiteOptions, folder: BrokerFolder) -> SiteSet
         run_as=options.run_as or default_mosquitto_user(folder.paths.root),
         given_certificate=is_external,
         public_url=before.public_url if before else "",
+        phones=before.phones if before else None,
         chosen_hosts=bool(options.hosts)
         or (same_address_site is not None and same_address_site.chosen_hosts),
         name=site_name_from_host(hosts[0])

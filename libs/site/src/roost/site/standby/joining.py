@@ -115,7 +115,9 @@ def _site_settings(
     )
     if before is None:
         return site
-    return replace(site, name=before.name, given_certificate=before.given_certificate)
+    return replace(
+        site, name=before.name, given_certificate=before.given_certificate, phones=before.phones
+    )
 
 
 def join_as_broker(state: StateDir, member: Membership, release: MosquittoRelease) -> Membership:

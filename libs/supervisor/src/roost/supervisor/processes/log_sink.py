@@ -17,6 +17,8 @@ from roost.client.formatting.text_table import escape_control_characters
 _TIMESTAMP = re.compile(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z ")
 _SERVICE = re.compile(r" service=[\w-]+$")
 _LEVEL = re.compile(r"\[(warning|error) *\]")
+_PATTERN_WARNING = re.compile(r"\d+: Warning: ACL pattern '.*' does not contain '%c' or '%u'\.")
+"""Mosquitto prints this at every reload, for each rule that is the same for all devices."""
 _LEVEL_COLOURS = {"warning": "33", "error": "31"}
 
 PALETTE = ("36", "33", "35", "32", "34", "96", "93", "95", "92", "94")
@@ -81,6 +83,8 @@ class LogSink:
 
     def write(self, name: str, line: str) -> None:
         """Record a line printed by the service `name`."""
+        if _PATTERN_WARNING.fullmatch(line):
+            return
         self._to_file(name, line)
         if self._console is None:
             return
