@@ -226,3 +226,19 @@ def test_finished_tasks_with_distant_deadlines_do_not_block_a_phone() -> None:
     assert ClearTimer("deadline/phone/t0") in decision.effects
     phases = [made.phase("phone", task_id) for task_id in ("unfinished", "t0", "t1")]
     assert phases == [Phase.QUEUED, None, Phase.STOPPED]
+
+
+def test_a_long_list_of_phones_batches_status_changes() -> None:
+    """PHONE-093."""
+    names = [f"phone-{number}" for number in range(handle.MAX_LIVE_LIST + 1)]
+    bridge = world(*names)
+    for name in names:
+        bridge.do(told(device=name))
+    assert bridge.said("phones/state") == []
+    bridge.do(Tick(2.0))
+    [state] = bridge.said("phones/state")
+    assert {phone["presence"] for phone in state["phones"]} == {"awake"}
+    bridge.pair("new")
+    assert len(bridge.said("phones/state")[-1]["phones"]) == len(names) + 1
+    bridge.do(RevocationRequested(3.0, device="new"))
+    assert len(bridge.said("phones/state")[-1]["phones"]) == len(names)

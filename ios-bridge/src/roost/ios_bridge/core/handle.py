@@ -55,6 +55,8 @@ from roost.protocol.phone import topics
 from roost.protocol.phone.messages import BridgeCard, InviteLine, PhoneLine, PhonesState
 from roost.wire.refusal import SET_ASIDE
 
+MAX_LIVE_LIST: Final = 50
+"""The number of phones above which status changes reach their list only at the next tick."""
 MAX_HELD_TASKS: Final = 100
 """Maximum number of tasks held for one phone."""
 _NO_SUMS: Final = (
@@ -119,7 +121,8 @@ class BridgeCore:
         for device in changes.touched:
             if changes.phone(device) is not None:
                 phone_handlers.reconcile(changes, device, event.at)
-        self._publish_phones(event.at, changes)
+        if isinstance(event, Tick) or not _can_defer_list(changes):
+            self._publish_phones(event.at, changes)
         return changes.decision()
 
     def _dispatch(self, event: Any, changes: Changes) -> None:
@@ -203,6 +206,16 @@ class BridgeCore:
         )
         topic = topics.PHONES.template
         changes.send(Publish(topic, message.encode(), retain=True, durable=False))
+
+
+def _can_defer_list(changes: Changes) -> bool:
+    """Return whether the list of phones is long, and only the status of its phones has changed."""
+    listed = changes.bridge.lines
+    return (
+        len(listed) > MAX_LIVE_LIST
+        and not changes.is_list_changed
+        and all((name in listed) == (changes.phone(name) is not None) for name in changes.touched)
+    )
 
 
 def _phone_entry(changes: Changes, device: str, at: float) -> PhoneLine:
