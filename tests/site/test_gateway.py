@@ -18,7 +18,6 @@ from roost.chassis.network.connector import open_connection
 from roost.chassis.network.errors import TunnelError
 from roost.chassis.network.route import TunnelRoute
 from roost.site import certificates
-from roost.site.gateway import routing
 from roost.site.gateway.config import GatewayConfig
 from roost.site.gateway.server import Gateway
 
@@ -94,8 +93,7 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
-    monkeypatch.setattr(routing, "MAX_WEB_REQUESTS", 1)
+def site(tmp_path: Path) -> Iterator[Site]:
     with ExitStack() as stack:
         yield Site(stack, tmp_path)
 

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
-from roost.coordinator.core import handle
 from roost.coordinator.core.effects import FetchModel
 from roost.coordinator.core.errors import IllegalTransitionError
 from roost.coordinator.core.events import (
@@ -547,12 +546,9 @@ def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
     assert "a" not in world.states.all("proplet")
 
 
-def test_proplet_limit_ignores_new_names_without_evicting_known_proplets(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_proplet_limit_ignores_new_names_without_evicting_known_proplets() -> None:
     """ROUND-037."""
-    monkeypatch.setattr(handle, "MAX_PROPLETS", 5)
-    world = World()
+    world = World(keep=RetentionLimits(proplets=5))
     world.see("real")
     world.see(*(f"forged-{number}" for number in range(50)))
     assert len(world.states.all("proplet")) == 5

@@ -319,7 +319,7 @@ def test_idle_unauthenticated_connections_do_not_lock_out_services(
     tmp_path: Path, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Regression: idle connections exhausted the broker's file descriptors (BROKER-015)."""
-    monkeypatch.setattr(mosquitto_secure_config, "MAX_CONNECTIONS", 20)
+    monkeypatch.setattr(mosquitto_secure_config, "broker_connection_limits", lambda: (20, 20))
     with running(tmp_path, make_site(tmp_path)) as broker, ExitStack() as held:
         used = len([*Path(f"/proc/{broker.process.pid}/fd").iterdir()])
         resource.prlimit(broker.process.pid, resource.RLIMIT_NOFILE, (used + 40, used + 40))

@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.machine_limits import known_proplet_limit
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
     from roost.coordinator.adapters.effect_handlers import EffectHandlers
@@ -35,7 +36,11 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     context.metrics.register_gauges(GAUGES, LABEL, lambda: read_model_gauges(context.state))
     max_bytes = settings.keep_mb * 1_000_000
     keep = RetentionLimits(
-        settings.keep_rounds, settings.keep_updates, settings.outcome_expiry_s, max_bytes
+        settings.keep_rounds,
+        settings.keep_updates,
+        settings.outcome_expiry_s,
+        max_bytes,
+        known_proplet_limit(RetentionLimits().proplets),
     )
     performers = EffectHandlers(
         context.session,

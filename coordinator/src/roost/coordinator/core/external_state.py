@@ -145,9 +145,11 @@ class RetentionLimits:
         expiry_s: Seconds after which outcomes and states expire from the broker.
         max_bytes: The disk space for the updates of finished rounds, and again for their models.
             Those of the last round are retained even if they are larger.
+        proplets: The maximum number of known proplets.
     """
 
     rounds: int = 200
     spools: int = 5
     expiry_s: float = 604_800.0
     max_bytes: int = 2_000_000_000
+    proplets: int = 100_000

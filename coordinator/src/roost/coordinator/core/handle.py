@@ -117,7 +117,6 @@ from roost.protocol.round.topics import ROUND_START
 from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
-MAX_PROPLETS: Final = 100_000
 _SUBMISSION_INPUTS: Final = (
     PropletPresenceReceived,
     ModelIndexReceived,
@@ -243,7 +242,7 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
     if before == info:
         return
     count: int = changes.get("proplet_count", "") or 0
-    if before is None and count >= MAX_PROPLETS:
+    if before is None and count >= changes.retention.proplets:
         # Ignore the newcomer, so that a flood of made-up ids cannot evict known proplets.
         changes.emit(note("proplet.ignored", "warning", "too_many", proplet=event.proplet_id))
         return

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
+from roost.chassis.machine_limits import TARGET_OPEN_FILES
 from roost.chassis.version import is_board_package
 from roost.client_wasm import GuestDamagedError, guest_digest
 from roost.doctor import success_messages
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
 from roost.site.context import SiteContext
 from roost.site.mosquitto import find_mosquitto, mosquitto_version
-from roost.supervisor.processes.open_file_limit import TARGET_OPEN_FILES
 
 MIN_PYTHON = (3, 11)
 WHEELS = ("paho-mqtt", "numpy", "safetensors", "pydantic", "wasmtime")

@@ -4,12 +4,11 @@ Mosquitto 2.1 loads passwords and ACLs through plugins and has listener-specific
 releases use plain options and `per_listener_settings` instead, which release 3.0 removes.
 """
 
+from roost.site.connection_limits import broker_connection_limits
 from roost.site.mosquitto import BASELINE_RELEASE, MosquittoRelease, common_settings
 from roost.site.paths import SitePaths
 from roost.site.settings import SiteSettings
 
-MAX_CONNECTIONS = 5000
-"""The connection limit per network listener. An idle connection uses 34 KB of broker memory."""
 _LOOPBACK = "127.0.0.1"
 
 
@@ -32,6 +31,7 @@ def render_secure_config(
     if not persistent:
         common[common.index("persistence true")] = "persistence false"
     run_as = [f"user {site.run_as}"] if site.run_as is not None else []
+    device_limit, people_limit = broker_connection_limits()
     kinds = ["everyone"] if site.loopback_port is not None else []
     lines = [
         "# Written by `roost broker setup`; changes are overwritten.",
@@ -51,13 +51,13 @@ def render_secure_config(
         "",
         "# Devices, viewers, services of other machines. The user name is the client id, so that",
         "# nobody can take another one's session over.",
-        *_tls_listener(site.listen, site.port, paths),
+        *_tls_listener(site.listen, site.port, device_limit, paths),
         *_auth_settings("devices", paths, release),
         "use_username_as_clientid true",
         "",
         "# Operators and the bridge for phones, who may have several connections. Devices are not",
         "# let in.",
-        *_tls_listener(site.listen, site.people_port, paths),
+        *_tls_listener(site.listen, site.people_port, people_limit, paths),
         *_auth_settings("people", paths, release),
     ]
     return "\n".join(lines) + "\n"
@@ -96,10 +96,10 @@ def _auth_settings(
     ]
 
 
-def _tls_listener(address: str, port: int, paths: SitePaths) -> list[str]:
+def _tls_listener(address: str, port: int, max_connections: int, paths: SitePaths) -> list[str]:
     return [
         f"listener {port} {address}",
-        f"max_connections {MAX_CONNECTIONS}",
+        f"max_connections {max_connections}",
         f"certfile {paths.certificate}",
         f"keyfile {paths.certificate_key}",
         "tls_version tlsv1.2",

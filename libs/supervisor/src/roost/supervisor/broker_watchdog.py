@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.logs import get_logger
-from roost.site.broker_memory import usable_memory
+from roost.chassis.machine_limits import usable_memory
 from roost.site.mosquitto_store import find_store
 from roost.site.paths import SitePaths
 

@@ -15,18 +15,16 @@ from roost.site.gateway.tunnel import serve_tunnel
 
 MAX_ENROLLMENTS: Final = 8
 """Half of the enrollment server's connections, which leaves the rest to direct devices."""
-MAX_WEB_REQUESTS: Final = 512
-"""The limit for browsers and phones, which leaves the gateway's other connections to devices."""
 
 
 class Router:
     """The routes of the public URL. A request selects a destination, but never supplies one."""
 
-    def __init__(self, config: GatewayConfig) -> None:
+    def __init__(self, config: GatewayConfig, max_web_requests: int) -> None:
         self._config, self._host = config, config.url.removeprefix("https://")
         self._brokers = {f"{TUNNEL_PATH}{address[1]}": address for address in config.brokers}
         self._enrollments = asyncio.Semaphore(MAX_ENROLLMENTS)
-        self._web_requests = asyncio.Semaphore(MAX_WEB_REQUESTS)
+        self._web_requests = asyncio.Semaphore(max_web_requests)
         # The bridge runs on this machine, and its certificate is for other names.
         self._bridge_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._bridge_tls.check_hostname, self._bridge_tls.verify_mode = False, ssl.CERT_NONE

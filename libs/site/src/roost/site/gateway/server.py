@@ -16,7 +16,6 @@ from roost.site.gateway.config import GatewayConfig
 from roost.site.gateway.routing import Router
 from roost.site.gateway.streams import CHUNK_BYTES, SETUP_S, RefusalError, Stream
 
-MAX_CONNECTIONS: Final = 2048
 _RETRY_S: Final = 0.1
 _WARNING_INTERVAL_S: Final = 60.0
 
@@ -25,13 +24,12 @@ class Gateway:
     """The server of the public port."""
 
     def __init__(
-        self,
-        config: GatewayConfig,
-        now: Callable[[], datetime],
-        max_connections: int = MAX_CONNECTIONS,
+        self, config: GatewayConfig, now: Callable[[], datetime], max_connections: int
     ) -> None:
         """Load the certificate. `max_connections` includes unfinished TLS handshakes."""
-        self._router, self._now, self._max_connections = Router(config), now, max_connections
+        self._now, self._max_connections = now, max_connections
+        # The other three quarters are reserved for devices.
+        self._router = Router(config, max_web_requests=max(1, max_connections // 4))
         self._certificate = PublicCertificate(config, now()) if config.uses_tls else None
         self._connections: set[asyncio.Task[None]] = set()
         self._awaiting_request: dict[socket.socket, asyncio.Task[None]] = {}

@@ -3,8 +3,8 @@
 import resource
 import sys
 
-TARGET_OPEN_FILES = 65_536
-"""The target limit. The broker needs one file per client, and Linux defaults to 1,024."""
+from roost.chassis.machine_limits import usable_open_files
+
 _OPEN_MAX = 10_240
 
 
@@ -13,8 +13,7 @@ def raise_open_file_limit() -> int:
     if sys.platform == "win32":
         raise NotImplementedError
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    unlimited = hard == resource.RLIM_INFINITY
-    limit = max(soft, TARGET_OPEN_FILES if unlimited else min(hard, TARGET_OPEN_FILES))
+    limit = usable_open_files()
     if limit != soft:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
