@@ -16,8 +16,10 @@ from roost.protocol.phone.messages import BridgeCard, BridgeStatus, InviteLine, 
 from roost.site import auth_files, device_admin, role_acl, team_admin
 from roost.site.acl import BRIDGE, Permissions
 from roost.site.broker_folder import BrokerFolder
+from roost.site.login_check import log_in
 from roost.site.mosquitto import mosquitto_version
 from roost.site.phone_invitations import invite_phone
+from roost.site.secret_files import write_private
 from roost.site.team import Team
 from roost.site.users import BrokerUsers, Role, User, hash_password
 from roost.supervisor.processes.log_sink import LogSink
@@ -196,20 +198,22 @@ def test_enrollment_changes_no_rule_in_a_prepared_site(
 
 
 @pytest.mark.system
-def test_revoked_users_cannot_publish_a_last_will(
+def test_revoked_users_do_not_keep_the_device_role(
     secured: SecuredBroker, connect: Connect, tmp_path: Path
 ) -> None:
-    """BROKER-007, BROKER-122."""
-    enlarge(secured.folder)
-    witness = connect(secured, None, port=secured.site.loopback_port)
-    witness.subscribe("#")
-    for name, role in (("eye", Role.VIEWER), ("attic", Role.DEVICE)):
-        client = connect(secured, secured.add(name, role), will=f"proplets/{name}/presence")
-        secured.folder.remove_user(name)
-        assert client.ended.get(timeout=DEADLINE_S)
-    assert secured.folder.modified_auth_files() == []
-    assert connect(secured, secured.add("attic")).publish("proplets/attic/keys") == 0
-    assert witness.until("proplets/attic/keys") == []
+    """A removal may be interrupted before it reaches the password files (BROKER-122)."""
+    folder = secured.folder
+    enlarge(folder)
+    secured.add("eye", Role.VIEWER)
+    passwords = folder.paths.passwords("devices").read_text()
+    folder.remove_user("eye")
+    assert folder.modified_auth_files() == []
+    late_user = f"late:{hash_password(PASSWORD)}\n"  # Its login proves the reload.
+    write_private(folder.paths.passwords("devices"), passwords + late_user)
+    folder.reload()
+    log_in(folder.environment("late", PASSWORD, secured.site.url))
+    assert connect(secured, "eye").publish("proplets/eye/presence") == NOT_AUTHORIZED
+    assert connect(secured, secured.add("eye")).publish("proplets/eye/presence") < NOT_AUTHORIZED
 
     log, console = (tmp_path / "mosquitto.log").read_text(), io.StringIO()
     with closing(LogSink(tmp_path / "logs", console, ["broker"])) as sink:

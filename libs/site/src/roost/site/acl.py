@@ -184,7 +184,10 @@ def render_acl(
     if patterns is not None:
         lines += ["# The device role.", *_topic_lines(patterns, prefix, "pattern"), ""]
     for user, rights in users.items():
-        lines += [f"user {user_prefix}{user}", *_topic_lines(rights, prefix), ""]
+        rules = list(_topic_lines(rights, prefix))
+        if patterns is not None:  # Mosquitto walks past all earlier denials to add each grant.
+            rules.sort(key=lambda rule: rule.startswith("topic deny"))
+        lines += [f"user {user_prefix}{user}", *rules, ""]
     return "\n".join(lines)
 
 

@@ -20,7 +20,7 @@ from roost.wire.topic import covers, overlaps
 MAX_LISTED_DEVICES = 200
 """The largest fleet whose ACL lists every device. Mosquitto loads such a list in quadratic time."""
 MAX_REVOKED: Final = 1_000
-"""The number of revoked users that stay denied, which suppresses their last wills."""
+"""The number of revoked users that stay denied, in case the broker still accepts them."""
 _REVOKED_HEADING: Final = "# Recently revoked users, oldest first.\n"
 _STATUS_FILTERS: Final = frozenset(topic.filter for topic in (PRESENCE, TELEMETRY, KEYS))
 
