@@ -82,13 +82,18 @@ def make_site(folder: Path, **more: Any) -> SiteSettings:
 
 
 @contextmanager
-def running(root: Path, site: SiteSettings, program: str | None = None) -> Iterator[SecuredBroker]:
+def running(
+    root: Path, site: SiteSettings, program: str | None = None, max_queued: int | None = None
+) -> Iterator[SecuredBroker]:
     """Set a folder up and run mosquitto on it: the installed one, or another program."""
     program = program or find_mosquitto()
     if program is None:
         pytest.skip("SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)")
     folder = BrokerFolder(root / "broker")
     folder.setup(site, NOW, detect_release(program))
+    if max_queued is not None:
+        with folder.paths.config.open("a") as config:
+            config.write(f"max_queued_messages {max_queued}\n")
     log = root / "mosquitto.log"
     with log.open("ab") as out:
         process = subprocess.Popen([program, "-c", folder.paths.config], stdout=out, stderr=out)

@@ -13,6 +13,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.storage.store import SqliteReader
 from roost.manager import __main__ as process
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
@@ -126,6 +127,7 @@ def test_build_wires_every_effect_and_posts_bindings_first(tmp_path: Path) -> No
         fetcher=None,
         files=LOCAL_FILES,
         is_first_start=True,
+        state=SqliteReader(),
         post=posted.append,
         clock=lambda: AT,
         rng=random.Random(1),
@@ -136,10 +138,14 @@ def test_build_wires_every_effect_and_posts_bindings_first(tmp_path: Path) -> No
     settings = ManagerSettings(workloads=tmp_path, broker="mqtt://127.0.0.1:1")
     wiring = build(context, settings, bindings)
     assert set(wiring.performers) == set(ManagerCore().effects)
-    assert wiring.subscriptions == [*(topic.filter for topic in CONTROL), "jobs/start"]
+    assert wiring.subscriptions == [
+        *(topic.filter for topic in CONTROL),
+        "replies/+/fleet-query",
+        "jobs/start",
+    ]
     assert "jobs/start" in wiring.request_filters
     assert set(wiring.request_filters) <= set(wiring.subscriptions)
-    (beside,) = wiring.background
+    beside, _directory = wiring.background
     beside.start()
     assert posted == [BindingsRead(AT, bindings, None, (str(tmp_path),))]
     forwarder: Any = beside

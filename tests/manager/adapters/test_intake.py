@@ -13,7 +13,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.runner import Runner
 from roost.chassis.service import ServiceComponents
-from roost.chassis.storage.store import Store
+from roost.chassis.storage.store import SqliteReader, Store
 from roost.manager.adapters.wiring import build
 from roost.manager.bindings import load
 from roost.manager.core import handle as core_module
@@ -48,6 +48,7 @@ class House:
             fetcher=None,
             files=LOCAL_FILES,
             is_first_start=True,
+            state=SqliteReader(),
             post=lambda event: self.runner.post(event),  # noqa: PLW0108 - it is made below
             clock=lambda: EPOCH,
             rng=random.Random(1),

@@ -33,8 +33,7 @@ from roost.client.state.device_rows import (
     proplet_rows,
 )
 from roost.client.state.entities import device_budgets
-from roost.client.state.queries import load_snapshot
-from roost.client.state.read_model import EntityKind
+from roost.client.state.proplet_pages import load_proplet_page
 from roost.protocol.task.presence import ImageSource
 from roost.protocol.task.topics import KEYS, PRESENCE, PROPLET_STATE, TELEMETRY
 from roost.site.systemd_unit import UNIT, install_unit_command
@@ -48,12 +47,16 @@ def group() -> None:
 
 
 @group.command("list")
+@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="Show at most N proplets.")
+@click.option("--after", metavar="NAME", help="Start after this proplet, for the next page.")
 @with_broker_options
-def list_(call: CommandContext) -> None:
+def list_(call: CommandContext, limit: int | None, after: str | None) -> None:
     """List all known proplets, online or offline."""
+    after = None if after is None else require_id("proplet", after)
     with call.connect() as connection:
-        site = load_snapshot(connection, EntityKind.PROPLET)
-    rows = proplet_rows(site)
+        page = load_proplet_page(connection, {}, after, limit)
+    site, shown = page.site, set(page.names)
+    rows = [row for row in proplet_rows(site) if row["proplet"] in shown]
     call.out.table(
         (
             "proplet",
@@ -73,7 +76,9 @@ def list_(call: CommandContext) -> None:
             "release",
         ),
         rows if call.out.as_json else format_for_display(rows),
-        empty="no proplet has ever connected to this broker; `roost up` starts some",
+        empty=f"no proplet follows {after}"
+        if after
+        else "no proplet has ever connected to this broker; `roost up` starts some",
     )
     for row in rows:
         if (rivals := duplicate_name_warning(row)) is not None:
@@ -85,6 +90,10 @@ def list_(call: CommandContext) -> None:
             call.out.note(f"{row['proplet']}: {note}")
         for mount, budget in device_budgets(site.presence(str(row["proplet"]))).items():
             call.out.note(f"{row['proplet']}, {mount}: {budget.problem or budget.describe()}")
+    if page.has_more and rows:
+        call.out.note(
+            f"{len(rows):,} of {page.total:,} proplets; continue with --after {page.names[-1]}"
+        )
 
 
 @group.command("drain")

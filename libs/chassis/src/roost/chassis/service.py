@@ -97,6 +97,7 @@ class ServiceContext:
         state: Reads the committed state from any thread.
         files: The storage of the files that the state refers to.
         refresh_ca: Fetches the site's CA, in case it has been renewed.
+        subscribe_states: Subscribes to more retained topics, whose messages go to ``decode``.
     """
 
     session: Session
@@ -117,6 +118,7 @@ class ServiceContext:
     state: StateReader = field(default_factory=SqliteReader)
     files: DurableFiles = LOCAL_FILES
     refresh_ca: Callable[[], object] = lambda: None
+    subscribe_states: Callable[[Sequence[str]], None] = lambda _names: None
 
     @cached_property
     def blob_server(self) -> BlobServer:
@@ -410,6 +412,7 @@ class _Process:
             rng=self._rng,
             post=lambda event: self._require_runner().post(event),
             subscribe_requests=lambda names: self._require_runner().subscribe(names, names),
+            subscribe_states=lambda names: self._require_runner().subscribe(names, ()),
             stopping=self._stopping,
             refresh_ca=self._ca_watcher.refresh,
             trouble=lambda: self._require_runner().storage_error,

@@ -22,6 +22,8 @@ from roost.protocol.phone.topics import PHONE as PHONE_ROLE
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import (
+    FLEET_PAGE,
+    FLEET_QUERY,
     FOLLOW,
     LAUNCH_REPLY,
     LOG,
@@ -70,7 +72,9 @@ _AUDITING_SERVICES: Final = frozenset({MANAGER, "coordinator", "model-server"})
 _REQUESTS: Final = tuple(
     topic.filter
     for topic in _SERVED
-    if OPERATOR in topic.writers and _AUDITING_SERVICES.issuperset(topic.readers)
+    if OPERATOR in topic.writers
+    and _AUDITING_SERVICES.issuperset(topic.readers)
+    and topic is not FLEET_QUERY
 )
 """The requests that can be attributed, besides the launches of workloads."""
 _ANALYST_TOPICS: Final = (FOLLOW, LOG, SUM_RESEND, SUM_DISCARD)
@@ -256,6 +260,7 @@ def _requester_permissions(
             *_table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write,
             *(topic.filter for topic in _ANALYST_TOPICS),
             LAUNCH_REPLY.template.format(client=user_prefix + requester.name),
+            FLEET_QUERY.template.format(client=user_prefix + requester.name),
         ]
     rights.write += (attributed_topic(requester, topic) for topic in requests)
     return rights
@@ -289,8 +294,9 @@ def _viewer_permissions(name: str) -> Permissions:
     owners = [owner for owner in _PUBLIC_OWNERS if owner != SUM_SERVER]
     blobs = [_blobs_of(owner, topic) for owner in owners for topic in BLOB_TOPICS]
     reply_topic = template_to_filter(LAUNCH_REPLY.template, lambda _field: name)
+    query, page = (topic.template.format(client=name) for topic in (FLEET_QUERY, FLEET_PAGE))
     requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in owners]
-    return Permissions([*states, *blobs, reply_topic], [reply_topic, *requests])
+    return Permissions([*states, *blobs, reply_topic, page], [reply_topic, query, *requests])
 
 
 def proplet_permissions(workloads: WorkloadTopics) -> Permissions:

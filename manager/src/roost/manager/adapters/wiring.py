@@ -4,17 +4,19 @@ import random
 from typing import Final
 
 from roost.chassis.logs import get_logger
+from roost.chassis.machine_limits import known_proplet_limit
 from roost.chassis.mqtt.session import Session
 from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
 from roost.chassis.settings import BrokerSettings
 from roost.images.registry import Registry
 from roost.manager.adapters.alerts import AlertSender
 from roost.manager.adapters.audit import audit
+from roost.manager.adapters.fleet_directory import DirectoryService
 from roost.manager.adapters.forwarder import CLIENT_ID, Forwarder
 from roost.manager.adapters.image_cache import ImageCache
 from roost.manager.adapters.image_inspector import ImageInspector
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
-from roost.manager.adapters.message_decoding import CONTROL, decode
+from roost.manager.adapters.message_decoding import CONTROL
 from roost.manager.adapters.proplet_metrics import GAUGES, LABEL, read_proplet_gauges
 from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.adapters.workloads_folder import WorkloadsFolder
@@ -30,9 +32,10 @@ from roost.manager.core.effects import (
     WithdrawImage,
 )
 from roost.manager.core.events import BindingsRead, ForwardDropped
+from roost.manager.core.fleet.eviction import MAX_KNOWN_PROPLETS
 from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
-from roost.protocol.task.topics import OPERATOR, TOPICS
+from roost.protocol.task.topics import FLEET_QUERY, OPERATOR, TOPICS
 
 _FORWARD_SESSION_EXPIRY_S: Final = 7 * 86_400
 """How long the broker queues messages to forward while the manager is offline."""
@@ -131,6 +134,8 @@ def build(
     context.metrics.register_gauges(
         GAUGES, LABEL, lambda: read_proplet_gauges(context.state, context.clock)
     )
+    max_proplets = known_proplet_limit(MAX_KNOWN_PROPLETS)
+    directory = DirectoryService(context, max_proplets, may_drop=not settings.generated_acl)
     control = [topic.filter for topic in CONTROL if not topic.retained]
     return ServiceComponents(
         core=ManagerCore(
@@ -139,8 +144,8 @@ def build(
             _alert_after_s(settings),
             generated_acl=settings.generated_acl,
         ),
-        decode=decode,
-        subscriptions=[*(topic.filter for topic in CONTROL), *topics],
+        decode=directory.decode,
+        subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *topics],
         request_filters=[*control, *topics],
         user_requests=[*(topic.filter for topic in CONTROL if OPERATOR in topic.writers), *topics],
         auditor=audit,
@@ -156,6 +161,7 @@ def build(
         },
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),
+            directory,
         ),
         topics=TOPICS,
     )

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement.node_pressure import NodePressure
+from roost.protocol.task.fleet import FleetPage
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.report import FailureReason, Report
 from roost.protocol.task.workloads import LaunchConsumer
@@ -188,3 +189,13 @@ class ClockRead:
 
     at: float
     wall: float
+
+
+@dataclass(frozen=True, slots=True)
+class FleetQueried:
+    """A client's page of proplets. `state_bytes` is the room for their states, or None for none."""
+
+    at: float
+    client: str
+    page: FleetPage
+    state_bytes: int | None = None

@@ -30,6 +30,7 @@ from roost.manager.core.events import (
     BindingsRefused,
     ClockRead,
     ConsumerAnnounced,
+    FleetQueried,
     ForwardDropped,
     Heartbeat,
     ImageInspected,
@@ -43,7 +44,7 @@ from roost.manager.core.events import (
     ReportArrived,
     RequestReceived,
 )
-from roost.manager.core.fleet import alerts, eviction, pacing, proplet_records
+from roost.manager.core.fleet import alerts, eviction, pacing, pages, proplet_records
 from roost.manager.core.handlers import (
     declared_services,
     held_launches,
@@ -220,6 +221,7 @@ _HANDLERS: Final[Mapping[type[Any], Any]] = {
     ReportArrived: dispatcher.on_report,
     PresenceArrived: dispatcher.on_presence,
     PresenceCleared: eviction.on_presence_cleared,
+    FleetQueried: pages.on_fleet_queried,
     Heartbeat: dispatcher.on_heartbeat,
     ImageResolved: image_results.on_image_resolved,
     ImageUnresolved: image_results.on_image_resolution_failed,

@@ -48,10 +48,11 @@ from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
 from roost.client.errors import ForbiddenError, NoBroker, RoostError, UsageError, WaitTimeoutError
+from roost.client.mqtt.fleet_reader import FleetReader
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
-from roost.protocol.task.topics import LAUNCH_REPLY
+from roost.protocol.task.topics import LAUNCH_REPLY, PRESENCE
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest, chunk_size, inline_limit
 from roost.wire.message import Message, summarize_validation_error
@@ -158,6 +159,11 @@ class BrokerConnection:
         return RetainedMarker(
             self.session, reply_topic_client_name(self._settings.username, pooled)
         )
+
+    @cached_property
+    def fleet(self) -> FleetReader:
+        """The reader of the manager's pages of proplets."""
+        return FleetReader(self.session, self.client, self.publish, self.iter_retained)
 
     @property
     def inline_limit(self) -> int:
@@ -390,8 +396,13 @@ class BrokerConnection:
 
         Raises:
             NoBroker: If the connection to the broker is lost.
+            RoostError: If a list of all presences is known to be incomplete.
         """
-        by_topic = {received.topic: received for received in self.iter_retained(*topic_filters)}
+        is_fleet = PRESENCE.filter in topic_filters
+        messages = (
+            self.fleet.collect(topic_filters) if is_fleet else self.iter_retained(*topic_filters)
+        )
+        by_topic = {received.topic: received for received in messages}
         return [by_topic[topic] for topic in sorted(by_topic)]
 
     def iter_retained(self, *topic_filters: str) -> Iterator[ReceivedMessage]:

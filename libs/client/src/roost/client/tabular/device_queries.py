@@ -234,7 +234,7 @@ def find_devices_without_mount(
     """
     lacking = dict.fromkeys(devices)
     deadline = time.monotonic() + _ANNOUNCE_S
-    wire.subscribe(PRESENCE.filter)
+    wire.subscribe(PRESENCE.filter, retained=False)
     cards = list_retained(wire, PRESENCE, Presence)
     while True:
         for card in cards:

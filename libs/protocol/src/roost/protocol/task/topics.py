@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from roost.protocol.task.fleet import FleetDirectory, FleetPage, FleetQuery
 from roost.protocol.task.logs import LogPage, ReadLog
 from roost.protocol.task.presence import FleetPace, Presence, Telemetry
 from roost.protocol.task.proplet_requests import DrainProplet, StartTask, StopTask
@@ -152,6 +153,28 @@ PROPLET_STATE: Final = Topic(
     (ANYONE,),
     retained=True,
     about="Since when a proplet has been online or offline, and why; cleared when it is revoked.",
+)
+FLEET_DIRECTORY: Final = Topic(
+    "proplets/directory",
+    FleetDirectory,
+    (MANAGER,),
+    (ANYONE,),
+    retained=True,
+    about="The size of a large fleet and the number of its latest change.",
+)
+FLEET_QUERY: Final = Topic(
+    "replies/{client}/fleet-query",
+    FleetQuery,
+    (OPERATOR, LAUNCHER, MANAGER),
+    (MANAGER,),
+    about="Request a page of proplets. Viewers and analysts may do so under their own names.",
+)
+FLEET_PAGE: Final = Topic(
+    "replies/{client}/fleet",
+    FleetPage,
+    (MANAGER,),
+    (OPERATOR, LAUNCHER),
+    about="The answer to a client's fleet query.",
 )
 DRAIN: Final = Topic(
     "proplets/{proplet_id}/drain",
@@ -333,7 +356,7 @@ TOPICS: Final = (
     LAUNCH, LAUNCH_REPLY, CANCEL, RESEND, DISCARD, RERUN, STATE,
     SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE, SCHEDULE_STATE,
     PRESENCE, TELEMETRY, FLEET_PACE, PROPLET_STATE, DRAIN, START, STOP, RESEND_OUTPUTS, REPORT,
-    FOLLOW, PRINTED, LOG, LOGGED,
+    FOLLOW, PRINTED, LOG, LOGGED, FLEET_DIRECTORY, FLEET_QUERY, FLEET_PAGE,
     KEYS, SUM_ORDER, SUM_PLAN, SUM_PART, SUM_AGREE, SUM_AGREED, SUM_OPEN, SUM_OPENED, SUM_STATE,
     SUM_RESEND, SUM_DISCARD,
     WORKLOADS_RELOAD, WORKLOADS_STATE, CONSUMER, CONSUMER_DECISION,

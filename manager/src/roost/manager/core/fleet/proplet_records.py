@@ -281,13 +281,14 @@ def _store(changes: ManagerChanges, after: KnownProplet, before: KnownProplet | 
         return
     id_ = after.card.proplet_id
     changes.put(KNOWN_PROPLET, id_, after)
-    state = _state(after)
-    if before is None or state != _state(before):
+    state = published_state(after)
+    if before is None or state != published_state(before):
         topic = PROPLET_STATE.format(proplet_id=id_)
         changes.emit(Publish(topic, state.encode(), retain=True))
 
 
-def _state(known: KnownProplet) -> PropletState:
+def published_state(known: KnownProplet) -> PropletState:
+    """Return the retained state message of a proplet."""
     card = known.card
     return PropletState(
         proplet_id=card.proplet_id,

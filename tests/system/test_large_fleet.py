@@ -1,0 +1,184 @@
+"""A fleet whose retained topics overflow Mosquitto's default queue, on a broker with an ACL."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from roost.chassis.effects import Publish
+from roost.chassis.transfer.fetcher import publish_all
+from roost.client.errors import RoostError
+from roost.client.mqtt import fleet_reader
+from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.client.state.proplet_pages import load_proplet_page
+from roost.client.state.queries import list_proplets, online_proplets
+from roost.site.users import Role
+
+from tests.support import cli
+from tests.support.cli import CommandResult
+from tests.support.secured_broker import (
+    DEADLINE_S,
+    WORKLOADS,
+    SecuredBroker,
+    await_connected,
+    make_site,
+    running,
+)
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+roost = cli.roost
+NAMES = [f"pi-{number}" for number in range(1300)]
+
+
+class Site:
+    """A broker, its services and simulated presences."""
+
+    def __init__(self, root: Path, broker: SecuredBroker) -> None:
+        self.root, self.broker = root, broker
+        self.url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
+        self.services: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start(self, name: str) -> None:
+        """Start a service, and wait until it is connected."""
+        log = self.root / f"{name}.log"
+        environment = {
+            **os.environ,
+            **self.broker.settings_of("services", name),
+            "ROOST_STATE_DIR": str(self.root / name),
+            "ROOST_WORKLOADS": str(WORKLOADS),
+            "ROOST_GENERATED_ACL": "false",
+        }
+        with log.open("wb") as out:
+            command = [sys.executable, "-m", f"roost.{name.replace('-', '_')}"]
+            self.services[name] = subprocess.Popen(command, env=environment, stdout=out, stderr=out)
+        await_connected(log, self.services[name])
+
+    def kill(self, name: str) -> None:
+        """Kill a service."""
+        process = self.services.pop(name)
+        process.kill()
+        process.wait(DEADLINE_S)
+
+    def connect(self) -> AbstractContextManager[BrokerConnection]:
+        """Connect with all permissions."""
+        return BrokerConnection.connect(self.url)
+
+    def announce(self, names: Iterable[str], **fields: Any) -> None:
+        """Retain presences."""
+        fields = {"status": "online", "boot_id": "b", "mounts": ["train"], **fields}
+        messages = [
+            Publish(
+                f"proplets/{name}/presence",
+                json.dumps({"proplet_id": name, **fields}).encode(),
+                retain=True,
+            )
+            for name in names
+        ]
+        with self.connect() as connection:
+            publish_all(connection.session, messages, DEADLINE_S)
+
+    def await_directory(self, condition: Callable[[Any], bool]) -> None:
+        """Wait for an announcement at which a condition holds."""
+        with self.connect() as connection:
+            connection.subscribe("proplets/directory")
+            connection.await_message(
+                lambda received: condition(json.loads(received.payload)), DEADLINE_S, "no change"
+            )
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """Return a site with 1,300 proplets."""
+    root = tmp_path_factory.mktemp("fleet")
+    with running(root, make_site(root), max_queued=1000) as broker:
+        site = Site(root, broker)
+        try:
+            site.start("manager")
+            site.announce(NAMES[:600])
+            site.await_directory(lambda directory: directory["total"] == 600)
+            site.announce(NAMES[600:])
+            site.await_directory(lambda directory: directory["total"] == len(NAMES))
+            yield site
+        finally:
+            for name in list(site.services):
+                site.kill(name)
+
+
+@pytest.fixture(autouse=True)
+def _tolerate_a_slow_manager(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fleet_reader, "FIRST_ANSWER_S", DEADLINE_S)
+
+
+def test_the_command_lists_all_proplets_or_one_page(
+    site: Site, roost: Callable[..., CommandResult]
+) -> None:
+    """TASK-270."""
+    command = ("proplet", "list", "--broker", site.url)
+    rows = roost(*command, "--json").json
+    assert [row["proplet"] for row in rows] == NAMES
+    assert all(row["since"] for row in rows)
+    assert (
+        "50 of 1,300 proplets; continue with --after pi-49" in roost(*command, "--limit", "50").err
+    )
+    assert roost(*command, "--limit", "50", "--after", "pi-49", "--json").json == rows[50:100]
+
+
+def test_a_second_reading_fetches_only_the_changes(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with site.connect() as connection:
+        assert online_proplets(connection) == sorted(NAMES)
+        monkeypatch.delattr(fleet_reader.FleetReader, "pages")
+        site.announce(["pi-7"], labels={"room": "attic"})
+        assert online_proplets(connection, labels={"room": "attic"}) == ["pi-7"]
+
+
+def test_a_list_is_an_error_until_a_restarted_manager_has_recovered_it(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-273, TASK-274."""
+    site.kill("manager")
+    with site.connect() as connection, monkeypatch.context() as patch:
+        patch.setattr(fleet_reader, "FIRST_ANSWER_S", 0)
+        with pytest.raises(RoostError, match=r"delivered 1,\d+ of 1,300, and the manager does not"):
+            list_proplets(connection)
+    site.start("manager")
+    with site.connect() as connection:
+        assert online_proplets(connection) == sorted(NAMES)
+
+
+@pytest.mark.thorough
+def test_presences_that_a_full_queue_dropped_are_recovered(site: Site) -> None:
+    """TASK-273."""
+    labels = {"burst": "yes"}
+    site.services["manager"].send_signal(signal.SIGSTOP)
+    site.announce([*NAMES, "late"], labels=labels)
+    site.services["manager"].send_signal(signal.SIGCONT)
+    with site.connect() as connection:
+        site.await_directory(lambda _: connection.fleet.query(labels=labels).total == len(NAMES))
+        connection.publish("proplets/late/telemetry", b"{}")
+        assert "late" in online_proplets(connection)
+        connection.publish("proplets/late/presence", b"", retain=True)
+        assert "late" not in online_proplets(connection)
+
+
+@pytest.mark.parametrize("role", [Role.VIEWER, Role.ANALYST, Role.ADMINISTRATOR])
+def test_every_person_may_query(site: Site, role: Role) -> None:
+    broker = site.broker
+    name = broker.add(f"a-{role}", role)
+    settings = broker_settings(
+        broker=broker.site.url if role is Role.VIEWER else broker.site.operator_url,
+        username=name,
+        password=broker.passwords[name],
+        ca_file=str(broker.authority),
+    )
+    with BrokerConnection.connect_as(settings) as connection:
+        assert connection.fleet.query(limit=1).total == len(NAMES)
+        assert load_proplet_page(connection, {}, "pi-8", 2).names == ["pi-9", "pi-10"]
