@@ -16,8 +16,11 @@ from roost.chassis.transfer.fetcher import publish_all
 from roost.client.errors import RoostError
 from roost.client.mqtt import fleet_reader
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.client.requests import large_fleet
 from roost.client.state.proplet_pages import load_proplet_page
 from roost.client.state.queries import list_proplets, online_proplets
+from roost.client.training_requests import parse_request, prepare_experiment
+from roost.protocol.round.messages import Among, ExperimentStart
 from roost.site.users import Role
 
 from tests.support import cli
@@ -182,3 +185,37 @@ def test_every_person_may_query(site: Site, role: Role) -> None:
     with BrokerConnection.connect_as(settings) as connection:
         assert connection.fleet.query(limit=1).total == len(NAMES)
         assert load_proplet_page(connection, {}, "pi-8", 2).names == ["pi-9", "pi-10"]
+
+
+@pytest.fixture
+def _model(site: Site, roost: Callable[..., CommandResult]) -> None:
+    if "model-server" not in site.services:
+        site.start("model-server")
+        result = roost("model", "init", "--arch", "mlp", "--layers", "4,2", "--broker", site.url)
+        assert result.code == 0, result.err
+
+
+@pytest.mark.usefixtures("_model")
+def test_a_sampled_experiment_carries_the_selector(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """RULE-016."""
+
+    def prepare(**fields: Any) -> ExperimentStart:
+        with site.connect() as connection:
+            return prepare_experiment(connection, parse_request("experiment", fields), 1, print)
+
+    named = prepare(participants_per_round=100)
+    assert (named.participants, named.among, named.at_least) == (tuple(sorted(NAMES)), None, None)
+    monkeypatch.setattr(large_fleet, "MAX_PARTICIPANTS", 1000)
+    sampled = prepare(participants_per_round="10%", test_on="pi-500")
+    assert (sampled.participants, sampled.k_of_n, sampled.at_least) == ((), 130, 130)
+    assert sampled.among == Among(mount="train")
+    with pytest.raises(RoostError, match="got 1,300; sample fewer with --per-round"):
+        prepare()
+    with pytest.raises(RoostError, match=r"--epsilon .* 1,300 match"):
+        prepare(participants_per_round=100, epsilon=1.0)
+    site.announce(["pi-999"], sums_of={"train": 5})
+    summed = prepare(participants_per_round=100, at_least=50)
+    site.announce(["pi-999"])
+    assert (summed.sum_of, summed.at_least) == (5, 50)

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -21,6 +22,7 @@ from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.server import BlobServer
 from roost.client.errors import NoBroker, WaitTimeoutError
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.fleet_reader import FleetReader
 from roost.wire.requester import Requester
 from roost.wire.topic import matches
 
@@ -68,6 +70,11 @@ class SharedConnection(BrokerConnection):
         self._cache = memory
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
         self._subscriptions: set[str] = set()
+
+    @cached_property
+    def fleet(self) -> FleetReader:
+        """A reader without a directory, because the cache holds the whole fleet."""
+        return FleetReader(self.session, self.client, self.publish, lambda *_filters: ())
 
     def subscribe(self, *topic_filters: str, retained: bool = True) -> None:
         """Subscribe to topic filters, queueing retained messages first if `retained` is true."""

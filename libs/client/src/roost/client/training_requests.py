@@ -22,6 +22,7 @@ from roost.client.requests.device_warnings import (
     report_secure_sum_requirements,
     warn_offline_devices,
 )
+from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.preparation_notices import NoticeRecorder
 from roost.client.requests.privacy_notices import log_notice
@@ -134,11 +135,12 @@ def prepare_experiment(
 ) -> ExperimentStart:
     """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeRecorder(tell, log_notice)
-    if (draft := draft_submission(wire, given, note)) is None:
-        request = build_request(ExperimentStart, complete_fields(wire, given, timeout_s, note))
-    else:
-        filled = complete_fields(wire, draft.fields, timeout_s, note, is_deferred=True)
-        request = draft.finish(wire, filled)
+    with sample_large_fleet(wire, given, note) as fields:
+        if (draft := draft_submission(wire, fields, note)) is None:
+            request = build_request(ExperimentStart, complete_fields(wire, fields, timeout_s, note))
+        else:
+            filled = complete_fields(wire, draft.fields, timeout_s, note, is_deferred=True)
+            request = draft.finish(wire, filled)
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
         note(f"warning: {problem}")

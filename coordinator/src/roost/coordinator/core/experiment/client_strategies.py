@@ -12,6 +12,7 @@ from roost.chassis.effects import Publish
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.experiment import lifecycle
 from roost.coordinator.core.planning import client_sampling
+from roost.coordinator.core.planning.candidate_pool import bound_history
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Experiment
@@ -53,7 +54,7 @@ def record_client_results(experiment: Experiment, context: RoundContext) -> Expe
                 samples=update.num_samples,
                 metrics=update.metrics,
             )
-    return replace(experiment, clients=clients)
+    return replace(experiment, clients=bound_history(clients))
 
 
 def plan_clients(

@@ -2,12 +2,13 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
 from roost.coordinator.core.states import Experiment
-from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
 from roost.wire.name_lists import abbreviate_names
 
@@ -47,7 +48,10 @@ def record_round_notices(experiment: Experiment, context: RoundContext) -> Exper
         return experiment
     accepted = {name: True for name, participant in context.participants() if participant.accepted}
     failed = dict.fromkeys(device_faults(context), False)
-    return replace(experiment, contributed={**failed, **experiment.contributed, **accepted})
+    contributed = {**failed, **experiment.contributed, **accepted}
+    # Only the first devices are tracked: one that was forgotten could be reported as absent.
+    tracked = islice({**experiment.contributed, **contributed}.items(), MAX_PARTICIPANTS)
+    return replace(experiment, contributed=dict(tracked))
 
 
 def list_notices(experiment: Experiment) -> Iterator[Notice]:

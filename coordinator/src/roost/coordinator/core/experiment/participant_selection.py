@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.coordinator.core.planning import client_sampling, device_readiness, schedule
+from roost.coordinator.core.planning.candidate_pool import bound_history, check_candidates
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.planning.schedule import RoundStartDelay, ScheduleState
 from roost.coordinator.core.states import Experiment
@@ -42,12 +43,10 @@ def _select_ready(
         return experiment, RoundStartDelay(
             "waiting for the broker's list of devices", RECHECK_INTERVAL_S
         )
-    hindered, needed = (
-        device_readiness.check_participant_readiness(request, fleet),
-        request.at_least or 1,
-    )
+    round_id = client_sampling.sampling_id(experiment.current_round or "", experiment.sampling_seed)
+    busy, needed = frozenset(experiment.busy), request.at_least or 1
+    hindered = check_candidates(request, fleet, round_id, busy)
     ready = tuple(proplet_id for proplet_id, reason in hindered.items() if reason is None)
-    busy = frozenset(experiment.busy)
     free = tuple(proplet_id for proplet_id in ready if proplet_id not in busy)
     reserve = device_readiness.check_reserve_readiness(request, fleet)
     spare = sum(reason is None for reason in reserve.values())
@@ -59,11 +58,10 @@ def _select_ready(
         )
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
     count = max(1, (request.participants_per_round or MAX_PARTICIPANTS) - len(busy))
-    round_id = client_sampling.sampling_id(experiment.current_round or "", experiment.sampling_seed)
     turns = experiment.turns
     if request.choose is Choose.FAIR:
         invited = client_sampling.sample_fairly(free, count, turns, fleet.power, round_id)
-        turns = client_sampling.count_invitations(turns, invited)
+        turns = bound_history(client_sampling.count_invitations(turns, invited))
     else:
         invited = client_sampling.sample_uniformly(free, count, round_id)
     quorum = min(request.k_of_n, max(needed, len(invited) + len(ready) - len(free)))

@@ -114,19 +114,25 @@ def check_participant_readiness(
     request: ExperimentStart, fleet: FleetSnapshot
 ) -> dict[str, str | None]:
     """Map each device that the request selects to the reason it is not ready, or None if it is."""
-    names, among = request.participants, request.among
-    if among is not None:
-        excluded = {request.test_on, *(request.reserve or ())}
-        names = tuple(
-            proplet_id
-            for proplet_id, info in sorted(fleet.proplets.items())
-            if proplet_id not in excluded and matches_labels(among.labels, info.capabilities.labels)
-        )
-    return {
-        proplet_id: _unable_reason(request, fleet, proplet_id)
-        or _excluded_reason(request, fleet, proplet_id)
-        for proplet_id in names
-    }
+    names = selected_devices(request, fleet)
+    return {name: find_unready_reason(request, fleet, name) for name in names}
+
+
+def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str]:
+    """Return the devices that a request names, or the sorted ones that match its labels."""
+    if request.among is None:
+        return list(request.participants)
+    labels, excluded = request.among.labels, {request.test_on, *(request.reserve or ())}
+    return sorted(
+        name
+        for name, info in fleet.proplets.items()
+        if name not in excluded and (not labels or matches_labels(labels, info.capabilities.labels))
+    )
+
+
+def find_unready_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:
+    """Return why a device is not ready for an experiment's round, or None if it is."""
+    return _unable_reason(request, fleet, name) or _excluded_reason(request, fleet, name)
 
 
 def check_reserve_readiness(

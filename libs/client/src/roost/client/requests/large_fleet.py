@@ -1,0 +1,91 @@
+"""Sampled experiments on more devices than a request can name (RULE-016)."""
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from roost.client.errors import UsageError
+from roost.client.ids import require_id
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.fleet_reader import NoDirectoryError
+from roost.client.requests.readiness_rule import has_readiness_rule, save_device_selector
+from roost.client.state.service_faults import Notify
+from roost.protocol.round.messages import MAX_PARTICIPANTS, MAX_RESERVE
+from roost.protocol.task.fleet import FleetEntry
+
+_DEVICES_PER_PROFILE: Final = 10
+_NEED_EVERY_DEVICE: Final = ("epsilon", "data", "project")
+
+
+@contextmanager
+def sample_large_fleet(
+    connection: BrokerConnection, given: dict[str, Any], notify: Notify
+) -> Iterator[dict[str, Any]]:
+    """Yield an experiment's fields, with a selector if it matches too many devices to name.
+
+    Until the block ends, the connection then lists only a few devices for each combination of
+    capabilities and policies, which is all that the defaults and checks depend on.
+
+    Raises:
+        UsageError: If so large an experiment does not sample, or must ask every device first.
+    """
+    selector = {"labels": dict(given.get("labels") or {}), "available": True}
+    total = 0 if "participants" in given else _count_if_large(connection, selector)
+    if total <= MAX_PARTICIPANTS:
+        yield given
+        return
+    size = _sample_size(given, total)
+    fields = {**given, "participants_per_round": size}
+    if not has_readiness_rule(fields):
+        fields = save_device_selector({**fields, "at_least": fields.get("k_of_n", size)})
+    notify(
+        f"{total:,} devices match, so each round samples {size:,} of those that are ready; "
+        "notes about devices name only examples"
+    )
+    with connection.fleet.restricted_to(_representatives(connection, selector, fields)):
+        yield fields
+
+
+def _count_if_large(connection: BrokerConnection, selector: dict[str, Any]) -> int:
+    """Return the number of matching devices, or 0 if the fleet is small or cannot be queried."""
+    if connection.fleet.announced_size <= MAX_PARTICIPANTS:
+        return 0
+    try:
+        return connection.fleet.query(limit=1, **selector).total
+    except NoDirectoryError:
+        return 0
+
+
+def _sample_size(given: dict[str, Any], total: int) -> int:
+    for name in _NEED_EVERY_DEVICE:
+        if given.get(name) is not None:
+            raise UsageError(
+                f"--{name} (`{name}`) sends a task to every matching device first, which works for "
+                f"up to {MAX_PARTICIPANTS:,} devices, but {total:,} match; select fewer by label"
+            )
+    share = given.get("participants_per_round") or total
+    size = math.ceil(share * total) if isinstance(share, float) else int(share)
+    if size > MAX_PARTICIPANTS:
+        raise UsageError(
+            f"a round can have at most {MAX_PARTICIPANTS:,} participants, got {size:,}; sample "
+            "fewer with --per-round (`per_round`)"
+        )
+    return size
+
+
+def _representatives(
+    connection: BrokerConnection, selector: dict[str, Any], fields: dict[str, Any]
+) -> list[FleetEntry]:
+    """Return some devices of each profile, and the devices that the request names."""
+    entries: list[FleetEntry] = []
+    for page in connection.fleet.pages(per_profile=_DEVICES_PER_PROFILE, **selector):
+        entries += page.entries
+        if len(entries) >= MAX_PARTICIPANTS:
+            del entries[MAX_PARTICIPANTS:]  # The coordinator still checks each sampled device.
+            break
+    reserve = fields.get("reserve")
+    named = [fields.get("test_on"), *(reserve[:MAX_RESERVE] if isinstance(reserve, list) else ())]
+    for name in filter(None, named):
+        entries += connection.fleet.query(ids=(require_id("proplet", name),)).entries
+    return entries
