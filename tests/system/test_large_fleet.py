@@ -150,7 +150,10 @@ def test_a_list_is_an_error_until_a_restarted_manager_has_recovered_it(
     site.kill("manager")
     with site.connect() as connection, monkeypatch.context() as patch:
         patch.setattr(fleet_reader, "FIRST_ANSWER_S", 0)
-        with pytest.raises(RoostError, match=r"delivered 1,\d+ of 1,300, and the manager does not"):
+        patch.setattr("roost.client.mqtt.connection._ACK_TIMEOUT_S", 3)
+        with pytest.raises(
+            RoostError, match=r"cannot list all proplets: .* and the manager does not"
+        ):
             list_proplets(connection)
     site.start("manager")
     with site.connect() as connection:
@@ -219,3 +222,21 @@ def test_a_sampled_experiment_carries_the_selector(
     summed = prepare(participants_per_round=100, at_least=50)
     site.announce(["pi-999"])
     assert (summed.sum_of, summed.at_least) == (5, 50)
+
+
+@pytest.mark.usefixtures("_model")
+def test_a_new_coordinator_process_knows_every_proplet(
+    site: Site, roost: Callable[..., CommandResult]
+) -> None:
+    """TASK-275."""
+    site.start("coordinator")
+    with site.connect() as connection:
+        connection.subscribe("fl/experiments/+/state")
+        result = roost(
+            "experiment", "start", "--at-least", "2000", "--detach", "--broker", site.url
+        )
+        assert result.code == 0, result.err
+        state = connection.await_message(
+            lambda received: b"devices ready" in received.payload, DEADLINE_S, "no count"
+        )
+    assert b"1300 of 2000 devices ready" in state.payload

@@ -45,11 +45,11 @@ def test_subscriptions_list_the_model_index_before_request_topics() -> None:
     """A start request right after connecting needs the index."""
     assert [row.filter for row in SUBSCRIPTIONS] == [
         "fl/models/index",
+        "workloads/state",
         "proplets/+/presence",
         "proplets/+/telemetry",
         "tasks/+/state",
         "tasks/sums/+/state",
-        "workloads/state",
         "fl/rounds/start",
         "fl/rounds/evaluate",
         "fml/updates",

@@ -11,6 +11,7 @@ with server_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
     from roost.coordinator.adapters.effect_handlers import EffectHandlers
+    from roost.coordinator.adapters.fleet_pages import FLEET_TOPICS, FleetPageDecoder
     from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_model_gauges
     from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.coordinator.adapters.model_cache import ModelCache
@@ -54,8 +55,10 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     )
     return ServiceComponents(
         core=CoordinatorCore(keep),
-        decode=MessageDecoder(spool, settings.strategy_seed),
-        subscriptions=[row.filter for row in SUBSCRIPTIONS],
+        decode=FleetPageDecoder(
+            MessageDecoder(spool, settings.strategy_seed), context.session.publish, process
+        ),
+        subscriptions=[*FLEET_TOPICS, *(row.filter for row in SUBSCRIPTIONS)],
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],
         auditor=audit,

@@ -102,11 +102,11 @@ from roost.wire.transfers import TransferProgress, largest_by_task
 # Subscribe to the index first, so that it is known when a request arrives after a connect.
 SUBSCRIPTIONS: Final = (
     MODEL_INDEX,
+    WORKLOADS_STATE,  # A large fleet's presences may fill the broker's queue.
     PRESENCE,
     TELEMETRY,
     TASK_STATE,
     SUM_STATE,
-    WORKLOADS_STATE,
     ROUND_START,
     ROUND_EVALUATE,
     FORWARDED_UPDATE,

@@ -371,3 +371,12 @@ class RoundStartsRejected(Event):
     limits: Mapping[str, Limits] = field(default_factory=dict)
     lacks_client_hyperparams: bool = False
     bindings: RoundBindings | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FleetPageRead:
+    """The events in one of the manager's pages of proplets, and whether the list continues."""
+
+    at: float
+    events: tuple[PropletPresenceReceived | PropletPresenceCleared | TelemetryReceived, ...]
+    is_listing: bool

@@ -21,11 +21,13 @@ class BrokerConnectionState:
         connected_at: When the connection was established.
         last_new_proplet_at: When a previously unknown proplet last appeared on it.
         settled: Whether all retained messages that follow a connect have been processed.
+        listing_until: The deadline for the manager's next page of proplets, or 0 if none is due.
     """
 
     connected_at: float
     last_new_proplet_at: float
     settled: bool = False
+    listing_until: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
     ExperimentStopRequested,
+    FleetPageRead,
     InitialModelArrived,
     InitialModelFetched,
     LostUpdatesFound,
@@ -118,6 +119,7 @@ from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
 _SUBMISSION_INPUTS: Final = (
+    FleetPageRead,
     PropletPresenceReceived,
     ModelIndexReceived,
     PreparationTaskChanged,
@@ -256,6 +258,12 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
     if connection is not None:
         changes.put("connection", "", replace(connection, last_new_proplet_at=event.at))
     round_dispatch.dispatch_to_running_rounds(changes, event, only=RoundStatus.PREPARING)
+
+
+def _fleet_page_read(changes: StateChanges, page: FleetPageRead) -> None:
+    for event in page.events:
+        _HANDLERS[type(event)](changes, event)
+    retained_messages.on_fleet_page(changes, page.at, is_listing=page.is_listing)
 
 
 def _proplet_gone(changes: StateChanges, event: PropletPresenceCleared) -> None:
@@ -460,6 +468,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     TimerFired: _timer_fired,
     ModelIndexReceived: _index_read,
     PropletPresenceReceived: _proplet_seen,
+    FleetPageRead: _fleet_page_read,
     PropletPresenceCleared: _proplet_gone,
     TelemetryReceived: _telemetry_received,
     ServiceFaultReported: storage_faults.record_service_fault,

@@ -17,6 +17,7 @@ from roost.protocol.round.messages import RoundStatus
 
 TIMER: Final = "settle"
 _RECHECK_S: Final = 1.0
+PAGE_WAIT_S: Final = 30.0
 
 
 def start_waiting_for_retained(changes: StateChanges, at: float) -> None:
@@ -25,13 +26,23 @@ def start_waiting_for_retained(changes: StateChanges, at: float) -> None:
     changes.emit(SetTimer(TIMER, at + PRESENCE_WAIT_S, durable=False))
 
 
+def on_fleet_page(changes: StateChanges, at: float, *, is_listing: bool) -> None:
+    """Keep waiting while the manager lists a large fleet (TASK-275)."""
+    connection: BrokerConnectionState | None = changes.get("connection", "")
+    if connection is not None:
+        until = at + PAGE_WAIT_S if is_listing else 0.0
+        changes.put("connection", "", replace(connection, listing_until=until))
+
+
 def check_retained_complete(changes: StateChanges, event: TimerFired) -> None:
     """Treat all retained MQTT messages as received once no new proplet has appeared for a while."""
     connection: BrokerConnectionState | None = changes.get("connection", "")
     if connection is None:
         return
     due = connection.last_new_proplet_at + PRESENCE_WAIT_S
-    if (event.at if event.heard_at is None else event.heard_at) < due:
+    if (event.at if event.heard_at is None else event.heard_at) < max(
+        due, connection.listing_until
+    ):
         again_at = due if due > event.at else event.at + _RECHECK_S
         changes.emit(SetTimer(TIMER, again_at, durable=False))
         return

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.errors import ForbiddenError, RoostError
+from roost.client.errors import ForbiddenError, NoBroker, RoostError
 from roost.protocol.task.fleet import FleetDirectory, FleetEntry, FleetPage, FleetQuery
 from roost.protocol.task.topics import (
     FLEET_DIRECTORY,
@@ -94,7 +94,10 @@ class FleetReader:
         if not expected:
             return list(self._scan(*filters))
         # One filter at a time: if the presences fit the broker's queue, so do the other topics.
-        messages = [received for name in filters for received in self._scan(name)]
+        try:
+            messages = [received for name in filters for received in self._scan(name)]
+        except NoBroker as error:  # A full queue also drops the end-of-list marker.
+            raise NoBroker(f"cannot list all proplets: {error}, and {cause}") from error
         count = len({received.topic for received in messages if PRESENCE.match(received.topic)})
         if count < expected:
             raise RoostError(
