@@ -41,6 +41,7 @@ TOPICS = (
     "uneven",
     "scale",
     "enrollment",
+    "largefleet",
     "store",
     "tasks",
     "projects",

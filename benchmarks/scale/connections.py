@@ -50,19 +50,27 @@ class Connections:
         client.loop_start()
         self._wait_subscribed()
 
-    def open_separate(self, proplets: Sequence[str]) -> None:
-        """Open a connection for each proplet, and wait until all are subscribed."""
+    def open_separate(
+        self, proplets: Sequence[str], enrolled: BrokerSettings | None = None
+    ) -> None:
+        """Open a connection for each proplet, and wait until all are subscribed.
+
+        With `enrolled`, each logs in under its name, with that address and password.
+        """
         raise_open_file_limit()
         threading.Thread(target=self._serve, daemon=True).start()
         for proplet in proplets:
             with self.lock:
-                client = self._clients[proplet] = self._connect(proplet, proplet)
+                client = self._clients[proplet] = self._connect(proplet, proplet, enrolled)
                 client.on_socket_register_write = lambda writer, *_: self._writers.add(writer)
                 self._selector.register(client.socket(), selectors.EVENT_READ, client)  # type: ignore[arg-type]
             self._wait_subscribed()
 
-    def _connect(self, client_id: str, level: str) -> Client:
-        client = make_client(self._settings, client_id, username=None, reconnects=False)
+    def _connect(
+        self, client_id: str, level: str, enrolled: BrokerSettings | None = None
+    ) -> Client:
+        settings, username = (enrolled, client_id) if enrolled else (self._settings, None)
+        client = make_client(settings, client_id, username=username, reconnects=False)
         options = SubscribeOptions(qos=1)
         filters = [(f"proplets/{level}/tasks/+/{request}", options) for request in _REQUESTS]
 
@@ -73,7 +81,7 @@ class Connections:
         client.on_connect = lambda *_: client.subscribe(filters)  # type: ignore[assignment]
         client.on_subscribe = on_subscribe
         client.on_message, client.on_publish = self._on_message, self._on_publish
-        client.connect(self._settings.host, self._settings.port, _KEEP_ALIVE_S)
+        client.connect(settings.host, settings.port, _KEEP_ALIVE_S)
         return client
 
     def _wait_subscribed(self) -> None:

@@ -68,6 +68,7 @@ class Fleet:
         self._clients = Connections(url, self._on_message, self._on_publish)
         self._lock = threading.RLock()
         self._fetched_at = 0.0
+        self._period_s = TELEMETRY_S
 
     def run(self, *, separate: bool) -> None:
         """Connect and announce all proplets, then serve until standard input ends."""
@@ -84,7 +85,7 @@ class Fleet:
             print(counts[line.strip()], flush=True)
 
     def _tick(self) -> None:
-        position, share = 0, len(self._names) * TICK_S / TELEMETRY_S
+        position, share = 0, len(self._names) * TICK_S / self._period_s
         left = 0.0
         while True:
             time.sleep(TICK_S)

@@ -1,18 +1,10 @@
 """A fleet whose retained topics overflow Mosquitto's default queue, on a broker with an ACL."""
 
-import json
-import os
 import signal
-import subprocess
-import sys
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager
-from pathlib import Path
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from roost.chassis.effects import Publish
-from roost.chassis.transfer.fetcher import publish_all
 from roost.client.errors import RoostError
 from roost.client.mqtt import fleet_reader
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
@@ -25,14 +17,8 @@ from roost.site.users import Role
 
 from tests.support import cli
 from tests.support.cli import CommandResult
-from tests.support.secured_broker import (
-    DEADLINE_S,
-    WORKLOADS,
-    SecuredBroker,
-    await_connected,
-    make_site,
-    running,
-)
+from tests.support.large_site import Site
+from tests.support.secured_broker import DEADLINE_S, make_site, running
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -40,68 +26,12 @@ roost = cli.roost
 NAMES = [f"pi-{number}" for number in range(1300)]
 
 
-class Site:
-    """A broker, its services and simulated presences."""
-
-    def __init__(self, root: Path, broker: SecuredBroker) -> None:
-        self.root, self.broker = root, broker
-        self.url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
-        self.services: dict[str, subprocess.Popen[bytes]] = {}
-
-    def start(self, name: str) -> None:
-        """Start a service, and wait until it is connected."""
-        log = self.root / f"{name}.log"
-        environment = {
-            **os.environ,
-            **self.broker.settings_of("services", name),
-            "ROOST_STATE_DIR": str(self.root / name),
-            "ROOST_WORKLOADS": str(WORKLOADS),
-            "ROOST_GENERATED_ACL": "false",
-        }
-        with log.open("wb") as out:
-            command = [sys.executable, "-m", f"roost.{name.replace('-', '_')}"]
-            self.services[name] = subprocess.Popen(command, env=environment, stdout=out, stderr=out)
-        await_connected(log, self.services[name])
-
-    def kill(self, name: str) -> None:
-        """Kill a service."""
-        process = self.services.pop(name)
-        process.kill()
-        process.wait(DEADLINE_S)
-
-    def connect(self) -> AbstractContextManager[BrokerConnection]:
-        """Connect with all permissions."""
-        return BrokerConnection.connect(self.url)
-
-    def announce(self, names: Iterable[str], **fields: Any) -> None:
-        """Retain presences."""
-        fields = {"status": "online", "boot_id": "b", "mounts": ["train"], **fields}
-        messages = [
-            Publish(
-                f"proplets/{name}/presence",
-                json.dumps({"proplet_id": name, **fields}).encode(),
-                retain=True,
-            )
-            for name in names
-        ]
-        with self.connect() as connection:
-            publish_all(connection.session, messages, DEADLINE_S)
-
-    def await_directory(self, condition: Callable[[Any], bool]) -> None:
-        """Wait for an announcement at which a condition holds."""
-        with self.connect() as connection:
-            connection.subscribe("proplets/directory")
-            connection.await_message(
-                lambda received: condition(json.loads(received.payload)), DEADLINE_S, "no change"
-            )
-
-
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """Return a site with 1,300 proplets."""
     root = tmp_path_factory.mktemp("fleet")
     with running(root, make_site(root), max_queued=1000) as broker:
-        site = Site(root, broker)
+        site = Site(root, broker, has_short_queue=True)
         try:
             site.start("manager")
             site.announce(NAMES[:600])
@@ -110,8 +40,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             site.await_directory(lambda directory: directory["total"] == len(NAMES))
             yield site
         finally:
-            for name in list(site.services):
-                site.kill(name)
+            site.close()
 
 
 @pytest.fixture(autouse=True)
