@@ -15,7 +15,7 @@ PRESENCES = [ReceivedMessage(f"proplets/p{n}/presence", _PRESENCE % n) for n in 
 
 
 def test_an_older_acl_gives_the_retained_topics_if_they_are_complete() -> None:
-    directory = FleetDirectory(epoch="e", sequence=0, total=4)
+    directory = FleetDirectory(boot_id="e", sequence=0, total=4)
     retained = [ReceivedMessage("proplets/directory", directory.encode()), *PRESENCES]
     reader = FleetReader(
         Mock(),

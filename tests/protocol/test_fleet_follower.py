@@ -11,13 +11,13 @@ TOPIC = "proplets/a/presence"
 
 def announce(follower: FleetFollower, sequence: int, at: float = 0) -> Any:
     """Return the query that follows an announcement."""
-    return follower.on_directory(FleetDirectory(epoch="e", sequence=sequence, total=1), at)
+    return follower.on_directory(FleetDirectory(boot_id="e", sequence=sequence, total=1), at)
 
 
 def answer(follower: FleetFollower, query: FleetQuery, presence: str | None, **fields: Any) -> Any:
     """Answer a query with the presence of proplet `a`."""
     entry = FleetEntry(proplet_id="a", presence=presence, telemetry=fields.pop("telemetry", None))
-    fields = {"epoch": "e", "sequence": 2, **fields}
+    fields = {"boot_id": "e", "sequence": 2, **fields}
     return follower.on_page(FleetPage(query_id=query.query_id, entries=(entry,), **fields), 0)
 
 
@@ -62,7 +62,7 @@ def test_an_overtaken_entry_is_requested_again(follower: FleetFollower) -> None:
     assert answer(follower, again, "paged") == ({TOPIC: b"paged"}, None)
 
 
-@pytest.mark.parametrize("gap", [{"epoch": "next"}, {"expired": True}])
+@pytest.mark.parametrize("gap", [{"boot_id": "next"}, {"expired": True}])
 def test_a_gap_restarts_the_list(follower: FleetFollower, gap: dict[str, Any]) -> None:
     payloads, query = answer(follower, announce(follower, 2), "new", **gap)
     assert (payloads, query.since, query.after, follower.is_listing) == ({}, None, None, True)

@@ -29,7 +29,7 @@ def summary(page: FleetPage) -> tuple[str, int, bool]:
 @pytest.fixture
 def index() -> FleetIndex:
     """Return an index of twelve proplets in three rooms."""
-    index = FleetIndex("epoch")
+    index = FleetIndex("boot_id")
     for number in reversed(range(12)):
         announce(index, f"p{number}", labels={"room": str(number % 3)})
     return index

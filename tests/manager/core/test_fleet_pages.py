@@ -18,7 +18,7 @@ def test_states_are_added_if_they_fit(room: int | None, expected: object) -> Non
     changes.get.return_value = KnownProplet(
         Presence(proplet_id="a", status=PresenceStatus.ONLINE, boot_id="b")
     )
-    page = FleetPage(query_id="q", epoch="e", sequence=1, entries=(FleetEntry(proplet_id="a"),))
+    page = FleetPage(query_id="q", boot_id="e", sequence=1, entries=(FleetEntry(proplet_id="a"),))
     on_fleet_queried(changes, FleetQueried(0.0, "ann", page, room))
     (reply,) = changes.emit.call_args.args
     (entry,) = FleetPage.decode(reply.payload).entries

@@ -131,7 +131,10 @@ class DirectoryService(PeriodicTask):
         max_bytes = min(FleetPage.MAX_BYTES, inline_limit(self._session.max_packet_bytes))
         if self._unread:
             page = FleetPage(
-                query_id=query.query_id, epoch=index.epoch, sequence=0, loading=len(self._unread)
+                query_id=query.query_id,
+                boot_id=index.boot_id,
+                sequence=0,
+                loading=len(self._unread),
             )
         else:  # Escaping at most doubles the payloads, and the other half is for the states.
             page = index.page(query, at, max_bytes // 4)
@@ -156,7 +159,7 @@ class DirectoryService(PeriodicTask):
             return
         self._announced, self._announced_at = index.sequence, now
         total = len(index.ids) if self._unread else index.presences
-        message = FleetDirectory(epoch=index.epoch, sequence=index.sequence, total=total)
+        message = FleetDirectory(boot_id=index.boot_id, sequence=index.sequence, total=total)
         is_large = len(index.ids) > MAX_SCANNED_PROPLETS
         self._is_active = (is_large or bool(self._unread)) and not self._is_overfull
         payload = message.encode() if self._is_active else b""

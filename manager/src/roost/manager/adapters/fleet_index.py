@@ -63,14 +63,14 @@ class FleetIndex:
     """The latest presence and telemetry of each proplet. It is not thread-safe.
 
     Attributes:
-        epoch: The id under which changes are numbered.
+        boot_id: The id under which changes are numbered.
         sequence: The number of the latest change.
         presences: The number of proplets that have a presence.
     """
 
-    def __init__(self, epoch: str) -> None:
+    def __init__(self, boot_id: str) -> None:
         """Start without proplets."""
-        self.epoch, self.sequence, self.presences = epoch, 0, 0
+        self.boot_id, self.sequence, self.presences = boot_id, 0, 0
         self._devices: dict[str, _Device] = {}
         self._changes: list[str] = []
         self._all, self._available = _View({}, available=False), _View({}, available=True)
@@ -136,7 +136,7 @@ class FleetIndex:
 
     def page(self, query: FleetQuery, at: float, max_bytes: int) -> FleetPage:
         """Answer a query with at most `max_bytes` of payloads, and without the proplets' states."""
-        page = FleetPage(query_id=query.query_id, epoch=self.epoch, sequence=self.sequence)
+        page = FleetPage(query_id=query.query_id, boot_id=self.boot_id, sequence=self.sequence)
         if query.since is None:
             ids, total = self._select(query)
         elif 0 <= (total := self.sequence - query.since) <= len(self._changes):

@@ -1,6 +1,5 @@
 """The random candidates for a round whose selector matches a very large fleet (RULE-017)."""
 
-import random
 from collections.abc import Mapping
 from typing import TypeVar
 
@@ -30,9 +29,8 @@ def check_candidates(
     size = max(request.at_least or 1, 2 * size if request.choose is Choose.FAIR else size)
     missing = min(size, MAX_PARTICIPANTS)
     reasons = {name: find_unready_reason(request, fleet, name) for name in busy}
-    rng = random.Random(random_sort_key(round_id, "candidates"))  # noqa: S311 - samples are public
     while names and missing:
-        index = int(rng.random() * len(names))
+        index = int.from_bytes(random_sort_key(round_id, str(len(names)))) % len(names)
         names[index], names[-1] = names[-1], names[index]
         name = names.pop()
         reasons[name] = find_unready_reason(request, fleet, name)

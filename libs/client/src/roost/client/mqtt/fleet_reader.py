@@ -128,18 +128,18 @@ class FleetReader:
         if telemetry or state or not self._apply_changes():
             pages = list(self.pages(telemetry=telemetry, state=state))
             self._presences = {entry.proplet_id: entry for page in pages for entry in page.entries}
-            self._position = pages[0].epoch, pages[0].sequence
+            self._position = pages[0].boot_id, pages[0].sequence
         return list(self._presences.values())
 
     def _apply_changes(self) -> bool:
         """Bring the presences up to date; return False if they must be listed instead."""
         while self._position is not None:
-            epoch, sequence = self._position
+            boot_id, sequence = self._position
             page = self.query(since=sequence)
-            if page.expired or page.epoch != epoch:
+            if page.expired or page.boot_id != boot_id:
                 break
             self._presences.update((entry.proplet_id, entry) for entry in page.entries)
-            self._position = epoch, page.sequence
+            self._position = boot_id, page.sequence
             if not page.more:
                 return True
         return False

@@ -18,7 +18,7 @@ _Count = Annotated[int, Field(ge=0, lt=2**53)]
 class FleetDirectory(Message):
     """Retained announcement that the manager answers fleet queries."""
 
-    epoch: Id = Field(description="the manager process; change numbers restart with it")
+    boot_id: Id = Field(description="the manager process; change numbers restart with it")
     sequence: _Count = Field(description="number of the latest change of a presence")
     total: _Count = Field(description="number of proplets with a retained presence")
 
@@ -60,7 +60,7 @@ class FleetPage(Message):
     """The answer to a fleet query."""
 
     query_id: Id
-    epoch: Id = Field(description="the manager process; change numbers restart with it")
+    boot_id: Id = Field(description="the manager process; change numbers restart with it")
     sequence: _Count = Field(description="number of the last change that the page covers")
     total: _Count = Field(default=0, description="number of matching proplets on all pages")
     entries: tuple[FleetEntry, ...] = Field(default=(), max_length=MAX_PAGE_SIZE)

@@ -36,7 +36,7 @@ class FleetFollower:
         """List the whole fleet again."""
         self.is_listing = True
         self._after: str | None = None
-        self._epoch, self._sequence = "", 0
+        self._boot_id, self._sequence = "", 0
         self._pending: FleetQuery | None = None
 
     def on_message(self, topic: str, payload: bytes) -> None:
@@ -64,9 +64,9 @@ class FleetFollower:
         self._pending = None
         if page.loading:
             return {}, None
-        if not self._epoch:
-            self._epoch, self._sequence = page.epoch, page.sequence
-        if page.expired or page.epoch != self._epoch:
+        if not self._boot_id:
+            self._boot_id, self._sequence = page.boot_id, page.sequence
+        if page.expired or page.boot_id != self._boot_id:
             self.restart()
             return {}, self._next_query(at)
         payloads: dict[str, bytes] = {}
@@ -106,7 +106,7 @@ class FleetFollower:
     def _next_query(self, at: float) -> FleetQuery | None:
         assert self._directory is not None
         is_behind = (
-            self._directory.epoch != self._epoch or self._directory.sequence > self._sequence
+            self._directory.boot_id != self._boot_id or self._directory.sequence > self._sequence
         )
         fields: dict[str, Any]
         if self.is_listing:
