@@ -1,6 +1,8 @@
 """A fleet whose retained topics overflow Mosquitto's default queue, on a broker with an ACL."""
 
 import signal
+import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -11,7 +13,9 @@ from roost.client.mqtt.connection import BrokerConnection, broker_settings
 from roost.client.requests import large_fleet
 from roost.client.state.proplet_pages import load_proplet_page
 from roost.client.state.queries import list_proplets, online_proplets
+from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.training_requests import parse_request, prepare_experiment
+from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.protocol.round.messages import Among, ExperimentStart
 from roost.site.users import Role
 
@@ -117,6 +121,25 @@ def test_every_person_may_query(site: Site, role: Role) -> None:
     with BrokerConnection.connect_as(settings) as connection:
         assert connection.fleet.query(limit=1).total == len(NAMES)
         assert load_proplet_page(connection, {}, "pi-8", 2).names == ["pi-9", "pi-10"]
+
+
+@pytest.mark.thorough
+def test_the_dashboard_knows_every_proplet(site: Site) -> None:
+    """TASK-275."""
+    model, complete = ReadModel(), threading.Event()
+
+    def check() -> None:
+        if f"proplets/{NAMES[-1]}/state" in model.retained and len(
+            model.summaries(EntityKind.PROPLET)
+        ) >= len(NAMES):
+            complete.set()
+
+    with site.connect() as connection:
+        live = LiveReadModel(connection.session, time.time, model)
+        live.add_change_listener(check)
+        assert complete.wait(DEADLINE_S)
+        with live.lock_for_reading():
+            assert all(model.proplet(name)["status"] == "online" for name in NAMES)
 
 
 @pytest.fixture

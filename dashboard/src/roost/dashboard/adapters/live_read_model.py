@@ -19,6 +19,7 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.shared_connection import RetainedCache, SharedConnectionFactory
 from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel, redact
+from roost.dashboard.adapters.fleet_pages import FleetPages
 from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
 from roost.wire.topic import matches
@@ -72,7 +73,10 @@ class LiveReadModel:
         self._listeners: set[Callable[[], None]] = set()
         self._was_connected = False
         self._redacted: ReadModel | None = None
-        session.subscribe(FILTERS, self._on_message)
+        self._pages = FleetPages(session, clock, user, self._apply)
+        # The proplets come last, because a large fleet's messages may fill the broker's queue.
+        filters = sorted(FILTERS, key=lambda name: name.startswith("proplets/"))
+        session.subscribe(filters, self._on_message)
 
     @property
     def connected(self) -> bool:
@@ -166,6 +170,10 @@ class LiveReadModel:
     def _on_message(self, received: ReceivedMessage, token: AckToken) -> None:
         self._session.ack(token)
         self._marker.record(received)
+        self._pages.follower.on_message(received.topic, received.payload)
+        self._apply(received)
+
+    def _apply(self, received: ReceivedMessage) -> None:
         with self._lock:
             now = self._clock()
             if self._redacted is not None:
