@@ -15,7 +15,7 @@ from roost.protocol.round.messages import MAX_PARTICIPANTS, MAX_RESERVE
 from roost.protocol.task.fleet import FleetEntry
 
 _DEVICES_PER_PROFILE: Final = 10
-_NEED_EVERY_DEVICE: Final = ("epsilon", "data", "project")
+_NEED_EVERY_DEVICE: Final = {"epsilon": "--epsilon", "data": "--dataset", "project": "a project"}
 
 
 @contextmanager
@@ -58,10 +58,10 @@ def _count_if_large(connection: BrokerConnection, selector: dict[str, Any]) -> i
 
 
 def _sample_size(given: dict[str, Any], total: int) -> int:
-    for name in _NEED_EVERY_DEVICE:
+    for name, option in _NEED_EVERY_DEVICE.items():
         if given.get(name) is not None:
             raise UsageError(
-                f"--{name} (`{name}`) sends a task to every matching device first, which works for "
+                f"{option} sends a task to every matching device first, which works for "
                 f"up to {MAX_PARTICIPANTS:,} devices, but {total:,} match; select fewer by label"
             )
     share = given.get("participants_per_round") or total
