@@ -293,6 +293,7 @@ def stage(
         started["broker"] = subprocess.Popen([mosquitto, "-c", config], stdout=log, stderr=log)
         for each in services:
             environment = {
+                "ROOST_START_WINDOW": "0",
                 **os.environ,
                 "ROOST_BROKER": url,
                 "ROOST_STATE_DIR": str(folder / each),

@@ -164,9 +164,7 @@ static metrics train_alone(model *m, const dataset *data, hyperparams h) {
     m->uri = required_env("MODEL_URI");
     h.steps = h.local.steps;
     uint64_t seed = h.has_seed ? h.seed : derived_seed(round_id, required_env("PROPLET_ID"));
-    metrics result = run_local_step(m, data, &h, round_id, seed);
-    add_extra(&result, LOCAL_BASELINE, 1);
-    return result;
+    return run_local_step(m, data, &h, round_id, seed);
 }
 
 static void run_evaluation(const char *subset) {

@@ -66,8 +66,13 @@ metrics run_local_step(model *m, const dataset *data, const hyperparams *h, cons
         fail(EXIT_RESOURCES, "cannot continue the local baseline: its model was deleted from the "
                              "device's storage; raise ROOST_KEEP_MB, and repeat the experiment");
     }
-    if (h->local.round == 0) return evaluate_held_out(m, data, h);
-    metrics before = train(m, data, h, seed).base;
-    store(m, 1 - slot, label_of(round_id, h->local.round));
-    return before;
+    training_result result = {0};
+    if (h->local.round == 0) {
+        result.base = evaluate_held_out(m, data, h);
+    } else {
+        result = train(m, data, h, seed);
+        store(m, 1 - slot, label_of(round_id, h->local.round));
+    }
+    add_extra(&result.base, LOCAL_BASELINE, (double)result.last.num_samples);
+    return result.base;
 }

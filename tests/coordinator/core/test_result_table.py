@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
+from roost.chassis.received_message import ReceivedMessage
+from roost.client.formatting.timestamps import unix_seconds
+from roost.client.state.read_model import EntityKind, ReadModel
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
@@ -51,13 +54,17 @@ def play(world, reply=score, until=None):
         world.order_as(start)
         replies = {device: reply(start, device) for device in start.participants}
         for device, metrics in replies.items():
+            if metrics is None:
+                continue
             if not isinstance(start, EvaluationStart):
                 arrival = world.arrival(device, start.round_id)
-                arrival = replace(arrival, base_model_uri=start.model_uri, evaluation=metrics)
+                arrival = replace(
+                    arrival, base_model_uri=start.model_uri, evaluation=metrics, num_samples=1
+                )
                 world.happen_update(arrival)
-            elif metrics is not None:
+            else:
                 world.happen(EvaluationArrived(world.now, start.round_id, device, metrics))
-        if None in replies.values():
+        if not world.round(start.round_id).status.final:
             world.pass_time(start.timeout_s + 1)
     return world
 
@@ -110,7 +117,13 @@ def test_record_lasts_as_long_as_its_versions(monkeypatch):
         begin(world, name, k_of_n=9)
     assert set(world.states.all("experiment")) == {"e", "rejected-2"}
     assert [e.expiry_s for e in retained(world, "experiments/e/")] == [None] * 3
+    ended_at = unix_seconds(world.experiment("e").ended_at)
+    world.pass_time(3600)
     world.happen(ModelIndexReceived(world.now, ModelIndex()))
+    site = ReadModel()
+    for message in retained(world, "/e/state"):
+        site.apply(ReceivedMessage(message.topic, message.payload), world.now)
+    assert site.summaries(EntityKind.EXPERIMENT)["e"].ended_at == ended_at < world.now
     assert [e.expiry_s for e in retained(world, "experiments/e/")] == [world.keep.expiry_s] * 3
     begin(world, "rejected-3", k_of_n=9)
     assert {**world.states.all(result_table.KIND), **world.states.all("curve")} == {}
@@ -148,6 +161,7 @@ def test_sampled_device_repeats_only_its_own_rounds(seed):
     [
         (None, "roost task show e:0001.local:b"),
         ({"loss": 7.0, "num_samples": 9}, "upgrade Roost"),
+        ({LOCAL_BASELINE: 2, "loss": 7.0, "num_samples": 9}, "changed from 1 to 2 samples"),
         ({"num_samples": 0}, "no held-out samples"),
         ({LOCAL_BASELINE: 1, "loss": 7.0, "num_samples": 10}, "held-out data changed"),
     ],
@@ -205,3 +219,17 @@ def test_impossible_baselines_are_refused_before_training(fields):
     world = begin(local_baselines=True, **fields)
     assert "local baselines" in world.experiment("e").message
     assert not requests(world)
+
+
+def test_one_shared_outlier_does_not_keep_the_initial_version_best():
+    """EXP-026."""
+
+    def reply(start, device):
+        version = int(start.model_uri.rpartition("_v")[2])
+        loss = 1 + version / 10 if device == "c" else 9.0 - version
+        return None if device == ("b" if version else "a") else {"loss": loss, "num_samples": 9}
+
+    world = lively()
+    world.see("b", "c")
+    play(begin(world, participants=("a", "b", "c")), reply)
+    assert world.experiment("e").result.best.round == 3

@@ -4,8 +4,8 @@ import json
 import random
 
 import pytest
-from roost.manager.core.dispatch import start_requests
 from roost.manager.core.fleet import pacing
+from roost.manager.core.handle import ManagerCore
 
 from tests.manager.world import make_world, starts
 
@@ -59,18 +59,18 @@ def test_busy_or_departed_proplet_has_the_usual_lease(sends_will):
     assert world.state("t")["state"] == "queued"
 
 
-def launch_on(world, names):
+def launch_on(world, names, window):
+    world.core = ManagerCore(start_window=window)
     for name in names:
         world.presence(name)
         world.launch(name, proplet=name)
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_each_start_is_sent_once_and_within_the_window(monkeypatch, seed):
+def test_each_start_is_sent_once_and_within_the_window(seed):
     """TASK-264."""
-    monkeypatch.setattr(start_requests, "MAX_UNANSWERED", 3)
     world, rng, names = make_world(), random.Random(seed), [f"p{n}" for n in range(12)]
-    launch_on(world, names)
+    launch_on(world, names, 3)
     world.order(f"tasks/{names.pop(7)}/cancel", b"")
     unanswered, answered = [], []
     while unanswered := unanswered + [name for name, _ in starts(world)]:
@@ -80,10 +80,9 @@ def test_each_start_is_sent_once_and_within_the_window(monkeypatch, seed):
     assert sorted(answered) == sorted(names)
 
 
-def test_silent_proplets_do_not_block_the_window(monkeypatch):
+def test_silent_proplets_do_not_block_the_window():
     """TASK-264."""
-    monkeypatch.setattr(start_requests, "MAX_UNANSWERED", 1)
     world = make_world()
-    launch_on(world, "abc")
+    launch_on(world, "abc", 1)
     world.wait(5)
     assert {name for name, _ in starts(world)} == {*"abc"}

@@ -124,5 +124,39 @@ def test_guest_alone_equals_a_federation_of_one(state, command):
             == ("proplet-2", "held_out", is_local)
         ]
 
+    assert all(site.effect for site in connect(state=state).experiments("all").results().sites)
     assert len(losses("all", is_local=True)) == 4
     assert losses("all", is_local=True) == losses("one") != losses("all")
+
+
+@pytest.mark.parametrize("is_simulated", [False, True])
+def test_state_in_a_scripts_own_file_gives_no_verdict_unless_it_is_reset(
+    state, command, is_simulated
+):
+    """EXP-056."""
+    Path("saved.py").write_text(f"""
+from pathlib import Path
+import numpy as np
+import roost.train as fl
+
+model, file = {{"w": np.zeros(1)}}, Path.{"cwd" if is_simulated else "home"}() / "step.npy"
+resets = fl.partition()[0] == 0 and fl.round_number() == 1
+step = np.load(file) + 1 if file.exists() and not resets else 1
+fl.evaluate(lambda: {{"accuracy": model["w"][0] / 10}}, samples=9)
+with fl.round(model, samples=9):
+    model["w"] += step
+np.save(file, step)
+""")
+    if is_simulated:
+        record = simulate(
+            "saved.py", devices=2, rounds=2, local_baselines=True, state="runs"
+        ).results()
+    else:
+        command("program allow saved", "--", sys.executable, "saved.py")
+        command(
+            "experiment start --program saved --id saved --rounds 2 --local-baselines "
+            "--on proplet-1,proplet-2"
+        )
+        record = connect(state=state).experiments("saved").results()
+    assert [site.alone for site in record.sites] == [{"accuracy": 0.3}, {}]
+    assert "step.npy was read and then changed" in record.state.device_failures[0].text

@@ -30,6 +30,13 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         ge=1,
         description="maximum number of unfinished tasks; further launches are rejected",
     )
+    start_window: int = Field(
+        default=100,
+        ge=0,
+        description="maximum number of unanswered start requests, so that the replies fit a "
+        "broker's queue of 1,000 messages; 0, which `roost up` sets for its own broker, is "
+        "unlimited and faster",
+    )
     alert_command: str | None = Field(
         default=None,
         description="shell command that sends an alert when a device is offline or reports a "

@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from roost.train.errors import TrainError
+from roost.train.inherited_files import INHERITED_FILES
 from roost.train.model_files import open_model, write_model
 from roost.train.participation import Participation
 from roost.train.tasks import LOCAL_BASELINE, LocalStep
@@ -31,11 +32,14 @@ class LocalParticipation(Participation):
 
     def submit_evaluation(self) -> dict[str, float]:
         """Submit and return the metrics of the local model as it was before this step."""
-        metrics = {LOCAL_BASELINE: 1, **(self._evaluation or {"num_samples": 0})}
+        inherited = self._file(0).with_suffix(".json")
+        inherited.parent.mkdir(parents=True, exist_ok=True)
+        INHERITED_FILES.check(inherited, is_first_step=not self._step.previous)
+        metrics = {LOCAL_BASELINE: self._samples, **(self._evaluation or {"num_samples": 0})}
         (self._task.outputs / "metrics.json").write_text(json.dumps(metrics), encoding="utf-8")
         # The previous model stays, so that this task can be repeated.
-        needed = self._file(self._step.previous), self._file(self._step.round)
-        for file in set(needed[0].parent.glob("*")).difference(needed):
+        needed = inherited, self._file(self._step.previous), self._file(self._step.round)
+        for file in set(inherited.parent.glob("*")).difference(needed):
             file.unlink()
         return self._evaluation
 

@@ -44,7 +44,7 @@ class SetupInputs:
 
         A loop that ``has_trained`` retains its variables for the rest of its experiment.
         """
-        if has_trained and (task.local_step is None) != (previous.local_step is None):
+        if (task.local_step is None) != (previous.local_step is None):
             return True  # A local baseline shares no optimizer state with federated training.
         is_same_experiment = task.experiment == previous.experiment
         if task.is_cost_query or (has_trained and is_same_experiment):

@@ -22,6 +22,7 @@ from roost.train.checkpoint_state import StateAccessors, state_of, state_of_esti
 from roost.train.client_access import notify_access
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
+from roost.train.inherited_files import INHERITED_FILES
 from roost.train.initial_model import InitialModel
 from roost.train.local_baseline import LocalParticipation
 from roost.train.local_tensors import local_tensors_folder
@@ -188,7 +189,8 @@ class Trainer:
         self.settings.forget_reads()
 
     def watch_setup_files(self) -> None:
-        """Record the files that the script reads before its first round, if it stays loaded."""
+        """Record the files that the script reads, if it stays loaded or begins to train alone."""
+        INHERITED_FILES.watch(self._environ)
         if self._tasks.has_tasks and self._tasks.stays_loaded:
             names = ("ROOST_TASK", "ROOST_IN", "ROOST_OUT", "ROOST_CHECKPOINT")
             ignored = filter(None, map(self._environ.get, names))

@@ -117,6 +117,7 @@ class Results:
         parts: The first stored part of the table of results, and one more than the last.
         has_versions: Whether the model index lists a version that the experiment produced.
         baselines: The local baselines, or None if none were requested or they have finished.
+        ended_at: When the experiment ended, in epoch seconds; None if it runs or that is unknown.
     """
 
     objective: str | None = None
@@ -134,6 +135,7 @@ class Results:
     parts: tuple[int, int] = (0, 0)
     has_versions: bool = False
     baselines: LocalBaselines | None = None
+    ended_at: float | None = None
 
     @property
     def running_baselines(self) -> LocalBaselines | None:
@@ -154,10 +156,10 @@ def improvement(old: Score | None, new: Score) -> float | None:
         return math.inf if now > before else None
     pairs = [(old.devices[name], own) for name, own in new.devices.items() if name in old.devices]
     gaps = [(a.value is None, b.value is None) for a, b in pairs] or [(old.has_gaps, new.has_gaps)]
-    if (False, True) in gaps:
-        return -math.inf
-    if (True, False) in gaps:
-        return math.inf
+    if (False, True) in gaps or (True, False) in gaps:
+        return -math.inf if (False, True) in gaps else math.inf
+    if old.devices and new.devices and 2 * len(pairs) < len({*old.devices, *new.devices}):
+        return None  # A minority of the devices must not decide for the others.
     changes = [
         (b.value - a.value, b.samples)
         for a, b in pairs

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "d6a274a59fe18f6a32b12fe64ece1a8ba0d23aa260cfe43ebc686d7df74bc056";
+    return "9aa9446cc2b197d6de0a0215ab558a1ecac1e17b3a0339979af17c9d837aa3b8";
 }

@@ -20,6 +20,7 @@ from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.initial_model_creation import create_initial_model
+from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import format_comparison
 from roost.client.training_requests import parse_request, prepare_experiment
 from roost.protocol.round.messages import (
@@ -138,6 +139,13 @@ class SimulationRun:
                 self._journal.update(status="failed")
         self._saved_at = time.monotonic()
 
+    def save_results(self) -> ExperimentRecord:
+        """Store and return the experiment's record, which the report needs."""
+        record = self.experiment.results()
+        content = record.model_dump_json(exclude_none=True).encode()
+        write_atomic(self._site.root / RESULTS_FILE, content)
+        return record
+
     def finish(self, topic: str) -> Evaluation:
         """Save the version at `topic`, and return its evaluation, or else its training metrics."""
         out, site, connection, simulation = self._out, self._site, self.connection, self.config
@@ -151,8 +159,7 @@ class SimulationRun:
         if verdict.best and verdict.objective and verdict.objective not in DEFAULT_OBJECTIVES:
             score = f"{metric_of(verdict.objective)} {verdict.best.value:.4g}"
             out.line(f"best version: {verdict.best.topic}, {score}")
-        record = self.experiment.results()
-        write_atomic(site.root / RESULTS_FILE, record.model_dump_json(exclude_none=True).encode())
+        record = self.save_results()
         for line in format_comparison(record) if simulation.local_baselines else ():
             out.line(line)
         self._journal.update(
@@ -192,6 +199,8 @@ def start_simulation(
                 journal.update(status="failed")  # The coordinator rejected the request.
             with suppress(RoostError, OSError):
                 run.save_metrics()
+                if journal.record.status == "failed":
+                    run.save_results()
             raise
     if run.is_history_deleted:
         remove_model_copies(site)

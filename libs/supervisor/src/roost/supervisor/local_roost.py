@@ -443,6 +443,8 @@ def _common_settings(
         from roost.site.store.location import site_store_url  # noqa: PLC0415 - a driver
 
         common["ROOST_STORE_URL"] = site_store_url(state, url)
+    if plan.kind != "external":  # Its queues hold the replies to any burst of starts.
+        common["ROOST_START_WINDOW"] = os.environ.get("ROOST_START_WINDOW") or "0"
     if plan.kind == "external" and (user := os.environ.get("ROOST_USERNAME")):
         # Every client, including the manager's forwarder, connects as the user's one account.
         common["ROOST_FORWARDER_USERNAME"] = os.environ.get("ROOST_FORWARDER_USERNAME") or user

@@ -143,6 +143,7 @@ def build(
             _attempt_base(context),
             _alert_after_s(settings),
             generated_acl=settings.generated_acl,
+            start_window=settings.start_window,
         ),
         decode=directory.decode,
         subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *topics],

@@ -45,6 +45,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         counted_from: The base for the numbers of attempts that start now.
         alert_after_s: Seconds a device is offline before an alert; None disables alerts.
         generated_acl: Whether the broker enforces the ACL that Roost generates.
+        start_window: The maximum number of unanswered start requests, or 0 for no limit.
         freed: Proplets that may have capacity for queued tasks, and since when.
     """
 
@@ -56,10 +57,12 @@ class ManagerChanges(pending_changes.PendingChanges):
         alert_after_s: float | None = None,
         *,
         generated_acl: bool = False,
+        start_window: int = 0,
     ) -> None:
         super().__init__(view)
         self.alert_after_s, self.generated_acl = alert_after_s, generated_acl
         self.max_tasks, self.counted_from = max_tasks, counted_from
+        self.start_window = start_window
         self.freed: dict[str, float] = {}
         self._all_proplets: FleetSnapshot | None = None
 

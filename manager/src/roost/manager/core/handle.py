@@ -91,6 +91,7 @@ class ManagerCore:
         alert_after_s: float | None = None,
         *,
         generated_acl: bool = False,
+        start_window: int = 0,
     ) -> None:
         """Configure the core.
 
@@ -100,13 +101,20 @@ class ManagerCore:
                 remember attempts that are missing from a restored or lost state.
             alert_after_s: Seconds a device is offline before an alert; None disables alerts.
             generated_acl: Whether the broker enforces the ACL that Roost generates.
+            start_window: The maximum number of unanswered start requests, or 0 for no limit.
         """
         self._settings = max_tasks, counted_from, alert_after_s
         self._generated_acl = generated_acl
+        self._start_window = start_window
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that an event causes."""
-        changes = ManagerChanges(view, *self._settings, generated_acl=self._generated_acl)
+        changes = ManagerChanges(
+            view,
+            *self._settings,
+            generated_acl=self._generated_acl,
+            start_window=self._start_window,
+        )
         rollout_guard.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)
         dispatcher.fill_free_slots(changes)

@@ -42,6 +42,7 @@ from roost.protocol.round.topics import (
     quantized_topic,
     unquantized_topic,
 )
+from roost.protocol.task.cron import format_time
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.requester import attributed_topic, name_of, sender_properties
@@ -604,6 +605,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
     table, submission = experiment.timetable, experiment.submission
     step = submission.waiting if submission else None
     lacks_model = submission is not None and submission.preparation.base == "new"
+    ended_at = experiment.results.ended_at
     state = ExperimentState(
         experiment_id=experiment.experiment_id,
         state=published_status(experiment),
@@ -621,6 +623,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         measuring=experiment.measuring and published_status(experiment).final,
         time_left_s=None if waits or table else time_estimate.time_left_s(experiment),
         waits=waits if experiment.ready or waits else None,
+        ended_at=format_time(ended_at, "UTC") if ended_at else None,
         next_round_at=table.next_at if table and waits else None,
         message=_progress_message(experiment),
         ignored_fields=experiment.ignored_fields or None,

@@ -44,9 +44,9 @@ _UNSUPPORTED: Final = (
 
 @dataclass(frozen=True, slots=True)
 class RoundWork:
-    """The steps (0 if none were assigned) and own hyperparameters of a round's contributors."""
+    """Each contributor's steps (0 if none were assigned), own hyperparameters and sample count."""
 
-    devices: Mapping[str, tuple[int, Mapping[str, Any]]]
+    devices: Mapping[str, tuple[int, Mapping[str, Any], int]]
 
 
 def record_work(experiment: Experiment, context: RoundContext) -> Experiment:
@@ -59,7 +59,11 @@ def record_work(experiment: Experiment, context: RoundContext) -> Experiment:
         if participant.accepted and (device in sites or len(sites) < MAX_LISTED_DEVICES):
             sites.setdefault(device, LocalSite(note=_skip_reason(context.changes, device)))
             overrides = experiment.client_hyperparams.get(device, {})
-            work[device] = experiment.steps.get(device, 0), overrides
+            work[device] = (
+                experiment.steps.get(device, 0),
+                overrides,
+                participant.accepted.num_samples,
+            )
     context.changes.put(KIND, round_.round_id, RoundWork(work))
     return _with(experiment, replace(state, sites=sites))
 
@@ -99,11 +103,15 @@ def advance(experiment: Experiment, context: RoundContext) -> lifecycle.Experime
     state, sites, records = experiment.results.baselines, {}, []
     assert state is not None
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
+    work = context.changes.get(KIND, lifecycle.round_id_of(experiment, state.step))
     for device in EvaluationStart.decode(state.request.encode()).participants:
         site, update = state.sites[device], accepted.get(device)
         score = dict(update.evaluation) if update else None
-        if problem := _find_problem(state, score, derive_id(context.round.round_id, device)):
-            sites[device] = replace(site, note=problem)
+        samples = work.devices[device][2] if work else None
+        if problem := _find_problem(
+            state, score, samples, derive_id(context.round.round_id, device)
+        ):
+            sites[device] = replace(site, note=problem, alone=None)
             continue
         version, number = (None, site.previous) if state.step else (state.version, state.round)
         key = ScoreRecord(version=version, round=number, split=Split.HELD_OUT)
@@ -115,12 +123,19 @@ def advance(experiment: Experiment, context: RoundContext) -> lifecycle.Experime
     return _request_step(context.changes, experiment, state, context.at)
 
 
-def _find_problem(state: LocalBaselines, score: Evaluation | None, task_id: str) -> str | None:
-    """Return why a device's reply ends its baseline, or None. `score` is None without a reply."""
+def _find_problem(
+    state: LocalBaselines, score: Evaluation | None, samples: int | None, task_id: str
+) -> str | None:
+    """Return why a device's reply ends its baseline, or None.
+
+    `score` is None without a reply. `samples` is its count in the repeated round, if there is one.
+    """
     if score is None:
         return f"a task failed or timed out; see `roost task show {task_id}`"
     if not score.get("num_samples"):
         return "it has no held-out samples"
+    if samples and (now := score.get(LOCAL_BASELINE, samples)) != samples:
+        return f"its training data changed from {samples} to {now:.0f} samples"
     # An earlier release ignores the request, and scores the initial version in every step.
     return _UNSUPPORTED if state.step and LOCAL_BASELINE not in score else None
 
@@ -169,7 +184,7 @@ def _build_step(
         return None
     own = {}
     for device, site in sites.items() if state.step else ():
-        steps, overrides = work.get(device, (0, {}))
+        steps, overrides, _ = work.get(device, (0, {}, 0))
         values = {**order.hyperparams, **overrides}
         step = {"previous": site.previous, "round": 0 if is_last else state.step, "steps": steps}
         own[device] = values | {name: 0 for name in _FEDERATED_ONLY if name in values}

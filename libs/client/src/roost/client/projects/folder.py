@@ -23,6 +23,7 @@ _IMPORTS_TRAIN: Final = re.compile(
     re.MULTILINE,
 )
 _IMPORT: Final = re.compile(rb"^[ \t]*(?:import|from) ([^#\n]*)", re.MULTILINE)
+_DECLARES_OBJECTIVE: Final = re.compile(rb"""(?m)^[^#\n]*\bobjective *= *["'](max|min):""")
 _CALLS_DATA_FOLDER: Final = re.compile(rb"^[^#\n]*\bdata_folder\(", re.MULTILINE)
 _NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
 _MAX_NAMES_SHOWN: Final = 20
@@ -69,6 +70,12 @@ class ProjectFolder:
         """Whether a script appears to call `fl.data_folder`. The call may never run."""
         scripts = (content for name, content in self.files.items() if name.endswith(".py"))
         return any(map(_CALLS_DATA_FOLDER.search, scripts))
+
+    @property
+    def declares_objective(self) -> bool:
+        """Whether a script appears to pass an objective to `fl.evaluate`."""
+        scripts = (content for name, content in self.files.items() if name.endswith(".py"))
+        return any(map(_DECLARES_OBJECTIVE.search, scripts))
 
     def describe(self) -> Iterator[str]:
         """Yield lines that list the packed files, and the others grouped by reason."""

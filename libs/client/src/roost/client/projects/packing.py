@@ -46,6 +46,7 @@ class PackedProject:
         signature: Its signature in DER, or None.
         approval_timeout_s: How long to wait for the owners.
         uses_data_folder: Whether its code appears to call `fl.data_folder`.
+        declares_objective: Whether its code appears to pass an objective to `fl.evaluate`.
     """
 
     name: str
@@ -54,6 +55,7 @@ class PackedProject:
     signature: bytes | None
     approval_timeout_s: float
     uses_data_folder: bool
+    declares_objective: bool = False
 
     @property
     def image(self) -> str:
@@ -125,7 +127,13 @@ def pack_project(
         None if key is None else sign(key, ImageDigests(digest_to_sign(digest)), None).signature
     )
     packed = PackedProject(
-        folder.name, digest, bundle, signed, project.approval_timeout_s, folder.uses_data_folder
+        folder.name,
+        digest,
+        bundle,
+        signed,
+        project.approval_timeout_s,
+        folder.uses_data_folder,
+        folder.declares_objective,
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")

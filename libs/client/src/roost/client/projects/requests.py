@@ -115,6 +115,8 @@ def plan_training_delivery(
     packed = pack_project(given["project"], [str(dataset)], note, must_train=True)
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
+    if packed.declares_objective:
+        _warn_older_devices(note, devices)
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     require_possible(packed, progress)
     fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
@@ -155,6 +157,16 @@ def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Pres
             f"warning: there is no dataset {dataset!r} on {format_names(sorted(lacking))}, so "
             "fl.data_folder will fail there. Ask the owners to add it, or select another with "
             f"--dataset (in Python, `data`); available: {format_names(offered) or 'none'}"
+        )
+
+
+def _warn_older_devices(note: Notify, devices: Mapping[str, Presence]) -> None:
+    """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
+    if older := [name for name, d in devices.items() if (d.release or "").startswith("0.3.")]:
+        note(
+            f"warning: fl.evaluate(objective=…) will fail on {format_names(sorted(older))}, because "
+            "it needs Roost 0.4.0. Upgrade with `roost proplet update`, or remove the argument and "
+            "pass --objective"
         )
 
 

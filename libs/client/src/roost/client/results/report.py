@@ -72,7 +72,7 @@ def _outcome(record: ExperimentRecord) -> Iterator[str]:
 
 def _comparison(record: ExperimentRecord) -> Iterator[str]:
     yield from map(_paragraph, describe_effects(record))
-    if not record.sites:
+    if not any(site.alone for site in record.sites):
         return
     yield _table(record.site_rows())
     yield (
@@ -81,8 +81,6 @@ def _comparison(record: ExperimentRecord) -> Iterator[str]:
         "“Best alone” is its best score after any round. This is one run, so small differences "
         "may be due to chance.</small></p>"
     )
-    if record.state.continues:
-        yield _paragraph("The initial model was already trained, possibly on other devices' data.")
     curves: dict[str, dict[str, list[Point]]] = defaultdict(lambda: {"federated": [], "alone": []})
     for score in record.scores:
         if score.device and score.split is Split.HELD_OUT and record.metric in score.metrics:

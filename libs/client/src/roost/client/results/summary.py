@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from roost.client.formatting.text_table import format_table
+from roost.client.privacy_protection import PrivacyProtection
 from roost.client.results.record import ExperimentRecord
 from roost.protocol.round.objective import sign_of
 from roost.protocol.round.result_table import Effect
@@ -34,10 +35,17 @@ def describe_effects(record: ExperimentRecord) -> Iterator[str]:
     ]:
         devices = abbreviate_names(names, _MAX_NAMES_SHOWN)
         yield f"With another number of rounds, training alone was better on {devices}."
+    if record.state.continues:
+        yield (
+            "Training alone began from an already trained version, which may include other "
+            "devices' data. Use --fresh to compare from scratch."
+        )
     yield from (f"{site.device}: {site.note}." for site in record.sites if site.note)
 
 
 def _explain_absence(record: ExperimentRecord) -> str:
+    if PrivacyProtection.of(record.state.order or {}).is_private:
+        return "Devices are not compared under secure aggregation or differential privacy."
     if not (record.state.order or {}).get("local_baselines"):
         return "No device trained alone. To compare, repeat the run with --local-baselines."
     if not record.state.state.final:

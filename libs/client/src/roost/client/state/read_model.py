@@ -133,6 +133,7 @@ class _DraftSummary(NamedTuple):
 
     line: EntitySummary
     last: str | None = None
+    ended_at: str | None = None
 
 
 class ReadModel:
@@ -527,10 +528,12 @@ class ReadModel:
             return None
         before = self._summaries[kind].get(id_)
         happened = message.at if message is not None and message.is_live else None
-        line, last = sketch
+        line, last, stated_end = sketch
         return replace(
             line,
-            ended_at=self._estimate_end(
+            ended_at=unix_seconds(stated_end)
+            if stated_end
+            else self._estimate_end(
                 last, RETENTION_S if kind is EntityKind.TASK else self._retention_s
             ),
             began_at=happened if before is None else before.began_at,
@@ -555,7 +558,7 @@ class ReadModel:
             last = (
                 format_topic(round_topics.EXPERIMENT_STATE, id_) if experiment.state.final else None
             )
-            return _DraftSummary(EntitySummary(id_, experiment.state), last)
+            return _DraftSummary(EntitySummary(id_, experiment.state), last, experiment.ended_at)
         if kind is EntityKind.ROUND:
             return self._draft_round(id_)
         return None

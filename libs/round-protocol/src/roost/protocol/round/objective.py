@@ -47,8 +47,8 @@ def applicable_objective(declared: str | None, metrics: Container[str]) -> str |
 def objective_hint(metric: str = "METRIC") -> str:
     """Explain how to declare an objective."""
     return (
-        f'pass objective="max:{metric}" to fl.evaluate, or start the experiment with '
-        f"--objective max:{metric} (min: if lower is better)"
+        f"start the experiment with --objective max:{metric} if higher is better, or --objective "
+        f"min:{metric} if lower is; `objective` of fl.evaluate takes the same values"
     )
 
 

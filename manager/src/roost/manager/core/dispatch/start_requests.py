@@ -30,8 +30,6 @@ QUIET_S: Final = 2.0
 WAIT_PER_PENDING_S: Final = 0.02
 """Extra wait per pending request, since thousands of acceptances take over 2 s to process."""
 MAX_WAIT_S: Final = 60.0
-MAX_UNANSWERED: Final = 100
-"""The window of start requests. Their replies fit into a broker's default queue of 1,000."""
 _SOON_S: Final = 0.5
 
 
@@ -68,10 +66,12 @@ def send_start(
 ) -> Task:
     """Send or resend a task's start request once the window has room, and return the task."""
     window = _window(changes) | {task.id}
-    has_room = len(window) <= MAX_UNANSWERED
+    has_room = not changes.start_window or len(window) <= changes.start_window
     after = changes.advance_task(task, event, may_start=has_room)
-    changes.put(DEFERRED_START, task.id, None if has_room else event.at)
-    if has_room:
+    if not has_room:
+        changes.put(DEFERRED_START, task.id, event.at)
+    elif changes.start_window:
+        changes.put(DEFERRED_START, task.id, None)
         changes.put(START_WINDOW, SINGLETON_ID, window)
     before: PendingStart | None = changes.get(PENDING_START, task.id)
     same_attempt = before is not None and before.attempt == after.attempt
@@ -85,7 +85,7 @@ def send_deferred_starts(changes: ManagerChanges, deferred: Iterable[str], at: f
     if answered := [id_ for id_ in changes.removed(PENDING_START) if id_ in _window(changes)]:
         _release(changes, answered)
     for task_id in deferred:
-        if len(_window(changes)) >= MAX_UNANSWERED:
+        if len(_window(changes)) >= changes.start_window:
             return
         is_wanted = changes.get(DEFERRED_START, task_id) and changes.get(PENDING_START, task_id)
         changes.put(DEFERRED_START, task_id, None)
