@@ -164,7 +164,7 @@ def _warn_older_devices(note: Notify, devices: Mapping[str, Presence]) -> None:
     """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
     if older := [name for name, d in devices.items() if (d.release or "").startswith("0.3.")]:
         note(
-            f"warning: fl.evaluate(objective=…) will fail on {format_names(sorted(older))}, because "
+            f"warning: fl.evaluate(objective=…) will fail on {format_names(sorted(older))}: "
             "it needs Roost 0.4.0. Upgrade with `roost proplet update`, or remove the argument and "
             "pass --objective"
         )
