@@ -33,7 +33,7 @@ METHOD = (
     "the acknowledgement of a message, which it sends every 10 ms. Only these two connections are "
     "real, unless a row gives a number of idle TLS connections. A prepared site has "
     "[no example bindings and a restricted phone bridge]"
-    "(../docs/guides/operations/sizing.md)."
+    "(../docs/guides/operations/sizing.md#large-fleets)."
 )
 
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from roost.manager.core.fleet import eviction
 from roost.manager.core.fleet.eviction import UNSEEN_RETENTION_S
-from roost.manager.core.handle import PRUNE_EVERY_S
+from roost.manager.core.handle import PRUNE_EVERY_S, ManagerCore
 
 from tests.manager.world import World, make_world, starts
 from tests.support.hypothesis_settings import examples
@@ -51,7 +51,7 @@ def test_least_recently_seen_idle_proplet_is_evicted_over_the_limit(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TASK-095."""
-    monkeypatch.setattr(eviction, "MAX_KNOWN_PROPLETS", 3)
+    world.core = ManagerCore(max_proplets=3)
     monkeypatch.setattr(eviction, "EVICTION_SLACK", 1)
     world.presence("busy")
     world.launch("t", proplet="busy", deadline_s=7 * DAY_S)

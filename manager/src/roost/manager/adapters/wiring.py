@@ -142,6 +142,7 @@ def build(
             settings.max_tasks,
             _attempt_base(context),
             _alert_after_s(settings),
+            max_proplets=known_proplet_limit(MAX_KNOWN_PROPLETS),
             generated_acl=settings.generated_acl,
             start_window=settings.start_window,
         ),

@@ -46,6 +46,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         alert_after_s: Seconds a device is offline before an alert; None disables alerts.
         generated_acl: Whether the broker enforces the ACL that Roost generates.
         start_window: The maximum number of unanswered start requests, or 0 for no limit.
+        max_proplets: The maximum number of known proplets, or None for the default.
         freed: Proplets that may have capacity for queued tasks, and since when.
     """
 
@@ -58,11 +59,13 @@ class ManagerChanges(pending_changes.PendingChanges):
         *,
         generated_acl: bool = False,
         start_window: int = 0,
+        max_proplets: int | None = None,
     ) -> None:
         super().__init__(view)
         self.alert_after_s, self.generated_acl = alert_after_s, generated_acl
         self.max_tasks, self.counted_from = max_tasks, counted_from
         self.start_window = start_window
+        self.max_proplets = max_proplets
         self.freed: dict[str, float] = {}
         self._all_proplets: FleetSnapshot | None = None
 

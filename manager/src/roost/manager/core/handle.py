@@ -92,6 +92,7 @@ class ManagerCore:
         *,
         generated_acl: bool = False,
         start_window: int = 0,
+        max_proplets: int | None = None,
     ) -> None:
         """Configure the core.
 
@@ -102,9 +103,10 @@ class ManagerCore:
             alert_after_s: Seconds a device is offline before an alert; None disables alerts.
             generated_acl: Whether the broker enforces the ACL that Roost generates.
             start_window: The maximum number of unanswered start requests, or 0 for no limit.
+            max_proplets: The maximum number of known proplets, or None for the default.
         """
         self._settings = max_tasks, counted_from, alert_after_s
-        self._generated_acl = generated_acl
+        self._generated_acl, self._max_proplets = generated_acl, max_proplets
         self._start_window = start_window
 
     def handle(self, event: Any, view: StateView) -> Decision:
@@ -114,6 +116,7 @@ class ManagerCore:
             *self._settings,
             generated_acl=self._generated_acl,
             start_window=self._start_window,
+            max_proplets=self._max_proplets,
         )
         rollout_guard.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)

@@ -11,8 +11,9 @@ from roost.manager.core.states import PROPLET
 
 UNSEEN_RETENTION_S: Final = 3600.0
 MAX_KNOWN_PROPLETS: Final = 20_000
+"""The default limit. The service raises it according to the machine's memory."""
 EVICTION_SLACK: Final = 1_000
-"""The excess over ``MAX_KNOWN_PROPLETS`` that triggers eviction before the hourly cleanup."""
+"""The excess over the limit that triggers eviction before the hourly cleanup."""
 
 
 def on_presence_cleared(changes: ManagerChanges, event: PresenceCleared) -> None:
@@ -27,7 +28,7 @@ def on_presence_cleared(changes: ManagerChanges, event: PresenceCleared) -> None
 
 def evict_if_full(changes: ManagerChanges, at: float) -> None:
     """Evict a batch of proplets if the manager's limit is reached; call before adding one."""
-    if changes.count(PROPLET) >= MAX_KNOWN_PROPLETS + EVICTION_SLACK:
+    if changes.count(PROPLET) >= _limit(changes) + EVICTION_SLACK:
         evict_silent(changes, at)
 
 
@@ -38,12 +39,16 @@ def evict_silent(changes: ManagerChanges, at: float) -> None:
         (proplet for proplet in known if not changes.tasks_at(proplet.id)),
         key=lambda proplet: proplet.heard_at,
     )
-    surplus = len(known) - MAX_KNOWN_PROPLETS
+    surplus = len(known) - _limit(changes)
     for index, proplet in enumerate(idle):
         if index < surplus:
             _evict(changes, proplet, "too_many")
         elif proplet.presence is None and proplet.heard_at + UNSEEN_RETENTION_S <= at:
             _evict(changes, proplet, "silent")
+
+
+def _limit(changes: ManagerChanges) -> int:
+    return changes.max_proplets or MAX_KNOWN_PROPLETS
 
 
 def _evict(changes: ManagerChanges, proplet: Proplet, reason: str) -> None:
