@@ -15,7 +15,8 @@ from typing import Any, Final
 from benchmarks.largefleet.site import MeasuredSite, populated_site
 
 METHOD: Final = (
-    "A large enrolled fleet. Mosquitto with Roost's ACL, the manager, the coordinator and the "
+    "A large enrolled fleet, on a prepared site (see the enrollment section). "
+    "Mosquitto with Roost's ACL, the manager, the coordinator and the "
     "model server are real; the dashboard is not running. The devices are simulated in one "
     "process, with short presences and paced heartbeats. A tenth have their own TLS connection "
     "and user, and the others share one connection. Commands are timed as whole processes."

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -24,7 +25,7 @@ from benchmarks.scale.connections import raise_open_file_limit
 from benchmarks.scale.fleet import name
 from benchmarks.scale.run import DEADLINE_S, PARAMETERS
 from tests.support.large_site import Site
-from tests.support.secured_broker import make_site, running
+from tests.support.secured_broker import WORKLOADS, make_site, running
 
 SERVICES: Final = ("model-server", "coordinator", "manager")
 _MODEL: Final = topics.MODEL.format(name="global_model", version=0)
@@ -114,7 +115,10 @@ def populated_site(
     raise_open_file_limit()
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        with running(root, make_site(root), max_queued=max_queued) as broker:
+        examples = shutil.ignore_patterns("word-count.toml", "sensor-summary.toml")
+        workloads = shutil.copytree(WORKLOADS, root / "workloads", ignore=examples)
+        prepared = make_site(root, workloads=str(workloads), phones=())
+        with running(root, prepared, max_queued=max_queued) as broker:
             site = MeasuredSite(root, broker, has_short_queue=max_queued is not None)
             try:
                 site.populate(devices, connections)

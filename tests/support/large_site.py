@@ -13,7 +13,7 @@ from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
 from roost.client.mqtt.connection import BrokerConnection
 
-from tests.support.secured_broker import DEADLINE_S, WORKLOADS, SecuredBroker, await_connected
+from tests.support.secured_broker import DEADLINE_S, SecuredBroker, await_connected
 
 
 class Site:
@@ -21,7 +21,9 @@ class Site:
 
     def __init__(self, root: Path, broker: SecuredBroker, *, has_short_queue: bool) -> None:
         self.root, self.broker = root, broker
-        self._overrides = {"ROOST_GENERATED_ACL": "false"} if has_short_queue else {}
+        self._overrides = (
+            {"ROOST_GENERATED_ACL": "false"} if has_short_queue else {"ROOST_START_WINDOW": "0"}
+        )
         self.url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
         self.services: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -32,7 +34,7 @@ class Site:
             **os.environ,
             **self.broker.settings_of("services", name),
             "ROOST_STATE_DIR": str(self.root / name),
-            "ROOST_WORKLOADS": str(WORKLOADS),
+            "ROOST_WORKLOADS": self.broker.site.workloads,
             **self._overrides,
         }
         with log.open("wb") as out:
