@@ -21,7 +21,7 @@ from roost.coordinator.core.states import UsedRoundIdRecord
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex
 from roost.protocol.round.result_table import LOCAL_BASELINE, ExperimentResults
 
-from tests.coordinator.core.test_learning_curves import STARTS, lively
+from tests.coordinator.core.test_learning_curves import STARTS, lively, points
 from tests.coordinator.world import BASE, IMAGE, sha
 
 
@@ -117,7 +117,7 @@ def test_record_lasts_as_long_as_its_versions(monkeypatch):
         begin(world, name, k_of_n=9)
     assert set(world.states.all("experiment")) == {"e", "rejected-2"}
     assert [e.expiry_s for e in retained(world, "experiments/e/")] == [None] * 3
-    ended_at = unix_seconds(world.experiment("e").ended_at)
+    ended_at = unix_seconds(world.experiment("e").end_time)
     world.pass_time(3600)
     world.happen(ModelIndexReceived(world.now, ModelIndex()))
     site = ReadModel()
@@ -233,3 +233,10 @@ def test_one_shared_outlier_does_not_keep_the_initial_version_best():
     world.see("b", "c")
     play(begin(world, participants=("a", "b", "c")), reply)
     assert world.experiment("e").result.best.round == 3
+
+
+def test_evicted_steps_leave_the_curve_unchanged():
+    world = lively(rounds=1, spools=1)
+    world.see("b")
+    before = points(play(begin(world, local_baselines=True), until="e:0001.local"))
+    assert points(play(world)) == before

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
@@ -92,9 +93,10 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "exec_program": lambda _argv: None,
         "blobs": BlobFolder(),
         "is_first_start": True,
-        "state": None,
+        "state": SimpleNamespace(entities=lambda _kind: ()),
         "files": LOCAL_FILES,
         "refresh_ca": lambda: None,
+        "subscribe_states": lambda _topics: None,
     }
     return ServiceContext(**{field.name: known[field.name] for field in fields(ServiceContext)})
 
@@ -118,6 +120,14 @@ def model_server_keeping(versions: int) -> Callable[[Process], ServiceComponents
     return build
 
 
+class _UnthreadedDirectory(manager.DirectoryService):
+    """The manager's decoder without its thread, which only a large fleet needs."""
+
+    start = BackgroundComponent.start
+    stop = BackgroundComponent.stop
+    problem = BackgroundComponent.problem
+
+
 def build_manager(process: Process) -> ServiceComponents:
     """Put the manager together; its forwards have a connection of their own."""
     context = context_of(process, "manager")
@@ -131,6 +141,7 @@ def build_manager(process: Process) -> ServiceComponents:
     with (
         patch.object(manager, "forwarding_session", forwarding_session),
         patch.object(manager, "WallClock", read_wall),
+        patch.object(manager, "DirectoryService", _UnthreadedDirectory),
     ):
         return manager.build(context, _MANAGER, BINDINGS)
 

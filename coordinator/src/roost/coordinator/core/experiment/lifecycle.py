@@ -623,7 +623,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         measuring=experiment.measuring and published_status(experiment).final,
         time_left_s=None if waits or table else time_estimate.time_left_s(experiment),
         waits=waits if experiment.ready or waits else None,
-        ended_at=format_time(ended_at, "UTC") if ended_at else None,
+        end_time=format_time(ended_at, "UTC") if ended_at else None,
         next_round_at=table.next_at if table and waits else None,
         message=_progress_message(experiment),
         ignored_fields=experiment.ignored_fields or None,

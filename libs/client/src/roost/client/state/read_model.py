@@ -558,7 +558,7 @@ class ReadModel:
             last = (
                 format_topic(round_topics.EXPERIMENT_STATE, id_) if experiment.state.final else None
             )
-            return _DraftSummary(EntitySummary(id_, experiment.state), last, experiment.ended_at)
+            return _DraftSummary(EntitySummary(id_, experiment.state), last, experiment.end_time)
         if kind is EntityKind.ROUND:
             return self._draft_round(id_)
         return None

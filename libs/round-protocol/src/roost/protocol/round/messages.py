@@ -884,7 +884,7 @@ class ExperimentState(Message):
     result: ExperimentResult | None = Field(
         default=None, description="objective and best version; omitted by earlier releases"
     )
-    ended_at: str | None = Field(
+    end_time: str | None = Field(
         default=None, description="when it ended, in ISO 8601; omitted by earlier releases"
     )
     next_round_at: str | None = Field(
