@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
