@@ -87,7 +87,10 @@ def test_devices_without_keys_are_listed_with_an_upgrade_hint() -> None:
     for number in (1, 3):
         core.happen(KeysPublished(0.0, name(number), None))
     core.order()
-    assert core.wait() == "keys sum-1"
+    start = core.now
+    while not core.said:
+        assert core.wait() == "keys sum-1"
+    assert 30 <= core.now - start <= 36  # The keys might have come with a reconnection.
     assert "update Roost on device-1, device-3" in str(core.last.message)
 
 

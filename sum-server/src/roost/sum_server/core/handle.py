@@ -76,6 +76,8 @@ from roost.wire.ids import DERIVED_SEPARATOR
 
 UNMASK_TIMEOUT_S: Final = 60.0
 """How long committee members have to respond once the device list is final."""
+REQUIRED_KEYS_TIMEOUT_S: Final = 35.0
+"""The wait for keys that a sum cannot do without. It covers a device's reconnection backoff."""
 KEYS_TIMEOUT_S: Final = 2.0
 """How long a request waits for unknown device keys. A device without keys runs an older Roost."""
 PLAN_RETENTION_S: Final = 3_600.0
@@ -133,6 +135,17 @@ def _on_request(changes: PendingChanges, event: SumRequested) -> None:
         changes.put(ORDER, event.sum_id, event)
         key = f"{_KEYS_DUE} {event.sum_id}"
         changes.emit(SetTimer(key, event.at + KEYS_TIMEOUT_S, durable=False))
+
+
+def _on_keys_due(changes: PendingChanges, waiting: SumRequested, at: float) -> None:
+    """Start a sum without the missing keys, unless it needs them and they may still arrive."""
+    request = waiting.order
+    known = sum(changes.get(KEYS, device) is not None for device in request.devices)
+    until = waiting.at + min(REQUIRED_KEYS_TIMEOUT_S, request.within_s / 2)
+    if known < request.at_least and at < until:
+        changes.emit(SetTimer(f"{_KEYS_DUE} {waiting.sum_id}", at + KEYS_TIMEOUT_S, durable=False))
+    else:
+        _begin(changes, replace(waiting, at=at))
 
 
 def _begin(changes: PendingChanges, event: SumRequested) -> None:
@@ -553,7 +566,7 @@ def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
     if kind == _KEYS_DUE:
         waiting: SumRequested | None = changes.get(ORDER, sum_id)
         if waiting is not None:
-            _begin(changes, replace(waiting, at=event.at))
+            _on_keys_due(changes, waiting, event.at)
         return
     state = load_sum(changes.get, sum_id)
     if state is None:
