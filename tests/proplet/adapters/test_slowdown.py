@@ -2,8 +2,8 @@
 
 import pytest
 from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
-from roost.proplet.guest.process import Stopper
 from roost.proplet.guest.run import GuestOutcome
+from roost.proplet.guest.stopper import Stopper
 from roost.protocol.task.report import FailureReason, Usage
 
 RAN = GuestOutcome(None, usage=Usage(wall_s=0.33))

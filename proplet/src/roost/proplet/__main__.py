@@ -71,6 +71,8 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.secure_sum.masking import OutputMasker
     from roost.proplet.adapters.secure_sum.plans import VerifiedPlanCache
     from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
+    from roost.proplet.adapters.service_shutdown import ServiceShutdown
+    from roost.proplet.adapters.service_state import ServiceStates
     from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
     from roost.proplet.adapters.startup_delay import StartupDelay
     from roost.proplet.adapters.stored_outputs import StoredOutputs
@@ -223,8 +225,11 @@ def build(
         settings, context, transport, folders, mounts, programs, egress_log, derived
     )
     failed = FailedTasks(settings.state_dir / FAILED_DIR)
+    states = ServiceStates(programs.folder, folders.root, context.clock, settings.keep_mb)
+    states.sweep()
     executor = replace(
         executor,
+        states=states,
         check_sums=sums.reject_repeat_contribution,
         check_partners=sums.reject_missing_partners,
         inputs=InputFetcher(meter, lambda: failed.prune(limit=0) | cache.evict()),
@@ -319,6 +324,8 @@ def build(
             egress_log,
             *sum_services,
             *upkeep.background,
+            PeriodicTask(_PRUNE_S, "service-states", states.sweep),
+            ServiceShutdown(executor, lambda: context.session.fault is not None),  # stops first
         ),
     )
 

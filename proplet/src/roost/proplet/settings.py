@@ -120,7 +120,8 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     keep_mb: int = Field(
         default=1024,
         ge=0,
-        description="total size limit in MiB for the storage that guests retain between tasks",
+        description="total size limit in MiB for the storage that guests retain between tasks, "
+        "and the limit for the `HOME` of each service",
     )
     personal: bool = Field(
         default=False,

@@ -201,6 +201,7 @@ ExecStart="{escape_unit_path(python)}" -m roost.proplet
 WorkingDirectory={folder}
 Restart=always
 RestartSec=5
+KillMode=mixed
 OOMPolicy=continue
 NoNewPrivileges=yes
 PrivateTmp=yes

@@ -40,6 +40,7 @@ from roost.proplet.adapters.logs.log_streaming import LogStreamer
 from roost.proplet.adapters.logs.output_log import OutputLog
 from roost.proplet.adapters.logs.program_warnings import WarningLogger
 from roost.proplet.adapters.run_outcome import UnsyncedOutputs, evaluate_run
+from roost.proplet.adapters.service_state import ServiceStates
 from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
 from roost.proplet.adapters.startup_delay import StartupDelay
 from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
@@ -73,6 +74,8 @@ _REPORT_RESERVE_S: Final = 2.0
 _REPORT_RESERVE_FRACTION: Final = 0.2
 _MAX_PENDING_STOPS: Final = 1000
 _POLL_S: Final = 0.2
+GRACE_S: Final = 10.0
+"""The time that a service or a stream has to exit before it is killed."""
 
 _UNHEALTHY: Final = FailureReason.UNHEALTHY
 
@@ -122,6 +125,8 @@ class Executor:
         check_partners: Rejects outputs for a secure sum whose plan lacks one of the given partners.
         store_failure: Takes the inputs of a failed run, so that the owner can replay it.
         disk: Detects a full disk, and waits for space.
+        states: The state directories of services.
+        grace_s: The grace period of services and streams, in seconds.
     """
 
     folders: TaskFolders
@@ -145,12 +150,15 @@ class Executor:
     check_partners: Callable[[Iterable[TaskOutput], Iterable[str]], None] = lambda *_: None
     store_failure: Callable[[RunnableImage, RunRequest, AttemptOutcome], None] = lambda *_: None
     disk: DiskSpace = field(default_factory=DiskSpace)
+    states: ServiceStates | None = None
+    grace_s: float = GRACE_S
     _warnings: WarningLogger = field(default_factory=WarningLogger)
-    _lock: threading.Lock = field(default_factory=threading.Lock)
+    _lock: threading.Condition = field(default_factory=threading.Condition)
     _running: dict[Key, Stopper] = field(default_factory=dict)
     _preparing: set[Key] = field(default_factory=set)
     _deferred: set[Key] = field(default_factory=set)
     _services: set[Key] = field(default_factory=set)
+    _graceful: set[Key] = field(default_factory=set)
     _stopped: OrderedDict[Key, None] = field(default_factory=OrderedDict)
 
     @property
@@ -163,7 +171,7 @@ class Executor:
         return len(self._running) > len(self._services)
 
     def stop(self, effect: StopGuest) -> None:
-        """Kill a guest, or prevent it from starting if it has not started yet."""
+        """Stop a run, or prevent it from starting. Services and streams get a grace period."""
         key = (effect.task_id, effect.attempt)
         with self._lock:
             stopper = self._running.get(key)
@@ -171,8 +179,17 @@ class Executor:
                 self._stopped[key] = None
                 while len(self._stopped) > _MAX_PENDING_STOPS:
                     self._stopped.popitem(last=False)
-        if stopper is not None:
+        if stopper is not None and key in self._graceful:
+            stopper.terminate(self.grace_s)
+        elif stopper is not None:
             stopper.stop()
+
+    def stop_services(self, grace_s: float) -> None:
+        """Ask all services and streams to exit, and wait up to `grace_s` for them."""
+        with self._lock:
+            for key in self._graceful:
+                self._running[key].terminate(grace_s)
+            self._lock.wait_for(lambda: not self._graceful, grace_s)
 
     def defer(self, effect: PutOff) -> None:
         """Cancel the fetching of a task attempt's image and inputs, unless it has finished."""
@@ -193,6 +210,8 @@ class Executor:
             self._preparing.add(key)
             if effect.spec.is_service:
                 self._services.add(key)
+            if effect.spec.is_service or effect.spec.stream is not None:
+                self._graceful.add(key)
         try:
             ended = self._outcome(effect, stopper)
         finally:
@@ -200,11 +219,13 @@ class Executor:
                 del self._running[key]
                 self._preparing.discard(key)
                 self._services.discard(key)
+                self._graceful.discard(key)
+                self._lock.notify_all()
                 was_put_off = key in self._deferred
                 self._deferred.discard(key)
         if was_put_off:
             return (TaskPreparationDeferred(self.clock(), effect.task_id, effect.attempt),)
-        if ended is None or (stopper.stopped and ended.outcome.reason is not _UNHEALTHY):
+        if ended is None or (stopper.is_requested and ended.outcome.reason is not _UNHEALTHY):
             return ()
         return (GuestEnded(self.clock(), *key, ended.outcome, ended.access),)
 
@@ -485,9 +506,11 @@ class Executor:
                 on_progress = None
             elif effect.spec.is_service:  # a service's unbounded output cannot go to a file
                 run = replace(run, piped=StdioPipes())
+            run = self._attach_service_state(effect, ready, run)
+            stack.enter_context(stopper.on_terminate(run.piped.end_input if run.piped else None))
             # Report this after subscribing, or a message sent in response to it could be lost.
             self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))
-            run, watch = self._watch_health(effect, run, stopper, stack)
+            run, watch = self._watch_health(effect, ready, run, stopper, stack)
             if budgets := ready.guard.budgets:
                 ended = PrivacyBudgetedProgram(ready.runnable, budgets, self.mounts.ledgers).run(
                     run, stopper, ready.charged.set
@@ -497,7 +520,7 @@ class Executor:
             ended = self.slowdown.delay_outcome(ended, stopper)
         if watch is not None and watch.failure is not None:
             return AttemptOutcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
-        if ended.stopped:
+        if ended.stopped or stopper.is_requested:
             return None
         if ready.guard.mounts and not effect.spec.is_service:
             raise_if_refused(ended)
@@ -506,8 +529,15 @@ class Executor:
             throttle.flush()
         return evaluate_run(effect.spec, ready.folder, ended, ready.left_s, self.unsynced)
 
+    def _attach_service_state(
+        self, effect: Execute, ready: "_Ready", run: RunRequest
+    ) -> RunRequest:
+        if self.states is None or not effect.spec.is_service:
+            return run
+        return self.states.attach(run, ready.runnable, ready.guard)
+
     def _watch_health(
-        self, effect: Execute, run: RunRequest, stopper: Stopper, stack: ExitStack
+        self, effect: Execute, ready: "_Ready", run: RunRequest, stopper: Stopper, stack: ExitStack
     ) -> tuple[RunRequest, ServiceHealthMonitor | None]:
         """Monitor a long-running task while it runs, if it has a health check."""
         check = effect.spec.health
@@ -519,11 +549,13 @@ class Executor:
             self.post(HealthChecked(self.clock(), *fields))
 
         def ask_program(asking: Stopper) -> str | None:
-            return self._run_health_check(check, run, asking)
+            return self._run_health_check(check, ready, run, asking)
 
         probe = ask_program if check.program is not None else None
         watch = stack.enter_context(
-            ServiceHealthMonitor(check, self.clock, on_health, stopper.stop, probe)
+            ServiceHealthMonitor(
+                check, self.clock, on_health, partial(stopper.terminate, self.grace_s), probe
+            )
         )
         forward = run.piped.on_stdout
 
@@ -533,12 +565,18 @@ class Executor:
 
         return replace(run, piped=replace(run.piped, on_stdout=printed)), watch
 
-    def _run_health_check(self, check: HealthCheck, run: RunRequest, asking: Stopper) -> str | None:
+    def _run_health_check(
+        self, check: HealthCheck, ready: "_Ready", run: RunRequest, asking: Stopper
+    ) -> str | None:
         """Run a health check program, and return the problem, or None if the task is healthy."""
         assert check.program is not None
         try:
             runnable = self.runtimes.find(check.program, check.interval_s)
             mounts, guard, _ = self._authorize(TaskSpec(image=check.program), runnable)
+            if (runnable.identity, mounts) == (ready.runnable.identity, run.mounts):
+                guard = ready.guard  # It shares the service's state.
+            else:
+                run = replace(run, state=None)
             env = guard.environment(run.env, self.followers.proplet_id)
             run = replace(run, env=env, mounts=mounts, wall_s=check.interval_s)
             return run_check_program(runnable, guard, run, asking)

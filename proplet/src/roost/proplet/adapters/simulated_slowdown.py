@@ -5,8 +5,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.proplet.guest.process import Stopper
 from roost.proplet.guest.run import GuestOutcome
+from roost.proplet.guest.stopper import Stopper
 from roost.wire.message import MAX_SECONDS
 
 _POLL_S: Final = 0.05

@@ -93,6 +93,12 @@ class CrossPlatformWorkerProcess:
         self._ended.status = self._process.returncode
         return self._ended
 
+    def request_exit(self) -> None:
+        """Send SIGTERM to the program. On Windows, which has no such signal, kill it."""
+        with contextlib.suppress(OSError, ValueError):  # it is already being killed
+            self._lifeline.write(b"t")
+            self._lifeline.flush()
+
     def shut_down(self) -> None:
         """Stop the worker."""
         self.terminate()

@@ -27,7 +27,8 @@ from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedErr
 from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProcess
 from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.fork_server_client import ForkServerClient
-from roost.proplet.guest.process import Stopper, WorkerLimits, WorkerResult, run_worker
+from roost.proplet.guest.process import WorkerLimits, WorkerResult, run_worker
+from roost.proplet.guest.stopper import Stopper
 from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.guest.wasmtime_discovery import engine_library, engine_version
 

@@ -25,10 +25,12 @@ class StdioPipes:
     Attributes:
         stdin: The file descriptor that it reads, or -1 for no input.
         on_stdout: Called with each chunk of standard output.
+        end_input: Closes its standard input after the queued lines. None if it has no input.
     """
 
     stdin: int = -1
     on_stdout: Callable[[bytes], None] = lambda _chunk: None
+    end_input: Callable[[], None] | None = None
 
 
 class TailBuffer:

@@ -60,6 +60,10 @@ class PersistentStorage:
         remove_stale(self.root, _COPY, shared=False)
         self._evict()
 
+    def find_latest(self, program: str, mounts: Iterable[str]) -> Path | None:
+        """Return a program's committed storage, or None if it has none."""
+        return next(reversed(self._versions(_folder_name(program, mounts))), None)
+
     @contextmanager
     def checkout(self, program: str, mounts: Iterable[str]) -> Iterator[WorkingCopy | None]:
         """Provide a working copy of a program's storage for the duration of a run.
@@ -67,7 +71,7 @@ class PersistentStorage:
         Yields:
             The copy, or None if another task is using it, since their changes could not be merged.
         """
-        name = hashlib.sha256("\n".join([program, *sorted(mounts)]).encode()).hexdigest()
+        name = _folder_name(program, mounts)
         with self._lock:
             free = name not in self._in_use
             self._in_use.add(name)
@@ -131,6 +135,10 @@ class PersistentStorage:
                 if (bytes_left < 0 or expired) and path.stem not in self._in_use:
                     get_logger().info("kept.deleted", folder=path.name)
                     remove_tree(path)
+
+
+def _folder_name(program: str, mounts: Iterable[str]) -> str:
+    return hashlib.sha256("\n".join([program, *sorted(mounts)]).encode()).hexdigest()
 
 
 def _files(folder: Path) -> dict[str, tuple[int, int]]:

@@ -14,35 +14,12 @@ from typing import Any, Final
 
 from roost.proplet.guest.anonymous_file import open_anonymous_file
 from roost.proplet.guest.fork_server_client import START_LIMIT_S, ForkServerClient
+from roost.proplet.guest.stopper import Stopper
 
 READ_BYTES: Final = 262_144
 POLL_S: Final = 0.1
 _SIGKILL: Final = 9
 _STREAMS: Final = ("stdout", "stderr", "news")
-
-
-class Stopper:
-    """A handle for stopping a running guest from another thread."""
-
-    def __init__(self) -> None:
-        self._event = -1  # without an eventfd, callers poll ``stopped``
-        if sys.platform == "linux":
-            self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        self.stopped = False
-
-    def stop(self) -> None:
-        """Kill the guest now, or as soon as it starts."""
-        self.stopped = True
-        if sys.platform == "linux":
-            os.eventfd_write(self._event, 1)
-
-    def fileno(self) -> int:
-        """Return a file descriptor that becomes readable when ``stop`` is called."""
-        return self._event
-
-    def __del__(self) -> None:
-        if self._event >= 0:
-            os.close(self._event)
 
 
 @dataclass(frozen=True, slots=True)

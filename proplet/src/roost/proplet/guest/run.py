@@ -12,7 +12,8 @@ from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.import_hints import add_import_hint
 from roost.proplet.guest.module_cache import ModuleCache
 from roost.proplet.guest.output_capture import OnOutput, OnProgress, OutputCapture, StdioPipes
-from roost.proplet.guest.process import Stopper, WorkerLimits, WorkerResult
+from roost.proplet.guest.process import WorkerLimits, WorkerResult
+from roost.proplet.guest.stopper import Stopper
 from roost.proplet.guest.untrusted_dirs import measure_directory, remove_tree
 from roost.proplet.guest.wasmtime_discovery import engine_library, engine_version
 from roost.protocol.task.report import FailureReason, Usage

@@ -33,6 +33,8 @@ class RunRequest:
         checkpoint: The directory in which the task may save its state, or None.
         ran_s: The part of ``wall_s`` used by earlier runs of this attempt that were killed.
         requested_by: The user who requested the task, or None if unknown.
+        state: A service's state directory: its ``/keep`` or ``HOME``. None for other tasks.
+        state_mb: The size limit of a program's state in MiB, unless ``out_mb`` is higher, or None.
     """
 
     task_id: str
@@ -50,6 +52,8 @@ class RunRequest:
     checkpoint: Path | None = None
     ran_s: float = 0.0
     requested_by: str | None = None
+    state: Path | None = None
+    state_mb: int | None = None
 
 
 class RunnableImage(Protocol):

@@ -1,7 +1,7 @@
 """The runtime for guests: WebAssembly modules that a task specifies."""
 
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -144,6 +144,7 @@ class Guest:
             out_mb=limits.out_mb,
             stdout_mb=limits.stdout_mb,
             piped=run.piped,
+            keep=run.state,
         )
         execute = partial(self._run_once, run, stopper)
         if run.checkpoint is None:  # The run may neither be repeated nor share state (GUEST-072).
@@ -159,7 +160,8 @@ class Guest:
     def _run_once(
         self, run: RunRequest, stopper: Stopper, guest_run: GuestRun, on_progress: OnProgress | None
     ) -> GuestOutcome:
-        with self.storage.checkout(self.identity, run.mounts) as storage:
+        checkout = nullcontext() if run.state else self.storage.checkout(self.identity, run.mounts)
+        with checkout as storage:
             outcome = run_guest(
                 guest_run if storage is None else replace(guest_run, keep=storage.folder),
                 self.modules,

@@ -1,8 +1,8 @@
 """The worker process on macOS and Windows, which compiles, runs a guest or supervises a program.
 
 The job arrives on standard input, which then stays open. End of file means that the proplet wants
-the job stopped, or has exited. ``argv`` names the file that receives the status messages described
-in ``roost.proplet.worker.entry``.
+the job stopped, or has exited, and a further byte asks a program to exit. ``argv`` names the file
+that receives the status messages described in ``roost.proplet.worker.entry``.
 """
 
 from __future__ import annotations
@@ -35,25 +35,31 @@ def main() -> None:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         job, status_fd = marshal.load(lifeline), file.fileno()  # noqa: S302 - from the proplet
         if job["do"] == "keep":
-            closed = threading.Event()
-            _on_lifeline_closed(lifeline, closed.set)
-            entry.send_status(status_fd, {"news": "end", **_supervise(job, status_fd, closed)})
+            closed, terminating = threading.Event(), threading.Event()
+            _on_lifeline_closed(lifeline, closed.set, terminating.set)
+            result = _supervise(job, status_fd, closed, terminating)
+            entry.send_status(status_fd, {"news": "end", **result})
         else:
             _on_lifeline_closed(lifeline, lambda: os._exit(1))
             entry.run_and_report(job, status_fd)
         os._exit(0)
 
 
-def _on_lifeline_closed(lifeline: BinaryIO, then: Callable[[], object]) -> None:
+def _on_lifeline_closed(
+    lifeline: BinaryIO, then: Callable[[], object], on_byte: Callable[[], None] = lambda: None
+) -> None:
     def wait() -> None:
         with contextlib.suppress(OSError):
-            lifeline.read()
+            while lifeline.read(1):
+                on_byte()
         then()
 
     threading.Thread(target=wait, daemon=True).start()
 
 
-def _supervise(job: dict[str, Any], news: int, cut: threading.Event) -> dict[str, Any]:
+def _supervise(
+    job: dict[str, Any], news: int, cut: threading.Event, terminating: threading.Event
+) -> dict[str, Any]:
     """Run a program within its memory limit, kill its descendants, and return the result."""
     try:
         program = subprocess.Popen(  # noqa: S603 - owner-approved
@@ -68,6 +74,9 @@ def _supervise(job: dict[str, Any], news: int, cut: threading.Event) -> dict[str
         peak = max(peak, descendants.memory())
         if cut.is_set() or peak > limit:
             descendants.kill()
+        elif terminating.is_set():
+            terminating.clear()
+            program.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             program.wait(_POLL_S)
     descendants.kill()

@@ -15,6 +15,8 @@ if sys.platform == "linux":  # only Linux has /proc
 # Pauses between measurements, as multiples of a measurement's duration, to bound the overhead.
 _SELDOM, _OFTEN = 20, 2
 _PARENT, _TIMES = 1, slice(11, 15)  # fields of /proc/PID/stat after the name
+_SIGTERM = 15
+_SIGNAL_MASKS = slice(29, 32)  # the blocked, ignored and caught signals
 _OWN = ("Pss_Anon:", "Pss_Shmem:", "SwapPss:")
 
 
@@ -50,6 +52,20 @@ class ProcessTree:
     def cpu_s(self) -> float:
         """Return the process tree's CPU time in seconds, including that of reaped children."""
         return sum(_cpu_s(process) for process in descendant_pids(self._root))
+
+    def terminate_handlers(self) -> bool:
+        """Send SIGTERM to the processes that handle it, and return whether there are any.
+
+        The others are spared: if a sandbox or a wrapper script exited, the program inside it would
+        be killed before its handler finished.
+        """
+        handlers = list(filter(_handles_sigterm, descendant_pids(self._root)))
+        for process in handlers:
+            try:
+                os.kill(process, _SIGTERM)
+            except OSError:
+                continue
+        return bool(handlers)
 
     def kill(self) -> None:
         """Kill all descendants. Any that start during the call require another call."""
@@ -88,6 +104,10 @@ def _stat(process: int) -> list[str]:
         return _read(f"/proc/{process}/stat").rpartition(")")[2].split()
     except OSError:
         return []
+
+
+def _handles_sigterm(process: int) -> bool:
+    return any(int(mask) >> (_SIGTERM - 1) & 1 for mask in _stat(process)[_SIGNAL_MASKS])
 
 
 def _read(path: str) -> str:

@@ -94,23 +94,32 @@ class StdinWriter:
     """A writer that feeds lines to a pipe on its own thread, since the program may never read."""
 
     def __init__(self, pipe: int, counts: StreamStats) -> None:
-        """Start writing to ``pipe``, which the caller remains responsible for closing."""
+        """Start writing to ``pipe``, which is closed when the input ends."""
         self._pipe, self._counts = pipe, counts
         self._lines: deque[bytes] = deque()
         self._size = 0
         self._changed = threading.Condition()
-        self._ended = False
+        self._ended = self._is_closing = False
         self._thread = threading.Thread(target=self._write, name="stream", daemon=True)
         self._thread.start()
 
     def put(self, line: bytes) -> None:
         """Queue a line for the program's stdin, dropping the oldest lines if the queue is full."""
         with self._changed:
+            if self._is_closing:
+                self._counts.drop("a message arrived while the program was stopping")
+                return
             self._lines.append(line)
             self._size += len(line)
             while self._size > MAX_WAITING_BYTES:
                 self._size -= len(self._lines.popleft())
                 self._counts.drop("the program reads more slowly than messages arrive")
+            self._changed.notify()
+
+    def close(self) -> None:
+        """End the program's input after the queued lines."""
+        with self._changed:
+            self._is_closing = True
             self._changed.notify()
 
     def end(self) -> None:
@@ -127,11 +136,12 @@ class StdinWriter:
                 rest = memoryview(line)
                 while rest:
                     rest = rest[os.write(self._pipe, rest) :]
+        os.close(self._pipe)
 
     def _next(self) -> bytes | None:
         with self._changed:
-            self._changed.wait_for(lambda: self._ended or self._lines)
-            if self._ended:
+            self._changed.wait_for(lambda: self._ended or self._is_closing or self._lines)
+            if self._ended or not self._lines:
                 return None
             line = self._lines.popleft()
             self._size -= len(line)

@@ -115,7 +115,7 @@ class TaskStreamManager:
             if reader.shares:
                 self.sharing.begin(task_id)
             with _reporting_stats(counts, on_progress):
-                yield StdioPipes(read_fd, printer.take)
+                yield StdioPipes(read_fd, printer.take, feed.close)
                 printer.flush()
         finally:
             if reader.shares:
@@ -123,7 +123,6 @@ class TaskStreamManager:
             self._change(remove=reader)
             os.close(read_fd)  # unblocks a pending write with a broken pipe
             feed.end()
-            os.close(write_fd)
 
     def _change(self, *, add: _Reader | None = None, remove: _Reader | None = None) -> None:
         with self._lock:

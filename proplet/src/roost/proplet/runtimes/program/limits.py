@@ -1,17 +1,22 @@
 """The memory and output limits of a program, which follow from the device unless they are set."""
 
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from roost.proplet.device_resources import total_memory_mb
+from roost.proplet.guest.state_files import total_bytes
 from roost.proplet.guest.untrusted_dirs import measure_directory
+from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.protocol.task.request import Limits
 
 MIN_DEFAULT_MEMORY_MB: Final = 4096
 """The default memory limit on a smaller device, whose programs may rely on swap space."""
 _MB: Final = 1024 * 1024
+_PAUSE_FACTOR: Final = 200
+"""The pause between measurements of a service's state, as a multiple of their duration."""
 
 
 def memory_limit_mb(entry: ProgramEntry) -> int:
@@ -51,3 +56,27 @@ class OutputLimit:
         if self.is_disk_space and measure_directory(out).excess is None:
             return f"its output directory is full: {why}; free disk space on the device"
         return f"its output directory is full: {why} (out_mb)"
+
+
+class StateLimit:
+    """The size limit of a service's home directory."""
+
+    def __init__(self, run: RunRequest) -> None:
+        self._folder = None if run.state_mb is None else run.state
+        self._max_mb = max(run.state_mb or 0, run.limits.out_mb)
+        self._measure_at = 0.0
+
+    def is_exceeded(self) -> bool:
+        """Return whether the directory is too large. Between measurements, return False."""
+        if self._folder is None or (started := time.monotonic()) < self._measure_at:
+            return False
+        size = total_bytes(self._folder)
+        self._measure_at = started + _PAUSE_FACTOR * (time.monotonic() - started)
+        return size > self._max_mb * _MB
+
+    def describe_excess(self) -> str:
+        """Return the error message for a service that exceeded this limit."""
+        return (
+            f"its HOME holds more than {self._max_mb} MiB; raise the task's out_mb or the device's "
+            f"ROOST_KEEP_MB, or delete files in {self._folder}"
+        )

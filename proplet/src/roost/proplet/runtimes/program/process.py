@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +24,7 @@ from roost.proplet.guest.process import POLL_S, READ_BYTES, WorkerLimits, Worker
 from roost.proplet.guest.wasmtime_discovery import bytecode_flags
 from roost.proplet.runtimes.program.overlay_filesystem import NO_OVERLAYS, OverlayMounts
 from roost.proplet.runtimes.program.run_as_user import User
+from roost.proplet.worker.process_tree import ProcessTree
 from roost.wire.json import InvalidJsonError, read_json
 
 _CODE: Final = (
@@ -31,6 +33,8 @@ _CODE: Final = (
 )
 _PACKAGES: Final = str(Path(__file__).resolve().parents[4])
 _GRACE_S: Final = 10.0
+_END_OF_INPUT_S: Final = 2.0
+"""The time in which a program without a SIGTERM handler can finish its remaining input."""
 _SHUTDOWN_S: Final = 5.0
 _MAX_MESSAGE_BYTES: Final = 65_536
 DONE: Final = "done"
@@ -184,6 +188,8 @@ class ProgramProcess:
         self._ended = WorkerResult()
         self._killed_at: float | None = None
         self._reported_done = False
+        self._has_stdin = command.stdin >= 0
+        self._stop_at = inf
 
     def assign_task(self, task: Mapping[str, str]) -> bool:
         """Send the program another task. Return False if it has exited or is not listening."""
@@ -224,6 +230,13 @@ class ProgramProcess:
                 self._kill_group()  # the subreaper was killed, so it cannot clean up
             self.terminate()
         return self._ended
+
+    def request_exit(self) -> None:
+        """Send SIGTERM to the program, or stop it if it has no handler. Thread-safe."""
+        if not self._is_running:
+            return
+        if not ProcessTree(self._subreaper.process.pid).terminate_handlers():
+            self._stop_at = time.monotonic() + (_END_OF_INPUT_S if self._has_stdin else 0.0)
 
     def shut_down(self) -> None:
         """Signal that no more tasks will come, and stop the program if it does not exit."""
@@ -283,6 +296,8 @@ class ProgramProcess:
         if self._killed_at is not None:
             if now - self._killed_at > _GRACE_S:
                 self._kill_group()
+        elif now >= self._stop_at:
+            self._kill("stopped")
         elif self._began is None:
             if now - self._started > START_LIMIT_S:
                 self._kill("start")

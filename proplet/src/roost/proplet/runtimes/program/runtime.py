@@ -29,7 +29,7 @@ from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
-from roost.proplet.runtimes.program.limits import OutputLimit, memory_limit_mb
+from roost.proplet.runtimes.program.limits import OutputLimit, StateLimit, memory_limit_mb
 from roost.proplet.runtimes.program.overlay_filesystem import (
     files_fingerprint,
     has_shared_writes,
@@ -51,6 +51,7 @@ from roost.proplet.runtimes.program.workspace import (
 from roost.proplet.runtimes.signatures import verify_with_current_ca
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
+from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
 
 _MB: Final = 1024 * 1024
@@ -278,6 +279,15 @@ class Program:
         limit_s = min(run.wall_s, self.entry.wall_s or run.wall_s)
         disk_mb = disk_available_mb(run.inputs)
         out_limit = OutputLimit.for_task(run.limits, disk_mb)
+        state_limit = StateLimit(run)
+
+        def find_violation(_subreaper: int) -> str | None:
+            if self.is_withdrawn:
+                return "withdrawn"
+            if state_limit.is_exceeded():
+                return "state"
+            return out_limit.find_excess(task.out) and "output"
+
         worker, task = self._assign_worker(run)
         ended = WorkerResult()
         try:
@@ -286,15 +296,12 @@ class Program:
             ) as output:
                 watch = WorkerLimits(
                     wall_s=limit_s - run.ran_s,
-                    check=lambda _subreaper: (
-                        "withdrawn"
-                        if self.is_withdrawn
-                        else out_limit.find_excess(task.out) and "output"
-                    ),
+                    check=find_violation,
                     sink=output.write,
                     stopper=stopper,
                 )
-                ended = worker.process.supervise(watch)
+                with stopper.on_terminate(worker.process.request_exit):
+                    ended = worker.process.supervise(watch)
             worker.workspace.collect_outputs(task, run)
         finally:
             if ended.final_message is not None and ended.final_message["kind"] == DONE:
@@ -302,6 +309,8 @@ class Program:
             else:
                 worker.stop()
         self._require_approval()
+        if ended.killed == "state":
+            return GuestOutcome(FailureReason.OUTPUT_LIMIT, state_limit.describe_excess())
         return OutcomeClassifier(
             self.entry, run.limits, limit_s, run.out, ended, output, disk_mb
         ).outcome()
@@ -329,6 +338,7 @@ class Program:
         while (
             # An idle process cannot take piped input: its stdin is already set to empty.
             run.piped is None
+            and run.state is None
             and (worker := loaded.acquire(self.name, self.entry, run.mounts)) is not None
         ):
             if (worker.fingerprint, worker.policy) != (fingerprint, policy):
@@ -342,12 +352,14 @@ class Program:
             move_checkpoint_to_attempt(worker.workspace.root)
             worker.stop()
         user = resolve_user(self.account, self.entry)
-        place = Workspace.create(self.programs.folder, self.account, user, run.mounts)
+        place = Workspace.create(self.programs.folder, self.account, user, run.mounts, run.state)
         try:
             task, fingerprint = place.stage_task(run, 1), self._fingerprint(run)
             command = self.command(place, run, task)
             if run.piped is not None:
                 command = replace(command, stdin=run.piped.stdin, stay=False)
+            elif run.state is not None:  # A health check must not pass its home to other tasks.
+                command = replace(command, stay=False)
             process = start_program(command, self.programs.bytecode)
         except BaseException:
             place.remove()

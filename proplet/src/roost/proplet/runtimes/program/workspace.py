@@ -15,12 +15,13 @@ from typing import Final
 
 from roost.chassis.files import safe_filename
 from roost.proplet.errors import PropletError
+from roost.proplet.guest.state_files import transfer_ownership
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.run_as_user import User
 
 RUN_PREFIX: Final = "run-"
-_HOMES: Final = "homes"
+HOMES_DIR: Final = "homes"
 CHANGES_DIR: Final = "changes"
 _CHECKPOINT: Final = Path("out", "checkpoint")
 _CHECKPOINT_ORIGIN: Final = "checkpoint-of"
@@ -82,7 +83,12 @@ class Workspace:
 
     @classmethod
     def create(
-        cls, folder: Path, name: str, user: User | None, mounts: Iterable[str]
+        cls,
+        folder: Path,
+        name: str,
+        user: User | None,
+        mounts: Iterable[str],
+        state: Path | None = None,
     ) -> "Workspace":
         """Create the directories for a new process.
 
@@ -91,18 +97,16 @@ class Workspace:
             name: The program's name.
             user: The user that it runs as.
             mounts: The data that it reads. Each set of mounts has a separate home directory.
+            state: A service's state directory, which replaces the home directory.
         """
-        mounts_key = "+".join(sorted(mounts)) or _NO_MOUNTS
-        if len(mounts_key) > _LONGEST_NAME:
-            mounts_key = hashlib.sha256(mounts_key.encode()).hexdigest()
-        home = folder / _HOMES / safe_filename(name) / safe_filename(mounts_key)
-        if mounts_key == _NO_MOUNTS:
-            _adopt_legacy_home(home, folder / CHANGES_DIR / home.parent.name / home.name)
+        home = state or program_home(folder, name, mounts)
         home.mkdir(parents=True, exist_ok=True)
+        if state is not None and user is not None:  # An earlier version may have had another user.
+            transfer_ownership(home, user.uid, user.gid)
         place = cls(Path(mkdtemp(prefix=RUN_PREFIX, dir=folder)), home, user)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
             path.mkdir()
-        unlisted = (folder, folder / _HOMES, home.parent, place.root, *place.root.iterdir())
+        unlisted = (folder, folder / HOMES_DIR, home.parent, place.root, *place.root.iterdir())
         for path in unlisted:
             path.chmod(_MODE_TRAVERSE)
         for path in (place.root, place.data):
@@ -221,6 +225,17 @@ class Workspace:
     def remove(self) -> None:
         """Remove the process's directories, keeping the program's home directory."""
         remove_tree(self.root)
+
+
+def program_home(folder: Path, name: str, mounts: Iterable[str]) -> Path:
+    """Return the home directory of a program's tasks. See `Workspace.create` for the arguments."""
+    mounts_key = "+".join(sorted(mounts)) or _NO_MOUNTS
+    if len(mounts_key) > _LONGEST_NAME:
+        mounts_key = hashlib.sha256(mounts_key.encode()).hexdigest()
+    home = folder / HOMES_DIR / safe_filename(name) / safe_filename(mounts_key)
+    if mounts_key == _NO_MOUNTS:
+        _adopt_legacy_home(home, folder / CHANGES_DIR / home.parent.name / home.name)
+    return home
 
 
 def describe_task(run: RunRequest) -> str:
