@@ -79,6 +79,13 @@ def test_out_of_range_sum_of_is_rejected_with_the_reason(devices: str, why: str)
         request_of("--all", "--sum-of", devices)
 
 
+def test_stream_options_for_binary_payloads_and_no_input() -> None:
+    stream = request_of("--publish", "out", "--base64").stream
+    assert (stream.topics, stream.lines) == ((), "base64")
+    flags = ("--read", "in", "--publish", "out", "--base64", "--json-lines")
+    assert request_of(*flags).stream.lines == "json-base64"
+
+
 @pytest.mark.parametrize("option", ["--share", "--json-lines"])
 def test_stream_options_require_read_and_publish(option: str) -> None:
     with pytest.raises(UsageError, match="needs both --read and --publish"):

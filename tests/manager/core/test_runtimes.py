@@ -219,3 +219,31 @@ def test_shared_stream_requires_shared_stream_support(world: World) -> None:
         world.launch(f"on-{name}", stream=stream, proplet=name)
     assert "does not support shared streams: update Roost" in world.state("on-old")["message"]
     assert world.state("on-new")["state"] == "dispatched"
+
+
+def test_placeholders_are_expanded_in_input_topics_even_for_an_older_proplet(world: World) -> None:
+    """STREAM-012."""
+    world.presence("attic", runtimes=["wasm", "streams"])
+    stream = {"topics": ["sensors/{proplet}/{sensor}"], "to": "alarms"}
+    inputs = [{"name": "limits", "topic": "limits/{proplet}"}]
+    world.launch("hot", proplet="attic", stream=stream, inputs=inputs)
+    ((_, start),) = world.bodies("/start")
+    assert start["task"]["stream"]["topics"] == ["sensors/attic/+"]
+    assert start["task"]["inputs"][0]["topic"] == "limits/attic"
+
+
+@pytest.mark.parametrize(
+    "feature", [{"topics": []}, {"topics": ["a/+/c", "a/{proplet}/+"]}, {"lines": "base64"}]
+)
+def test_extended_stream_reaches_no_older_proplet_or_client(world: World, feature: dict) -> None:
+    """STREAM-011."""
+    stream = {"topics": ["a"], "to": "b", **feature}
+    world.presence("old", runtimes=["wasm", "streams"])
+    world.launch("pinned", stream=stream, proplet="old")
+    world.launch("any", stream=stream)
+    assert world.state("pinned")["state"] == "failed"
+    assert all("update Roost there" in world.state(task)["message"] for task in ("pinned", "any"))
+    world.presence("new", runtimes=["wasm", "streams", "streams-2"])
+    state = world.state("any")
+    assert (state["proplet"], state["extended_stream"]["to"]) == ("new", stream["to"])
+    assert "stream" not in state

@@ -6,23 +6,23 @@ import os
 import queue
 import threading
 from collections import Counter
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import combinations
 from pathlib import Path
 from typing import Any
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.chassis.ports import PublishCallback
 from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.adapters.streams import stdio_lines, subscriptions
+from roost.proplet.adapters.streams.broker_link import merge_filters
 from roost.proplet.adapters.streams.load_balancing import StreamLoadBalancer, assign_device
-from roost.proplet.adapters.streams.stdio_lines import LinePublisher, StreamStats, format_line
-from roost.proplet.adapters.streams.subscriptions import TaskStreamManager, drop_redundant_filters
-from roost.proplet.errors import InputUnavailableError
+from roost.proplet.adapters.streams.stdio_lines import StreamStats, format_line
+from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, run_guest
 from roost.proplet.guest.output_capture import StdioPipes
 from roost.protocol.task.request import LineFormat, Readers, TaskStream
+from roost.wire.topic import covers, overlaps
 
 from tests.proplet import guests, programs
 from tests.support.memory_broker import MemoryBroker
@@ -128,52 +128,42 @@ def test_messages_for_a_slow_reader_are_dropped_and_reported(
     with site.streams.open("t", stream("s"), told.append):
         for _ in range(300):
             site.send("s", b"x" * 999)
-    assert told[-1]["dropped"] > 200
+    assert told[-1]["dropped"] == 300
     assert "slowly" in told[-1]["trouble"]
 
 
-def test_lines_printed_while_disconnected_are_buffered_up_to_a_limit(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """STREAM-005."""
-    monkeypatch.setattr(stdio_lines, "MAX_UNSENT", 2)
-    site.session.drop()
-    counts = StreamStats()
-    printer = LinePublisher("hot", site.session, counts)
-    printer.take(b"one\r\ntw")
-    printer.take(b"o\nthree\nfo")
-    assert (counts.printed, counts.dropped) == (0, 1)
-    site.session.start()
-    printer.flush()
-    assert [site.heard.get_nowait() for _ in range(3)] == [b"one", b"two", b"fo"]
-    printer.take(b"x" * (stdio_lines.MAX_LINE_BYTES + 5) + b"\n")
-    assert site.heard.empty()
-    assert "longer than" in str(counts.trouble)
+def test_output_is_split_into_lines_of_limited_length(site: Site) -> None:
+    """STREAM-002, for a task that only publishes."""
+    reports = []
+    with site.streams.open("t", stream(), reports.append) as pipes:
+        for chunk in (b"one\r\ntw", b"o\n", b"x" * (stdio_lines.MAX_LINE_BYTES + 5), b"\nlast"):
+            pipes.on_stdout(chunk)
+    assert [site.heard.get(timeout=DEADLINE_S) for _ in range(3)] == [b"one", b"two", b"last"]
+    assert "longer than" in reports[-1]["trouble"]
 
 
-def test_busy_broker_applies_backpressure_before_lines_are_dropped(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """STREAM-004."""
-    monkeypatch.setattr(stdio_lines, "MAX_UNSENT", 2)
-    sent: queue.Queue[tuple[bytes, PublishCallback]] = queue.Queue()
-    monkeypatch.setattr(
-        site.session, "publish", lambda message, done: sent.put((message.payload, done))
-    )
-    counts = StreamStats()
-    printer = LinePublisher("hot", site.session, counts)
-    taking = threading.Thread(target=printer.take, args=(b"1\n2\n3\n4\n5\n",))
-    taking.start()
-    heard = []
-    for _ in range(5):
-        payload, done = sent.get(timeout=DEADLINE_S)
-        heard.append(payload)
-        done(None)
-    taking.join()
-    assert (heard, counts.printed, counts.dropped) == ([b"1", b"2", b"3", b"4", b"5"], 5, 0)
-    monkeypatch.setattr(stdio_lines, "MAX_HOLD_S", 0.0)
-    printer.take(b"6\n7\n8\n")
-    assert counts.dropped == 1
+def test_binary_payloads_pass_through_as_base64(site: Site) -> None:
+    """STREAM-003."""
+    payload, reports = bytes(range(256)), []
+    with site.streams.open("t", stream("s", form=LineFormat.BASE64), reports.append) as pipes:
+        site.send("s", payload)
+        pipes.on_stdout(b"plain text\n" + os.read(pipes.stdin, 1000))
+    assert site.heard.get(timeout=DEADLINE_S) == payload
+    assert "invalid base64" in reports[-1]["trouble"]
+    line = format_line(ReceivedMessage("s", b"\xff\n"), LineFormat.JSON_BASE64)
+    assert json.loads(line) == {"topic": "s", "payload": "/wo="}
+
+
+def test_input_ends_after_the_queued_lines_and_output_continues(site: Site) -> None:
+    reports = []
+    with site.streams.open("t", stream("s"), reports.append) as pipes:
+        site.send("s", b"1")
+        pipes.end_input()
+        site.send("s", b"too late")
+        assert [os.read(pipes.stdin, 100) for _ in range(2)] == [b"1\n", b""]
+        pipes.on_stdout(b"total\n")
+    assert site.heard.get(timeout=DEADLINE_S) == b"total"
+    assert (reports[-1]["read"], reports[-1]["dropped"]) == (1, 1)
 
 
 def test_messages_sent_while_disconnected_are_not_delivered(site: Site) -> None:
@@ -185,6 +175,7 @@ def test_messages_sent_while_disconnected_are_not_delivered(site: Site) -> None:
         site.session.start()
         site.send("s", b"fresh")
         assert os.read(piped.stdin, 100) == b"fresh\n"
+    assert told[-1]["gaps"] == 1
 
 
 def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: Site) -> None:
@@ -202,26 +193,28 @@ def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: Site) 
     assert told == [{"read": 0, "printed": 0, "dropped": 1, "trouble": told[0]["trouble"]}]
 
 
-def test_nested_filters_share_a_subscription_and_partial_overlap_is_rejected(site: Site) -> None:
-    """A broker sends one copy of a message for each matching filter (STREAM-006)."""
-    copies = iter(range(9))
-    site.session.subscribe = _counting(site.session.subscribe, copies)  # type: ignore[method-assign]
-    assert drop_redundant_filters(["a/+", "a/b", "a/#", "c"]) == {"a/#", "c"}
-    with site.streams.open("t", stream("a/#"), None), site.streams.open("t", stream("a/b"), None):
-        assert next(copies) == 1
-        with (
-            pytest.raises(InputUnavailableError, match="overlapping filters"),
-            site.streams.open("t", stream("+/b"), None),
-        ):
-            pass
+def test_overlapping_filters_deliver_each_message_once(site: Site) -> None:
+    """STREAM-006."""
+    with (
+        site.streams.open("a", stream("s/+/temp", "s/b1/#"), None) as first,
+        site.streams.open("b", stream("s/b2/+"), None) as second,
+    ):
+        for topic in ("s/b1/temp", "s/b2/temp", "s/b2/rpm", "s/b3/rpm"):
+            site.send(topic, topic[2:].encode())
+        for pipes, expected in ((first, b"b1/temp\nb2/temp\n"), (second, b"b2/temp\nb2/rpm\n")):
+            pipes.end_input()
+            with open(pipes.stdin, "rb", closefd=False) as stdin:
+                assert stdin.read() == expected
 
 
-def _counting(subscribe: Any, copies: Iterator[int]) -> Any:
-    def count(*args: Any, **options: Any) -> None:
-        next(copies)
-        subscribe(*args, **options)
-
-    return count
+def test_merged_filters_are_disjoint_and_cover_the_originals() -> None:
+    """A broker may send one copy of a message for each matching filter (STREAM-006)."""
+    assert merge_filters(["a/+", "a/b", "a/#", "c"]) == {"a/#", "c"}
+    assert merge_filters(["s/+/temp", "s/b2/+", "s/x"]) == {"s/+/+", "s/x"}
+    for filters in combinations(["a", "a/#", "a/+", "+/b", "c/d", "a/+/c", "a/b/#", "a/d/e"], 3):
+        merged = merge_filters(filters)
+        assert not any(overlaps(*pair) for pair in combinations(merged, 2))
+        assert all(any(covers(wide, narrow) for wide in merged) for narrow in filters)
 
 
 class Fleet:

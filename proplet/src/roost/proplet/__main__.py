@@ -104,6 +104,7 @@ with gc_paused_for_imports():
     from roost.protocol.task import protocol_versions
     from roost.protocol.task.presence import Presence, PresenceStatus
     from roost.protocol.task.runtimes import (
+        EXTENDED_STREAMS,
         HEALTH,
         LOGS,
         PROGRAM,
@@ -139,7 +140,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
         runtimes=(
             *(runtimes() if settings.guests else (PROGRAM,)),
             *(
-                (STREAMS, SERVICES, HEALTH, SHARES)
+                (STREAMS, SERVICES, HEALTH, SHARES, EXTENDED_STREAMS)
                 if sys.platform == "linux"
                 else (SERVICES, HEALTH)
             ),
@@ -400,6 +401,7 @@ def _create_executor(
             settings.proplet_id,
             lambda tasks: context.post(SharedStreamsChanged(context.clock(), tasks)),
         ),
+        settings.spool_mb * _MB,
     )
     streams.sweep()
     followers = LogStreamer(context.session, settings.proplet_id, context.clock, egress_log.add)

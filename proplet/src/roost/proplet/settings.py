@@ -137,6 +137,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="seconds without work after which the proplet frees most of its memory, "
         "delaying the next task by about a second; 0 disables this. Enrollment sets it to 300",
     )
+    spool_mb: int = Field(
+        default=64,
+        ge=1,
+        description="disk space in MiB for stream output that waits for an unreachable broker",
+    )
     log_mb: int = Field(
         default=32,
         ge=0,

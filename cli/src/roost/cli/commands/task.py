@@ -54,7 +54,7 @@ _MAX_LISTED = 20
 TASK_SECTIONS = {
     "Placement": "--on --all --online --count --free-memory-mb --cores --gpu --priority",
     "Input and output": "--env --in --out --dataset --keep --sum-of",
-    "Streams": "--read --publish --share --json-lines",
+    "Streams": "--read --publish --share --json-lines --base64",
     "Limits and retries": "--memory-mb --wall-s --deadline --retries",
     "Dependencies": "--after --run-if",
     "Services and health checks": (

@@ -34,8 +34,8 @@ def group() -> None:
     required=True,
     help="Permissions: a viewer only reads, an analyst runs and manages their own work, and an "
     "administrator manages everything. An operator is an administrator who can also send anonymous "
-    "requests. A device runs tasks, and a sensor reports a phone's battery level through the "
-    "OwnTracks app.",
+    "requests. A device runs tasks, and a sensor publishes the input of declared streams, or a "
+    "phone's battery level through the OwnTracks app.",
 )
 @broker_folder_option
 @with_local_options
@@ -57,7 +57,8 @@ def add(call: CommandContext, name: str, role: str, folder: Path | None) -> None
         text += ". The password is also the token for the dashboard and the REST API"
     if kind is Role.SENSOR:
         text += (
-            f". In the app, set the user, password and topic {site.prefix}owntracks/{name}/PHONE, "
+            ". It may publish on the topics that the streams of workload bindings read. In the "
+            f"OwnTracks app, set the user, password and topic {site.prefix}owntracks/{name}/PHONE, "
             "where PHONE is the phone's name in `roost phone list`, and start the bridge with "
             "ROOST_OWNTRACKS=true"
         )

@@ -110,11 +110,11 @@ _ROWS: dict[str, OptionSpec | Option] = {
     "stream__topics": OptionSpec(
         "--read TOPIC",
         "Stream each message on TOPIC to the program's standard input as one line, and publish "
-        "its output lines on --publish. TOPIC may contain + and #.",
+        "its output lines on --publish. TOPIC may contain +, # and {proplet}.",
         multiple=True,
     ),
     "stream__to": OptionSpec(
-        "--publish TOPIC", "With --read: the topic for the program's output lines."
+        "--publish TOPIC", "Publish each line that the program prints on TOPIC."
     ),
     "stream__readers": click.option(
         "--share",
@@ -127,6 +127,12 @@ _ROWS: dict[str, OptionSpec | Option] = {
         "stream__lines",
         flag_value=LineFormat.JSON.value,
         help='With --read: format lines as {"topic": …, "payload": …}.',
+    ),
+    "base64": click.option(
+        "--base64",
+        is_flag=True,
+        help="Binary payloads: encode input lines and decode printed lines as base64. With "
+        "--json-lines, encode only the payload of input lines.",
     ),
     "mounts": OptionSpec(
         "--dataset|--mount NAME[?]",
@@ -229,10 +235,15 @@ def build_task_request(
         **_placement_fields(options),
         **_update_fields(options),
     }
+    if fields.pop("base64", None):
+        form = LineFormat.JSON_BASE64 if options.get("stream__lines") else LineFormat.BASE64
+        fields["stream__lines"] = form.value
     given = merge_nested_options(fields, read_json(file) if file is not None else {})
     reject_misspelled_fields(given, TaskRequest.known_fields())  # Defaults would hide them.
     if any(value for name, value in fields.items() if name.startswith("stream__")):
-        if not {"topics", "to"} <= set(given["stream"]):
+        stream = given["stream"]
+        needs_input = stream.get("readers") == Readers.ONE or "json" in str(stream.get("lines"))
+        if "to" not in stream or (needs_input and "topics" not in stream):
             raise UsageError("a streaming task needs both --read and --publish")
         given.setdefault("deadline_s", MAX_DEADLINE_S)
     if "image" not in given:

@@ -16,11 +16,12 @@ def check_streams(
         return
     problems = {}
     for task in tasks:
-        counts = task.progress or {}
-        is_flowing = counts.get("read") and not counts.get("dropped")  # Not every device enrolls.
-        if task.stream is None or task.proplet is None or is_flowing:
+        counts, stream = task.progress or {}, task.stream or task.extended_stream
+        if stream is None or task.proplet is None:
             continue
-        if denied := find_stream_problems(task.stream, [task.proplet], workloads.device_topics):
+        if counts.get("read" if stream.topics else "printed") and not counts.get("dropped"):
+            continue  # Not every device enrolls.
+        if denied := find_stream_problems(stream, [task.proplet], workloads.device_topics):
             problems[task.group or task.task_id] = ". ".join(denied)
     for name, why in problems.items():
         yield fault_finding(

@@ -32,6 +32,7 @@ from roost.protocol.task.topics import (
     SUM_SERVER,
 )
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
+from roost.site.sensor_acl import sensor_rules
 from roost.site.service_registry import SERVICES as ALL_SERVICES
 from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, minimal_filters, template_to_filter
@@ -123,7 +124,7 @@ def mosquitto_acl(  # noqa: PLR0913 - one argument per role
         administrators: Users who may submit all requests, under their own names.
         analysts: Like administrators, but without access to devices, phones and log levels.
         viewers: Users who may read states and models, but nothing that a task printed.
-        sensors: Users whose OwnTracks app reports a phone's battery to the bridge.
+        sensors: Users who publish the inputs of streams, or a phone's battery with OwnTracks.
         anonymous: Whether anonymous clients get full access. Use this only if they can connect
             on a loopback listener alone.
         user_prefix: The prefix of every user name at the broker, as used for teams.
@@ -163,7 +164,10 @@ def user_permissions(
         for name in members:
             users[name] = _requester_permissions(Requester(role, name), user_prefix, workloads)
     users |= {name: _viewer_permissions(user_prefix + name) for name in viewers}
-    users |= {name: Permissions(write=[_owntracks_of(name)]) for name in sensors}
+    readings, reserved = sensor_rules(workloads, (topic.filter for topic in _ALL_TOPICS))
+    for name in sensors:
+        own = [topic.replace(USER, name) for topic in readings]
+        users[name] = Permissions(write=[_owntracks_of(name), *own], deny=reserved)
     names, device = list(proplets), proplet_permissions(workloads)
     users |= {name: device.for_user(name) for name in names}
     users[BRIDGE] = _bridge_permissions(workloads, names)

@@ -4,6 +4,7 @@ from typing import Final
 
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.stream_topics import SENSOR_FIELD, may_overlap, widen
 from roost.protocol.task.topics import TOPICS
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.refusal import RejectedError
@@ -38,9 +39,19 @@ def check_no_control_topics(request: TaskRequest) -> None:
     if request.stream is not None:
         _refuse_control(request, "its stream output", request.stream.to)
         for topic in request.stream.topics:
-            if any(overlaps(topic, own) for own in _UNREADABLE):
+            if any(overlaps(widen(topic), own) for own in _UNREADABLE):
                 text = f"task '{request.task_id}': it may not read '{topic[:200]}', which covers"
                 raise RejectedError(LAUNCH_TASK, f"{text} topics that are reserved for Roost")
+            _check_placeholders(request.task_id, topic, request.stream.to)
+
+
+def _check_placeholders(task_id: str, topic: str, to: str) -> None:
+    if SENSOR_FIELD in widen(topic) + to:
+        text = f"{SENSOR_FIELD} must be a whole level of an input topic"
+        raise RejectedError(LAUNCH_TASK, f"task '{task_id}': {text}")
+    if widen(topic) != topic and may_overlap(topic, to):
+        text = f"it could read its own output: '{to[:200]}' matches '{topic[:200]}'"
+        raise RejectedError(LAUNCH_TASK, f"task '{task_id}': {text}")
 
 
 def _refuse_control(request: TaskRequest, what: str, topic: str) -> None:

@@ -103,7 +103,8 @@ class Maintenance:
             background.append(trial)
 
         def is_busy() -> bool:
-            return executor.running > len(settled) or has_other_work()
+            has_backlog = executor.streams.spool.has_backlog
+            return executor.running > len(settled) or has_backlog or has_other_work()
 
         pace = PaceFollower(context.session, settings.proplet_id)
         context.session.reconnect_delay_s = lambda: (

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.request import TaskRequest, TaskStream
+from roost.protocol.task.stream_topics import expand_filter, is_local
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.protocol.task.workloads import DeviceTopics, WorkloadsState
 from roost.wire.topic import overlaps
@@ -60,5 +61,7 @@ def denied_topics_warning(request: TaskRequest, workloads: WorkloadsState | None
 
 
 def _is_denied(topic: str, filters: tuple[str, ...], device: str) -> bool:
-    own = topic.replace(_PROPLET, device)
+    if is_local(topic):
+        return False
+    own = expand_filter(topic, device)
     return not any(overlaps(own, right.replace(_PROPLET, device)) for right in filters)

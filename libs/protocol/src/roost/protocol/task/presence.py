@@ -11,7 +11,7 @@ from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus, project_digest
 from roost.protocol.task.protocol_versions import TRANSFER
-from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, STREAMS, SUMS
+from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, SUMS
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import MAX_SAFE_INT, Count, Message, MessagePart
 from roost.wire.transfers import MAX_REPORTED_TRANSFERS, TransferProgress
@@ -282,11 +282,6 @@ class Presence(Message):
     def supports_on_demand(self) -> bool:
         """Whether the proplet can request the chunks of a blob that the broker does not retain."""
         return TRANSFER in self.protocols
-
-    @property
-    def supports_streams(self) -> bool:
-        """Whether the proplet can stream MQTT messages to programs."""
-        return STREAMS in self.runtimes
 
     @property
     def supports_shared_streams(self) -> bool:

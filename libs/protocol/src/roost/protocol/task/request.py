@@ -22,6 +22,7 @@ from roost.protocol.task.field_types import (
 )
 from roost.protocol.task.health import HealthCheck
 from roost.protocol.task.rolling_update import UpdatePolicy
+from roost.protocol.task.stream_topics import PROPLET_FIELD, expand_filter, may_overlap
 from roost.protocol.task.sums import PrivateSum
 from roost.wire.ids import MAX_DERIVED_LENGTH, DerivedId, Id
 from roost.wire.message import Count, Message, MessagePart
@@ -110,6 +111,8 @@ class LineFormat(StrEnum):
 
     TEXT = "text"
     JSON = "json"
+    BASE64 = "base64"
+    JSON_BASE64 = "json-base64"
 
 
 class Readers(StrEnum):
@@ -123,7 +126,10 @@ class TaskStream(MessagePart):
     """The topics that a program reads on standard input, and the topic for its output lines."""
 
     topics: tuple[TopicFilter, ...] = Field(
-        min_length=1, max_length=16, description="MQTT filters; each message becomes a line"
+        default=(),
+        max_length=16,
+        description="MQTT filters; each message becomes a line. `{proplet}` is replaced with "
+        "the proplet's id, and a level `{sensor}` with `+`. Empty if the task only publishes",
     )
     to: TopicName = Field(
         description="topic for each line that the program prints; `{proplet}` is replaced with "
@@ -131,20 +137,31 @@ class TaskStream(MessagePart):
     )
     lines: LineFormat = Field(
         default=LineFormat.TEXT,
-        description="text: the payload, which must be one line; json: `{topic, payload}`",
+        description="text: the payload, which must be one line; json: `{topic, payload}`; base64: "
+        "the encoded payload, also for printed lines; json-base64: json with an encoded payload",
     )
     readers: Readers = Field(
         default=Readers.ALL,
         description="whether each message goes to all devices that run the task, or to only one",
     )
 
+    @property
+    def is_extended(self) -> bool:
+        """Whether the stream uses a feature that older releases reject (STREAM-011)."""
+        return (
+            not self.topics
+            or self.lines not in (LineFormat.TEXT, LineFormat.JSON)
+            or any(may_overlap(*pair) for pair in combinations(self.topics, 2))
+        )
+
+    def for_proplet(self, proplet: str) -> Self:
+        """Return the stream with the placeholders in its topics expanded for one device."""
+        topics = tuple(expand_filter(topic, proplet) for topic in self.topics)
+        to = self.to.replace(PROPLET_FIELD, proplet)
+        return self.model_copy(update={"topics": topics, "to": to})
+
     @model_validator(mode="after")
-    def _each_once(self) -> Self:
-        for first, second in combinations(self.topics, 2):
-            if overlaps(first, second):
-                raise ValueError(
-                    f"'{first}' and '{second}' overlap, so a message would be received twice"
-                )
+    def _no_feedback(self) -> Self:
         anywhere = self.to.replace("{proplet}", "+")  # each device substitutes its own id
         if any(matches(topic, self.to) or overlaps(topic, anywhere) for topic in self.topics):
             raise ValueError(

@@ -131,6 +131,9 @@ class TaskState(Message):
         description="published outputs and their topics; absent until the task succeeds",
     )
     stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")
+    extended_stream: TaskStream | None = Field(
+        default=None, description="replaces `stream` if older clients cannot parse it (STREAM-011)"
+    )
 
 
 def redact_task_state(state: dict[str, Any]) -> None:

@@ -142,8 +142,8 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
             "environments",
         ):
             return True  # caches, a log, and the inputs of failed tasks
-        case ("proplets", _, "state", "sums"):
-            return True  # Keys and their replay records: restoring an old copy would allow reuse.
+        case ("proplets", _, "state", "sums" | "spool"):
+            return True  # An old copy would allow the reuse of keys, or repeat stream output.
         case ("proplets", _, "state", "programs" | "kept"):
             return not with_data  # What programs and guests store derives from private data.
         case _:

@@ -103,6 +103,11 @@ Node: TypeAlias = TemplateScalar | TemplateList | TemplateObject
 def input_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
     """Yield a task template's input topics and stream source topics."""
     yield from _topics_of_files(task, "inputs")
+    yield from stream_sources(task)
+
+
+def stream_sources(task: TemplateObject) -> Iterator[TemplateScalar]:
+    """Yield the topics that a task template's stream reads."""
     stream = task.get("stream")
     topics = stream.get("topics") if isinstance(stream, TemplateObject) else None
     if isinstance(topics, TemplateList):

@@ -11,10 +11,12 @@ from roost.manager.core.bindings.model import (
     input_topics,
     output_topics,
     secure_sum_topics,
+    stream_sources,
 )
 from roost.manager.core.bindings.string_templates import FieldPlaceholder, Template
 from roost.manager.core.task.group import PROPLET_FIELD
 from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.stream_topics import SENSOR_FIELD, is_local
 from roost.protocol.task.workloads import DeviceTopics
 
 USER: Final = "%u"
@@ -34,6 +36,7 @@ class WorkloadTopics:
         inputs: Topics that tasks read.
         outputs: Topics that tasks write.
         totals: Topics for the sums of task outputs, which tasks do not write themselves.
+        readings: Topics that streams read, for sensors to write. Here ``%u`` is the sensor.
     """
 
     launches: tuple[str, ...] = ()
@@ -42,6 +45,7 @@ class WorkloadTopics:
     inputs: tuple[str, ...] = ()
     outputs: tuple[str, ...] = ()
     totals: tuple[str, ...] = ()
+    readings: tuple[str, ...] = ()
 
 
 def topics_of(bindings: Bindings) -> WorkloadTopics:
@@ -58,15 +62,21 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
         *(rule.schedule.request for rule in bindings.schedules),
         *(rule.request for rule in bindings.services),
     ]
+    inputs = [
+        *(topic for rule in launches for topic in _filters(rule, input_topics(rule.task))),
+        *(_with_user(topic) for task in planned for topic in _read_by(task)),
+    ]
+    readings = [
+        *(topic for rule in launches for topic in _filters(rule, stream_sources(rule.task))),
+        *(_with_user(topic) for task in planned if task.stream for topic in task.stream.topics),
+    ]
     return WorkloadTopics(
         launches=_unique(rule.topic for rule in launches),
         sources=_unique(rule.source for rule in forwards),
         destinations=_unique(rule.to for rule in forwards),
-        inputs=_unique(
-            [
-                *(topic for rule in launches for topic in _filters(rule, input_topics(rule.task))),
-                *(topic for task in planned for topic in _read_by(task)),
-            ]
+        inputs=_unique(_replace_levels(topic, {SENSOR_FIELD: _ANY}) for topic in inputs),
+        readings=_unique(
+            _replace_levels(topic, {USER: _ANY, SENSOR_FIELD: USER}) for topic in readings
         ),
         outputs=_unique(
             [
@@ -76,11 +86,7 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
                     for topic in _filters(rule, output_topics(rule.task))
                     if topic not in totals
                 ),
-                *(
-                    topic.replace(PROPLET_FIELD, USER)
-                    for task in planned
-                    for topic in _written_by(task)
-                ),
+                *(_with_user(topic) for task in planned for topic in _written_by(task)),
             ]
         ),
         totals=_unique(
@@ -100,7 +106,11 @@ def device_topics(bindings: Bindings) -> DeviceTopics:
 
 
 def _unique(topics: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(topics))
+    return tuple(dict.fromkeys(topic for topic in topics if not is_local(topic)))
+
+
+def _replace_levels(topic: str, replacements: dict[str, str]) -> str:
+    return "/".join(replacements.get(level, level) for level in topic.split("/"))
 
 
 def _read_by(task: TaskRequest) -> Iterator[str]:
@@ -137,7 +147,12 @@ def _filter(topic: Template, pinned: Template | None) -> str:
         part if isinstance(part, str) else ("\0" if part == proplet else "\1")
         for part in topic.parts
     )
-    return "/".join(_level(level) for level in marked.replace(PROPLET_FIELD, "\0").split("/"))
+    return _with_user(marked)
+
+
+def _with_user(topic: str) -> str:
+    """Convert a level that is the proplet's id to ``%u``, and one that contains it to ``+``."""
+    return "/".join(_level(level) for level in topic.replace(PROPLET_FIELD, "\0").split("/"))
 
 
 def _level(level: str) -> str:

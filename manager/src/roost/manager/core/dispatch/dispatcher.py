@@ -27,6 +27,7 @@ from roost.manager.core.legacy_messages import is_component_refusal
 from roost.manager.core.placement import capacity, task_queues, wait_reasons
 from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
 from roost.manager.core.placement.proplet import BrokerLink, Proplet, quiet_since
+from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
 from roost.manager.core.states import (
     KNOWN_PROPLET,
     LINK,
@@ -175,8 +176,8 @@ def incompatibility_reason(
 def _missing_capabilities(request: TaskRequest, presence: Presence) -> Iterator[str]:
     """Yield a description of each capability that the task needs and the proplet lacks."""
     stream, update = request.stream, "update Roost there"
-    if stream is not None and not presence.supports_streams:
-        yield f"cannot run it: {wait_reasons.NO_STREAMS}"
+    if stream is not None and stream_runtime(stream) not in presence.runtimes:
+        yield f"cannot run it: {describe_missing_support(stream)}"
     if (
         stream is not None
         and stream.readers is Readers.ONE

@@ -11,6 +11,7 @@ from math import inf
 from typing import Any, Final
 
 from roost.manager.core.placement.node_pressure import NodePressure
+from roost.manager.core.placement.stream_support import stream_runtime
 from roost.manager.core.task.transitions import LEASE_S
 from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -203,7 +204,7 @@ class Proplet:
             and self.matches_selector(request.selector)
             and self.presence.has_hardware(request.cores, gpu=request.gpu)
             and self.presence.has_mounts(request.mounts)
-            and (request.stream is None or self.presence.supports_streams)
+            and (request.stream is None or stream_runtime(request.stream) in self.presence.runtimes)
             and self.pick_image(request.images, components) is not None
         )
 

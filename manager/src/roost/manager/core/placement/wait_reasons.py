@@ -5,6 +5,7 @@ from functools import cached_property
 from typing import Final, TypeAlias
 
 from roost.manager.core.placement.proplet import Proplet
+from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -12,7 +13,6 @@ from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 20
 _IMAGE_CHARS: Final = 80
-NO_STREAMS: Final = "phones and devices with an older Roost do not support streams"
 NO_COMPONENTS: Final = (
     "the image is a WebAssembly component, which phones and devices with an older Roost cannot run"
 )
@@ -90,7 +90,7 @@ class FleetSnapshot:
             subject += f" with the data {', '.join(request.mounts)}"
             hints.append(_known_data(capable))
         if request.stream is not None and not self.matching(request):
-            hints.append(NO_STREAMS)
+            hints.append(describe_missing_support(request.stream))
         if labels and not serving:
             hints.append(self._known_values(request))
         details = "".join(f"; {text}" for text in hints)
@@ -164,7 +164,7 @@ def format_images(images: Iterable[str]) -> str:
 def task_requirements(request: TaskRequest) -> Requirements:
     """Return the requirements that determine which proplets can run a task."""
     labels = tuple(request.selector.items())
-    streams = request.stream is not None
+    streams = request.stream and stream_runtime(request.stream)
     hardware = request.memory_free_mb, request.cores, request.gpu
     return labels, request.image, request.mounts, streams, hardware
 

@@ -11,6 +11,7 @@ from roost.protocol.task.cron import format_time
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
 from roost.protocol.task.report import Report
+from roost.protocol.task.request import TaskStream
 from roost.protocol.task.state import Durations, TaskState, TaskStatus
 from roost.protocol.task.topics import RESEND_OUTPUTS, START, STATE, STOP
 
@@ -114,7 +115,12 @@ def start_request(task: Task, at: float) -> Publish:
     assert task.proplet is not None  # it was assigned
     remaining = min(max(0.0, task.deadline_at - at), MAX_SECONDS)
     user = task.launch and task.launch.requested_by
-    overrides = {"outputs": task.outputs, "stream": task.stream, "requested_by": user}
+    overrides = {
+        "inputs": task.inputs,
+        "outputs": task.outputs,
+        "stream": task.stream,
+        "requested_by": user,
+    }
     spec = task.request.spec(task.image).model_copy(update=overrides)
     message = StartTask(attempt=task.number, remaining_s=remaining, task=spec)
     return Publish(
@@ -194,7 +200,8 @@ def _state_message(task: Task, at: float) -> TaskState:
         group=task.group,
         tally=task.tally,
         outputs=(task.outputs or None) if task.status is TaskStatus.SUCCEEDED else None,
-        stream=None if task.status.final else task.stream,
+        stream=_stream(task, extended=False),
+        extended_stream=_stream(task, extended=True),
     )
 
 
@@ -229,3 +236,9 @@ def _log_event(task: Task, trigger: TransitionTrigger) -> Note:
         dispatched_s=round(task.dispatched_s, 3),
         running_s=round(task.running_s, 3),
     )
+
+
+def _stream(task: Task, *, extended: bool) -> TaskStream | None:
+    """Return an unfinished task's stream if it belongs in the given field of the state."""
+    stream = None if task.status.final else task.stream
+    return stream if stream is not None and stream.is_extended == extended else None

@@ -20,7 +20,7 @@ from roost.manager.core.task.group import (
 )
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Report, Usage
-from roost.protocol.task.request import TaskOutput, TaskRequest, TaskStream
+from roost.protocol.task.request import TaskInput, TaskOutput, TaskRequest, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
 from roost.protocol.task.state import FailedAttempt, Launch, Tally, TaskStatus
 from roost.protocol.task.timeouts import FOREVER_S
@@ -217,6 +217,16 @@ class Task:
         return self.request.proplet is not None
 
     @property
+    def inputs(self) -> tuple[TaskInput, ...]:
+        """The task's inputs, with the current proplet's id substituted into their topics."""
+        return tuple(
+            item.model_copy(update={"topic": item.topic.replace(PROPLET_FIELD, self.proplet)})
+            if item.topic and self.proplet
+            else item
+            for item in self.request.inputs
+        )
+
+    @property
     def outputs(self) -> tuple[TaskOutput, ...]:
         """The task's outputs, with the current proplet's id substituted into their topics."""
         if self.proplet is None:
@@ -228,11 +238,11 @@ class Task:
 
     @property
     def stream(self) -> TaskStream | None:
-        """The task's stream, with the current proplet's id substituted into its output topic."""
+        """The task's stream, with the current proplet's id substituted into its topics."""
         stream = self.request.stream
         if stream is None or self.proplet is None:
             return stream
-        return stream.model_copy(update={"to": stream.to.replace(PROPLET_FIELD, self.proplet)})
+        return stream.for_proplet(self.proplet)
 
     @property
     def wake_at(self) -> float | None:

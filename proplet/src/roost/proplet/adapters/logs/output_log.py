@@ -26,6 +26,7 @@ FILE_BYTES: Final = 1_048_576
 MAX_BYTES_PER_MINUTE: Final = 2_097_152
 """The maximum output stored per minute, across all programs."""
 MAX_LINE_BYTES: Final = 4_096
+TRUNCATION_MARK: Final = " [truncated]"
 _OPEN_MARKER: Final = "gathering"
 _NAME: Final = "{:012d}.gz"
 
@@ -74,7 +75,7 @@ class OutputLog:
             follower(stream, chunk)
             if self.max_bytes:
                 *lines, rest = (partial_lines[stream] + chunk).split(b"\n")
-                partial_lines[stream] = rest[:MAX_LINE_BYTES]
+                partial_lines[stream] = rest[: MAX_LINE_BYTES + 1]
                 self._take(task_id, stream, lines)
 
         try:
@@ -89,7 +90,9 @@ class OutputLog:
         with self._lock:
             for line in lines:
                 if self._has_room(len(line)):
-                    self._add(task_id, stream, line[:MAX_LINE_BYTES].decode(errors="replace"))
+                    text = line[:MAX_LINE_BYTES].decode(errors="replace")
+                    mark = TRUNCATION_MARK if len(line) > MAX_LINE_BYTES else ""
+                    self._add(task_id, stream, text + mark)
         if self._size >= FLUSH_BYTES:
             self.flush()
 

@@ -1,30 +1,30 @@
 """Conversion between MQTT messages and lines on a program's stdin and stdout, in bounded memory.
 
-A program that reads too slowly loses the oldest lines, never the newest. A program that prints
-faster than the broker accepts is blocked, which also delays its input. While the broker is offline,
-printed lines are queued up to a limit and then dropped. Every dropped line is counted.
+A program that reads too slowly loses the oldest lines, never the newest. Every dropped line is
+counted.
 """
 
+import binascii
 import contextlib
 import json
 import os
+import sys
 import threading
 import time
+from base64 import b64decode, b64encode
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from roost.chassis.effects import Publish
-from roost.chassis.ports import SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.protocol.task.request import LineFormat
 
 MAX_WAITING_BYTES: Final = 4 * 1024 * 1024
-MAX_UNSENT: Final = 1000
 MAX_LINE_BYTES: Final = 262_144
-MAX_HOLD_S: Final = 2.0
-"""The longest wait for the broker. The waiting thread is also the one that stops the program."""
+_PIPE_BYTES: Final = 65_536
+_POLL_S: Final = 0.01
+_UNREAD: Final = "the program stopped before it read all messages"
 
 
 @dataclass(slots=True)
@@ -83,31 +83,37 @@ class StreamStats:
             self.printed += 1
             self._waited_s += self.clock()
 
-    def drop(self, why: str) -> None:
-        """Count a dropped line and record the reason."""
-        with self._lock:
-            self.dropped += 1
-            self.trouble = why
+    def drop(self, why: str, lines: int = 1) -> None:
+        """Count dropped lines and record the reason."""
+        if lines:
+            with self._lock:
+                self.dropped += lines
+                self.trouble = why
 
 
 class StdinWriter:
-    """A writer that feeds lines to a pipe on its own thread, since the program may never read."""
+    """A writer that feeds lines to a pipe on its own thread, since the program may never read.
 
-    def __init__(self, pipe: int, counts: StreamStats) -> None:
-        """Start writing to ``pipe``, which is closed when the input ends."""
-        self._pipe, self._counts = pipe, counts
+    Attributes:
+        read_end: The file descriptor for the program's standard input.
+    """
+
+    def __init__(self, counts: StreamStats) -> None:
+        """Create the pipe and start the thread."""
+        self.read_end, self._write_end = os.pipe()
+        self._counts = counts
         self._lines: deque[bytes] = deque()
         self._size = 0
         self._changed = threading.Condition()
-        self._ended = self._is_closing = False
+        self._ended = False
         self._thread = threading.Thread(target=self._write, name="stream", daemon=True)
         self._thread.start()
 
     def put(self, line: bytes) -> None:
         """Queue a line for the program's stdin, dropping the oldest lines if the queue is full."""
         with self._changed:
-            if self._is_closing:
-                self._counts.drop("a message arrived while the program was stopping")
+            if self._ended:
+                self._counts.drop(_UNREAD)
                 return
             self._lines.append(line)
             self._size += len(line)
@@ -116,102 +122,104 @@ class StdinWriter:
                 self._counts.drop("the program reads more slowly than messages arrive")
             self._changed.notify()
 
-    def close(self) -> None:
-        """End the program's input after the queued lines."""
-        with self._changed:
-            self._is_closing = True
-            self._changed.notify()
-
-    def end(self) -> None:
-        """Stop the thread that writes to stdin. The pipe's read end must already be closed."""
+    def end_input(self) -> None:
+        """Close the program's standard input after the queued lines."""
         with self._changed:
             self._ended = True
             self._changed.notify()
-        self._thread.join()
+
+    def close(self) -> None:
+        """Close the pipe after the program has exited, and count the lines that it left unread."""
+        with self._changed:
+            queued = len(self._lines)
+            self._lines.clear()
+            self.end_input()
+        assert sys.platform != "win32"
+        os.set_blocking(self.read_end, False)
+        in_pipe, is_writing = 0, True
+        while is_writing:
+            self._thread.join(_POLL_S)
+            is_writing = self._thread.is_alive()
+            with contextlib.suppress(BlockingIOError):
+                while chunk := os.read(self.read_end, _PIPE_BYTES):
+                    in_pipe += chunk.count(b"\n")
+        os.close(self.read_end)
+        self._counts.read -= in_pipe
+        self._counts.drop(self._counts.trouble or _UNREAD, queued + in_pipe)
 
     def _write(self) -> None:
-        with contextlib.suppress(BrokenPipeError):  # the program exited or closed stdin
-            while (line := self._next()) is not None:
-                self._counts.count_stdin_line()
-                rest = memoryview(line)
-                while rest:
-                    rest = rest[os.write(self._pipe, rest) :]
-        os.close(self._pipe)
+        while rest := memoryview(self._next_chunk()):
+            while rest:
+                rest = rest[os.write(self._write_end, rest) :]
+        os.close(self._write_end)
 
-    def _next(self) -> bytes | None:
+    def _next_chunk(self) -> bytearray:
+        """Wait for the next lines. The result is empty at the end of the input."""
+        chunk = bytearray()
         with self._changed:
-            self._changed.wait_for(lambda: self._ended or self._is_closing or self._lines)
-            if self._ended or not self._lines:
-                return None
-            line = self._lines.popleft()
-            self._size -= len(line)
-            return line
+            self._changed.wait_for(lambda: self._ended or self._lines)
+            while self._lines and len(chunk) < _PIPE_BYTES:
+                chunk += self._lines.popleft()
+                self._counts.count_stdin_line()
+            self._size -= len(chunk)
+        return chunk
 
 
-class LinePublisher:
-    """A publisher that sends each line of a program's output as one message."""
+class StdoutSplitter:
+    """A splitter that turns each line of a program's output into one message's payload."""
 
-    def __init__(self, topic: str, session: SessionPort, counts: StreamStats) -> None:
-        """Initialize a publisher for ``topic``."""
-        self._topic, self._session, self._counts = topic, session, counts
+    def __init__(
+        self, publish: Callable[[Sequence[bytes]], None], form: LineFormat, counts: StreamStats
+    ) -> None:
+        """Initialize a splitter that passes the payloads of each chunk to ``publish``."""
+        self._publish, self._form, self._counts = publish, form, counts
         self._rest = b""
-        self._unsent = 0
-        self._changed = threading.Condition()
 
     def take(self, chunk: bytes) -> None:
-        """Publish the complete lines in a chunk of stdout, waiting briefly if the queue is full."""
-        deadline = time.monotonic() + MAX_HOLD_S
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
-        for line in lines:
-            self._send(line.removesuffix(b"\r"), deadline)
-        self._rest = self._rest[: MAX_LINE_BYTES + 1]
+        """Publish the complete lines in a chunk of stdout."""
+        *lines, rest = (self._rest + chunk).split(b"\n")
+        self._rest = rest[: MAX_LINE_BYTES + 2]  # still too long without a carriage return
+        if payloads := [payload for line in lines if (payload := self._decode(line)) is not None]:
+            self._publish(payloads)
 
     def flush(self) -> None:
         """Publish the final line if it has no trailing newline."""
         if self._rest:
             self.take(b"\n")
 
-    def _send(self, line: bytes, until: float) -> None:
+    def _decode(self, line: bytes) -> bytes | None:
+        line = line.removesuffix(b"\r")
         if len(line) > MAX_LINE_BYTES:
             self._counts.drop(f"the program printed a line longer than {MAX_LINE_BYTES} bytes")
-            return
-        with self._changed:
-            if not self._has_room(until):
-                self._counts.drop(f"{MAX_UNSENT} output lines are already queued for the broker")
-                return
-            self._unsent += 1
-        self._session.publish(Publish(self._topic, line, durable=False), self._sent)
-
-    def _has_room(self, until: float) -> bool:
-        """Return whether the publish queue has room, waiting only if the broker is connected."""
-        timeout_s = until - time.monotonic() if self._session.connected else 0.0
-        return self._changed.wait_for(lambda: self._unsent < MAX_UNSENT, timeout_s)
-
-    def _sent(self, problem: str | None) -> None:
-        with self._changed:
-            self._unsent -= 1
-            self._changed.notify()
-        if problem is None:
-            self._counts.count_stdout_line()
-        else:
-            self._counts.drop(problem)
+            return None
+        try:
+            return b64decode(line, validate=True) if self._form is LineFormat.BASE64 else line
+        except binascii.Error:
+            self._counts.drop(
+                'the program printed invalid base64; to publish text, set "lines": "json-base64"'
+            )
+            return None
 
 
 def format_line(message: ReceivedMessage, form: LineFormat) -> bytes:
     """Format an MQTT message as one line for a streaming task's standard input.
 
     Raises:
-        ValueError: If the payload is not UTF-8 (JSON format) or has several lines (otherwise).
+        ValueError: If the payload is not UTF-8 (JSON format) or has several lines (text).
     """
-    if form is LineFormat.JSON:
+    if form is LineFormat.BASE64:
+        return b64encode(message.payload) + b"\n"
+    if form is not LineFormat.TEXT:
+        content = message.payload if form is LineFormat.JSON else b64encode(message.payload)
         try:
-            payload = message.payload.decode()
+            payload = content.decode()
         except UnicodeDecodeError:
-            raise ValueError(f"a message on {message.topic} is not UTF-8 text") from None
+            text = f"a message on {message.topic} is not UTF-8 text"
+            raise ValueError(f'{text}: set "lines": "json-base64" on the stream') from None
         envelope = {"topic": message.topic, "payload": payload}
         return json.dumps(envelope, ensure_ascii=False).encode() + b"\n"
     line = message.payload.removesuffix(b"\n").removesuffix(b"\r")
     if b"\n" in line:
         text = f"a message on {message.topic} has several lines"
-        raise ValueError(f'{text}: set "lines": "json" on the stream')
+        raise ValueError(f'{text}: set "lines": "json" on the stream, or "base64" for binary data')
     return line + b"\n"
