@@ -331,9 +331,6 @@ def test_changed_service_in_a_binding_file_triggers_an_update(world: World) -> N
     starts(world)
     world.load(bindings_of(SERVICE % 2))
     assert starts(world) == [("a", 2)]
-    world.load(bindings_of((SERVICE % 3).replace('["a"]', '["b"]')))
-    assert "service 's2' (0.toml:1)" in world.shown()["last_refusal"]
-    assert "or cancel the service first" in world.shown()["last_refusal"]
 
 
 @pytest.mark.parametrize(

@@ -180,6 +180,7 @@ def proplet(
     run_s: Callable[[], float],
     begins: Callable[[str, int], None],
     sums: Path | None,
+    labels: Callable[[], dict[str, str]] = dict,
 ) -> Callable[[Process], ServiceComponents]:
     """Return what puts a proplet together; with a folder for them it has private sums."""
     boots = itertools.count(1)
@@ -192,6 +193,7 @@ def proplet(
             protocols={"task": 1},
             runtimes=("wasm", "services", *(() if sums is None else (SUMS,))),
             slots=2,
+            labels=labels(),
         )
         process.boot_id = card.boot_id
         context = context_of(process, proplet_id, will=offline_presence(card))

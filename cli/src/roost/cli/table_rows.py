@@ -172,6 +172,8 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
     def where(state: TaskState) -> str | None:
         if state.tally is None:
             return state.proplet
+        if state.deployment is not None:  # Earlier managers do not publish it.
+            return f"{state.deployment.running} of {state.deployment.desired}"
         return f"{up.get(state.task_id, state.tally.succeeded)} of {state.tally.proplets}"
 
     def held_up(state: TaskState) -> str | None:

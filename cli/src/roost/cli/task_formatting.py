@@ -2,6 +2,7 @@
 
 from roost.cli import success_messages
 from roost.client.state.time_left import estimate_time_left
+from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 from roost.protocol.task.state import TaskState
@@ -24,6 +25,14 @@ def format_task_progress_values(state: TaskState) -> str:
         state
     )  # Shown first, because terminals and tables truncate long lines.
     return ", ".join([str(left), *values] if left else values)
+
+
+def format_deployment(counts: Deployment) -> str:
+    """Format a service's desired and actual devices on one line."""
+    names = ("pending", "unhealthy", "offline", "failed", "stopped")
+    others = "".join(f", {count} {name}" for name in names if (count := getattr(counts, name)))
+    frozen = "; it keeps the devices that it was launched on" if counts.frozen else ""
+    return f"running on {counts.running} of {counts.desired} devices{others}{frozen}"
 
 
 def format_update_status(status: UpdateStatus) -> str:

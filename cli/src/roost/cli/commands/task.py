@@ -30,8 +30,9 @@ from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.packing import names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE
+from roost.client.services import restart_service
 from roost.client.state.device_rows import Row
-from roost.client.state.queries import load_snapshot, task_states
+from roost.client.state.queries import load_snapshot
 from roost.client.state.read_model import EntityKind
 from roost.client.state.watch import (
     stream_output,
@@ -257,17 +258,7 @@ def rerun(call: CommandContext, task_id: str, new_id: str | None) -> None:
 @with_broker_options
 def restart(call: CommandContext, task_id: str) -> None:
     """Restart a service on all its devices, with the same settings."""
-    with call.connect() as connection:
-        states = [task for task in task_states(connection) if task_id in (task.task_id, task.group)]
-        if states and not any(task.service for task in states):
-            raise RoostError(
-                f"task {task_id} is not a service that has run; use `roost task rerun {task_id}` "
-                "to run it again as a new task"
-            )
-        if any(task.task_id == task_id and not task.state.final for task in states):
-            cancel_task(connection, task_id, "restart", call.timeout_s)
-    with call.connect() as connection:  # The first connection may redeliver the final state.
-        state = rerun_task(connection, task_id, task_id, call.timeout_s)
+    state = restart_service(call.connect, task_id, call.timeout_s)
     call.out.result(state, f"service {task_id} {state.state}")
 
 

@@ -7,15 +7,17 @@ from typing import TypedDict
 import click
 from roost.chassis.transfer.blobs import file_sha256
 from roost.cli.options import CommandContext, with_broker_options, with_local_options
+from roost.cli.tasks.service_results import format_service_result, has_failed
 from roost.client.errors import RoostError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import await_state, get_retained
+from roost.client.services import await_services
 from roost.client.state.device_rows import Row
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError, binding_files
 from roost.protocol.task.cron import find_misleading_steps
 from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
-from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
+from roost.protocol.task.workloads import ReloadWorkloads, ServiceResult, WorkloadsState
 from roost.site.workload_folders import (
     DEFAULT_FOLDER,
     active_workload_folders,
@@ -146,12 +148,23 @@ def list_(call: CommandContext) -> None:
 
 
 @group.command("reload")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.IntRange(0, 604_800),
+    default=60,
+    show_default=True,
+    metavar="SECONDS",
+    help="Wait at most this long for services to start or update. A rollout continues afterwards.",
+)
 @with_broker_options
-def reload(call: CommandContext) -> int:
+def reload(call: CommandContext, wait_s: int) -> int:
     """Make the manager reload its binding files.
 
     If any file has an error, the manager keeps all of its old bindings. When run on the machine of
     a broker with users, this also updates their permissions to match the new bindings.
+
+    Reports each service's result, and exits with 1 if one was refused, failed or was rolled back.
     """
     from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - not for `list`
 
@@ -181,7 +194,16 @@ def reload(call: CommandContext) -> int:
         broker.regenerate_acl()
     _show(call, _rows(state), empty=_NO_BINDINGS)
     _warn_of_unused(call, state.folders, _rows(state))
-    return 0
+    return _report_services(call, state.services, wait_s) if state.services else 0
+
+
+def _report_services(call: CommandContext, results: Sequence[ServiceResult], wait_s: int) -> int:
+    """Show each declared service's result, and return the command's exit code."""
+    with call.connect() as connection:
+        states = await_services(connection, results, wait_s, call.out.status)
+    for entry in results:
+        call.out.note(format_service_result(entry, states.get(entry.name)))
+    return int(any(has_failed(entry, states.get(entry.name)) for entry in results))
 
 
 def _show_folders(call: CommandContext, state: WorkloadsState) -> None:

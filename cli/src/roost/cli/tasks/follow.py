@@ -4,7 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from roost.cli import success_messages
 from roost.cli.options import CommandContext
-from roost.cli.task_formatting import format_task_progress_values, format_update_status
+from roost.cli.task_formatting import (
+    format_deployment,
+    format_task_progress_values,
+    format_update_status,
+)
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.formatting.text_table import MAX_MESSAGE_LENGTH
@@ -75,6 +79,10 @@ def follow_task_group(
     if accepted_only:
         first_state = next(task_group_changes(connection, task_id, answer_s, tell=call.out.note))
         call.out.result(first_state, f"task {task_id} {first_state.state}")
+        if first_state.tally is not None and not first_state.tally.proplets:
+            call.out.note(
+                "warning: no device matches yet; the service starts on each one that does"
+            )
         return 0
     return report_group_outcome(call, wait_for_task_group(call, connection, task_id, answer_s))
 
@@ -277,6 +285,8 @@ def format_task(state: TaskState, *, with_history: bool = False) -> str:
     lines += [f"  warning: {text}" for text in warnings_in(state.progress)]
     if state.message:
         lines.append(f"  {state.message}")
+    if state.deployment and state.tally:
+        lines.append(f"  {format_deployment(state.deployment)}")
     if state.update:
         lines.append(f"  {format_update_status(state.update)}")
     if state.stdout_tail:

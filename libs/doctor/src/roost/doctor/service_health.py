@@ -183,6 +183,9 @@ def _check_workloads(state: WorkloadsState) -> Iterator[Finding]:
     """Report workload bindings that the manager rejected, or the lack of one for rounds."""
     if state.refused:
         yield Finding("workloads", PROBLEM, state.refused)
+    for service in state.services or ():
+        if service.result == "refused":
+            yield Finding(f"service {service.name}", PROBLEM, f"not applied: {service.message}")
     topics = {topic for binding in state.bindings for topic in binding.launches}
     if warning := missing_round_binding_warning(topics):
         yield Finding("workloads", WARNING, warning)

@@ -15,8 +15,12 @@ from roost.manager.core.placement.wait_reasons import FleetSnapshot
 from roost.manager.core.states import (
     BINDINGS,
     COMPONENT,
+    DECLARATION,
     ENDED,
+    INACTIVE_MEMBER,
+    KNOWN_PROPLET,
     LINK,
+    MEMBER_COUNTS,
     PENDING_START,
     PROPLET,
     REQUEST,
@@ -24,6 +28,8 @@ from roost.manager.core.states import (
     TASK,
     TASKS_BY_PROPLET,
     WAITING,
+    Declaration,
+    InactiveMember,
 )
 from roost.manager.core.task.effects import advance_task
 from roost.manager.core.task.group import MemberEnded
@@ -48,6 +54,8 @@ class ManagerChanges(pending_changes.PendingChanges):
         start_window: The maximum number of unanswered start requests, or 0 for no limit.
         max_proplets: The maximum number of known proplets, or None for the default.
         freed: Proplets that may have capacity for queued tasks, and since when.
+        changed_proplets: Proplets that changed by more than a heartbeat, in order.
+        changed_services: Ids of the long-running tasks that changed, in order.
     """
 
     def __init__(
@@ -67,6 +75,9 @@ class ManagerChanges(pending_changes.PendingChanges):
         self.start_window = start_window
         self.max_proplets = max_proplets
         self.freed: dict[str, float] = {}
+        self.changed_proplets: dict[str, None] = {}
+        self.changed_services: dict[str, None] = {}
+        self._named: dict[int, tuple[tuple[str, ...], frozenset[str]]] = {}
         self._all_proplets: FleetSnapshot | None = None
 
     def put(self, kind: str, id_: str, state: Any) -> None:
@@ -78,6 +89,21 @@ class ManagerChanges(pending_changes.PendingChanges):
         elif kind == PROPLET:
             self._all_proplets = None
             capacity.update_rank(self, id_)
+            self.changed_proplets[id_] = None
+        elif kind == KNOWN_PROPLET:
+            self.changed_proplets[id_] = None
+        elif kind == INACTIVE_MEMBER:
+            self.changed_services[id_] = None
+
+    def previous(self, kind: str, id_: str) -> Any:
+        """Return an entity as it was before this event, or None if it did not exist."""
+        return self._view.get(kind, id_)
+
+    def named_proplets(self, names: tuple[str, ...]) -> frozenset[str]:
+        """Return a request's list of proplets as a set, which is built once per event."""
+        if id(names) not in self._named:
+            self._named[id(names)] = names, frozenset(names)
+        return self._named[id(names)][1]
 
     def refresh_proplet(self, proplet: Proplet) -> None:
         """Store a proplet whose placement rank is unchanged."""
@@ -184,10 +210,28 @@ class ManagerChanges(pending_changes.PendingChanges):
 
     def _notify_group(self, group_id: str, ended: Task, at: float) -> None:
         group: Task | None = self.get(TASK, group_id)
-        if group is not None:
+        if self.get(DECLARATION, group_id) is not None:
+            self.deactivate_member(group_id, ended)
+        elif group is not None:
             assert ended.request.proplet is not None  # every member is pinned to a proplet
             event = MemberEnded(at, ended.request.proplet, ended.status, ended.reason)
             self.advance_task(group, event)
+
+    def deactivate_member(self, service_id: str, ended: Task) -> None:
+        """Record that a declared service's task on one device has ended."""
+        is_stopped = ended.status is TaskStatus.CANCELLED
+        member = InactiveMember(service_id, ended.request.proplet or "", ended.reason, is_stopped)
+        self.put(INACTIVE_MEMBER, ended.id, member)
+        if ended.number > self.get(DECLARATION, service_id).last_attempt:
+            self.put(DECLARATION, service_id, Declaration(ended.number))
+
+    def _forget_service(self, service_id: str) -> None:
+        self.put(MEMBER_COUNTS, service_id, None)
+        if self.get(DECLARATION, service_id) is not None:
+            self.put(DECLARATION, service_id, None)
+            for id_, member in self.all(INACTIVE_MEMBER).items():
+                if member.service == service_id:
+                    self.put(INACTIVE_MEMBER, id_, None)
 
     def open_group_members(self, group: Task) -> list[Task]:
         """Return the open member tasks of a group task."""
@@ -213,6 +257,10 @@ class ManagerChanges(pending_changes.PendingChanges):
         """Store a task as open or ended, and update the indexes."""
         before: Task | None = self.get(TASK, task.id)
         self._move(before, task)
+        if task.request.is_service:
+            self.changed_services[task.id] = None
+            if task.status.final:
+                self._forget_service(task.id)
         if task.status.final:
             self.put(TASK, task.id, None)
             self.put(ENDED, task.id, compact_ended_task(task))

@@ -56,6 +56,7 @@ from roost.manager.core.handlers import (
     workloads_state,
 )
 from roost.manager.core.migrations import MIGRATIONS
+from roost.manager.core.services import membership, status
 from roost.manager.core.states import (
     DEFERRED_START,
     ENDED,
@@ -121,9 +122,11 @@ class ManagerCore:
         rollout_guard.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)
         dispatcher.fill_free_slots(changes)
-        _notify_ended(changes, event.at)
+        membership.reconcile_changed_proplets(changes, event.at)
         rolling_updates.advance_affected_updates(changes, event.at)
+        _notify_ended(changes, event.at)
         dispatcher.fill_free_slots(changes)
+        status.count_changes(changes, event.at)
         start_requests.send_deferred_starts(changes, view.all(DEFERRED_START), event.at)
         if changes.count(ENDED) > MAX_ENDED + PRUNE_SLACK:
             _prune(changes, event.at)
@@ -142,6 +145,7 @@ def _notify_ended(changes: ManagerChanges, at: float) -> None:
 
 def _on_started(changes: ManagerChanges, event: Started) -> None:
     changes.rebuild_indexes()
+    status.rebuild_counts(changes, event.at)
     dependencies.rebuild_dependents(changes)
     dispatcher.on_connection_change(changes, up=False, at=event.at)
     _prune(changes, event.at)
@@ -193,6 +197,10 @@ def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float
     """Handle a timer whose key ends with the id of an update, a held launch or a task."""
     if event.key.startswith((rolling_updates.TIMER, rolling_updates.AWAITS_TIMER)):
         rolling_updates.advance_update(changes, event.key.partition(" ")[2], event.at)
+    elif event.key.startswith((status.PUBLISH_TIMER, status.RETRY_TIMER)):
+        membership.on_timer(changes, event.key, event.at)
+    elif event.key.startswith(status.STEADY_TIMER):
+        status.count_member(changes, event.key.removeprefix(status.STEADY_TIMER), event.at)
     elif event.key.startswith(held_launches.TIMER):
         held_launches.on_timeout(changes, event.key.removeprefix(held_launches.TIMER), event.at)
     elif event.key.startswith(START_TIMER):

@@ -54,6 +54,7 @@ class RollingUpdate:
         tasks: The ids of the service's tasks, one per device.
         given: The status of each task that was given the new version.
         awaits: Whether the update is complete except for unavailable devices.
+        added: The ids of the tasks that the update creates, and that a rollback removes.
     """
 
     request: TaskRequest
@@ -63,6 +64,7 @@ class RollingUpdate:
     tasks: tuple[str, ...]
     given: dict[str, DeviceProgress] = field(default_factory=dict)
     awaits: bool = False
+    added: tuple[str, ...] = ()
 
     @property
     def policy(self) -> UpdatePolicy:

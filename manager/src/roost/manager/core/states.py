@@ -11,7 +11,7 @@ from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import Schedule
 from roost.manager.core.task.model import Task
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch
+from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch, ServiceResult
 from roost.wire.requester import Requester
 
 SINGLETON_ID: Final = "the"
@@ -43,6 +43,10 @@ CONSUMER: Final = "consumer"
 """The announcements of the services that confirm launches."""
 HELD_LAUNCH: Final = "held"
 """The launch messages that await a consumer's decision, by SHA-256."""
+DECLARATION: Final = "declaration"
+"""The services whose devices the manager reconciles."""
+INACTIVE_MEMBER: Final = "inactive_member"
+"""The members of those services whose task has ended, by task id."""
 
 # Volatile state, rebuilt after each start:
 
@@ -73,6 +77,9 @@ RANKED: Final = "ranked"
 """Each proplet's position in its rank's list."""
 MATCH_CACHE: Final = "fitting"
 """Cached ids of the proplets that meet requirements which many others do not."""
+MEMBER_STATUS: Final = "member_status"
+"""The service and status under which each member task is counted."""
+MEMBER_COUNTS: Final = "member_counts"
 SLOW: Final = "slow"
 """The number of slow-to-prepare tasks, by proplet and image."""
 INSPECTION: Final = "inspection"
@@ -96,6 +103,28 @@ class LaunchRecord:
     at: float
     tasks: int
     stays_up: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """The record of a service whose devices follow its request, which its group task holds.
+
+    Attributes:
+        last_attempt: The highest attempt number of any ended member. A device that rejoins may
+            remember attempts whose task the manager has pruned.
+    """
+
+    last_attempt: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class InactiveMember:
+    """A device that a service selects, but on which it failed or a user stopped it."""
+
+    service: str
+    proplet: str
+    reason: str | None
+    is_stopped: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +166,7 @@ class WorkloadsRecord:
         refused_launches: The most recent launch messages that bindings rejected.
         published_at: When this state was last published.
         folders: The folders that the files were read from.
+        services: The effect of the last accepted load on each service.
     """
 
     bindings: tuple[BindingState, ...] = ()
@@ -149,6 +179,7 @@ class WorkloadsRecord:
     refused_launches: tuple[RefusedLaunch, ...] = ()
     published_at: float = 0.0
     folders: tuple[str, ...] = ()
+    services: tuple[ServiceResult, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,11 +282,13 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     IDLE_PERIOD: float,
     CONSUMER: LaunchConsumer,
     HELD_LAUNCH: HeldLaunch,
+    DECLARATION: Declaration,
+    INACTIVE_MEMBER: InactiveMember,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
 VOLATILE_KINDS: Final = frozenset(
     {PROPLET, LINK, BINDINGS, CLOCK, TASKS_BY_PROPLET, PENDING_START, PACE, WAIT_REASON, DEPENDENTS,
      QUEUE, QUEUED, TICKET, LOAD, SLOW, RANK, RANKED, MATCH_CACHE, INSPECTION, COMPONENT,
-     START_WINDOW, DEFERRED_START}
+     START_WINDOW, DEFERRED_START, MEMBER_STATUS, MEMBER_COUNTS}
 )  # fmt: skip

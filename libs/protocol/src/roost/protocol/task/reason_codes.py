@@ -15,6 +15,8 @@ class MessageCode(StrEnum):
     """The task depends on tasks that have not finished."""
     AWAITING_IMAGE = "awaiting_image"
     """The manager is resolving or inspecting the image, or copying it to the broker."""
+    DESELECTED = "deselected"
+    """A service was stopped on a device that its declaration no longer selects."""
     AWAITING_RETRY = "awaiting_retry"
     """An attempt failed or was lost, and another one follows."""
     AWAITING_CONFIRMATION = "awaiting_confirmation"

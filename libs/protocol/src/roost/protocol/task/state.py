@@ -5,6 +5,7 @@ from functools import cached_property
 from typing import Any
 
 from pydantic import Field
+from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.field_types import Attempt, Images, ShortText, TopicName
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Usage
@@ -114,6 +115,9 @@ class TaskState(Message):
     )
     update: UpdateStatus | None = Field(
         default=None, description="for a service: its last rolling update"
+    )
+    deployment: Deployment | None = Field(
+        default=None, description="for a service that has not ended: its desired and actual devices"
     )
     durations: Durations = Field(default_factory=Durations)
     since: ShortText | None = Field(

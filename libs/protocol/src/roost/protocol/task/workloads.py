@@ -38,6 +38,16 @@ class RefusedLaunch(MessagePart):
     reason: str
 
 
+class ServiceResult(MessagePart):
+    """The effect of loading the bindings on one service."""
+
+    name: str
+    result: str = Field(
+        description="`started`, `updating`, `unchanged`, `stopped`, `rolled_back` or `refused`"
+    )
+    message: str | None = None
+
+
 class DeviceTopics(MessagePart):
     """Topic filters that the broker's ACL grants to tasks; `{proplet}` is the device's id."""
 
@@ -58,6 +68,9 @@ class WorkloadsState(Message):
         "bindings stay active",
     )
     reload_id: str | None = Field(default=None, description="id of the last reload")
+    services: tuple[ServiceResult, ...] | None = Field(
+        default=None, description="effect of the last accepted load on each declared service"
+    )
     refusals: dict[str, int] = Field(
         default_factory=dict, description="counts of rejected requests, by reason"
     )

@@ -29,6 +29,7 @@ from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
 from roost.manager.core.placement.proplet import BrokerLink, Proplet, quiet_since
 from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
 from roost.manager.core.states import (
+    DECLARATION,
     KNOWN_PROPLET,
     LINK,
     PENDING_START,
@@ -36,6 +37,7 @@ from roost.manager.core.states import (
     SINGLETON_ID,
     TASK,
     WAIT_REASON,
+    Declaration,
     ImageInspection,
 )
 from roost.manager.core.task.effects import TIMER_PREFIX, state_message, stop_request, timer_effects
@@ -73,7 +75,9 @@ def add_task(changes: ManagerChanges, request: TaskRequest, launch: Launch, at: 
     """Accept a task and dispatch it immediately if a proplet can take it."""
     image_inspection.forget_old_assumptions(changes, request.images, at)
     task, rule = new_task(request, launch, at), changes.bindings.find_launch_rule(launch.topic)
-    _admit(changes, replace(task, unconfirmed=True) if rule and rule.confirm_charges else task, at)
+    admit_task(
+        changes, replace(task, unconfirmed=True) if rule and rule.confirm_charges else task, at
+    )
 
 
 def _awaits_confirmation(changes: ManagerChanges, task: Task) -> bool:
@@ -85,7 +89,8 @@ def _awaits_confirmation(changes: ManagerChanges, task: Task) -> bool:
     return bool(proplet and proplet.presence and proplet.presence.budgets)
 
 
-def _admit(changes: ManagerChanges, task: Task, at: float) -> None:
+def admit_task(changes: ManagerChanges, task: Task, at: float) -> None:
+    """Store a new task, and dispatch it or publish why it is waiting."""
     task = changes.continue_attempt_numbers(task)
     must_queue = task_queues.queue_of(task) is not None and task_queues.has_equivalent_tasks_queued(
         changes, task
@@ -234,9 +239,11 @@ def _expand_group(changes: ManagerChanges, task: Task, at: float) -> Task:
     if isinstance(chosen, TooFewPropletsMatched):
         return changes.advance_task(task, chosen)
     group = changes.advance_task(task, GroupExpanded(at, len(chosen)))
+    if group_selection.is_reconciled(task.request):
+        changes.put(DECLARATION, task.id, Declaration())
     secure_sums.request_sum(changes, task.id, task.request, chosen, group.deadline_at - at)
     for proplet in chosen:
-        _admit(changes, group_selection.new_member_task(group, proplet, at), at)
+        admit_task(changes, group_selection.new_member_task(group, proplet, at), at)
     return group
 
 

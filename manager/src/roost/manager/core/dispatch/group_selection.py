@@ -11,6 +11,7 @@ from roost.manager.core.placement.ranking import rank_of
 from roost.manager.core.states import LINK, SINGLETON_ID
 from roost.manager.core.task.group import TooFewPropletsMatched
 from roost.manager.core.task.model import Task, is_id_reusable, new_task
+from roost.protocol.task.release import UPDATE as ROLLOUT
 from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import derive_id
 
@@ -47,6 +48,14 @@ def schedule_discovery_check(changes: ManagerChanges, at: float) -> None:
         changes.emit(SetTimer(TIMER, at + _RECHECK_S, durable=False))
 
 
+def is_reconciled(request: TaskRequest) -> bool:
+    """Return whether a request is a service whose devices follow its declaration.
+
+    A rollout of Roost itself is not: it must reach only the devices that it started with.
+    """
+    return request.is_service and request.task_id != ROLLOUT
+
+
 def choose_proplets(
     changes: ManagerChanges, task: Task, at: float
 ) -> list[str] | TooFewPropletsMatched:
@@ -71,7 +80,7 @@ def choose_proplets(
                     f"{wanted} proplets were requested, but only {len(online)} match and are online"
                 )
                 return TooFewPropletsMatched(at, text)
-    if not chosen:
+    if not chosen and not (wanted == "all" and is_reconciled(request)):
         return TooFewPropletsMatched(at, changes.all_proplets(at).explain_no_match(request))
     if (reason := too_few_devices_reason(changes, request, chosen)) is not None:
         return TooFewPropletsMatched(at, reason)

@@ -1,20 +1,35 @@
 """Reconciliation of running services with those declared in binding files."""
 
-from collections.abc import Iterable
+from collections.abc import Container
+from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 
 from roost.manager.core.bindings.model import ServiceRule
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.events import BindingsRead, RequestReceived
 from roost.manager.core.handlers.requests import cancel, has_task_ended, launch
-from roost.manager.core.handlers.workloads_state import record_rejection
-from roost.manager.core.states import LAUNCH, WAITING, LaunchRecord
+from roost.manager.core.handlers.workloads_state import current_workloads_state, record_rejection
+from roost.manager.core.services.selection import placement_of
+from roost.manager.core.states import (
+    DECLARATION,
+    LAUNCH,
+    SINGLETON_ID,
+    WAITING,
+    WORKLOADS,
+    LaunchRecord,
+)
 from roost.manager.core.task.model import Task
+from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.topics import WORKLOADS_RELOAD
+from roost.protocol.task.workloads import ServiceResult
 from roost.wire.refusal import RejectedError
 
 _TOPIC = WORKLOADS_RELOAD.template
 REMOVED_MESSAGE = "its [[service]] table was removed from the binding files"
+_NEEDS_RELOAD = "its table selects other devices; run `roost workload reload` to apply that"
+_NEEDS_EDIT = "fix its table, or set a new `update.id` there to retry this version"
+_OVERRIDDEN = "it runs the version of a later request; edit its table to replace that"
 
 
 def sync_with_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
@@ -24,27 +39,67 @@ def sync_with_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
     it again.
     """
     rules = event.bindings.services
-    _cancel_removed(changes, {rule.name for rule in rules}, event.at)
-    for rule in rules:
-        if event.reload_id is None and _was_launched(changes, rule):
-            continue
-        order = RequestReceived(event.at, _TOPIC, rule.payload)
-        try:
-            launch(changes, order, _TOPIC, rule.name, (rule.request,))
-        except RejectedError as error:
-            record_rejection(changes, error, f"service '{rule.name}' ({rule.where})", event.at)
+    # Delay the message about a rejection, which would answer the reload without its results.
+    state = current_workloads_state(changes)
+    changes.put(WORKLOADS, SINGLETON_ID, replace(state, published_at=event.at) if rules else state)
+    removed = _cancel_removed(changes, {rule.name for rule in rules}, event.at)
+    results = [_apply(changes, rule, event) for rule in rules]
+    results += [
+        ServiceResult(name=name, result="stopped", message=REMOVED_MESSAGE) for name in removed
+    ]
+    state = replace(current_workloads_state(changes), services=tuple(results))
+    changes.put(WORKLOADS, SINGLETON_ID, state)
 
 
-def _cancel_removed(changes: ManagerChanges, names: Iterable[str], at: float) -> None:
+def _apply(changes: ManagerChanges, rule: ServiceRule, event: BindingsRead) -> ServiceResult:
+    """Launch or update one declared service, and return the result."""
+    result = partial(ServiceResult, name=rule.name)
+    before: LaunchRecord | None = changes.get(LAUNCH, f"{_TOPIC} {rule.name}")
+    digest = sha256(rule.payload).hexdigest()
+    is_same = before is not None and before.sha256 == digest
+    service = None if has_task_ended(changes, rule.name) else changes.task(rule.name)
+    if is_same and service is not None:
+        return _unchanged_result(service, digest)
+    if event.reload_id is None:
+        if is_same:
+            return result(result="stopped")
+        if service is not None and _was_refused_before_upgrade(changes, service, rule):
+            return result(result="refused", message=_NEEDS_RELOAD)
+    request = RequestReceived(event.at, _TOPIC, rule.payload)
+    try:
+        launch(changes, request, _TOPIC, rule.name, (rule.request,))
+    except RejectedError as error:
+        record_rejection(changes, error, f"service '{rule.name}' ({rule.where})", event.at)
+        return result(result="refused", message=f"{rule.where}: {error}")
+    return result(result="started" if service is None else "updating")
+
+
+def _was_refused_before_upgrade(changes: ManagerChanges, service: Task, rule: ServiceRule) -> bool:
+    """Return whether a table changes a service's devices, which earlier releases refused."""
+    moves = placement_of(rule.request) != placement_of(service.request)
+    return moves and not service.pinned and changes.get(DECLARATION, service.id) is None
+
+
+def _unchanged_result(service: Task, digest: str) -> ServiceResult:
+    """Describe a service whose table is unchanged, but which may run another version."""
+    result = partial(ServiceResult, name=service.id)
+    state = service.update.state if service.update else None
+    if state is UpdateState.UPDATING:
+        return result(result="updating")
+    if service.launch is not None and service.launch.sha256 != digest:
+        if service.launch.topic == _TOPIC or state is UpdateState.ROLLED_BACK:
+            return result(result="rolled_back", message=_NEEDS_EDIT)
+        return result(result="unchanged", message=_OVERRIDDEN)
+    return result(result="unchanged")
+
+
+def _cancel_removed(changes: ManagerChanges, names: Container[str], at: float) -> list[str]:
+    """Cancel the services whose tables were removed, and return their names."""
     waiting: list[Task] = [entry.task for entry in changes.all(WAITING).values()]
+    removed = []
     for task in (*changes.open_tasks(), *waiting):
         is_of_file = task.request.is_service and task.launch and task.launch.topic == _TOPIC
         if is_of_file and task.group is None and task.id not in names:
             cancel(changes, task, REMOVED_MESSAGE, at)
-
-
-def _was_launched(changes: ManagerChanges, rule: ServiceRule) -> bool:
-    """Return whether a declared service was already launched with this definition and has ended."""
-    before: LaunchRecord | None = changes.get(LAUNCH, f"{_TOPIC} {rule.name}")
-    is_same = before is not None and before.sha256 == sha256(rule.payload).hexdigest()
-    return is_same and has_task_ended(changes, rule.name)
+            removed.append(task.id)
+    return removed

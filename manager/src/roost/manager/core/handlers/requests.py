@@ -351,6 +351,18 @@ def launch(
     _launch_new(changes, record, requests, cause, order.at)
 
 
+def _with_declaring_file(changes: ManagerChanges, cause: Launch) -> Launch:
+    """Attribute a restart of a binding file's service to that file, which still governs it."""
+    ended: Task | None = changes.get(ENDED, cause.key)
+    original = ended.launch if ended else None
+    if original is None or original.topic != WORKLOADS_RELOAD.template:
+        return cause
+    is_declared = any(rule.name == cause.key for rule in changes.bindings.services)
+    if not is_declared or cause.topic != RERUN.format(task_id=cause.key):
+        return cause
+    return cause.model_copy(update={"topic": original.topic, "sha256": original.sha256})
+
+
 def _launch_new(
     changes: ManagerChanges,
     record: str,
@@ -377,7 +389,7 @@ def _launch_new(
     stays_up = requests[0].is_service and requests[0].task_id == key
     changes.put(LAUNCH_KIND, record, LaunchRecord(cause.sha256, at, count, stays_up))
     changes.emit(note("launch.accepted", topic=cause.topic, key=key, tasks=count))
-    admit_tasks(changes, record, requests, cause, at)
+    admit_tasks(changes, record, requests, _with_declaring_file(changes, cause), at)
 
 
 def _launched_before(

@@ -4,6 +4,7 @@ A device receives a new version as the next attempt of its task. The start reque
 repeated until it arrives, even if the device goes offline or the manager is killed.
 """
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -13,6 +14,7 @@ from roost.manager.core.dispatch.dispatcher import (
     dispatch_or_report_waiting,
     incompatibility_reason,
 )
+from roost.manager.core.dispatch.group_selection import is_reconciled, new_member_task
 from roost.manager.core.dispatch.image_inspection import ensure_format_checked
 from roost.manager.core.dispatch.images import (
     ensure_image_available,
@@ -27,7 +29,16 @@ from roost.manager.core.rolling_update_planning import (
     UpdateStep,
     plan_next_step,
 )
-from roost.manager.core.states import TASK, UPDATE, DigestLookup
+from roost.manager.core.services import membership
+from roost.manager.core.services.selection import may_join, placement_of, select_for_update
+from roost.manager.core.states import (
+    DECLARATION,
+    INACTIVE_MEMBER,
+    TASK,
+    UPDATE,
+    DigestLookup,
+    InactiveMember,
+)
 from roost.manager.core.task.effects import state_message
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
 from roost.protocol.task.cron import format_time
@@ -37,6 +48,7 @@ from roost.protocol.task.release import UPDATE as ROLLOUT
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 from roost.protocol.task.state import Launch, TaskStatus
+from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.refusal import RejectedError
 
 TIMER: Final = "update "
@@ -45,37 +57,88 @@ AWAITS_TIMER: Final = "awaits "
 RESTART_S: Final = 600.0
 """Seconds to wait for a device that exited to start another release of Roost."""
 _MAX_NAMES_SHOWN: Final = 20
-_PLACEMENT_FIELDS: Final = ("proplet", "proplets", "selector")
 
 
 def start_update(
     changes: ManagerChanges, service: Task, request: TaskRequest, launch: Launch, at: float
 ) -> None:
-    """Start a rolling update of a running service.
+    """Start a rolling update of a running service, which may also change its devices.
 
     Raises:
-        RejectedError: If the request changes the service's devices (launch_task).
+        RejectedError: If the devices change, but this service's cannot (launch_task).
     """
-    if any(getattr(request, name) != getattr(service.request, name) for name in _PLACEMENT_FIELDS):
-        text = (
-            f"an update of '{service.id}' cannot change its devices; select the same ones as "
-            "before, or cancel the service first"
-        )
-        raise RejectedError(LAUNCH_TASK, text)
+    if service.request.proplets is not None and request.proplet is not None:
+        request = request.model_copy(update={"proplet": None, "proplets": (request.proplet,)})
+    moves = placement_of(request) != placement_of(service.request)
     ongoing: RollingUpdate | None = changes.get(UPDATE, service.id)
-    before = (service.request, service.launch)
+    if moves:
+        _check_may_move(service)
+    if service.tally and is_reconciled(request) and not changes.get(DECLARATION, service.id):
+        membership.adopt(changes, service)
+    members = [service] if service.pinned else changes.open_group_members(service)
+    tasks = tuple(task.id for task in members)
+    update = RollingUpdate(request, launch, service.request, service.launch, tasks)
     if ongoing is not None and not ongoing.awaits:
-        before = (ongoing.before, ongoing.before_launch)
-    tasks = [service] if service.request.proplets is None else changes.open_group_members(service)
-    update = RollingUpdate(request, launch, *before, tuple(task.id for task in tasks))
+        update = replace(ongoing, request=request, launch=launch, tasks=tasks, given={})
+    update = _with_selected_devices(changes, update, at)
+    if members and not update.tasks:
+        reason = changes.all_proplets(at).explain_no_match(request)
+        _roll_back(changes, update, f"no device could run the new version: {reason}", at)
+        return
+    if moves and _is_same_version(update.before, request):
+        update = replace(update, given=_already_proven(members, update, at))
     changes.put(UPDATE, service.id, update)
-    changes.emit(note("update.begun", task_id=service.id, devices=len(tasks)))
+    changes.emit(note("update.begun", task_id=service.id, devices=len(update.tasks)))
     for image in filter(is_mutable_tag, request.images):
         request_digest(
             changes, f"{service.id} {image} {launch.sha256}", DigestLookup(image, (), service.id)
         )
     _publish_status(changes, service.id, update, UpdateState.UPDATING, at)
     advance_update(changes, service.id, at)
+
+
+def _check_may_move(service: Task) -> None:
+    """Reject a change of devices for a Roost rollout or a single-device task.
+
+    As a member of a group, that task would get another id, and lose its state on the device.
+    """
+    if service.pinned or not is_reconciled(service.request):
+        text = (
+            f"an update of '{service.id}' cannot change its devices; select the same ones as "
+            "before, or cancel the service first. A service can change its devices if it was "
+            "launched with `proplets`"
+        )
+        raise RejectedError(LAUNCH_TASK, text)
+
+
+def _already_proven(
+    members: list[Task], update: RollingUpdate, at: float
+) -> dict[str, DeviceProgress]:
+    """Return the progress of the members that a mere change of devices does not affect."""
+    kept = set(update.tasks).difference(update.added)
+    return {
+        task.id: DeviceProgress(at, task.service.restarts if task.service else 0, proven=True)
+        for task in members
+        if task.id in kept and _is_same_version(task.request, update.request)
+    }
+
+
+def _is_same_version(first: TaskRequest, second: TaskRequest) -> bool:
+    second = second.model_copy(update={"task_id": first.task_id})
+    return (first.image, first.spec()) == (second.image, second.spec())
+
+
+def _with_selected_devices(
+    changes: ManagerChanges, update: RollingUpdate, at: float
+) -> RollingUpdate:
+    """Return an update that covers the devices which its new version selects now."""
+    id_ = update.request.task_id
+    if changes.get(DECLARATION, id_) is None:
+        return update
+    kept, added = select_for_update(changes, changes.get(TASK, id_), update.request, at)
+    return replace(
+        update, tasks=(*kept, *added), added=tuple(dict.fromkeys((*update.added, *added)))
+    )
 
 
 def on_digest_lookup_finished(
@@ -118,7 +181,12 @@ def advance_affected_updates(changes: ManagerChanges, at: float) -> None:
     affected: dict[str, None] = {}
     for before, after in changes.changed_tasks():
         status = None if after is None else (after.status, after.service)
-        if status != (before.status, before.service):
+        update: RollingUpdate | None = changes.get(UPDATE, before.group or before.id)
+        if update is None or status == (before.status, before.service):
+            continue
+        # A step visits every device, so a change on an unmonitored one waits for the timer.
+        given = update.given.get(before.id)
+        if before.group is None or (given and not (update.awaits and given.proven)):
             affected[before.group or before.id] = None
     for id_ in affected:
         advance_update(changes, id_, at)
@@ -135,6 +203,9 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
     if not changes.link.up or any(map(is_mutable_tag, update.request.images)):
         return  # resumes after reconnecting or resolving the image
     before, next_step = update, _step(changes, update, at)
+    if not update.awaits and _has_run_out(next_step):
+        update = _with_selected_devices(changes, update, at)  # Devices may have come or gone.
+        next_step = next_step if update == before else _step(changes, update, at)
     while next_step.to_update or (update.awaits and next_step.failure is not None):
         action = _update_devices if next_step.failure is None else _roll_back_device
         update = replace(update, given=action(changes, update, next_step, at))
@@ -150,6 +221,11 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
         _publish_status(changes, id_, update, UpdateState.UPDATING, at)
 
 
+def _has_run_out(step: UpdateStep) -> bool:
+    """Return whether an update has no device left to update or monitor."""
+    return step.done or step.awaits or not (step.given or step.to_update or step.failure)
+
+
 def _roll_back_device(
     changes: ManagerChanges, update: RollingUpdate, step: UpdateStep, at: float
 ) -> dict[str, DeviceProgress]:
@@ -161,9 +237,35 @@ def _roll_back_device(
 
 
 def _step(changes: ManagerChanges, update: RollingUpdate, at: float) -> UpdateStep:
-    tasks = (changes.get(TASK, id_) for id_ in update.tasks)
-    devices = [_device(changes, update, task, at) for task in tasks if task is not None]
-    return plan_next_step(update, devices, at, changes.link.since)
+    return plan_next_step(update, [*_devices(changes, update, at)], at, changes.link.since)
+
+
+def _devices(changes: ManagerChanges, update: RollingUpdate, at: float) -> Iterator[DeviceStatus]:
+    """Yield the status of each device that an update covers, including those it has yet to add."""
+    added = set(update.added)
+    for id_ in update.tasks:
+        name = _device_name(id_)
+        inactive: InactiveMember | None = changes.get(INACTIVE_MEMBER, id_)
+        if (task := changes.get(TASK, id_)) is not None:
+            yield _device(changes, update, task, at)
+        elif inactive and not inactive.is_stopped and id_ in update.given and not update.awaits:
+            ended = changes.task(id_)
+            yield DeviceStatus(id_, name, problem=(ended and ended.message) or inactive.reason)
+        elif (
+            id_ in added and id_ not in update.given and may_join(changes, update.request, name, at)
+        ):
+            task = new_member_task(_new_version(changes, update), name, at)
+            yield _device(changes, update, task, at)
+
+
+def _device_name(member_id: str) -> str:
+    return member_id.rpartition(DERIVED_SEPARATOR)[2]
+
+
+def _new_version(changes: ManagerChanges, update: RollingUpdate) -> Task:
+    """Return a service's task as it will be once an update is complete."""
+    service: Task = changes.get(TASK, update.request.task_id)
+    return replace(service, request=update.request, launch=update.launch)
 
 
 def _device(changes: ManagerChanges, update: RollingUpdate, task: Task, at: float) -> DeviceStatus:
@@ -192,6 +294,8 @@ def _device(changes: ManagerChanges, update: RollingUpdate, task: Task, at: floa
         return DeviceStatus(
             task.id, name, is_unavailable=is_unavailable or is_offline(proplet, changes.link, at)
         )
+    if _late_device_obstacle(changes, update, name, at):
+        return DeviceStatus(task.id, name, is_unavailable=True)
     image = proplet.pick_image(update.request.images, changes.components)
     return DeviceStatus(
         task.id,
@@ -201,6 +305,18 @@ def _device(changes: ManagerChanges, update: RollingUpdate, task: Task, at: floa
         and ensure_image_available(changes, image, name, at),
         problem=incompatibility_reason(changes, update.request, proplet, at),
     )
+
+
+def _late_device_obstacle(
+    changes: ManagerChanges, update: RollingUpdate, name: str, at: float
+) -> str | None:
+    """Return why a device cannot run a declared service's completed update yet, or None."""
+    proplet = changes.proplet(name)
+    if not (update.awaits and proplet and changes.get(DECLARATION, update.request.task_id)):
+        return None
+    if proplet.cannot_run_images(update.request.images, changes.components, at):
+        return f"{name} will be updated when it can run {update.request.image}"
+    return None
 
 
 def _is_restarting(changes: ManagerChanges, task: Task, proplet: Proplet, at: float) -> bool:
@@ -215,9 +331,11 @@ def _update_devices(
     """Deploy a service's new version to the next devices, without restarting any that run it."""
     given = dict(step.given)
     for id_ in step.to_update:
-        task: Task = changes.get(TASK, id_)
+        task: Task | None = changes.get(TASK, id_)
         restarts = 0
-        if not _replace(changes, task, update.request, update.launch, at) and task.service:
+        if task is None:
+            membership.add_member(changes, _new_version(changes, update), _device_name(id_), at)
+        elif not _replace(changes, task, update.request, update.launch, at) and task.service:
             restarts = task.service.restarts
         given[id_] = DeviceProgress(at, restarts)
     return given
@@ -229,7 +347,7 @@ def _replace(
     """Switch a service's task to another version; return False if it already runs that version."""
     identity = {name: getattr(task.request, name) for name in ("task_id", "proplet", "proplets")}
     request = request.model_copy(update=identity)
-    if (request.image, request.spec()) == (task.request.image, task.request.spec()):
+    if _is_same_version(request, task.request):
         return False
     dispatch_or_report_waiting(
         changes, changes.advance_task(task, ServiceVersionReplaced(at, request, launch)), at
@@ -241,10 +359,12 @@ def _roll_back(changes: ManagerChanges, update: RollingUpdate, why: str, at: flo
     """Roll all devices back to the previous version and publish the reason."""
     id_ = update.request.task_id
     _forget(changes, id_)
-    for task_id in update.tasks:
-        task: Task | None = changes.get(TASK, task_id)
-        if task is not None:
-            _replace(changes, task, update.before, update.before_launch, at)
+    for task_id in update.added:
+        membership.remove_member(changes, task_id, at)
+    service: Task = changes.get(TASK, id_)
+    for task in [service] if service.pinned else changes.open_group_members(service):
+        _replace(changes, task, update.before, update.before_launch, at)
+    membership.reconcile_service(changes, id_, at)
     _publish_status(changes, id_, replace(update, given={}), UpdateState.ROLLED_BACK, at, why)
     changes.emit(note("update.rolled_back", "warning", task_id=id_, why=why))
 
@@ -260,9 +380,7 @@ def _complete(
     id_ = update.request.task_id
     if not before.awaits:
         _forget(changes, id_)
-        service: Task = changes.get(TASK, id_)
-        if service.request.proplets is not None:  # a single task was already replaced
-            changes.store_task(replace(service, request=update.request, launch=update.launch))
+        update = _commit(changes, update, at)
         changes.emit(note("update.completed", task_id=id_))
     if step.done:
         _forget(changes, id_)
@@ -271,11 +389,26 @@ def _complete(
             changes.put(UPDATE, id_, update)
         changes.emit(SetTimer(AWAITS_TIMER + id_, step.check_at, durable=False))
     _publish_status(
-        changes, id_, update, UpdateState.COMPLETED, at, _describe_pending(changes, update)
+        changes, id_, update, UpdateState.COMPLETED, at, _describe_pending(changes, update, at)
     )
 
 
-def _describe_pending(changes: ManagerChanges, update: RollingUpdate) -> str | None:
+def _commit(changes: ManagerChanges, update: RollingUpdate, at: float) -> RollingUpdate:
+    """Make an update's version the declared one, and stop it on the devices that it drops."""
+    service = _new_version(changes, update)
+    changes.store_task(service)
+    if changes.get(DECLARATION, service.id) is None:
+        return update
+    # An offline device that is added now has no previous version, so the update is done with it.
+    kept = dict.fromkeys(id_ for id_ in update.tasks if changes.get(TASK, id_))
+    for task in changes.open_group_members(service):
+        if task.id not in kept:
+            membership.remove_member(changes, task.id, at)
+    membership.reconcile_service(changes, service.id, at)
+    return replace(update, tasks=tuple(kept), added=())
+
+
+def _describe_pending(changes: ManagerChanges, update: RollingUpdate, at: float) -> str | None:
     """Describe the first few devices that a rolling update has not reached and why, if any."""
     tasks = {id_: changes.get(TASK, id_) for id_ in update.tasks if id_ not in update.given}
     pending = [task.request.proplet or "" for task in tasks.values() if task is not None]
@@ -283,8 +416,12 @@ def _describe_pending(changes: ManagerChanges, update: RollingUpdate) -> str | N
     lines = [
         f"{reason}: rolled back to the previous version" for reason in failed[:_MAX_NAMES_SHOWN]
     ]
-    lines += [f"{name} will be updated when it is back" for name in pending[:_MAX_NAMES_SHOWN]]
-    lost = [id_.rpartition(":")[2] for id_, given in update.given.items() if given.away]
+    lines += [
+        _late_device_obstacle(changes, update, name, at)
+        or f"{name} will be updated when it is back"
+        for name in pending[:_MAX_NAMES_SHOWN]
+    ]
+    lost = [_device_name(id_) for id_, given in update.given.items() if given.away]
     lines += [
         f"{name} went offline during the update, and is checked when it is back"
         for name in lost[:_MAX_NAMES_SHOWN]

@@ -111,6 +111,7 @@ def publish(changes: ManagerChanges, at: float) -> None:
         folders=state.folders,
         refused=state.refused,
         reload_id=state.reload_id,
+        services=state.services or None,
         refusals=dict(state.refusals),
         last_refusal=state.last_refusal,
         refused_launches=state.refused_launches,

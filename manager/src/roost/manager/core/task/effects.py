@@ -194,6 +194,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         service=task.service,
         ends=_moments(task.ends) if task.service and task.ends else None,
         update=task.update,
+        deployment=None if task.status.final else task.deployment,
         durations=Durations(**rounded),
         since=format_time(task.since, "UTC"),
         launch=task.launch,

@@ -18,6 +18,7 @@ from roost.manager.core.task.group import (
     MemberEnded,
     TooFewPropletsMatched,
 )
+from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Report, Usage
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskRequest, TaskStream
@@ -162,6 +163,7 @@ class Task:
         message_code: The `MessageCode` of `message`, if it has one; set the two together.
         first_refusal_code: The `MessageCode` of `first_refusal`, if it has one.
         unconfirmed: Whether it needs a confirmation to run on a device with a privacy budget.
+        deployment: For a service, its device counts as last published.
     """
 
     request: TaskRequest
@@ -200,6 +202,7 @@ class Task:
     message_code: str | None = None
     first_refusal_code: str | None = None
     unconfirmed: bool = False
+    deployment: Deployment | None = None
 
     @property
     def number(self) -> int:
@@ -344,6 +347,7 @@ class CancelRequested:
 
     at: float
     reason: str
+    message_code: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,4 +432,5 @@ def compact_ended_task(task: Task) -> Task:
         usage=None,
         service=None,
         update=None,
+        deployment=None,
     )

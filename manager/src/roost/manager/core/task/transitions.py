@@ -286,7 +286,12 @@ def _member_ended(task: Task, event: MemberEnded) -> Task:
 
 
 def _cancelled(task: Task, event: CancelRequested) -> Task:
-    return replace(task, reason=TaskStatus.CANCELLED.value, message=event.reason, message_code=None)
+    return replace(
+        task,
+        reason=TaskStatus.CANCELLED.value,
+        message=event.reason,
+        message_code=event.message_code,
+    )
 
 
 def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:

@@ -1,0 +1,1 @@
+"""Keeping long-running tasks on the devices that their declarations select."""

@@ -1,0 +1,49 @@
+"""The guide's declared service, on a running site."""
+
+import re
+from pathlib import Path
+
+import pytest
+from roost.client.mqtt.connection import BrokerConnection
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import Roost, up
+from tests.support.ports import free_port
+
+pytestmark = pytest.mark.system
+GUIDE = Path(__file__).parents[3] / "docs/guides/tasks/services.md"
+SCRIPT = 'case "$(cat "$ROOST_TASK")" in *broken*) exit 3;; esac; exec sleep 600'
+
+
+def test_devices_follow_the_file_and_a_reload_reports_each_result(
+    roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TASK-300, BIND-033."""
+    table = re.findall(r"```toml\n(\[\[service.*?)```", GUIDE.read_text(), re.DOTALL)[0]
+    state, folder = StateDir.at(tmp_path / "state"), tmp_path / "bindings"
+    at = ("--state", state.root)
+    folder.mkdir()
+    monkeypatch.setenv("ROOST_LABELS", "room=attic")
+
+    def reload(text: str, code: int, expected: str) -> None:
+        (folder / "display.toml").write_text(text)
+        result = roost("workload", "reload", *at)
+        assert (result.code, f"service display: {expected}" in result.err) == (code, True), result
+
+    with up(state, "--proplets", 2, "--port", free_port(), "--workloads", folder):
+        reload(table, 0, "started; running on 0 of 0 devices; waiting for a matching device")
+        assert roost("program", "allow", "display", *at, "--", "/bin/sh", "-c", SCRIPT).code == 0
+        instance = state.read_instance()
+        assert instance is not None
+        with BrokerConnection.connect(instance.broker) as connection:
+            connection.subscribe("tasks/display/state")
+            connection.await_message(lambda m: b'"running":2' in m.payload, 60, "not deployed")
+        assert "running on 2 of 2 devices" in roost("task", "show", "display", *at).out
+        for _ in range(2):
+            reload(table.replace("small", "broken"), 1, "the update failed")
+        reload(table.replace('"all"', '["proplet-2"]'), 0, "updated: 1 of 1")
+        reload(table.replace('name = "display"', 'name = "other"'), 0, "stopped")
+        single = table.replace('proplets = "all"', 'proplet = "proplet-1"')
+        reload(single, 0, "started; running on 1 of 1")
+        reload(single.replace("proplet-1", "proplet-2"), 1, "refused; display.toml:1")
+        assert "not applied: display.toml:1" in roost("doctor", *at).out
