@@ -146,3 +146,7 @@ def simulate(seed: int) -> None:
 def test_the_fleet_converges_to_the_declaration(seed: int) -> None:
     """TASK-300, TASK-301, TASK-303."""
     simulate(seed)
+
+
+def test_a_device_killed_after_two_quick_changes_does_not_keep_the_replaced_version() -> None:
+    simulate(105)

@@ -164,6 +164,9 @@ class PropletCore:
 
     def _step(self, event: Any, changes: Changes) -> None:
         before = changes.task(event.task_id)
+        if isinstance(event, GuestStarted) and before and event.attempt < before.attempt:
+            # A restart resumed a replaced run. A service's would block its successors forever.
+            changes.emit(StopGuest(event.task_id, event.attempt))
         if isinstance(event, StartRequested) and changes.is_starting(event.task_id, event.attempt):
             # The owner's policy may still refuse the image. After a `running` report, the manager
             # would not try another one (TASK-113).
