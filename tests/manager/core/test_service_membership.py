@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from roost.chassis.core import TimerFired
 from roost.manager.core.events import BindingsApplied, BindingsRead
 
 from tests.manager.world import World, bindings_of, make_world, starts, stops
@@ -262,3 +263,11 @@ def test_a_reload_reports_each_result(fleet: World) -> None:
     fleet.receive("tasks/s/cancel")
     declare(fleet, "2")
     assert "a later request" in reload(fleet, single)["message"]
+
+
+def test_timers_of_a_cancelled_service_do_nothing(world: World) -> None:
+    world.receive("tasks/s/cancel")
+    world.sent.clear()
+    for key in ("update s", "deployment s", "redeploy s", "steady s:a"):
+        world.handle(TimerFired(world.at, key))
+    assert world.sent == []

@@ -149,8 +149,8 @@ def list_(call: CommandContext) -> None:
 
 @group.command("reload")
 @click.option(
-    "--wait",
-    "wait_s",
+    "--service-timeout",
+    "settle_s",
     type=click.IntRange(0, 604_800),
     default=60,
     show_default=True,
@@ -158,7 +158,7 @@ def list_(call: CommandContext) -> None:
     help="Wait at most this long for services to start or update. A rollout continues afterwards.",
 )
 @with_broker_options
-def reload(call: CommandContext, wait_s: int) -> int:
+def reload(call: CommandContext, settle_s: int) -> int:
     """Make the manager reload its binding files.
 
     If any file has an error, the manager keeps all of its old bindings. When run on the machine of
@@ -194,13 +194,13 @@ def reload(call: CommandContext, wait_s: int) -> int:
         broker.regenerate_acl()
     _show(call, _rows(state), empty=_NO_BINDINGS)
     _warn_of_unused(call, state.folders, _rows(state))
-    return _report_services(call, state.services, wait_s) if state.services else 0
+    return _report_services(call, state.services, settle_s) if state.services else 0
 
 
-def _report_services(call: CommandContext, results: Sequence[ServiceResult], wait_s: int) -> int:
+def _report_services(call: CommandContext, results: Sequence[ServiceResult], settle_s: int) -> int:
     """Show each declared service's result, and return the command's exit code."""
     with call.connect() as connection:
-        states = await_services(connection, results, wait_s, call.out.status)
+        states = await_services(connection, results, settle_s, call.out.status)
     for entry in results:
         call.out.note(format_service_result(entry, states.get(entry.name)))
     return int(any(has_failed(entry, states.get(entry.name)) for entry in results))

@@ -25,7 +25,6 @@ from roost.manager.core.states import (
 from roost.manager.core.task.model import CancelRequested, Task
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.request import TaskRequest
-from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import derive_id
 
 _DESELECTED: Final = "the device no longer matches the service's declaration"
@@ -149,6 +148,6 @@ def remove_member(changes: ManagerChanges, member_id: str, at: float) -> None:
 def adopt(changes: ManagerChanges, service: Task) -> None:
     """Start reconciling a frozen service. Devices on which a user cancelled it stay stopped."""
     changes.put(DECLARATION, service.id, Declaration())
-    for task in changes.ended_members(service):
-        if task.since > service.since or task.status is TaskStatus.FAILED:
-            changes.deactivate_member(service.id, task)
+    since_launch = [task for task in changes.ended_members(service) if task.since >= service.since]
+    for task in since_launch:
+        changes.deactivate_member(service.id, task)

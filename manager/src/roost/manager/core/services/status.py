@@ -109,7 +109,9 @@ def _classify(changes: ManagerChanges, task_id: str, at: float) -> tuple[str, st
     task: Task | None = changes.get(TASK, task_id)
     if task is None:
         member: InactiveMember | None = changes.get(INACTIVE_MEMBER, task_id)
-        return member and (member.service, "stopped" if member.is_stopped else "failed")
+        if member is None:
+            return None
+        return (member.service, "stopped" if member.is_stopped else "failed")
     if not task.request.is_service or task.request.proplet is None:
         return None
     known: KnownProplet | None = changes.get(KNOWN_PROPLET, task.request.proplet)
