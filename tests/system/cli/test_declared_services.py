@@ -16,11 +16,12 @@ SCRIPT = 'case "$(cat "$ROOST_TASK")" in *broken*) exit 3;; esac; exec sleep 600
 
 
 def test_devices_follow_the_file_and_a_reload_reports_each_result(
-    roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    roost: Roost, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TASK-300, BIND-033."""
     table = re.findall(r"```toml\n(\[\[service.*?)```", GUIDE.read_text(), re.DOTALL)[0]
-    state, folder = StateDir.at(tmp_path / "state"), tmp_path / "bindings"
+    site = tmp_path_factory.mktemp("site")
+    state, folder = StateDir.at(site / "state"), site / "bindings"
     at = ("--state", state.root)
     folder.mkdir()
     monkeypatch.setenv("ROOST_LABELS", "room=attic")
