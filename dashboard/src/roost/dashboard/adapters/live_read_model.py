@@ -22,6 +22,7 @@ from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel
 from roost.dashboard.adapters.fleet_pages import FleetPages
 from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
+from roost.protocol.task.topics import PRESENCE
 from roost.wire.topic import matches
 
 FILTERS: Final = tuple(topic.filter for topic, _ in SOURCE_TOPICS)
@@ -73,7 +74,7 @@ class LiveReadModel:
         self._listeners: set[Callable[[], None]] = set()
         self._was_connected = False
         self._redacted: ReadModel | None = None
-        self._pages = FleetPages(session, clock, user, self._apply)
+        self._pages = FleetPages(session, clock, user, self._apply, self._reset_feed)
         # The proplets come last, because a large fleet's messages may fill the broker's queue.
         filters = sorted(FILTERS, key=lambda name: name.startswith("proplets/"))
         session.subscribe(filters, self._on_message)
@@ -116,12 +117,27 @@ class LiveReadModel:
             return False
         return True
 
+    def require_all_proplets(self) -> None:
+        """Raise `NoBroker` if the device list is known to be incomplete. Do not hold the lock."""
+        self._pages.require_complete(self._count_presences)
+
+    def _count_presences(self) -> int:
+        with self._lock:
+            return sum(PRESENCE.match(topic) is not None for topic in self._site.retained)
+
+    def _reset_feed(self) -> None:
+        with self._lock:
+            self.feed.reset()
+        self._notify_listeners()
+
     def covers_topic_filter(self, topic_filter: str) -> bool:
         """Return whether the read model tracks every topic that an MQTT topic filter matches."""
         return any(matches(tracked, topic_filter) for tracked in FILTERS)
 
     def matching_messages(self, topic_filter: str) -> Sequence[ReceivedMessage]:
         """Return the retained messages that match a filter, sorted by topic."""
+        if topic_filter == PRESENCE.filter:
+            self.require_all_proplets()
         with self._lock:
             retained = self._site.retained
             if "+" in topic_filter:

@@ -1,10 +1,12 @@
 """Read-only routes: lists, single entities and the overview."""
 
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import Annotated, Any, Final
 
 from fastapi import APIRouter, HTTPException, Query, Response
 from pydantic import BaseModel, Field
+from roost.client.errors import NoBroker
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, entity_response, not_found_error
 from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
@@ -187,12 +189,14 @@ def _search(
 
 @router.get("/labels", summary="List device labels")
 def _labels(watch: LiveModelDep) -> Labels:
+    _require_all_proplets(watch)
     with watch.lock_for_reading() as site:
         return count_device_labels(site)
 
 
 @router.get("/proplets", response_model=Proplets, summary="List devices by name")
 def _proplets(watch: LiveModelDep, query: Annotated[_PropletQuery, Query()]) -> Response:
+    _require_all_proplets(watch)
     return _list_response(watch, EntityKind.PROPLET, query)
 
 
@@ -291,6 +295,13 @@ def _curve_of_model(
             raise not_found_error(EntityKind.MODEL, name)
         result = model_curve(site, name, points)
     return Response(result.model_dump_json(), media_type=JSON)
+
+
+def _require_all_proplets(watch: LiveReadModel) -> None:
+    try:
+        watch.require_all_proplets()
+    except NoBroker as error:
+        raise HTTPException(HTTPStatus.SERVICE_UNAVAILABLE, str(error)) from error
 
 
 def _list_response(watch: LiveReadModel, kind: EntityKind, query: _ListQuery) -> Response:

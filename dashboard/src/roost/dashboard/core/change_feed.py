@@ -46,6 +46,11 @@ class ChangeFeed:
             oldest = next(iter(self._numbers))
             self._last_evicted = self._numbers.pop(oldest)
 
+    def reset(self) -> None:
+        """Make every client reload its data."""
+        self.last += 1
+        self._last_evicted = self.last
+
     def changes_since(self, number: int) -> ChangeBatch:
         """Return the entities that changed after the given sequence number."""
         if not self._last_evicted <= number <= self.last:

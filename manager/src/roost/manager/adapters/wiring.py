@@ -135,7 +135,12 @@ def build(
         GAUGES, LABEL, lambda: read_proplet_gauges(context.state, context.clock)
     )
     max_proplets = known_proplet_limit(MAX_KNOWN_PROPLETS)
-    directory = DirectoryService(context, max_proplets, may_drop=not settings.generated_acl)
+    directory = DirectoryService(
+        context,
+        max_proplets,
+        may_drop=not settings.generated_acl,
+        has_long_queue=not settings.start_window,
+    )
     control = [topic.filter for topic in CONTROL if not topic.retained]
     return ServiceComponents(
         core=ManagerCore(

@@ -21,6 +21,7 @@ class FleetDirectory(Message):
     boot_id: Id = Field(description="the manager process; change numbers restart with it")
     sequence: _Count = Field(description="number of the latest change of a presence")
     total: _Count = Field(description="number of proplets with a retained presence")
+    loading: bool = Field(default=False, description="whether the manager may have missed changes")
 
 
 class FleetQuery(Message):

@@ -20,6 +20,7 @@ class FleetFollower:
 
     Attributes:
         is_listing: Whether the last page of the list has yet to arrive.
+        is_recovering: Whether the manager has shown that changes are missing from this service.
     """
 
     def __init__(self, nonce: str, *, with_states: bool = False) -> None:
@@ -34,7 +35,7 @@ class FleetFollower:
 
     def restart(self) -> None:
         """List the whole fleet again."""
-        self.is_listing = True
+        self.is_listing, self.is_recovering = True, False
         self._after: str | None = None
         self._boot_id, self._sequence = "", 0
         self._pending: FleetQuery | None = None
@@ -49,6 +50,7 @@ class FleetFollower:
     def on_directory(self, directory: FleetDirectory, at: float) -> FleetQuery | None:
         """Return the query to send after an announcement, if any. A lost one is repeated."""
         self._directory = directory
+        self.is_recovering |= directory.loading
         if self._pending is None:
             return self._next_query(at)
         if at < self._sent_at + RESEND_S:
@@ -63,20 +65,24 @@ class FleetFollower:
             return {}, None
         self._pending = None
         if page.loading:
+            self.is_recovering = True
             return {}, None
         if not self._boot_id:
             self._boot_id, self._sequence = page.boot_id, page.sequence
         if page.expired or page.boot_id != self._boot_id:
             self.restart()
+            self.is_recovering = True
             return {}, self._next_query(at)
         payloads: dict[str, bytes] = {}
         for entry in page.entries:
             payloads |= self._missed(entry)
         if self.is_listing:
             self.is_listing = page.more
+            self.is_recovering = page.more or page.sequence > self._sequence
             self._after = page.entries[-1].proplet_id if page.entries else None
         elif query.since is not None:
             self._sequence = page.sequence
+            self.is_recovering = page.more and (self.is_recovering or bool(payloads))
         return payloads, self._next_query(at) if page.more else None
 
     def _missed(self, entry: FleetEntry) -> dict[str, bytes]:
@@ -113,7 +119,7 @@ class FleetFollower:
             fields = {"after": self._after}
         elif self._doubtful and (self._queries % 2 or not is_behind):  # The two kinds take turns.
             fields = {"ids": tuple(islice(self._doubtful, MAX_PAGE_SIZE))}
-        elif is_behind:
+        elif is_behind or self.is_recovering:
             fields = {"since": self._sequence}
         else:
             return None
