@@ -2,14 +2,17 @@
 
 import shutil
 import sys
+import textwrap
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.top_devices import DeviceRefresher
 from roost.cli.top_screen import TOPICS, fleet_as_json, render_screen
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.fleet_reader import FLEET_FILTERS
 from roost.client.state.read_model import ReadModel
 
 _REFRESH_S = 1.0
@@ -35,19 +38,22 @@ def top(call: CommandContext, *, once: bool) -> None:
                 fleet_as_json(site), "\n".join(render_screen(site, _UNLIMITED_HEIGHT, time.time()))
             )
             return
-        connection.subscribe(*TOPICS)
+        connection.subscribe(*(name for name in TOPICS if name not in FLEET_FILTERS))
         with _alternate_screen():
             _refresh_forever(connection, site)
 
 
 def _refresh_forever(connection: BrokerConnection, site: ReadModel) -> None:
+    devices = DeviceRefresher(connection, site)
     while True:
+        devices.refresh()
         now = time.monotonic()
         site.expire(time.time())
         width, height = shutil.get_terminal_size()
         banner = "" if connection.session.connected else "  BROKER UNREACHABLE"
-        first, *rest = render_screen(site, height - 1, time.time())
-        lines = (line[:width] + _CLEAR_REST_OF_LINE for line in (first + banner, *rest))
+        status = textwrap.wrap(devices.status, width)
+        first, *rest = render_screen(site, height - 1 - len(status), time.time())
+        lines = (line[:width] + _CLEAR_REST_OF_LINE for line in (first + banner, *status, *rest))
         sys.stdout.write(_HOME + "\r\n".join(lines) + _CLEAR_BELOW)
         sys.stdout.flush()
         while (remaining_s := now + _REFRESH_S - time.monotonic()) > 0:
