@@ -95,13 +95,13 @@ def test_a_list_is_an_error_until_a_restarted_manager_has_recovered_it(
 
 @pytest.mark.thorough
 def test_presences_that_a_full_queue_dropped_are_recovered(site: Site) -> None:
-    """TASK-273."""
+    """TASK-273, BROKER-130."""
     labels = {"burst": "yes"}
     site.services["manager"].send_signal(signal.SIGSTOP)
     site.announce([*NAMES, "late"], labels=labels)
     site.services["manager"].send_signal(signal.SIGCONT)
     with site.connect() as connection:
-        site.await_directory(lambda _: connection.fleet.query(labels=labels).total == len(NAMES))
+        assert connection.fleet.query(labels=labels).total == len(NAMES)
         connection.publish("proplets/late/telemetry", b"{}")
         assert "late" in online_proplets(connection)
         connection.publish("proplets/late/presence", b"", retain=True)
@@ -174,6 +174,26 @@ def test_a_sampled_experiment_carries_the_selector(
     summed = prepare(participants_per_round=100, at_least=50)
     site.announce(["pi-999"])
     assert (summed.sum_of, summed.at_least) == (5, 50)
+
+
+@pytest.mark.usefixtures("_model")
+def test_a_quorum_too_low_for_secure_aggregation_is_rejected(site: Site) -> None:
+    """SUM-083."""
+    site.announce(NAMES[:100], runtimes=["wasi-preview1", "wasm", "sums"])
+    with site.connect() as connection:
+
+        def prepare(**fields: Any) -> ExperimentStart:
+            request = parse_request("experiment", {"update_type": "sum", **fields})
+            return prepare_experiment(connection, request, 1, print)
+
+        with pytest.raises(RoostError, match=r"1300 devices .* raise --at-least"):
+            prepare(at_least=50)
+        with pytest.raises(RoostError, match=r"raise --at-least .* to 23 or more"):
+            prepare(participants_per_round=100, at_least=22)
+        with pytest.raises(RoostError, match=r"raise -k .* to 23 or more"):
+            prepare(participants_per_round=100, at_least=50, k_of_n=22)
+        assert prepare(participants_per_round=100, at_least=23).at_least == 23
+        assert prepare(participants_per_round=100, on_power=True).at_least == 3
 
 
 @pytest.mark.usefixtures("_model")

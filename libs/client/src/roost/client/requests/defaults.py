@@ -27,6 +27,7 @@ from roost.client.requests.readiness_rule import (
 )
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
 from roost.client.requests.sum_encoding import choose_sum_encoding
+from roost.client.requests.sum_quorum import check_sum_quorum
 from roost.client.requests.time_budget import step_count_fields, with_default_timeout
 from roost.client.requests.validation import (
     TrainingRequest,
@@ -123,6 +124,7 @@ def apply_defaults(
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
     presences = assume_approved(preview, presences) if is_deferred else presences
     check_guest_request(wire, preview, base)
+    check_sum_quorum(preview, is_at_least_explicit=given.get("at_least") is not None)
     check_required_secure_aggregation(preview, presences, extra)
     check_devices(preview, presences, extra, tell, find_fit_problems(wire, preview, presences))
     check_training_partners(wire, preview, presences, dataset_name(preview))
