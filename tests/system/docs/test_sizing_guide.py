@@ -1,0 +1,45 @@
+"""The sizing guide's commands run as printed."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from roost.site.broker_folder import BrokerFolder
+from roost.site.mosquitto import find_mosquitto
+from roost.site.state_dir import StateDir
+from roost.site.users import BrokerUsers, Role, User, hash_password
+
+from tests.support.cli import up
+from tests.support.ports import free_port
+from tests.support.secured_broker import DEADLINE_S
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "operations" / "sizing.md"
+
+
+def test_a_prepared_site_has_no_rules_per_device(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """BROKER-120, BROKER-121."""
+    if find_mosquitto() is None:
+        pytest.skip("SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)")
+    [block] = re.findall(
+        r"<!-- run: prepare -->\n```sh\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL
+    )
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    state = StateDir.at(tmp_path / ".roost")
+    ports = ("--port", free_port(), "--listen", f"127.0.0.1:{free_port(others=2)}")
+    with up(state, "--proplets", 0, "--dashboard-port", "off", *ports):
+        folder = BrokerFolder(state.root / "broker")
+        hashed = hash_password("secret")
+        devices = {f"d{n}": User(f"d{n}", Role.DEVICE, hashed) for n in range(201)}
+        with folder.edit_users() as store:
+            store(BrokerUsers({**folder.users().by_name, **devices}))
+        assert "/d137/" in folder.paths.acl.read_text()
+        subprocess.run(["bash", "-euc", block], check=True, timeout=DEADLINE_S)
+        assert not re.search(r"\bd137\b", folder.paths.acl.read_text())
