@@ -57,6 +57,11 @@ def test_each_role_has_its_permissions(dashboard: DashboardHarness) -> None:
     assert statuses("PUT", "models/own") == [403, 422, 422, 401]
     assert statuses("POST", "invitations") == [403, 403, 422, 401]
     assert statuses("PUT", "data/train")[:2] == statuses("POST", "samples/digits")[:2] == [403, 403]
+    assert statuses("GET", "services") == [200, 200, 200, 401]
+    assert statuses("GET", "tasks/t/logs") == [403, 404, 404, 401]
+    assert statuses("POST", "tasks/t/restart") == [403, 404, 404, 401]
+    assert statuses("POST", "proplets/p/drain") == [403, 403, 404, 401]
+    assert statuses("POST", "rollouts") == [403, 403, 422, 401]
     session = dashboard.call("GET", "/api/v1/session", headers=bearer("ada")).json()
     assert session == {"role": "analyst", "may_order": True, "user": "ada"}
 
@@ -142,3 +147,20 @@ def test_revocation_ends_an_open_event_stream(
     asyncio.run(asyncio.wait_for(dashboard.app({**scope, "headers": headers}, receive, send), 20))
     assert sent[0]["status"] == 200
     assert sent[2:] == [{"type": "http.response.body"}]
+
+
+def test_a_service_is_listed_for_everyone_but_protected_by_role(
+    dashboard: DashboardHarness,
+) -> None:
+    """A rollback's reason can quote the program's output."""
+    state = json.loads(task_state("running", "cleo").payload)
+    state["deployment"] = {"desired": 3, "running": 2, "offline": 1}
+    state["update"] = {"state": "rolled_back", "devices": 3, "message": "a: secret"}
+    one_off = ReceivedMessage("tasks/u/state", b'{"task_id": "u", "state": "running"}')
+    dashboard.tell(ReceivedMessage("tasks/t/state", json.dumps(state).encode()), one_off)
+    for name in ("vera", "ada"):
+        listed = dashboard.call("GET", "/api/v1/services", headers=bearer(name))
+        assert [item["deployment"]["offline"] for item in listed.json()["items"]] == [1]
+        assert ("secret" in listed.text) == (name == "ada")
+        restart = dashboard.call("POST", "/api/v1/tasks/t/restart", headers=bearer(name), json={})
+        assert restart.status_code == 403

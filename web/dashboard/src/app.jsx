@@ -25,6 +25,7 @@ import { SearchField, SearchView } from "./search.jsx";
 const DatasetView = lazy(async () => (await import("./data/dataset.jsx")).DatasetView);
 const DatasetsView = lazy(async () => (await import("./data/datasets.jsx")).DatasetsView);
 const DeviceView = lazy(async () => (await import("./fleet/device.jsx")).DeviceView);
+const ServiceView = lazy(async () => (await import("./fleet/services.jsx")).ServiceView);
 const CompareView = lazy(async () => (await import("./learning/compare.jsx")).CompareView);
 const ExperimentView = lazy(async () => (await import("./learning/experiment.jsx")).ExperimentView);
 const ScheduleView = lazy(async () => (await import("./tasks/schedules.jsx")).ScheduleView);
@@ -35,7 +36,7 @@ const NO_BROKER = "The connection to the broker is lost. The dashboard will resu
 
 /** Each tab and the routes that belong to it. A tab links to its first route. */
 const TABS = Object.entries({
-  Overview: [""], Experiments: ["experiments", "compare", "rounds"], Models: ["models", "begin"], Data: ["data"], Devices: ["devices"], Tasks: ["tasks", "schedules"],
+  Overview: [""], Experiments: ["experiments", "compare", "rounds"], Models: ["models", "begin"], Data: ["data"], Devices: ["devices"], Tasks: ["tasks", "services", "schedules"],
 });
 
 /** @param {URLSearchParams} query */
@@ -59,12 +60,20 @@ function renderView({ place, ids, query }) {
     case "models/": return renderModel(ids);
     case "data": return <DatasetsView />;
     case "data/": return <DatasetView name={id} />;
+    case "search": return <SearchView text={searchText(query)} />;
+    default: return renderFleetView(place, id, query);
+  }
+}
+
+/** @param {string} place @param {string} id undefined for a list @param {URLSearchParams} query */
+function renderFleetView(place, id, query) {
+  switch (id === undefined ? place : `${place}/`) {
     case "devices": return <DevicesView query={query} />;
     case "devices/": return <DeviceView name={id} />;
-    case "tasks": case "schedules": return <TasksView query={query} />;
+    case "services/": return <ServiceView id={id} />;
+    case "tasks": case "services": case "schedules": return <TasksView query={query} />;
     case "tasks/": return <TaskView id={id} />;
     case "schedules/": return <ScheduleView name={id} />;
-    case "search": return <SearchView text={searchText(query)} />;
     default: return <View title="Page not found"><EmptyState><a href="#/">Go to the overview</a></EmptyState></View>;
   }
 }

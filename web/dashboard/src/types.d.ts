@@ -7,6 +7,7 @@ export interface Proplet {
   since: number | null;
   why?: string | null;
   drain: string | null;
+  release?: string | null;
   trouble: string | null;
   last_trouble?: string | null;
   labels: Record<string, string>;
@@ -27,7 +28,16 @@ export interface Proplet {
   recent_rounds?: number;
 }
 
+export interface Deployment extends Record<"desired" | "running" | "pending" | "unhealthy" | "offline" | "failed" | "stopped", number> {
+  selector?: Record<string, string> | null;
+  frozen?: boolean | null;
+}
+
 export interface Task {
+  requested_by: string | null;
+  service: { restarts: number; health?: string | null } | null;
+  deployment: Deployment | null;
+  update: { state: "updating" | "completed" | "rolled_back"; devices: number; updated: number; message?: string | null } | null;
   waits: Wait | null;
   task_id: string;
   state: string;

@@ -10,6 +10,7 @@ import { RunButton } from "../tasks/run-dialog.jsx";
 import { DataEgressList } from "./data-egress.jsx";
 import { labelText, labelsOf } from "./device-picker.jsx";
 import { DeviceStatus } from "./devices.jsx";
+import { DrainButton, UpdateButton } from "./maintenance.jsx";
 
 /** @import { Change, DeviceHistory, Proplet, Resource } from "../types.js" */
 
@@ -38,6 +39,7 @@ function StatusCard({ device, load: loads }) {
           ["Labels", labelsOf(device).length > 0 && <ul class="inline">{labelsOf(device).map((label) => <li key={label}><a href={`#/devices?label=${encodeId(label)}`}>{labelText(label)}</a></li>)}</ul>],
           ["Data", mounts.map((mount) => (guarded.includes(mount) ? `${mount} (approved programs only)` : mount)).join(", ") || "none"],
           ["Allowed commands", programs.map((name) => name.replace(/^([\da-f]{12})[\da-f]{52}$/, "project $1")).join(", ")],
+          ["Roost release", device.release],
           ["Hardware", device.device_model],
           ["Operating system", device.os],
           ["CPU", [cpus && pluralize(cpus, "core"), arch].filter(Boolean).join(", ")],
@@ -79,7 +81,7 @@ export function DeviceView({ name }) {
   const { data: device } = resource;
   const waiting = useOverview().data?.running.flatMap((item) => ("waiting" in item && Object.hasOwn(item.waiting?.devices ?? {}, name) ? item : [])) ?? [];
   return (
-    <View title={name} parent={["Devices", "#/devices"]} aside={device && <><a class="small" href={`#/tasks?device=${encodeId(name)}`}>View tasks</a><RunButton device={name} /></>}>
+    <View title={name} parent={["Devices", "#/devices"]} aside={device && <><a class="small" href={`#/tasks?device=${encodeId(name)}`}>View tasks</a><RunButton device={name} /><DrainButton device={device} /><UpdateButton device={device} /></>}>
       {device === null || history === null ? <LoadingState resource={resource} /> : (
         <div class="both">
           <div>

@@ -7,6 +7,7 @@ import { capitalize, pluralize } from "../format.js";
 import { updateQuery } from "../route.js";
 import { labelText, labelsOf } from "./device-picker.jsx";
 import { InviteButton } from "./invite.jsx";
+import { UpdateButton } from "./maintenance.jsx";
 
 /** @import { ComponentChildren } from "preact" */
 /** @import { Options } from "../fields.jsx" */
@@ -45,7 +46,7 @@ export function DeviceList({ filters, size, children }) {
           <li key={device.proplet} class="device" data-status={device.status}>
             <b><Link to={["devices", device.proplet]} /></b>
             <DeviceStatus device={device} />
-            <p class="quiet">{[...labelsOf(device).map(labelText), device.mounts.length > 0 ? `data: ${device.mounts.join(", ")}` : "no data", device.device_model].filter(Boolean).join(" · ")}</p>
+            <p class="quiet">{[...labelsOf(device).map(labelText), device.mounts.length > 0 ? `data: ${device.mounts.join(", ")}` : "no data", device.device_model, device.release && `Roost ${device.release}`].filter(Boolean).join(" · ")}</p>
           </li>
         ))}
       </ul>
@@ -68,7 +69,7 @@ export function DevicesView({ query }) {
   const [q, status, label] = ["q", "status", "label"].map((name) => query.get(name) ?? "");
   const labels = useLabelOptions("");
   return (
-    <View title="Devices" aside={<InviteButton />}>
+    <View title="Devices" aside={<><InviteButton /><UpdateButton /></>}>
       <div id="devices">
         <DeviceList filters={{ q, status, label }} size={PAGE_SIZE}>
           <div class="row filters">

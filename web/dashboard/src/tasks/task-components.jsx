@@ -90,7 +90,7 @@ export function TaskList({ filters, emptyText }) {
 export const useTask = (id) => useResource(`tasks/${encodeId(id)}`, (change) => change.id === id || change.kind === "proplet");
 
 /** @param {{ task: Task }} props */
-function TaskDetails({ task: { task_id: id, reason, exit_code: code, image, attempt, proplet, round_id: round } }) {
+function TaskDetails({ task: { task_id: id, reason, exit_code: code, image, attempt, proplet, round_id: round, deployment } }) {
   const programs = usePrograms();
   return (
     <KeyValueList
@@ -98,6 +98,7 @@ function TaskDetails({ task: { task_id: id, reason, exit_code: code, image, atte
         ["Program", image && imageName(image, programs)],
         ["Device", proplet && <Link to={["devices", proplet]} />],
         ["Part of", round && <Link to={["rounds", round]}>{roundName(round)}</Link>],
+        ["Service", deployment && <Link to={["services", id]}>Devices, rollout and logs</Link>],
         ["Reason", reason === "exit_code" ? `exit code ${code}` : reason?.replaceAll("_", " ")],
         ["Attempt", attempt > 1 && attempt],
         ["ID", id],

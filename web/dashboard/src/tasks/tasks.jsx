@@ -3,6 +3,7 @@
 import { encodeId, submit } from "../api/client.js";
 import { ActionButton, Section, View } from "../components.jsx";
 import { Select } from "../fields.jsx";
+import { ServiceList } from "../fleet/services.jsx";
 import { taskName } from "../format.js";
 import { navigate, routeUrl, updateQuery } from "../route.js";
 import { RunButton } from "./run-dialog.jsx";
@@ -30,6 +31,7 @@ export function TasksView({ query }) {
   const filter = <Select isLabelHidden label="Filter tasks" name="show" value={show} options={[["", "All except routine training"], ["all", "All"], ["running", "Running"], ["failed", "Failed"]]} onChange={(value) => updateQuery({ show: value })} />;
   return (
     <View title={proplet ? `Tasks on ${proplet}` : "Tasks"} aside={<RunButton device={proplet || undefined} />}>
+      {!proplet && <ServiceList />}
       {!proplet && <ScheduleList />}
       <Section id="tasks" title="Current and recent tasks" aside={filter}>
         <TaskList filters={filters} emptyText={show ? "No tasks match." : "No tasks yet, apart from training. A task is one run of a program on a device."} />

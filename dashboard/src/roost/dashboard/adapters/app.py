@@ -9,6 +9,7 @@ from typing import Any, Final
 from fastapi import FastAPI
 from roost.dashboard.adapters import (
     action_routes,
+    console_routes,
     dataset_routes,
     detail_routes,
     digits_demo,
@@ -48,6 +49,7 @@ _ROUTE_MODULES: Final = (
     result_routes,
     events,
     action_routes,
+    console_routes,
     invitation_route,
     dataset_routes,
     digits_demo,

@@ -117,6 +117,12 @@ class _TaskQuery(_RoundQuery):
     )
 
 
+class _ServiceQuery(_ModelQuery):
+    @property
+    def filters(self) -> Filters:
+        return Filters(text=self.q, services=True)
+
+
 class _PageInfo(BaseModel):
     total: int = Field(description="number of items across all pages")
     next: str | None = Field(
@@ -213,6 +219,11 @@ def _tasks(watch: LiveModelDep, query: Annotated[_TaskQuery, Query()]) -> Respon
 @router.get("/tasks/{task_id}", response_model=TaskItem, summary="Get a task")
 def _task(watch: LiveModelDep, task_id: str, wait: WaitSeconds = 0) -> Response:
     return entity_response(watch, EntityKind.TASK, task_id, wait)
+
+
+@router.get("/services", response_model=Tasks, summary="List running services")
+def _services(watch: LiveModelDep, query: Annotated[_ServiceQuery, Query()]) -> Response:
+    return _list_response(watch, EntityKind.TASK, query)
 
 
 @router.get("/schedules", response_model=Schedules, summary="List schedules by name")

@@ -26,9 +26,11 @@ _SAFE_METHODS: Final = ("GET", "HEAD")
 _BEARER: Final = "bearer "
 _CALLER: Final = "roost.caller"
 _PREDICT_PATH: Final = re.compile(r"/api/v1/models/[^/]+/versions/[^/]+/predict")
-_TASK_OUTPUT_PATH: Final = re.compile(r"/api/v1/tasks/[^/]+/output")
-_ADMINISTRATOR_PATH: Final = re.compile(r"/api/v1/(invitations|data|samples)(/.*)?", re.DOTALL)
-"""Routes that enroll devices or replace their data. The services enforce the other limits."""
+_TASK_OUTPUT_PATH: Final = re.compile(r"/api/v1/tasks/[^/]+/(output|logs)")
+_ADMINISTRATOR_PATH: Final = re.compile(
+    r"/api/v1/(invitations|data|samples|proplets|rollouts)(/.*)?", re.DOTALL
+)
+"""Routes that manage devices or replace their data. The services enforce the other limits."""
 
 
 class TokenAuthMiddleware:
@@ -149,8 +151,8 @@ def _find_denial(caller: Caller, method: str, path: str) -> str | None:
 def _needs_operator(method: str, path: str) -> bool:
     """Return whether an HTTP request needs more than a viewer: it makes a service or device act.
 
-    A prediction does not, although it is a POST. Downloading a task's output does, because the
-    device has to resend it.
+    A prediction does not, although it is a POST. Downloading a task's output or log does, because
+    the device has to resend it.
     """
     if method in _SAFE_METHODS:
         return _TASK_OUTPUT_PATH.match(path) is not None

@@ -34,6 +34,7 @@ class Filters:
         rounds: Whether to include tasks that rounds launched.
         labels: Only devices that have all of these labels, such as `room=attic`.
         routine: Whether to include the tasks that run or prepare rounds, and have not failed.
+        services: Only services that have not ended.
     """
 
     status: frozenset[str] = frozenset()
@@ -44,6 +45,7 @@ class Filters:
     rounds: bool = True
     labels: frozenset[str] = frozenset()
     routine: bool = True
+    services: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +121,8 @@ def _apply_filters(
         lines = (line for line in lines if not _is_routine(site, line))
     if filters.group is not None:
         lines = (line for line in lines if _group(site, line) == filters.group)
+    if filters.services:
+        lines = (line for line in lines if line.is_service)
     if filters.labels:
         lines = (
             line for line in lines if filters.labels.issubset(device_label_strings(site, line.id))

@@ -67,6 +67,7 @@ def _task(site: ReadModel, line: EntitySummary) -> Fields:
         "transfer": Transfer.of(site.transfer(state)),
         "round_id": round_id_of_task(site, line.id),
         "devices": None if state.tally is None else state.tally.proplets,
+        "requested_by": state.launch and state.launch.requested_by,
     }
 
 

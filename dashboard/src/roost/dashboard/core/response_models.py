@@ -9,8 +9,11 @@ from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 from roost.protocol.round.preparation import Waiting
+from roost.protocol.task.deployment import Deployment
+from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
+from roost.protocol.task.rolling_update import UpdateStatus
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
 from roost.protocol.task.state import Durations
 from roost.wire.transfers import TransferDirection, TransferProgress
@@ -164,6 +167,7 @@ class PropletItem(ResponseModel):
     recent_rounds: int = Field(
         default=0, description="how many of the last 20 rounds it was selected for"
     )
+    release: str | None = Field(default=None, description="Roost version that it runs")
 
 
 class ScheduleItem(ResponseModel):
@@ -220,6 +224,14 @@ class TaskItem(ResponseModel):
         default=None, description="number of devices, for a multi-device task"
     )
     ended_at: Timestamp = None
+    requested_by: str | None = Field(default=None, description="user who launched it, if known")
+    service: ServiceStatus | None = Field(
+        default=None, description="for a service on one device: its restarts and health"
+    )
+    deployment: Deployment | None = Field(
+        default=None, description="for a service: its desired and actual devices"
+    )
+    update: UpdateStatus | None = Field(default=None, description="for a service: its last rollout")
 
 
 class RoundItem(ResponseModel):

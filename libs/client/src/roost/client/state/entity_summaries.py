@@ -95,6 +95,7 @@ class EntitySummary:
         cpu_s: For a finished task, its CPU seconds; 0 if its device does not report them.
         summed: For a task, whether its output left the device only inside a secure sum; None if
             it had no output.
+        is_service: For a task, whether it is a service that has not ended, and not a member.
     """
 
     id: str
@@ -110,6 +111,7 @@ class EntitySummary:
     waits: Blocker | None = None
     cpu_s: float | None = None
     summed: bool | None = None
+    is_service: bool = False
 
     @classmethod
     def of_task(cls, id_: str, task: TaskState) -> Self:
@@ -125,6 +127,7 @@ class EntitySummary:
             measures=launched_by == ROUND_EVALUATE.template,
             cpu_s=(task.usage.cpu_s or 0.0) if task.state.final and task.usage else None,
             summed=all(summed) if summed else (False if task.stdout_tail else None),
+            is_service=task.deployment is not None,
         )
 
     @cached_property

@@ -1,0 +1,87 @@
+"""The dashboard as a fleet console, on a site with permissions and an enrolled device."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from roost.site.mosquitto import find_mosquitto
+
+from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
+from tests.support.ports import free_port
+from tests.support.uv import find_uv
+
+from .dashboards import FITS, SAID, chromium, visit
+from .webdriver import Browser
+
+pytestmark = [
+    pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: no mosquitto here"),
+    pytest.mark.system,
+    pytest.mark.slow,
+]
+BINDING = """\
+[[service]]
+name = "clock"
+task = { image = "program:clock", proplets = ["proplet-1", "cellar"] }
+"""
+SCRIPT = 'echo "<b>tick</b>"; exec sleep 600'
+_CLICK = """
+[...document.querySelectorAll(args[0])].some((b) => b.innerText === args[1] && !b.click())
+"""
+
+
+def confirm(page: Browser, text: str) -> None:
+    """Click a button, and confirm its dialog."""
+    page.when(_CLICK, "main button", text)
+    page.when(_CLICK, "dialog button", text)
+
+
+@pytest.fixture(scope="module")
+def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    """Show the dashboard of a site with the service `clock` and the enrolled device `attic`."""
+    folder, bindings = tmp_path_factory.mktemp("site"), tmp_path_factory.mktemp("bindings")
+    (bindings / "clock.toml").write_text(BINDING)
+    at, port = ["--state", folder / "state"], free_port()
+    listen = ["--listen", f"127.0.0.1:{free_port(others=2)}", "--host", "127.0.0.1"]
+    options = ["--port", free_port(), "--dashboard-port", port, "--workloads", bindings]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ROOST_MDNS", "off")
+        patch.setenv("PATH", f"{Path(find_uv()).parent}:{os.environ['PATH']}")
+        patch.chdir(bindings)
+        with up(*at, "--proplets", 1, *options, *listen), chromium(folder) as browser:
+            with command("program", "allow", "clock", *at, "--", "/bin/sh", "-c", SCRIPT) as allow:
+                assert allow.wait(60) == 0
+            invitation = answer("proplet", "invite", "--name", "attic", *at)["line"]
+            answer("proplet", "join", invitation, "--dir", folder / "attic")
+            with kept_up(folder / "attic" / "proplet.env"):
+                await_online("attic", *at)
+                browser.open(f"http://127.0.0.1:{port}/")
+                yield browser
+
+
+def test_a_service_shows_its_devices_and_live_log_and_restarts(page: Browser) -> None:
+    visit(page, "tasks")
+    page.when(SAID, "#services", "Running on 1 of 2 devices · 1 offline")
+    page.when(_CLICK, "#services a", "clock")
+    page.when(SAID, "#log", "<b>tick</b>")
+    confirm(page, "Restart")
+    page.when("document.querySelector('#log')?.innerText.split('tick').length === 3")
+    assert page.run(FITS)
+
+
+def test_a_device_shows_its_release_and_is_drained(page: Browser) -> None:
+    visit(page, "devices/attic")
+    page.when(SAID, "#state", "Roost release")
+    confirm(page, "Drain")
+    page.when(SAID, "#state", "rained")
+    assert page.run(FITS)
+    page.when(_CLICK, "main button", "Resume")
+    page.when(SAID, "#state", "Online")
+
+
+@pytest.mark.thorough
+def test_a_device_is_updated_to_the_release_of_the_server(page: Browser) -> None:
+    visit(page, "devices/attic")
+    confirm(page, "Update Roost")
+    page.when(SAID, "#service", "Updating: 0 of 1")
+    page.when(SAID, "#service", "Last update: 1 of 1 device on the new version")
