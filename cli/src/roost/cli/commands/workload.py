@@ -11,8 +11,8 @@ from roost.cli.tasks.service_results import format_service_result, has_failed
 from roost.client.errors import RoostError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import await_state, get_retained
-from roost.client.services import await_services
 from roost.client.state.device_rows import Row
+from roost.client.state.reloaded_services import await_services
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError, binding_files
 from roost.protocol.task.cron import find_misleading_steps

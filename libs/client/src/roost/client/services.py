@@ -1,21 +1,10 @@
-"""Restarting long-running tasks, and following those that a reload of the bindings changed."""
-
-import time
-from collections.abc import Iterable
-from typing import Final
+"""Restarting long-running tasks."""
 
 from roost.client.errors import RoostError
-from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.rounds import ConnectionFactory
 from roost.client.state.queries import task_states
-from roost.client.state.service_faults import Notify
 from roost.client.tasks import cancel_task, rerun_task
-from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState
-from roost.protocol.task.topics import STATE
-from roost.protocol.task.workloads import ServiceResult
-
-_ACTIVE_RESULTS: Final = ("started", "updating", "unchanged", "rolled_back")
 
 
 def restart_service(connect: ConnectionFactory, task_id: str, timeout_s: float) -> TaskState:
@@ -35,30 +24,3 @@ def restart_service(connect: ConnectionFactory, task_id: str, timeout_s: float) 
             cancel_task(connection, task_id, "restart", timeout_s)
     with connect() as connection:  # The first connection may redeliver the final state.
         return rerun_task(connection, task_id, task_id, timeout_s)
-
-
-def await_services(
-    connection: BrokerConnection, results: Iterable[ServiceResult], wait_s: float, notify: Notify
-) -> dict[str, TaskState]:
-    """Return the states of reloaded services once they have settled, or after `wait_s` seconds."""
-    waiting = {entry.name: entry.result for entry in results if entry.result in _ACTIVE_RESULTS}
-    states: dict[str, TaskState] = {}
-    deadline = time.monotonic() + wait_s
-    if waiting:
-        connection.subscribe(*(STATE.format(task_id=name) for name in waiting))
-    while waiting and (left_s := deadline - time.monotonic()) > 0:
-        notify(f"waiting for {', '.join(waiting)}")
-        received = connection.next(left_s)
-        if received is not None and (state := decode_received(STATE, received, TaskState)):
-            states[state.task_id] = state
-            if _has_settled(state, waiting.get(state.task_id)):
-                waiting.pop(state.task_id, None)
-    return states
-
-
-def _has_settled(state: TaskState, result: str | None) -> bool:
-    if state.state.final or result not in ("started", "updating"):
-        return True
-    if result == "started":
-        return state.deployment is not None and not state.deployment.pending
-    return state.update is not None and state.update.state is not UpdateState.UPDATING
