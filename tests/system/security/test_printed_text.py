@@ -164,7 +164,8 @@ def marked_topics(site: Site, user: str) -> set[str]:
 
 def test_viewer_receives_every_state_but_no_printed_text(site: Site) -> None:
     assert marked_topics(site, "a-viewer") == marked_topics(site, "a-sensor") == set()
-    copies = {f"{topic}/redacted" for topic in marked_topics(site, "a-analyst")}
+    states = marked_topics(site, "a-analyst") - {"proplets/p1/logged"}  # Log pages have no copy.
+    copies = {f"{topic}/redacted" for topic in states}
     assert copies <= dict(site.messages["a-viewer"]).keys()
 
 
@@ -190,7 +191,7 @@ def test_no_route_shows_printed_text_to_a_viewer(site: Site) -> None:
     assert MARKER in full["/rounds/early-e:0001"].text
     assert [path for path, response in redacted.items() if MARKER in response.text] == []
     for path, response in full.items():
-        expected = 403 if path.endswith("/output") else response.status_code
+        expected = 403 if path.endswith(("/output", "/logs")) else response.status_code
         assert redacted[path].status_code == expected, path
     assert '"id":"late-e"' in site.events["a-viewer"]
     assert MARKER not in site.events["a-viewer"]

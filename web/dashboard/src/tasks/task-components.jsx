@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { encodeId, postForBlob, submit } from "../api/client.js";
 import { ofKind, useAction, useIsOperator, useResource } from "../api/hooks.js";
 import { ActionButton, ErrorMessage, KeyValueList, Link, LoadingState, RelativeTime, TextWithCode, usePagination, waitText } from "../components.jsx";
-import { capitalize, formatDuration, imageName, placementText, roundName, taskName } from "../format.js";
+import { capitalize, formatDuration, imageName, placementText, pluralize, roundName, taskName } from "../format.js";
 
 /** @import { Program, Resource, Task } from "../types.js" */
 
@@ -41,12 +41,15 @@ function Output({ task, output: { file, topic } }) {
   );
 }
 
+/** @param {Task} task */
+const devicesText = (task) => (task.deployment && !task.proplet ? `${task.deployment.running} of ${pluralize(task.deployment.desired, "device")}` : placementText(task));
+
 /** A task's status, with the reason if it is blocked. @param {{ task: Task, isDeviceShown?: boolean }} props isDeviceShown: its device is already shown */
 function TaskStatus({ task, isDeviceShown }) {
   const { state, proplet, waits, durations, ended_at: ended } = task;
   // A running task's duration dates from its last report, so it is shown only once the task has ended.
   const time = ended !== null && durations.running_s > 0 ? `, after ${formatDuration(durations.running_s)}` : task.time_left ? `, ${task.time_left}` : "";
-  const where = isDeviceShown ? null : placementText(task);
+  const where = isDeviceShown ? null : devicesText(task);
   if (waits) return <p class={waits.reason === "busy" ? "quiet" : "warning"}>{`${proplet ?? ""} ${waitText(waits)}`}</p>;
   return <p class="quiet standing" data-state={state}>{`${STATE_LABELS[state] ?? capitalize(state)}${where ? ` on ${where}` : state === "queued" ? " for a device" : ""}${time}`}{ended !== null && <>, <RelativeTime at={ended} /></>}</p>;
 }
