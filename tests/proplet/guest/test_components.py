@@ -186,15 +186,21 @@ def test_any_patch_version_of_wasi_0_2_runs(run: RunGuest) -> None:
     ("image", "message"),
     [
         (bytes(wat2wasm("(component)")), "does not export wasi:cli/run@0.2"),
-        (components.build("", export="run@0.3.0"), "does not export wasi:cli/run@0.2"),
+        (components.build("", export="run@0.3.0"), "it uses WASI 0.3"),
+        (components.build("", export="other@0.2.0"), "use --invoke with one of wasi:cli/other"),
+        (components.build("", imports='(import "wasi:nn/graph" (instance))'), "it uses wasi-nn"),
+        (
+            wat2wasm('(component (instance (export "wasi:http/incoming-handler@0.2.0")))'),
+            "it is an HTTP handler",
+        ),
         (
             components.build("", imports='(import "wasi:http/types@0.2.0" (instance))'),
-            "wasi:http/types@0.2.0; guests have no network: with jco, add `--disable http",
+            "needs --allow-http; if it needs no network and was built with jco, add `--disable",
         ),
         (components.build("", imports='(import "log" (func))'), "do not provide: log;"),
         (components.NOTHING[:-3], "corrupt Wasm component"),
     ],
-    ids=["library", "wasi-0.3", "http", "custom-import", "truncated"],
+    ids=["empty", "wasi-0.3", "library", "nn", "handler", "http", "custom-import", "truncated"],
 )
 def test_unsupported_components_are_rejected_before_compilation(
     run: RunGuest, monkeypatch: pytest.MonkeyPatch, image: bytes, message: str

@@ -89,6 +89,7 @@ with gc_paused_for_imports():
     from roost.proplet.guest.persistent_storage import PersistentStorage
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
+    from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
     from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
@@ -406,10 +407,13 @@ def _create_executor(
     streams.sweep()
     followers = LogStreamer(context.session, settings.proplet_id, context.clock, egress_log.add)
     followers.start()
+    grants = tuple(file.with_name(HTTP_GRANTS_FILE_NAME) for file in programs.files.paths)
     return Executor(
         folders=folders,
         runtimes=RuntimeRegistry(
-            wasm=WasmRuntime(images, modules, storage, derived) if settings.guests else None,
+            wasm=WasmRuntime(images, modules, storage, derived, grants)
+            if settings.guests
+            else None,
             program=programs,
         ),
         transport=transport,

@@ -6,10 +6,13 @@ import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 from pydantic import ValidationError
 from roost.cli import success_messages
+from roost.cli.commands.guest_http import allow_http, forbid_http
+from roost.cli.guest_options import invoke_option, writable_root_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import OptionSpec, field_options, merge_nested_options
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_local_options
@@ -34,7 +37,11 @@ _LIMITS = {
 
 @click.group(name="guest")
 def group() -> None:
-    """Run a Wasm program on this machine, without a broker."""
+    """Run a Wasm program on this machine, or grant it HTTP access."""
+
+
+group.add_command(allow_http)
+group.add_command(forbid_http)
 
 
 @group.command(
@@ -42,6 +49,7 @@ def group() -> None:
     cls=SectionedCommand,
     sections={
         "Input and output": "--in --data-dir --env --out --keep --checkpoint",
+        "WebAssembly": "--invoke --writable-root --allow-http",
         "Resource limits": "--memory-mb --wall-s --out-mb --stdout-mb",
     },
 )
@@ -85,6 +93,13 @@ def group() -> None:
     help="Mount this folder at /checkpoint, where the program can save its progress and resume "
     "from on the next run. It is created if missing.",
 )
+@invoke_option
+@writable_root_option
+@click.option(
+    "--allow-http",
+    is_flag=True,
+    help="Let a component send HTTP requests to any host, including loopback.",
+)
 @combine_options(*field_options(Limits, _LIMITS))
 @with_local_options
 def run(
@@ -97,7 +112,7 @@ def run(
     out: Path | None,
     keep: Path | None,
     checkpoint: Path | None,
-    **limits: float | None,
+    **options: Any,
 ) -> int:
     """Run APP, a WASI module or component, with ARGS.
 
@@ -122,7 +137,10 @@ def run(
             mounts=_parse_mounts(mounts),
             keep=keep,
             checkpoint=checkpoint,
-            **_parse_limits(limits).model_dump(include=set(_LIMITS)),
+            invoke=options.pop("invoke"),
+            root=work / "root" if options.pop("writable_root") else None,
+            http=options.pop("allow_http"),
+            **_parse_limits(options).model_dump(include=set(_LIMITS)),
         )
 
         def on_compile() -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli.guest_options import invoke_option, writable_root_option
 from roost.cli.message_field_options import Option, OptionSpec, field_options, merge_nested_options
 from roost.cli.options import combine_options, parse_key_values
 from roost.cli.request_fields import read_json
@@ -78,6 +79,8 @@ _ROWS: dict[str, OptionSpec | Option] = {
         "--label", "labels", multiple=True, hidden=True, help="Same as --on K=V."
     ),
     "env": OptionSpec("--env K=V", "Set an environment variable.", multiple=True),
+    "invoke": invoke_option,
+    "writable_root": writable_root_option,
     "inputs": OptionSpec(
         "--in NAME=FILE|topic:T|blob:B",
         "Provide the input file /in/NAME from a file, a retained topic or a blob.",

@@ -81,7 +81,7 @@ def _add(
         raise HTTPException(HTTPStatus.CONFLICT, "this dashboard has no directory for programs")
     check_wasm_module(upload, upload.name)
     try:
-        reason = read_module(upload.read_bytes()).wasi_command_error
+        reason = read_module(upload.read_bytes()).unsupported_error
     except ImageRejectedError as error:
         reason = str(error)
     if reason is not None:

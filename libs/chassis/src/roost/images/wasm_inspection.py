@@ -19,7 +19,9 @@ PAGE_BYTES: Final = 65_536
 MODULE_HEADER: Final = b"\0asm\x01\0\0\0"
 COMPONENT_HEADER: Final = b"\0asm\x0d\0\x01\0"
 _RUN_INTERFACE: Final = r"wasi:cli/run@0\.2\.\d+"
-_WASI_INTERFACE: Final = r"wasi:(cli|clocks|filesystem|io|random|sockets)/[a-z-]+@0\.2\.\d+"
+_WASI_INTERFACE: Final = r"wasi:(cli|clocks|filesystem|http|io|random|sockets)/[a-z-]+@0\.2\.\d+"
+_HTTP_HANDLER: Final = r"(wasi:http/incoming-handler|fermyon:spin/inbound-http).*"
+_UNSUPPORTED_FEATURES: Final = {"wasi-nn": "wasi:nn/", "WASI 0.3": r"wasi:[^@]*@0\.3\."}
 _SORTS: Final = ("module", "func", "value", "type", "component", "instance")
 _CORE_SORT, _VALUE_SORT, _TYPE_SORT = 0, 2, 3
 _COMPONENT_IMPORT, _COMPONENT_EXPORT = 10, 11
@@ -72,10 +74,17 @@ class Module:
     def wasi_command_error(self) -> str | None:
         """The reason why the module is not a WASI preview 1 command, or None if it is one."""
         if Export(START, "func") not in self.exports:
-            return f"it exports no function {START}: build a command, not a library"
+            return f"it exports no function {START}: build a command, or use --invoke"
+        return self.unsupported_error
+
+    @property
+    def unsupported_error(self) -> str | None:
+        """The reason why proplets can neither run the module nor call its functions, or None."""
         unsupported = [str(item) for item in self.imports if item.module != WASI_MODULE]
         if unsupported:
             return f"it imports functions that proplets do not have: {', '.join(unsupported[:5])}"
+        if not any(item.kind == "func" for item in self.exports):
+            return f"it exports no function {START}, and no other function"
         return None
 
 
@@ -84,9 +93,28 @@ class Component(Module):
     """The metadata of a Wasm component, without that of the modules inside it."""
 
     @property
+    def uses_http(self) -> bool:
+        """Whether the component imports ``wasi:http``, which needs the device owner's grant."""
+        return any(item.name.startswith("wasi:http/") for item in self.imports)
+
+    @property
     def wasi_command_error(self) -> str | None:
         """The reason why proplets cannot run the component as a WASI 0.2 command, or None."""
-        if not any(re.fullmatch(_RUN_INTERFACE, item.name) for item in self.exports):
+        if self.unsupported_error or self._exports(_RUN_INTERFACE):
+            return self.unsupported_error
+        names = ", ".join(item.name for item in self.exports)
+        return f"it does not export wasi:cli/run@0.2: use --invoke with one of {names:.200}"
+
+    @property
+    def unsupported_error(self) -> str | None:
+        """The reason why proplets can neither run the component nor call its functions, or None."""
+        for item in (*self.exports, *self.imports):
+            for feature, pattern in _UNSUPPORTED_FEATURES.items():
+                if re.match(pattern, item.name):
+                    return f"it uses {feature} ({item.name:.100}), which is not supported"
+        if self._exports(_HTTP_HANDLER) and not self._exports(_RUN_INTERFACE):
+            return "it is an HTTP handler, which is not supported: serve it with an allowed program"
+        if not self.exports:
             return "it does not export wasi:cli/run@0.2: build it for a world that exports it"
         unsupported = [
             item.name
@@ -96,9 +124,10 @@ class Component(Module):
         if not unsupported:
             return None
         problem = f"it imports what proplets do not provide: {', '.join(unsupported[:5]):.300}"
-        if any(name.startswith("wasi:http/") for name in unsupported):
-            return f"{problem}; guests have no network: with jco, add `--disable http fetch-event`"
-        return f"{problem}; only the WASI 0.2 interfaces of wasi:cli/command are available"
+        return f"{problem}; only the WASI 0.2 interfaces of wasi:cli/command and HTTP are available"
+
+    def _exports(self, pattern: str) -> bool:
+        return any(re.fullmatch(pattern, item.name) for item in self.exports)
 
 
 def is_component(file: Path) -> bool:

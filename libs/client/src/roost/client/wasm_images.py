@@ -67,7 +67,7 @@ def check_wasm_module(app: Path, shown: str | None = None) -> None:
     try:
         with app.open("rb") as file:
             head = file.read(len(MODULE_HEADER))
-            problem = read_component(file).wasi_command_error if head == COMPONENT_HEADER else None
+            problem = read_component(file).unsupported_error if head == COMPONENT_HEADER else None
     except OSError as error:
         raise UsageError(f"cannot read {app}: {error.strerror}") from error
     except ImageRejectedError as error:

@@ -14,7 +14,7 @@ from roost.proplet.device_resources import total_memory_mb
 from roost.proplet.host_stats import read_host_stats
 from roost.protocol.task.presence import Resources, Telemetry, normalize_arch
 from roost.protocol.task.release import PYTHON
-from roost.protocol.task.runtimes import COMPONENTS, WASM
+from roost.protocol.task.runtimes import COMPONENTS, GUEST_OPTIONS, WASM
 
 _MB: Final = 1024 * 1024
 _MAX_TROUBLE_CHARS: Final = 4096
@@ -46,7 +46,7 @@ def _has_gpu(root: Path) -> bool:
 
 def runtimes() -> tuple[str, ...]:
     """Return the supported WASI versions, the Wasmtime version and the Wasm capability."""
-    return ("wasi-preview1", COMPONENTS, f"wasmtime-{version('wasmtime')}", WASM)
+    return ("wasi-preview1", COMPONENTS, f"wasmtime-{version('wasmtime')}", WASM, GUEST_OPTIONS)
 
 
 def python_version() -> str:

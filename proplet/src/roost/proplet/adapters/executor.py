@@ -434,6 +434,8 @@ class Executor:
             wall_s=min(spec.limits.wall_s or inf, ran_s + left_s),
             ran_s=ran_s,
             requested_by=spec.requested_by,
+            invoke=spec.invoke,
+            root=folder.root / "root" if spec.writable_root else None,
         )
         # No checkpoints on budgeted data: each run is charged separately and must not share state.
         if not (spec.is_service or spec.stream or guard.budgets):
@@ -456,6 +458,11 @@ class Executor:
         guard = self.mounts.guard(access.mounts, known)
         if runnable is not None:
             guard = guard.admit(runnable.identity).bind(spec)
+        if isinstance(runnable, Guest) and runnable.http and guard.mounts:
+            raise DataRefusedError(
+                f"a component with HTTP access may not read the protected '{min(guard.mounts)}'",
+                "Build it without wasi:http.",
+            )
         output_topics = [output.topic for output in spec.outputs]
         guard.check(output_topics if spec.stream is None else [*output_topics, spec.stream.to])
         return mounts, guard, replace(access, charged=tuple(guard.budgets), terms=guard.terms)

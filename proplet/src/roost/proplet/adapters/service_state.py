@@ -226,4 +226,6 @@ def _digest_permissions(image: Guest | Program, guard: DataGuard) -> str:
         code = {executable, *executable.parents[:2], *script, *(path.parent for path in script)}
         read = [path for path in entry.read if Path(path) not in code or path == "/"]
         permissions += map(sorted, (read, entry.write, entry.devices, entry.env))
+    elif image.http:
+        permissions.append("http")
     return sha256(json.dumps(permissions).encode()).hexdigest()

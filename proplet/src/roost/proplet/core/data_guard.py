@@ -184,6 +184,12 @@ class DataGuard:
                     "Use your personal credentials, and ask the device's owner to add your user "
                     "name to the policy's requesters.",
                 )
+        for name, grants in self.mounts.items():
+            if spec.has_guest_options and not any(ANY in grant.images for grant in grants):
+                raise DataRefusedError(
+                    f"'{name}' is protected, and its owner approved this guest only as a command",
+                    "Submit the task without --invoke and --writable-root.",
+                )
         if self.budgets and (spec.stream is not None or spec.is_service or not spec.outputs):
             raise DataRefusedError(
                 f"mount '{min(self.budgets)}' has a privacy budget, so a task can release only "

@@ -209,13 +209,13 @@ def check_image(image: Path) -> bool:
     compiling it may take minutes.
 
     Raises:
-        ImageRefusedError: If the file is neither a binary core module nor a WASI 0.2 command.
+        ImageRefusedError: If the file is neither a binary core module nor a WASI 0.2 component.
     """
     with image.open("rb") as source:
         header = source.read(len(MODULE_HEADER))
         if header == COMPONENT_HEADER:
             try:
-                problem = read_component(source).wasi_command_error
+                problem = read_component(source).unsupported_error
             except ImageRejectedError as error:
                 problem = str(error)
             if problem is not None:

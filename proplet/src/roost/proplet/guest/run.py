@@ -2,11 +2,13 @@
 
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from roost.images.wasm_inspection import is_component
+from roost.images.errors import ImageRejectedError
+from roost.images.wasm_inspection import Component, is_component, read_component
 from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedError
 from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.import_hints import add_import_hint
@@ -16,12 +18,14 @@ from roost.proplet.guest.process import WorkerLimits, WorkerResult
 from roost.proplet.guest.stopper import Stopper
 from roost.proplet.guest.untrusted_dirs import measure_directory, remove_tree
 from roost.proplet.guest.wasmtime_discovery import engine_library, engine_version
+from roost.proplet.guest.writable_root import create_root
 from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.stderr_summary import find_error_line, find_panic_message, has_traceback
 
 _CAUSE_CHARS: Final = 500
 MB: Final = 1024 * 1024
 CACHE_MB: Final = 128
+JCO_HINT: Final = "if it needs no network and was built with jco, add `--disable http fetch-event`"
 FULL_RESERVATION_BYTES: Final = (
     5 * 1024**3
 )  # one memory of 4 GiB with its guard, and the worker itself
@@ -49,6 +53,9 @@ class GuestRun:
         stdout_mb: The size limit for each of standard output and standard error.
         piped: The guest's standard input, and a callback that replaces the ``stdout`` file.
         cache: The directory mounted writable as ``/cache``, or None.
+        root: The directory to fill from the inputs and mount writable as ``/``, or None.
+        invoke: The exported function to call with ``args``, or None to run a command.
+        http: Whether a component may send HTTP requests.
     """
 
     image: Path
@@ -68,6 +75,9 @@ class GuestRun:
     stdout_mb: int = 16
     piped: StdioPipes | None = None
     cache: Path | None = None
+    root: Path | None = None
+    invoke: str | None = None
+    http: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,14 +137,36 @@ def run_guest(
         with OutputCapture(
             run.stdout, run.stdout_mb * MB, on_progress, on_output, run.piped
         ) as output:
+            _check_component(run)
+            if run.root is not None:
+                create_root(run.root, run.inputs, run.out_mb * MB)
             ended = _run_with_retries(run, modules, stopper, output, on_compile)
+        return _OutcomeClassifier(run, ended, output).outcome()
     except ImageRefusedError as refused:
         return _failed(FailureReason.IMAGE_REFUSED, f"the image was refused: {refused}")
     except TaskStoppedError:
         return GuestOutcome(None, "stopped", stopped=True)
     except PropletError as error:
         return _failed(error.reason, str(error))
-    return _OutcomeClassifier(run, ended, output).outcome()
+    finally:
+        if run.root is not None:
+            remove_tree(run.root)
+
+
+def inspect_component(image: Path) -> Component | None:
+    """Return a component's imports and exports, or None for a module or a corrupt file."""
+    with suppress(ImageRejectedError), image.open("rb") as source:
+        return read_component(source) if is_component(image) else None
+    return None
+
+
+def _check_component(run: GuestRun) -> None:
+    if (component := inspect_component(run.image)) is None:
+        return
+    if problem := component.unsupported_error if run.invoke else component.wasi_command_error:
+        raise ImageRefusedError(problem)
+    if component.uses_http and not run.http:
+        raise ImageRefusedError(f"it imports wasi:http, which needs --allow-http; {JCO_HINT}")
 
 
 def _run_with_retries(
@@ -192,6 +224,8 @@ def _attempt(
     roomy: bool,
 ) -> WorkerResult:
     mounts = [(str(run.out.absolute()), "/out", True)]
+    if run.root is not None:  # Go and others take the first directory as the working directory.
+        mounts.insert(0, (str(run.root.absolute()), "/", True))
     if run.inputs is not None:
         mounts.append((str(run.inputs.absolute()), "/in", False))
     mounts += [(str(path.absolute()), f"/data/{name}", False) for name, path in run.mounts.items()]
@@ -208,6 +242,8 @@ def _attempt(
         "cwasm": str(module),
         "component": is_component(run.image),
         "roomy": roomy,
+        "invoke": run.invoke,
+        "http": run.http,
         "args": [run.program or run.image.name, *run.args],
         "env": dict(run.env),
         "mounts": mounts,
@@ -227,6 +263,7 @@ def _attempt(
 def _exceeded_limit(run: GuestRun, worker: int | None = None) -> str | None:
     for name, folder, max_mb, limit in (
         ("/out", run.out, run.out_mb, "out_mb"),
+        ("/", run.root, run.out_mb, "out_mb"),
         ("/keep", run.keep, run.out_mb, "out_mb"),
         ("/cache", run.cache, CACHE_MB, "a fixed limit"),
         # Allow for a dump of the guest's whole memory, plus the dump that replaces it.
@@ -286,6 +323,8 @@ class _OutcomeClassifier:
             message = f"it raised {add_import_hint(cause[:_CAUSE_CHARS])}"
         elif cause:
             message += f": {cause[:_CAUSE_CHARS]}"
+        if self.run.invoke and "before runtime initialization" in cause:
+            message += "; build it with `-buildmode=c-shared`"
         if sys.platform != "linux" and reason is FailureReason.TRAP:  # only Linux reports OOM
             message += f" (if it lacked memory: its limit is {self.run.memory_mb} MiB, memory_mb)"
         return reason, message

@@ -35,6 +35,8 @@ class RunRequest:
         requested_by: The user who requested the task, or None if unknown.
         state: A service's state directory: its ``/keep`` or ``HOME``. None for other tasks.
         state_mb: The size limit of a program's state in MiB, unless ``out_mb`` is higher, or None.
+        invoke: The guest's function to call, or None to run a command.
+        root: The directory for a guest's writable ``/``, or None.
     """
 
     task_id: str
@@ -54,6 +56,8 @@ class RunRequest:
     requested_by: str | None = None
     state: Path | None = None
     state_mb: int | None = None
+    invoke: str | None = None
+    root: Path | None = None
 
 
 class RunnableImage(Protocol):

@@ -1,21 +1,23 @@
 """The runtime for guests: WebAssembly modules that a task specifies."""
 
 from collections.abc import Callable
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
 from roost.images.cancellation import CancelToken
+from roost.images.signature import TrustedKey
 from roost.proplet.errors import ImageRefusedError
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, run_guest
 from roost.proplet.guest.derived_cache import DerivedCache
 from roost.proplet.guest.memory_requests import run_with_requested_memory
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.guest.persistent_storage import PersistentStorage
-from roost.proplet.guest.run import has_ample_address_space
+from roost.proplet.guest.run import JCO_HINT, has_ample_address_space, inspect_component
 from roost.proplet.guest.untrusted_dirs import measure_directory
+from roost.proplet.runtimes.http_grants import read_http_grants
 from roost.proplet.runtimes.interface import RunRequest
 
 _ANNOUNCED_BYTES: Final = 32 * 1024
@@ -44,6 +46,9 @@ class GuestImageSource(Protocol):
             PropletError: If the image is unavailable or not allowed.
         """
 
+    def signed_by(self, keys: tuple[TrustedKey, ...]) -> "GuestImageSource":
+        """Return a source that refuses every image that none of the keys has signed."""
+
 
 @dataclass(frozen=True, slots=True)
 class WasmRuntime:
@@ -54,18 +59,41 @@ class WasmRuntime:
         modules: The cache of compiled modules.
         storage: The guests' persistent storage.
         cache: The cache of values that guests derive from their mounts, if any.
+        http_grants: The files in which the owner grants components outbound HTTP.
     """
 
     images: GuestImageSource
     modules: ModuleCache
     storage: PersistentStorage
     cache: DerivedCache | None = None
+    http_grants: tuple[Path, ...] = ()
 
     def find(self, reference: str, left_s: float, interrupt: CancelToken | None = None) -> "Guest":
         """Fetch a guest; see ``Runtime``."""
         name = reference.rpartition("/")[2]
         image = self.images.fetch(reference, left_s, interrupt)
-        return Guest(name, image, self.modules, self.storage, self.cache)
+        component = inspect_component(image.path)
+        http = component is not None and component.uses_http and not component.unsupported_error
+        if http and not self._has_http_grant(
+            image, lambda source: source.fetch(reference, left_s, interrupt)
+        ):
+            raise ImageRefusedError(
+                "it imports wasi:http, which the device's owner must grant with `roost guest "
+                f"allow-http sha256:{image.sha256}`; {JCO_HINT}"
+            )
+        return Guest(name, image, self.modules, self.storage, self.cache, http)
+
+    def _has_http_grant(self, image: Image, fetch: Callable[[GuestImageSource], Image]) -> bool:
+        try:
+            files = [read_http_grants(file) for file in self.http_grants]
+            keys = tuple(key for grants in files for key in grants.keys)
+        except ValueError as error:
+            raise ImageRefusedError(str(error)) from None
+        if any(f"sha256:{image.sha256}" in grants.digests for grants in files):
+            return True
+        with suppress(ImageRefusedError):  # A tag may have moved since the first fetch.
+            return bool(keys) and fetch(self.images.signed_by(keys)).sha256 == image.sha256
+        return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +106,7 @@ class Guest:
         modules: The cache of compiled modules.
         storage: The guests' persistent storage.
         cache: The cache of values that guests derive from their mounts, if any.
+        http: Whether it sends HTTP requests, which the owner has granted.
     """
 
     name: str
@@ -85,6 +114,7 @@ class Guest:
     modules: ModuleCache
     storage: PersistentStorage
     cache: DerivedCache | None = None
+    http: bool = False
 
     @property
     def identity(self) -> str:
@@ -145,6 +175,9 @@ class Guest:
             stdout_mb=limits.stdout_mb,
             piped=run.piped,
             keep=run.state,
+            root=run.root,
+            invoke=run.invoke,
+            http=self.http,
         )
         execute = partial(self._run_once, run, stopper)
         if run.checkpoint is None:  # The run may neither be repeated nor share state (GUEST-072).

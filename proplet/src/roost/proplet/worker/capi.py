@@ -167,6 +167,8 @@ SIGNATURES: dict[str, tuple[Any, tuple[Any, ...]]] = {
     "wasmtime_component_get_export_index": (c_void_p, (c_void_p, c_void_p, c_char_p, c_size_t)),
     "wasmtime_component_linker_new": (c_void_p, (c_void_p,)),
     "wasmtime_component_linker_add_wasip2": (c_void_p, (c_void_p,)),
+    "wasmtime_component_linker_add_wasi_http": (c_void_p, (c_void_p,)),
+    "wasmtime_context_set_wasi_http": (None, (c_void_p,)),
     "wasmtime_component_linker_instantiate": (
         c_void_p,
         (c_void_p, c_void_p, c_void_p, POINTER(ComponentInstance)),
@@ -189,6 +191,8 @@ def load(path: str) -> Any:
     """Load Wasmtime's shared library, and declare the signatures of the C functions in use."""
     library = ctypes.CDLL(path)
     for name, (result, arguments) in SIGNATURES.items():
+        if name.endswith("_http") and not hasattr(library, name):  # An older engine may lack it.
+            continue
         function = getattr(library, name)
         function.restype = result
         function.argtypes = arguments

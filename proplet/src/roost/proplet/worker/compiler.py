@@ -20,7 +20,7 @@ ADDRESS_SPACE_BYTES = 8 * 1024**3
 
 
 def compile_module(job: dict[str, Any]) -> dict[str, Any]:
-    """Compile the job's ``wasm`` file to its ``out`` file, if it is a component or WASI command."""
+    """Compile the job's ``wasm`` file to its ``out`` file, unless it has unsupported imports."""
     if sys.platform == "linux":
         import resource  # noqa: PLC0415 - not available on Windows, and macOS rejects this limit
 
@@ -39,18 +39,18 @@ def compile_module(job: dict[str, Any]) -> dict[str, Any]:
             compiled = kind(Engine(config), source.read())
     except WasmtimeError as error:
         return {"kind": "refused", "message": f"it does not compile: {summarize_error(error)}"}
-    if isinstance(compiled, Module) and (problem := _command_error(compiled)):
+    if isinstance(compiled, Module) and (problem := _import_error(compiled)):
         return {"kind": "refused", "message": problem}
     with open(job["out"], "wb") as target:  # noqa: PTH123
         target.write(compiled.serialize())
     return {"kind": "exit", "code": 0}
 
 
-def _command_error(module: Module) -> str | None:
-    """Return the reason why a module is not a WASI preview 1 command, or None if it is one."""
+def _import_error(module: Module) -> str | None:
+    """Return the reason why a module cannot be linked with WASI preview 1, or None."""
     unsupported = [f"{i.module}.{i.name}" for i in module.imports if i.module != WASI]
+    if any(name.startswith(("wasi_ephemeral_nn.", "wasi_nn.")) for name in unsupported):
+        return "it uses wasi-nn, which is not supported"
     if unsupported:
         return f"it imports {', '.join(unsupported[:3])}; only {WASI} is available"
-    if "_start" not in {export.name for export in module.exports}:
-        return "the module does not export _start; build it as a WASI command"
     return None

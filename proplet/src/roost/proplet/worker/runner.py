@@ -28,6 +28,7 @@ MAX_OPEN_FILES = 1000
 HIGH_EXIT_CODE_ERROR = "exit with invalid exit status outside of [0..126)"
 RESERVED_FILES = 24  # reserved so that the worker can report even if the guest used up its limit
 ANY = -1
+_NO_START = b"the module does not export _start; build it as a WASI command, or use --invoke"
 
 
 def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
@@ -41,12 +42,16 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
     memory: Any = _EnginesMemory()
     if sys.platform == "linux":
         memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
-    kind = _ComponentGuest if job["component"] else _Guest
-    guest = kind(api, memory.creator, roomy=job["roomy"])
+    kind = _ComponentGuest if job["component"] else ModuleGuest
+    if job.get("invoke"):
+        from roost.proplet.worker.invocation import ComponentCall, ModuleCall  # noqa: PLC0415 - costs 70 ms
+
+        kind = ComponentCall if job["component"] else ModuleCall
+    guest = kind(api, memory.creator, job)
     problem = guest.load(job["cwasm"])
     if problem is not None:
         return {"kind": "stale", "message": problem}
-    guest.prepare(job)
+    guest.prepare()
     if sys.platform != "win32":
         # One byte more than allowed shows that the limit was hit.
         max_file_bytes = job["out_bytes"] + 1
@@ -90,7 +95,7 @@ class _EnginesMemory:
     lacked = refused = 0
 
 
-class _Guest:
+class ModuleGuest:
     """A Wasmtime store that holds one guest's module.
 
     Nothing is freed, because the process exits with its guest.
@@ -98,23 +103,27 @@ class _Guest:
 
     _max_instances = 1
 
-    def __init__(self, api: Any, creator: Any, *, roomy: bool) -> None:
+    def __init__(self, api: Any, creator: Any, job: dict[str, Any]) -> None:
         self._api = api
         self._creator = creator
-        self._engine = self._make_engine(roomy=roomy)
+        self._job = job
         self._module = ctypes.c_void_p()
-        self._store = api.wasmtime_store_new(self._engine, None, None)
+        self._store = self._create_store()
         self._context = api.wasmtime_store_context(self._store)
         self._linker: Any = None
         self.instantiated = False
 
-    def _make_engine(self, *, roomy: bool) -> Any:
+    def _create_store(self) -> Any:
+        config = self._api.wasm_config_new()
+        self._configure(config)
+        self._engine = self._api.wasm_engine_new_with_config(config)
+        return self._api.wasmtime_store_new(self._engine, None, None)
+
+    def _configure(self, config: Any) -> None:
         api = self._api
-        config = api.wasm_config_new()
-        capi.configure(api, config, roomy=roomy)
+        capi.configure(api, config, roomy=self._job["roomy"])
         if self._creator is not None:
             api.wasmtime_config_host_memory_creator_set(config, ctypes.byref(self._creator))
-        return api.wasm_engine_new_with_config(config)
 
     def load(self, path: str) -> str | None:
         """Load the compiled module. Return the engine's error message, or None on success."""
@@ -136,9 +145,9 @@ class _Guest:
         self._linker = self._api.wasmtime_linker_new(self._engine)
         return self._api.wasmtime_linker_define_wasi(self._linker)
 
-    def prepare(self, job: dict[str, Any]) -> None:
+    def prepare(self) -> None:
         """Set up the guest's limits and WASI context, exposing only what the job specifies."""
-        api = self._api
+        api, job = self._api, self._job
         # The engine's built-in limit applies to each memory separately.
         size, memories = (job["memory_bytes"], 1) if self._creator is None else (ANY, MAX_MEMORIES)
         api.wasmtime_store_limiter(
@@ -186,7 +195,9 @@ class _Guest:
                 self._context, ctypes.byref(instance), name, len(name), ctypes.byref(start)
             )
             if not found or start.kind != capi.EXTERN_FUNC:
-                error = api.wasmtime_error_new(b"its _start export is not a function")
+                error = api.wasmtime_error_new(
+                    b"its _start export is not a function" if found else _NO_START
+                )
                 self.instantiated = False
                 return error, trap
             error = api.wasmtime_func_call(
@@ -226,7 +237,7 @@ class _Guest:
         return ctypes.string_at(message.data, message.size).decode(errors="replace").rstrip()
 
 
-class _ComponentGuest(_Guest):
+class _ComponentGuest(ModuleGuest):
     """A Wasmtime store that holds a WASI 0.2 command component.
 
     The WASI context denies every network address and name lookup, because nothing enables them.
@@ -242,7 +253,11 @@ class _ComponentGuest(_Guest):
 
     def _link_wasi(self) -> Any:
         self._linker = self._api.wasmtime_component_linker_new(self._engine)
-        return self._api.wasmtime_component_linker_add_wasip2(self._linker)
+        error = self._api.wasmtime_component_linker_add_wasip2(self._linker)
+        if error or not self._job.get("http"):
+            return error
+        self._api.wasmtime_context_set_wasi_http(self._context)
+        return self._api.wasmtime_component_linker_add_wasi_http(self._linker)
 
     def call(self) -> tuple[Any, Any]:
         """Instantiate the component and call ``run``. Its traps are returned as errors."""

@@ -22,6 +22,7 @@ from roost.protocol.task.field_types import (
 )
 from roost.protocol.task.health import HealthCheck
 from roost.protocol.task.rolling_update import UpdatePolicy
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.stream_topics import PROPLET_FIELD, expand_filter, may_overlap
 from roost.protocol.task.sums import PrivateSum
 from roost.wire.ids import MAX_DERIVED_LENGTH, DerivedId, Id
@@ -243,6 +244,16 @@ class TaskSpec(MessagePart):
     health: HealthCheck | None = Field(
         default=None, description="health check of a service; requires `restart` always"
     )
+    invoke: ShortText | None = Field(
+        default=None,
+        min_length=1,
+        description="exported function of a guest to call with `args`; its result is printed",
+    )
+    writable_root: bool | None = Field(
+        default=None,
+        strict=False,  # bindings substitute strings
+        description="true: give a guest a private, writable `/` with a copy of its inputs",
+    )
     requested_by: Id | None = Field(
         default=None,
         description="user who requested the task, as verified by the broker; only the manager "
@@ -253,6 +264,11 @@ class TaskSpec(MessagePart):
     def is_service(self) -> bool:
         """Whether the task is a service, which is restarted whenever it exits."""
         return self.restart is Restart.ALWAYS
+
+    @property
+    def has_guest_options(self) -> bool:
+        """Whether the task needs a proplet with the `guest-options` capability."""
+        return bool(self.invoke or self.writable_root)
 
     @property
     def is_summed(self) -> bool:
@@ -350,6 +366,12 @@ class TaskRequest(Message, TaskSpec):
             raise ValueError("only a task with restart 'always' can be updated")
         if self.is_service and self.outputs:
             raise ValueError("a task with restart 'always' never ends, so it has no outputs")
+        return self
+
+    @model_validator(mode="after")
+    def _options_need_a_guest(self) -> Self:
+        if self.has_guest_options and any(i.startswith(PROGRAM_SCHEME) for i in self.images):
+            raise ValueError("invoke and writable_root apply only to WebAssembly images")
         return self
 
     @model_validator(mode="after")

@@ -61,6 +61,7 @@ from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.refusals import PROTOCOL_VERSION
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import Readers, TaskRequest
+from roost.protocol.task.runtimes import GUEST_OPTIONS
 from roost.protocol.task.state import Launch, TaskStatus
 
 MAX_STOPS_PER_PRESENCE: Final = 10
@@ -193,6 +194,8 @@ def _missing_capabilities(request: TaskRequest, presence: Presence) -> Iterator[
         yield f"does not support services: {update}"
     if request.is_summed and not presence.supports_secure_sums:
         yield f"does not support secure sums: {update}; on a phone, open the page over HTTPS"
+    if request.has_guest_options and GUEST_OPTIONS not in presence.runtimes:
+        yield f"cannot run it: {wait_reasons.NO_GUEST_OPTIONS}"
     if request.gpu and not presence.has_gpu:
         yield f"reports no GPU: {wait_reasons.GPU_HINT}"
     if presence.cores < (request.cores or 0):

@@ -17,7 +17,7 @@ from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import PROTOCOL_VERSION
 from roost.protocol.task.request import TaskRequest
-from roost.protocol.task.runtimes import COMPONENTS, can_run_image
+from roost.protocol.task.runtimes import COMPONENTS, GUEST_OPTIONS, can_run_image
 from roost.wire.refusal import RejectedError
 
 ONLINE_S: Final = LEASE_S
@@ -202,6 +202,7 @@ class Proplet:
         return (
             self.presence is not None
             and self.matches_selector(request.selector)
+            and (not request.has_guest_options or GUEST_OPTIONS in self.presence.runtimes)
             and self.presence.has_hardware(request.cores, gpu=request.gpu)
             and self.presence.has_mounts(request.mounts)
             and (request.stream is None or stream_runtime(request.stream) in self.presence.runtimes)

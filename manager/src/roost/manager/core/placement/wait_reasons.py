@@ -16,6 +16,7 @@ _IMAGE_CHARS: Final = 80
 NO_COMPONENTS: Final = (
     "the image is a WebAssembly component, which phones and devices with an older Roost cannot run"
 )
+NO_GUEST_OPTIONS: Final = "invoke and writable_root need a proplet of Roost 0.4.0 or later"
 _NEW_DATA: Final = "a new folder is detected within 20 s"
 """Proplets scan for data whenever they send telemetry, which is at least this often."""
 _ALLOW_PROGRAM_HINT: Final = ": a device's owner can allow a program with `roost program allow`"
@@ -91,6 +92,8 @@ class FleetSnapshot:
             hints.append(_known_data(capable))
         if request.stream is not None and not self.matching(request):
             hints.append(describe_missing_support(request.stream))
+        if request.has_guest_options and not self.matching(request):
+            hints.append(NO_GUEST_OPTIONS)
         if labels and not serving:
             hints.append(self._known_values(request))
         details = "".join(f"; {text}" for text in hints)
@@ -166,7 +169,7 @@ def task_requirements(request: TaskRequest) -> Requirements:
     labels = tuple(request.selector.items())
     streams = request.stream and stream_runtime(request.stream)
     hardware = request.memory_free_mb, request.cores, request.gpu
-    return labels, request.image, request.mounts, streams, hardware
+    return labels, request.image, request.mounts, streams, hardware, request.has_guest_options
 
 
 def _is_equipped(proplet: Proplet, request: TaskRequest) -> bool:

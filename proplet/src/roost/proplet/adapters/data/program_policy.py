@@ -42,4 +42,6 @@ def compute_task_digest(spec: TaskSpec, program: str, inputs: Path, proplet_id: 
         "inputs": {item.name: file_sha256(inputs / item.name) for item in spec.inputs},
         "outputs": [output.file for output in spec.outputs],
     }
+    if spec.has_guest_options:
+        task["options"] = repr((spec.invoke, spec.writable_root))
     return sha256(json.dumps(task, sort_keys=True).encode()).hexdigest()

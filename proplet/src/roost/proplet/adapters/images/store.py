@@ -2,7 +2,7 @@
 
 import shutil
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 from pathlib import Path
 
@@ -94,6 +94,10 @@ class ImageStore:
             raise ImageRefusedError(str(error)) from error
         except image_errors.ImageUnavailableError as error:
             raise ImageUnavailableError(str(error)) from error
+
+    def signed_by(self, keys: tuple[TrustedKey, ...]) -> "ImageStore":
+        """Return a store with the same cache that requires a signature by one of `keys`."""
+        return replace(self, keys=keys)
 
     def sweep(self, *, shared: bool) -> None:
         """Remove files left by killed downloads; in a shared cache, only those over an hour old."""

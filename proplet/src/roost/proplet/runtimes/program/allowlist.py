@@ -44,14 +44,14 @@ class ProgramFiles:
             paths: The files, which need not exist. If several define a program, the first wins.
             projects: The delivered projects, whose approved versions are programs too.
         """
-        self._paths, self.projects = paths, projects
+        self.paths, self.projects = paths, projects
         self._lock = threading.Lock()
         self._broken: str | None = None
 
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes whenever a file's content or permissions change."""
         times, store = [], self.projects
-        for path in (*self._paths, *((store.records_file, store.decisions_file) if store else ())):
+        for path in (*self.paths, *((store.records_file, store.decisions_file) if store else ())):
             try:
                 status = path.stat()
             except OSError:
@@ -64,7 +64,7 @@ class ProgramFiles:
         """Return the approved programs, which are none while any programs file is unreadable."""
         entries: dict[str, ProgramEntry] = {}
         broken = None
-        for path in self._paths:
+        for path in self.paths:
             try:
                 entries = {**_read(path), **entries}
             except (OSError, InvalidProgramsFileError) as error:
