@@ -64,6 +64,7 @@ nav:
       - getting-started/phones.md
       - getting-started/csv.md
       - getting-started/statistics.md
+      - getting-started/sensor-service.md
       - getting-started/python-workload.md
       - getting-started/add-a-device.md
       - getting-started/coming-from-flower.md

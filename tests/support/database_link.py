@@ -1,4 +1,4 @@
-"""A TCP relay to PostgreSQL on loopback, which can drop traffic without closing connections."""
+"""A TCP relay on loopback, which can drop traffic without closing connections."""
 
 import socket
 import threading
@@ -8,7 +8,7 @@ from typing import Self
 from tests.support.postgresql import Server
 
 
-class DatabaseLink:
+class TcpRelay:
     """A relay to a server.
 
     Attributes:
@@ -17,9 +17,10 @@ class DatabaseLink:
             close the connection instead of delivering it.
     """
 
-    def __init__(self, server: Server) -> None:
-        self._port = server.port
+    def __init__(self, port: int) -> None:
+        self._port = port
         self._listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self._listener.getsockname()[1]
         self._sockets = [self._listener]
         self.is_partitioned = False
         self.cut_after: bytes | None = None
@@ -33,10 +34,6 @@ class DatabaseLink:
             with suppress(OSError):
                 sock.shutdown(socket.SHUT_RDWR)
             sock.close()
-
-    def route(self, url: str) -> str:
-        """Return a URL that reaches the same database through the relay."""
-        return url.replace(f":{self._port}/", f":{self._listener.getsockname()[1]}/")
 
     def _accept(self) -> None:
         with suppress(OSError):
@@ -62,3 +59,14 @@ class DatabaseLink:
         if not self.is_partitioned:
             with suppress(OSError):
                 target.shutdown(socket.SHUT_RDWR)
+
+
+class DatabaseLink(TcpRelay):
+    """A relay to PostgreSQL."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(server.port)
+
+    def route(self, url: str) -> str:
+        """Return a URL that reaches the same database through the relay."""
+        return url.replace(f":{self._port}/", f":{self.port}/")
