@@ -184,12 +184,11 @@ def test_a_quorum_too_low_for_secure_aggregation_is_rejected(site: Site) -> None
 
         def prepare(**fields: Any) -> ExperimentStart:
             request = parse_request("experiment", {"update_type": "sum", **fields})
-            return prepare_experiment(connection, request, 1, print)
+            return prepare_experiment(connection, request, 1, notes.append)
 
-        with pytest.raises(RoostError, match=r"1300 devices .* raise --at-least"):
-            prepare(at_least=50)
-        with pytest.raises(RoostError, match=r"raise --at-least .* to 23 or more"):
-            prepare(participants_per_round=100, at_least=22)
+        notes: list[str] = []
+        assert prepare(participants_per_round=100, at_least=22).at_least == 22  # as in 0.3.0
+        assert "raise --at-least (`at_least`) to 23 or more" in "".join(notes)
         with pytest.raises(RoostError, match=r"raise -k .* to 23 or more"):
             prepare(participants_per_round=100, at_least=50, k_of_n=22)
         assert prepare(participants_per_round=100, at_least=23).at_least == 23

@@ -124,7 +124,7 @@ def apply_defaults(
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
     presences = assume_approved(preview, presences) if is_deferred else presences
     check_guest_request(wire, preview, base)
-    check_sum_quorum(preview, is_at_least_explicit=given.get("at_least") is not None)
+    check_sum_quorum(preview, tell, is_at_least_explicit=given.get("at_least") is not None)
     check_required_secure_aggregation(preview, presences, extra)
     check_devices(preview, presences, extra, tell, find_fit_problems(wire, preview, presences))
     check_training_partners(wire, preview, presences, dataset_name(preview))
