@@ -12,9 +12,11 @@ from roost.tables import ReadOptions, TableError, import_table
 STUDY = "age,sex,days,died\n61.5,f,30,yes\n47.1,M,12,\n72,m,400,no\n,f,8,no\n55,x,9,\n30,m,5,no\n"
 
 
-def store(folder, text, label=None, **options):
+def store(folder, text, label=None, *, reset=False, **options):
     (folder / "t.csv").write_text(text, encoding="utf-8")
-    return import_table(folder / "t.csv", folder / "data", label, ReadOptions(**options))
+    return import_table(
+        folder / "t.csv", folder / "data", label, ReadOptions(**options), reset_mapping=reset
+    )
 
 
 def metadata(data):
@@ -50,7 +52,7 @@ def test_every_row_is_stored_for_analysis(tmp_path, label):
 def test_a_table_without_a_label_replaces_the_training_files(tmp_path):
     """TABLE-002."""
     store(tmp_path, STUDY, "died", id="days")
-    store(tmp_path, STUDY)
+    store(tmp_path, STUDY, reset=True)
     assert {f.name for f in (tmp_path / "data").iterdir()} == {"analysis.json", "analysis.npy"}
 
 

@@ -481,7 +481,8 @@ def test_import_is_fsynced_so_data_survives_the_loss_of_power(
     monkeypatch.setattr("os.fsync", lambda handle: kept.add(os.fstat(handle).st_ino))
     taken(tmp_path, "a,k\n1,0\n2,1\n", "k")
     folder = tmp_path / "data"
-    assert {each.stat().st_ino for each in (folder.parent, folder, *folder.iterdir())} == kept
+    paths = (folder.parent, folder, *folder.iterdir(), tmp_path / "data.mapping.json")
+    assert {path.stat().st_ino for path in paths} == kept
 
 
 @pytest.mark.parametrize("odd", ["about 61.5", "?", "(61)"])

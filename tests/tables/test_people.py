@@ -121,7 +121,8 @@ def test_replacing_a_table_without_its_id_is_reported(tmp_path, label):
 
     assert not is_reported(id="patient")
     assert not is_reported(id="patient")
-    assert is_reported()
+    assert store(tmp_path, text).people == 10
+    assert is_reported(reset=True)
     assert not is_reported()
 
 

@@ -13,7 +13,9 @@ def import_column(folder, header, cells, label="y", **options):
     """Import a table with one column besides `z` and `y`, and return its summary."""
     rows = [f"{cell},{row % 7}.5,{row % 2}" for row, cell in enumerate(cells * 15)]
     (folder / "t.csv").write_text("\n".join([f"{header},z,y", *rows]))
-    import_table(folder / "t.csv", folder / "out", label, ReadOptions(**options))
+    import_table(
+        folder / "t.csv", folder / "out", label, ReadOptions(**options), reset_mapping=True
+    )
     return json.loads((folder / "out/table.json").read_bytes())
 
 

@@ -54,7 +54,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     example="fruit.csv --label kind --dataset fruit --on proplet-1",
     common="--id --leave-out --model --data-dir --replace",
     sections={
-        "Destination": "--on --data-dir --dataset --replace",
+        "Destination": "--on --data-dir --dataset --replace --reset-mapping",
         "Columns and rows": "--label --predict --id --missing-ids --leave-out --analysis-only "
         "--words --exact-words --keep-totals",
         **dictionary_import.SECTIONS,
@@ -106,6 +106,11 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     help="Dataset name. Guests read it at /data/NAME.",
 )
 @replace_option
+@click.option(
+    "--reset-mapping",
+    is_flag=True,
+    help="Ignore the types, roles and answers that earlier imports stored in DATASET.mapping.json.",
+)
 @table_format_options
 @click.option(
     "--leave-out",
@@ -144,6 +149,7 @@ def import_(  # noqa: PLR0913 - an option each
     data: Path | None,
     mount: str,
     replace: bool,
+    reset_mapping: bool,
     leave_out: tuple[str, ...],
     predict: PredictionType | None,
     words: tuple[str, ...],
@@ -192,7 +198,13 @@ def import_(  # noqa: PLR0913 - an option each
                 raise UsageError("--dictionary applies to one table, not to other kinds of data")
             options = dataclasses.replace(options, label=label or "", id=id_column or "")
             table = study.run(
-                call, files[0], folder, options, predict=predict, keep_totals=keep_totals
+                call,
+                files[0],
+                folder,
+                options,
+                predict=predict,
+                keep_totals=keep_totals,
+                reset_mapping=reset_mapping,
             )
             report_import(call, table, location, is_replacement=had_data)
         elif import_media := data_media.select_importer(call, files, media, label, options):
@@ -206,6 +218,7 @@ def import_(  # noqa: PLR0913 - an option each
                 id=id_column,
                 predict=predict,
                 keep_totals=keep_totals,
+                reset_mapping=reset_mapping,
             )
             report_import(call, imported, location, is_replacement=had_data)
     _warn_if_unused(call, proplet, data)

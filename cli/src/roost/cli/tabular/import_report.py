@@ -1,6 +1,7 @@
 """The output of `roost data import` for a table."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import asdict
 
 from roost.cli.options import CommandContext
 from roost.client.formatting.column_values import format_category_counts, format_column_values
@@ -37,6 +38,7 @@ def report_import(
         "analysis_rows": table.analysis_rows,
         "people": table.people,
         "snapshot": table.snapshot,
+        "lines": table.lines and asdict(table.lines),
         "left_out": table.left_out,
         "notes": [str(note) for note in table.notes],
     }

@@ -18,6 +18,13 @@ table_format_options = combine_options(
         help="Whether the file has a header row. Without one, columns are named 1, 2, 3 and so on.",
     ),
     click.option(
+        "--header-row",
+        type=click.IntRange(min=1),
+        metavar="N",
+        show_default="auto-detected",
+        help="Row with the column names, counted from 1. Rows above it are skipped.",
+    ),
+    click.option(
         "--separator",
         type=click.Choice(list(SEPARATORS)),
         show_default="auto-detected",
@@ -77,7 +84,7 @@ table_format_options = combine_options(
     ),
 )
 TABLE_FORMAT_SECTIONS = {
-    "File format": "--header --separator --decimal --dates --encoding --sheet",
+    "File format": "--header --header-row --separator --decimal --dates --encoding --sheet",
     "Missing and irregular values": "--missing --not-missing --others-missing --drop-marks "
     "--limits",
 }

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-import tempfile
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -43,7 +42,7 @@ from roost.client.tabular.model_builder import (
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.tensorfile import Array
-from roost.tables import PredictionType, PublicColumns, ReadOptions, read_sample
+from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table, read_sample
 from roost.tables.public_columns import COLUMNS_KEY
 
 if TYPE_CHECKING:
@@ -426,8 +425,7 @@ class Models:
         model = self.pull(which, name).model
         notes: list[str] = []
         with _as_file(table, answers) as (file, reading):
-            is_file = isinstance(table, str | Path)
-            predictions = predict(model, file, reading, notes, check_quotes=is_file)
+            predictions = predict(model, file, reading, notes)
         for note in notes:
             warnings.warn(note, stacklevel=2)
         return predictions
@@ -457,7 +455,5 @@ def _as_file(
     if isinstance(table, str | Path):
         yield Path(table).expanduser(), answers or ReadOptions()
         return
-    with tempfile.TemporaryDirectory(prefix="roost-") as folder:
-        file = Path(folder, "table.csv")
-        table.to_csv(file, index=False)
-        yield file, replace(answers or ReadOptions(), separator=",", decimal=".", header=True)
+    with open_table(table, answers) as source:
+        yield source.path, source.options

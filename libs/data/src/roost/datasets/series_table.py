@@ -25,13 +25,8 @@ from roost.datasets.recordings import COUNTER_NAME, SOURCE_NAME
 from roost.datasets.series_rows import NO_SOURCE, SECONDS_PER_DAY, Series, order_rows
 from roost.datasets.table_columns import find_column
 from roost.datasets.writer import class_name
-from roost.tables import Column, ImportNote, ReadOptions, open_as_text
-from roost.tables.importing.quality_checks import (
-    joined_line_notes,
-    marker_notes,
-    repeated_header_notes,
-    sentinel_notes,
-)
+from roost.tables import Column, ReadOptions, open_table
+from roost.tables.importing.quality_checks import marker_notes, sentinel_notes
 from roost.tables.importing.row_index import reason_to_drop_as_index
 from roost.tables.inference.reader import ColumnNeed, TableFormat, detect_format, read_table
 from roost.tables.parsing.columns import CellReader, make_cell_parser
@@ -133,8 +128,8 @@ def read_series(
         TableError: If the file is not a table, or a column is missing or not numeric.
         OSError: If the file cannot be read.
     """
-    file_notes: list[ImportNote] = []
-    with open_as_text(path, options.sheet, file_notes) as table:
+    with open_table(path, options) as opened:
+        table = opened.path
         options = _restrict_options(table, options, columns, time)
         sink = _ColumnSink(options.leave_out, source)
         read_table(table, options, sink)
@@ -142,8 +137,7 @@ def read_series(
         label = find_column(form, options.label) if options.label else None
         wanted = [find_column(form, name) for name in columns]
         clock = _find_time_columns(form, time, {*wanted, label}, options.leave_out)
-        file_notes += joined_line_notes(form, path)
-        notes = [str(note) for note in (*file_notes, *repeated_header_notes(form.layout))]
+        notes = [str(note) for note in opened.notes(form)]
         wanted = wanted or _find_numeric_columns(sink, {*clock, label}, options.leave_out, notes)
     names = columns or [form.name(at) for at in wanted]
     series = Series({name: sink.values[at] for name, at in zip(names, wanted, strict=True)})

@@ -18,21 +18,10 @@ from roost.datasets.text_files import detect_encoding, read_chunks
 from roost.datasets.text_losses import TextLosses
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
 from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
-from roost.tables import (
-    AmbiguousTableError,
-    Column,
-    ImportNote,
-    ReadOptions,
-    TableError,
-    open_as_text,
-)
+from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_table
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
-from roost.tables.importing.quality_checks import (
-    joined_line_notes,
-    marker_notes,
-    repeated_header_notes,
-)
+from roost.tables.importing.quality_checks import marker_notes
 from roost.tables.inference.reader import TableFormat, apply_missing_markers, detect_format
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
 from roost.tables.stored_checks import format_names
@@ -138,8 +127,8 @@ def read_table_documents(
         nested[name] = nested.get(name) or bool(content)
         return content or ""
 
-    file_notes: list[ImportNote] = []
-    with open_as_text(path, options.sheet, file_notes, format_nested=format_nested) as table:
+    with open_table(path, options, format_nested=format_nested) as source:
+        table = source.path
         options = _detect_single_column(table, column, options)
         hinted = replace(
             options, label=options.label or column or id_column or ""
@@ -162,7 +151,7 @@ def read_table_documents(
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
         form = replace(form, layout=_keep_first_texts(form, text))
-        notes += map(str, (*file_notes, *joined_line_notes(form, path)))
+        notes += map(str, source.notes(form))
         for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
@@ -173,7 +162,7 @@ def read_table_documents(
                     unlabeled += 1
                 else:
                     yield Document([content], class_name(cells[label][row]), row_id=row_id)
-    notes += map(str, (*repeated_header_notes(form.layout), *marker_notes(form.columns)))
+    notes += map(str, marker_notes(form.columns))
     if unlabeled:
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
 

@@ -6,6 +6,8 @@ from roost.tables.files.layout_detection import SEPARATORS
 from roost.tables.importing.importer import ImportedTable, StoredTable, import_table
 from roost.tables.importing.label_column import LabelColumn, PredictionType
 from roost.tables.inference.reader import BOUND_POLICIES, MISSING_ID_POLICIES, ReadOptions
+from roost.tables.inference.table_source import open_table
+from roost.tables.mapped_table import MappedTable, open_mapped_table
 from roost.tables.parsing.columns import Column
 from roost.tables.public_columns import PublicColumn, PublicColumns, read_sample
 from roost.tables.schemas.merge import (
@@ -29,6 +31,7 @@ __all__ = [
     "ImportedTable",
     "InputColumn",
     "LabelColumn",
+    "MappedTable",
     "OutputColumn",
     "PredictionType",
     "PublicColumn",
@@ -45,6 +48,8 @@ __all__ = [
     "import_table",
     "merge_schemas",
     "open_as_text",
+    "open_mapped_table",
+    "open_table",
     "read_sample",
     "schema_from_json",
 ]

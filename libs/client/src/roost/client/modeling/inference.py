@@ -15,18 +15,17 @@ from roost.client.modeling.architectures import compute_scores
 from roost.client.modeling.trainable_models import dense_layers
 from roost.protocol.round.model import Model
 from roost.tables import (
-    ImportNote,
     OutputColumn,
     ReadOptions,
     Schema,
     encode_record,
     encode_table,
-    open_as_text,
+    open_table,
     schema_from_json,
 )
 from roost.tables.files.row_source import Block
-from roost.tables.importing.quality_checks import joined_line_notes, repeated_header_notes
 from roost.tables.inference.reader import TableFormat
+from roost.tables.inference.table_source import TableInput
 
 _PLACES: Final = 3
 
@@ -78,19 +77,11 @@ def require_schema(model: Model) -> Schema:
 
 
 def predict(
-    model: Model,
-    file: Path,
-    answers: ReadOptions,
-    notes: list[str] | None = None,
-    *,
-    check_quotes: bool = True,
+    model: Model, file: TableInput, answers: ReadOptions, notes: list[str] | None = None
 ) -> list[Prediction]:
-    """Return a prediction for each row of a table. See `predict_rows` for arguments and errors.
-
-    Set `check_quotes` to False if the file's quoting is known to be correct.
-    """
+    """Return a prediction for each row of a table. See `predict_rows` for arguments and errors."""
     schema = require_schema(model)
-    with _open_table(file, schema, answers, None, notes, check_quotes=check_quotes) as (_, blocks):
+    with _open_table(file, schema, answers, None, notes) as (_, blocks):
         return [
             prediction
             for _, inputs in blocks
@@ -193,23 +184,19 @@ def _softmax(scores: Floats) -> Floats:
 
 @contextmanager
 def _open_table(
-    file: Path,
+    file: TableInput,
     schema: Schema,
     answers: ReadOptions,
     unknown: dict[str, str] | None,
     notes: list[str] | None,
-    *,
-    check_quotes: bool = True,
 ) -> Iterator[tuple[TableFormat, _EncodedBlocks]]:
     """Yield a table's format and encoded rows, and add to `notes` once the block has read them."""
-    file_notes: list[ImportNote] = []
     unknown = {} if unknown is None else unknown
-    with open_as_text(file, answers.sheet, file_notes) as table:
-        form, blocks = encode_table(table, schema, answers, unknown)
+    with open_table(file, answers) as table:
+        form, blocks = encode_table(table.path, schema, table.options, unknown)
         yield form, blocks
         if notes is not None:
-            joined = joined_line_notes(form, file) if check_quotes else ()
-            notes += map(str, (*file_notes, *joined, *repeated_header_notes(form.layout)))
+            notes += map(str, table.notes(form))
             notes += (
                 f"the model does not know {word!r} in column {column!r}; it matches no category"
                 for column, word in unknown.items()

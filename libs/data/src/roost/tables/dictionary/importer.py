@@ -4,26 +4,39 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import cast
+from typing import Final, cast
 
-from roost.tables.diagnostics import AmbiguousTableError, ImportNote, TableError
-from roost.tables.dictionary.mapping import MappingAnswers, TableMapping, mapping_file
+from roost.tables.diagnostics import AmbiguousTableError, TableError
+from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.report import ConformanceReport, NonconformingTableError
 from roost.tables.dictionary.table_mapper import TableMapper
-from roost.tables.dictionary.table_schema import columns_digest
-from roost.tables.files.csv_conversion import open_as_text
+from roost.tables.dictionary.table_schema import columns_digest, format_table_schema
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.row_source import RowSource
 from roost.tables.folder import TAG, has_person_ids, install_table, staging_directory
 from roost.tables.importing.imported_table import StoredTable
-from roost.tables.importing.importer import ID_DROPPED, normalize_options
+from roost.tables.importing.importer import (
+    ID_DROPPED,
+    normalize_options,
+    prediction_type,
+    stored_prediction_type,
+)
 from roost.tables.importing.label_column import PredictionType
-from roost.tables.importing.quality_checks import joined_line_notes
 from roost.tables.importing.table_writer import TableWriter
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_format, feed_rows
+from roost.tables.inference.table_source import TableInput, TableSource, verbatim_options
+from roost.tables.mappings.changes import change_notes, inherited_notes
+from roost.tables.mappings.stored_mapping import TableMapping, load_for_import, mapping_file
+from roost.tables.mappings.stored_options import match_headings, open_with_mapping, record_options
 from roost.tables.parsing.columns import Column, ColumnKind
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS
 from roost.tables.public_columns import DataDictionary
+
+_COLUMN_OPTIONS: Final = (
+    "dates", "missing", "not_missing", "others_missing", "drop_marks", "limits", "words",
+    "exact_words", "leave_out",
+)  # fmt: skip
+"""The options that the dictionary and the rules of its columns replace in a mapping."""
 
 
 def conformance_tag(dictionary: DataDictionary) -> str:
@@ -32,7 +45,7 @@ def conformance_tag(dictionary: DataDictionary) -> str:
 
 
 def import_with_dictionary(
-    path: Path,
+    path: TableInput,
     folder: Path,
     dictionary: DataDictionary,
     answers: MappingAnswers,
@@ -41,6 +54,7 @@ def import_with_dictionary(
     confirm: Callable[[ConformanceReport], None],
     predict: PredictionType | None = None,
     keep_totals: bool = False,
+    reset_mapping: bool = False,
 ) -> StoredTable:
     """Check an export, convert it, and store it and its mapping, replacing any earlier table.
 
@@ -53,35 +67,49 @@ def import_with_dictionary(
         confirm: Gets the proposals before anything is stored, and raises to cancel the import.
         predict: Whether the label holds classes or a number; None decides by its values.
         keep_totals: Whether to keep a last row that is the sum of the others.
+        reset_mapping: Whether to ignore how the replaced table was read.
 
     Raises:
         NonconformingTableError: If there are mismatches or open questions.
         TableError: If the file is not a table, or an answer is invalid.
         OSError: If the file cannot be read, or the folder cannot be written.
     """
-    notes: list[ImportNote] = []
-    stored = TableMapping.load(mapping_file(folder))
-    with open_as_text(path, options.sheet, notes) as text, staging_directory(folder) as directory:
-        staging, converted = Path(directory), Path(directory, "converted", path.name)
-        converted.parent.mkdir()
-        known = [word for column in dictionary.columns for word in (column.name, *column.levels)]
-        form = detect_format(text, options, thorough=True, only=frozenset(), known=known)
-        if form.questions:
-            raise AmbiguousTableError(path.name, form.questions)
-        notes += joined_line_notes(form, path)
-        mapper = TableMapper(form, dictionary, stored, answers, options)
-        mapper.write(converted)
-        if mapper.report.questions or mapper.report.mismatches:
-            raise NonconformingTableError(path.name, mapper.report)
-        declared, reading = _declared_format(converted, mapper, options)
+    stored, previous = load_for_import(folder, reset=reset_mapping)
+    names = [column.name for column in dictionary.columns]
+    roles = match_headings(options, names)
+    options = replace(options, label=roles.label, analysis_only=roles.analysis_only)
+    keep_totals = keep_totals or bool(stored.options.get("keep_totals"))
+    with open_with_mapping(path, stored, options) as source, staging_directory(folder) as directory:
+        staging = Path(directory)
+        used = source.options  # A stored role may belong to a column that the dictionary lacks.
+        source.options = replace(
+            used,
+            label=used.label if used.label in names else options.label,
+            analysis_only=options.analysis_only | used.analysis_only.intersection(names),
+        )
+        form, mapper, converted = convert_export(source, dictionary, stored, answers, staging)
+        declared, reading = declared_format(converted, mapper, source.options)
+        predict = predict or stored_prediction_type(stored.options, declared, reading.label)
         with closing(TableWriter(staging, reading, keep_totals=keep_totals)) as writer:
             if not feed_rows(declared, reading, writer):
-                raise TableError(f"{path.name} changed while it was being read")
-            table = writer.finish(predict)
+                raise TableError(f"{source.path.name} changed while it was being read")
+            table = replace(writer.finish(predict), lines=source.account(form))
+        mapping = mapper.mapping
+        mapping.reference = dictionary.reference or "file"
+        mapping.dictionary = format_table_schema(dictionary)
+        recorded = record_options(
+            source, form, predict=prediction_type(table), keep_totals=keep_totals
+        )
+        mapping.options = {key: recorded[key] for key in recorded if key not in _COLUMN_OPTIONS}
+        notes = [
+            *source.notes(form),
+            *inherited_notes(options, source.options),
+            *change_notes(previous, mapping, declared),
+        ]
         notes += [ID_DROPPED] if has_person_ids(folder) and not reading.id else []
         (staging / TAG).write_text(conformance_tag(dictionary), encoding="utf-8")
         confirm(mapper.report)
-        mapper.mapping.save(mapping_file(folder), staging)
+        mapping.save(mapping_file(folder), staging)
         install_table(staging, folder)
     unused = (form.name(at) for at in range(len(form.columns)) if at not in mapper.mappers)
     left_out = dict.fromkeys(unused, "it is not mapped to a column of the dictionary")
@@ -89,7 +117,33 @@ def import_with_dictionary(
     return replace(table, left_out=left_out | table.left_out, notes=(*notes, *table.notes))
 
 
-def _declared_format(
+def convert_export(
+    source: TableSource,
+    dictionary: DataDictionary,
+    stored: TableMapping,
+    answers: MappingAnswers,
+    staging: Path,
+) -> tuple[TableFormat, TableMapper, Path]:
+    """Convert an export; return its format, its mapper and the converted file below `staging`.
+
+    Raises:
+        TableError: If the export is ambiguous or does not conform.
+    """
+    name, options = source.path.name, source.options
+    converted = staging / "converted" / name
+    converted.parent.mkdir()
+    known = [word for column in dictionary.columns for word in (column.name, *column.levels)]
+    form = detect_format(source.path, options, thorough=True, only=frozenset(), known=known)
+    if form.questions:
+        raise AmbiguousTableError(name, form.questions)
+    mapper = TableMapper(form, dictionary, stored, answers, options)
+    mapper.write(converted)
+    if mapper.report.questions or mapper.report.mismatches:
+        raise NonconformingTableError(name, mapper.report)
+    return form, mapper, converted
+
+
+def declared_format(
     path: Path, mapper: TableMapper, options: ReadOptions
 ) -> tuple[TableFormat, ReadOptions]:
     """Describe the converted file by the dictionary, so that no type is inferred from the data."""
@@ -102,9 +156,12 @@ def _declared_format(
         )
         for column in (column_mapper.column for column_mapper in mapper.mappers.values())
     )
-    layout = Layout(",", tuple(c.name for c in columns), ("",) * len(columns), skipped=0)
+    layout = Layout(
+        ",", tuple(c.name for c in columns), ("",) * len(columns), skipped=1, verbatim=True
+    )
     reading = ReadOptions(
-        encoding="utf-8",
+        types={column.name: column.kind for column in columns},
+        not_missing=frozenset(f"{c.name}={text}" for c in columns for text in c.kept_markers),
         label=options.label,
         id=mapper.mapping.id,
         missing_ids=options.missing_ids,
@@ -112,4 +169,4 @@ def _declared_format(
         words=frozenset(column.name for column in columns if column.kind == "words"),
     )
     form = TableFormat(RowSource(path, "utf-8"), layout, ".", None, columns, (), sampled=False)
-    return form, normalize_options(reading)
+    return form, normalize_options(verbatim_options(reading))

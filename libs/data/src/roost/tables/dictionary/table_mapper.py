@@ -141,7 +141,7 @@ class TableMapper:
             yield line, [(m, normalize_nfc(row[at].strip())) for at, m in self.mappers.items()]
 
     def write(self, path: Path) -> None:
-        """Write the converted rows as CSV without a header, and complete the report."""
+        """Write the converted rows as CSV with a header, and complete the report."""
         for _, cells in self._rows():
             for mapper, cell in cells:
                 mapper.observe(cell)
@@ -151,6 +151,7 @@ class TableMapper:
             self.report.questions += mapper.questions
         with path.open("w", newline="", encoding="utf-8") as file:
             writer = csv.writer(file)
+            writer.writerow(mapper.column.name for mapper in self.mappers.values())
             for line, cells in self._rows():
                 row = [self._convert(line, mapper, cell) for mapper, cell in cells]
                 writer.writerow(row if any(row) else ["."] * len(row))  # Blank rows are skipped.

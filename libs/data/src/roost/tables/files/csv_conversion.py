@@ -60,7 +60,7 @@ def open_as_text(
                 rows: Iterable[Any] = read_rows(path, sheet, [] if notes is None else notes)
                 if format_nested:
                     rows = _flatten_cells(iter(rows), format_nested)
-                csv.writer(out).writerows(map(_format_cell, row) for row in rows)
+                csv.writer(out).writerows(map(format_cell, row) for row in rows)
             yield text
     except RecursionError:
         raise TableError(f"{path.name} is nested too deeply; save it as flat rows") from None
@@ -82,14 +82,14 @@ def _flatten_cells(
         ]
 
 
-def _format_cell(cell: Any) -> str:
+def format_cell(cell: Any) -> str:
     """Format a cell as text that parses back to the same value."""
     if cell is None:
         return ""
     if isinstance(cell, bool):
         return "true" if cell else "false"
     if isinstance(cell, float):
-        return repr(cell).removesuffix(".0")
+        return repr(float(cell)).removesuffix(".0")
     if isinstance(cell, dt.datetime):
         return cell.date().isoformat() if cell.time() == dt.time() else cell.isoformat(" ")
     if isinstance(cell, dt.timedelta):

@@ -88,6 +88,7 @@ class Layout:
         literal_quotes: Whether quotes are ordinary characters that never join cells or lines.
         repeated: The copies of the header to skip; None if there are none.
         unit_rows: The number of skipped rows below the names.
+        verbatim: Whether Roost wrote the file, so that its quotes and rows need no checks.
     """
 
     separator: str
@@ -99,6 +100,7 @@ class Layout:
     literal_quotes: bool = False
     repeated: RepeatedHeader | None = None
     unit_rows: int = 0
+    verbatim: bool = False
 
 
 def split_rows(text: str, separator: str, *, literal_quotes: bool = False) -> list[list[str]]:
@@ -158,7 +160,12 @@ def is_number(cell: str) -> bool:
 
 
 def find_header(
-    rows: Sequence[Sequence[str]], separator: str, header: bool | None, *, quoted: bool = False
+    rows: Sequence[Sequence[str]],
+    separator: str,
+    header: bool | None,
+    *,
+    quoted: bool = False,
+    header_row: int | None = None,
 ) -> Layout:
     """Locate the header and the start of the data in a table's first rows.
 
@@ -171,10 +178,13 @@ def find_header(
         separator: The separator that they were split at.
         header: Whether there is a header, if the user specified that.
         quoted: Whether the first line starts with a quote.
+        header_row: The row with the names, from 1; None detects it.
 
     Raises:
-        TableError: If there are fewer names than columns.
+        TableError: If there are fewer names than columns, or `header_row` is empty.
     """
+    if header_row is not None:
+        rows, header = _without_titles(rows, header_row), True
     width = max(Counter(len(row) for row in rows if any(row)).items(), key=lambda e: (e[1], e[0]))[
         0
     ]
@@ -198,7 +208,7 @@ def find_header(
     if data == first:  # names that are numbers, such as years
         data = first + 1
     about_device = data - first > 1 and rows[first][0] in _LOGGERS
-    above = range(first + about_device, data)
+    above = [first] if header_row else range(first + about_device, data)
     names_at = max(above, key=lambda at: (*_header_score(rows[at], width), -at))
     if values:  # one odd cell in the first row of data does not make it a line of units
         below = range(names_at + 1, data)
@@ -226,6 +236,13 @@ def find_header(
         joined = zip(names, units, *more, strict=True)  # pandas' names of several levels
         names, units = tuple(" ".join(filter(None, levels)) for levels in joined), ("",) * width
     return Layout(separator, names, units, data, unit_rows=data - names_at - 1)
+
+
+def _without_titles(rows: Sequence[Sequence[str]], header_row: int) -> list[Sequence[str]]:
+    """Blank out the rows above the header."""
+    if not (0 < header_row <= len(rows) and any(rows[header_row - 1])):
+        raise TableError(f"row {header_row} has no column names; correct --header-row")
+    return [*[()] * (header_row - 1), *rows[header_row - 1 :]]
 
 
 def strip_comment_mark(
@@ -340,7 +357,8 @@ def _is_data(
 def _header_score(row: Sequence[str], width: int) -> tuple[bool, bool, int]:
     """Score a row as a header candidate: not a comment, not wider than the data, no empty cells."""
     filled = sum(map(bool, row))
-    return not row[:1] or not row[0].startswith("#"), filled <= width, min(width, filled)
+    is_comment = bool(row) and row[0].startswith("#") and (row[0] != "#" or filled != width)
+    return not is_comment, filled <= width, min(width, filled)
 
 
 def is_first_row_header_containing(rows: Sequence[Sequence[str]], name: str) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import itertools
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,7 +24,14 @@ from roost.tables.files.layout_detection import (
 )
 from roost.tables.parsing.categories import normalize_nfc
 
-__all__ = ["BLOCK_ROWS", "Block", "RowSource", "StrayQuotesError", "split_unquoted_lines"]
+__all__ = [
+    "BLOCK_ROWS",
+    "Block",
+    "LineAccount",
+    "RowSource",
+    "StrayQuotesError",
+    "split_unquoted_lines",
+]
 
 _CELLS: Final = 200_000
 """The maximum number of cells in a block; each takes about 80 bytes as a string."""
@@ -48,6 +56,21 @@ class _RowWidthError(csv.Error):
 
 class StrayQuotesError(TableError):
     """Stray quotes break or join CSV rows, but every line is a full row if they are ignored."""
+
+
+@dataclass(frozen=True, slots=True)
+class LineAccount:
+    """The use of each line of a source. The counts add up to its number of lines.
+
+    Attributes:
+        used: The number of lines that start a row of data.
+        joined: The number of lines that continue a quoted cell.
+        skipped: The number of other lines, by reason, such as `header` or `blank`.
+    """
+
+    used: int
+    joined: int
+    skipped: dict[str, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +119,7 @@ class RowSource:
             StrayQuotesError: If the file must be read with `Layout.literal_quotes`.
         """
         step = max(1, min(most, _CELLS // len(layout.names)))
-        quotes_checked = False
+        quotes_checked = layout.verbatim
         with self._open() as file:
             try:
                 _skip(_reader(file, layout), layout.skipped)
@@ -139,6 +162,30 @@ class RowSource:
                     line = _lines_read(rows, line) + 1
             except csv.Error as error:
                 raise self._malformed_row_error(layout) from error
+
+    def count_lines(self, layout: Layout) -> LineAccount:
+        """Account for every line of the file.
+
+        Raises:
+            TableError: If the file is malformed.
+        """
+        counts = Counter[str]()
+        with self._open() as file:
+            try:
+                rows = _reader(file, layout)
+                _skip(rows, layout.skipped)
+                counts["header"] = _lines_read(rows, layout.skipped)
+                while lines := file.readlines(1 << 16):
+                    if not layout.repeated and _plain(lines, layout):
+                        counts["used"] += len(lines)
+                        continue
+                    rows = _reader(itertools.chain(lines, file), layout)
+                    uses = [_row_use(row, layout) for row in itertools.islice(rows, len(lines))]
+                    counts.update(uses)
+                    counts["joined"] += _lines_read(rows, len(uses)) - len(uses)
+            except csv.Error as error:
+                raise self._malformed_row_error(layout) from error
+        return LineAccount(counts.pop("used", 0), counts.pop("joined", 0), dict(+counts))
 
     def find_repeated_header(self, layout: Layout, stray: Collection[str]) -> RepeatedHeader | None:
         """Find copies of the header among the data; return None if there are none.
@@ -240,6 +287,12 @@ def _reader(lines: Iterable[str], layout: Layout) -> Iterator[list[str]]:
     csv.field_size_limit(MAX_CELL_LENGTH)
     spaces = layout.separator == " "
     return csv.reader(lines, delimiter=layout.separator, skipinitialspace=spaces, strict=True)
+
+
+def _row_use(row: Sequence[str], layout: Layout) -> str:
+    if layout.repeated and _bare_cells(row) in layout.repeated.rows:
+        return "repeated header"
+    return "used" if any(row if len(row) == len(layout.names) else map(str.strip, row)) else "blank"
 
 
 def _may_join_rows(rows: Iterable[list[str]], layout: Layout) -> bool:

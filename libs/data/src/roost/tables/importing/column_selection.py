@@ -94,8 +94,12 @@ class ColumnSelection:
         form, answers = self._form, self._answers
         file = form.source.path.name
         names = [column.name for column in form.columns]
-        if duplicate := next((name for name, n in Counter(names).items() if name and n > 1), None):
-            raise TableError(f"{file}: duplicate column {duplicate!r}")
+        unused = {"", *answers.leave_out - {answers.label, answers.id}}
+        for name, count in Counter(names).items():
+            if count > 1 and name not in unused:
+                raise TableError(
+                    f"{file}: duplicate column {name!r}; rename one, or use --leave-out {name!r}"
+                )
         roles = [(answers.label, "the label"), (answers.id, "--id")]
         roles += [(name, "--analysis-only") for name in sorted(answers.analysis_only)]
         taken: dict[str, str] = {}
@@ -130,6 +134,10 @@ class ColumnSelection:
                 self.left_out[name] = f"it is empty{where}"
                 self.empty.append(name)
                 return True
+        elif column.kind == "text" and column.inferred_kind:
+            self.left_out[name] = (
+                f"it held identifiers or free text in an earlier import (--words {name!r} keeps it)"
+            )
         elif column.kind == "text":
             self.left_out[name] = (
                 f"it has more than {MAX_CATEGORIES:,} distinct values, like an identifier or free "

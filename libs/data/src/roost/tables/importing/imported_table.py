@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from roost.tables.diagnostics import ImportNote
+from roost.tables.files.row_source import LineAccount
 from roost.tables.importing.analysis_table import describe_for_analysis
 from roost.tables.importing.label_column import LabelColumn
 from roost.tables.parsing.columns import Column
@@ -23,6 +24,7 @@ class StoredTable:
         analysis_rows: The number of rows for analysis, including those without a label.
         people: The number of people in those rows; None if the table has no id column.
         snapshot: A random id of this import.
+        lines: The use of each line of the file.
     """
 
     rows: int
@@ -34,6 +36,7 @@ class StoredTable:
     analysis_rows: int = 0
     people: int | None = None
     snapshot: str = field(default="", compare=False)
+    lines: LineAccount | None = field(default=None, compare=False)
 
     def describe_features(self) -> list[dict[str, Any]]:
         """Return the type, the categories or statistics, and the counts of each feature."""

@@ -8,16 +8,29 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, overload
+from typing import Any, Final, overload
 
 from roost.tables.diagnostics import ImportNote, TableError
-from roost.tables.files.csv_conversion import open_as_text
 from roost.tables.folder import has_person_ids, install_table, staging_directory
 from roost.tables.importing.imported_table import ImportedTable, StoredTable
 from roost.tables.importing.label_column import PredictionType
-from roost.tables.importing.quality_checks import joined_line_notes
 from roost.tables.importing.table_writer import TableWriter
-from roost.tables.inference.reader import MISSING_ID_POLICIES, ReadOptions, read_table
+from roost.tables.inference.reader import (
+    MISSING_ID_POLICIES,
+    ReadOptions,
+    TableFormat,
+    detect_layout,
+    read_table,
+)
+from roost.tables.inference.table_source import TableInput
+from roost.tables.mappings.changes import change_notes, find_conflicts, inherited_notes
+from roost.tables.mappings.stored_mapping import TableMapping, load_for_import, mapping_file
+from roost.tables.mappings.stored_options import (
+    is_same_table,
+    match_headings,
+    open_with_mapping,
+    record_mapping,
+)
 from roost.tables.parsing.categories import normalize_nfc
 
 __all__ = ["ImportedTable", "StoredTable", "import_table", "normalize_options"]
@@ -30,7 +43,7 @@ ID_DROPPED: Final = ImportNote(
 
 @overload
 def import_table(
-    path: Path,
+    path: TableInput,
     folder: Path,
     label: str,
     answers: ReadOptions | None = None,
@@ -38,12 +51,13 @@ def import_table(
     id: str | None = None,
     predict: PredictionType | None = None,
     keep_totals: bool = False,
+    reset_mapping: bool = False,
 ) -> ImportedTable: ...
 
 
 @overload
 def import_table(
-    path: Path,
+    path: TableInput,
     folder: Path,
     label: None = None,
     answers: ReadOptions | None = None,
@@ -51,11 +65,12 @@ def import_table(
     id: str | None = None,
     predict: PredictionType | None = None,
     keep_totals: bool = False,
+    reset_mapping: bool = False,
 ) -> StoredTable: ...
 
 
 def import_table(
-    path: Path,
+    path: TableInput,
     folder: Path,
     label: str | None = None,
     answers: ReadOptions | None = None,
@@ -63,17 +78,21 @@ def import_table(
     id: str | None = None,  # noqa: A002 - like --id
     predict: PredictionType | None = None,
     keep_totals: bool = False,
+    reset_mapping: bool = False,
 ) -> StoredTable:
     """Import a file's rows as private data into a folder, replacing any table already there.
 
+    The folder's stored mapping supplies the types, roles and options that are not specified.
+
     Args:
-        path: The file.
+        path: The file, or a DataFrame.
         folder: The destination folder.
         label: The name of the column to predict. Without one, the table can only be analyzed.
         answers: The user's options for reading the file.
         id: The name of the column that identifies each row's person; None uses `answers.id`.
         predict: Whether the label holds classes or a number; None decides by its values.
         keep_totals: Whether to keep a last row that is the sum of the others.
+        reset_mapping: Whether to ignore how the replaced table was read.
 
     Raises:
         AmbiguousTableError: If part of the file is ambiguous.
@@ -82,22 +101,70 @@ def import_table(
     """
     for option, name in (("--label", label), ("--id", id)):
         if name is not None and not name.strip():
-            raise TableError(f"{option} must name a column of {path.name}, got {name!r}")
-    if predict is not None and label is None:
-        raise TableError(f"--predict {predict} needs --label COLUMN")
+            file = path.name if isinstance(path, Path) else "the table"
+            raise TableError(f"{option} must name a column of {file}, got {name!r}")
     answers = answers or ReadOptions()
-    answers = normalize_options(replace(answers, label=label or "", id=id or answers.id))
-    file_notes: list[ImportNote] = []
-    id_notes = [ID_DROPPED] if has_person_ids(folder) and not answers.id else []
-    with (
-        open_as_text(path, answers.sheet, file_notes) as text,
-        staging_directory(folder) as staging,
-    ):
-        with closing(TableWriter(Path(staging), answers, keep_totals=keep_totals)) as writer:
-            file_notes += joined_line_notes(read_table(text, answers, writer), path)
-            imported = writer.finish(predict)
+    given = replace(answers, label=label or "", id=id or answers.id)
+    stored, previous = load_for_import(folder, reset=reset_mapping)
+    applicable = _without_dictionary(stored)
+    with open_with_mapping(path, applicable, given) as source, staging_directory(folder) as staging:
+        names = detect_layout(source.path, source.options).names
+        options = source.options = normalize_options(match_headings(source.options, names))
+        if predict is not None and not options.label:
+            raise TableError(f"--predict {predict} needs --label COLUMN")
+        saved = stored.options if is_same_table(stored, names) else {}
+        keep_totals = keep_totals or bool(saved.get("keep_totals"))
+        with closing(TableWriter(Path(staging), options, keep_totals=keep_totals)) as writer:
+            form = read_table(source.path, options, writer)
+            table = writer.finish(predict or stored_prediction_type(saved, form, options.label))
+        declared = stored.types.keys() - options.leave_out - options.words
+        if stored.is_edited and (conflict := next(find_conflicts(stored, form, declared), None)):
+            raise TableError(
+                f"{source.path.name}: {conflict}; correct the file or {mapping_file(folder)}, or "
+                "use --reset-mapping"
+            )
+        mapping = record_mapping(
+            source, form, predict=prediction_type(table), keep_totals=keep_totals
+        )
+        mapping.types |= dict.fromkeys(writer.identifiers, "text")
+        mapping.columns, mapping.left_out = stored.columns, stored.left_out
+        notes = (
+            *source.notes(form),
+            *table.notes,
+            *inherited_notes(given, options),
+            *change_notes(previous, mapping, form, table.left_out),
+            *([ID_DROPPED] if has_person_ids(folder) and not options.id else []),
+        )
+        table = replace(table, notes=notes, lines=source.account(form))
+        mapping.save(mapping_file(folder), Path(staging))
         install_table(Path(staging), folder)
-    return replace(imported, notes=(*file_notes, *imported.notes, *id_notes))
+    return table
+
+
+def _without_dictionary(stored: TableMapping) -> TableMapping:
+    """Return the part of a mapping that applies to an import without its dictionary."""
+    if not stored.reference:
+        return stored
+    sources = {name: rules.source for name, rules in stored.columns.items()}
+    analyzed = [sources.get(name, name) for name in stored.options.get("analysis_only") or ()]
+    roles = {"analysis_only": analyzed, "leave_out": stored.left_out}
+    return TableMapping(id=sources.get(stored.id, ""), options=roles)
+
+
+def prediction_type(table: StoredTable) -> PredictionType | None:
+    """Return whether a table's label holds classes or a number; None if it has no label."""
+    if not isinstance(table, ImportedTable):
+        return None
+    return "classes" if table.label.classes else "number"
+
+
+def stored_prediction_type(
+    saved: dict[str, Any], form: TableFormat, label: str
+) -> PredictionType | None:
+    """Return the problem type among stored options, if they have the same, non-text label."""
+    predict: PredictionType | None = saved.get("predict") if saved.get("label") == label else None
+    has_words = any(column.name == label and column.kind == "words" for column in form.columns)
+    return None if has_words and predict == "number" else predict
 
 
 def normalize_options(answers: ReadOptions) -> ReadOptions:

@@ -8,12 +8,12 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError
-from roost.tables.files.csv_conversion import open_as_text
 from roost.tables.importing.identifier_detection import is_id_header
 from roost.tables.importing.importer import StoredTable, import_table, normalize_options
 from roost.tables.importing.label_column import PredictionType
 from roost.tables.importing.row_index import reason_to_drop_as_index
 from roost.tables.inference.reader import ReadOptions, TableFormat, verify_format
+from roost.tables.inference.table_source import open_table
 from roost.tables.parsing.columns import Column
 
 _LABELS: Final = (
@@ -63,8 +63,8 @@ def preview_table(
     """
     answers = normalize_options(answers)
     try:
-        with open_as_text(path, answers.sheet) as text:
-            form = verify_format(text, answers)
+        with open_table(path, answers) as source:
+            form = verify_format(source.path, answers)
             candidates = _candidates(form, answers)
     except AmbiguousTableError as error:
         return TablePreview(questions=error.questions)

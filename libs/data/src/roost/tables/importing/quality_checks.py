@@ -5,18 +5,15 @@ import math
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
-from pathlib import Path
 from typing import Final
 
 from roost.tables.diagnostics import ImportNote
 from roost.tables.files.code_pages import CODE_PAGES
-from roost.tables.files.layout_detection import Layout
 from roost.tables.importing.identifier_detection import (
     is_id_header,
     is_personal_header,
     may_identify_people,
 )
-from roost.tables.inference.reader import TableFormat
 from roost.tables.parsing.categories import group_spellings
 from roost.tables.parsing.columns import Column
 from roost.tables.parsing.numbers import explain_non_numeric, split_unit
@@ -123,25 +120,6 @@ def marker_notes(columns: Iterable[Column]) -> Iterator[ImportNote]:
             where += f" and {more} more"
         options = " ".join(f"--not-missing {f'{name}={marker}'!r}" for name in shown)
         yield ImportNote(f"{marker!r} in {where} is read as a missing value", options)
-
-
-def repeated_header_notes(layout: Layout) -> Iterator[ImportNote]:
-    """Yield a note if copies of the header were skipped."""
-    if repeated := layout.repeated:
-        yield ImportNote(
-            f"rows skipped because they repeat the header: {repeated.count}, "
-            f"first on line {repeated.first_line}"
-        )
-
-
-def joined_line_notes(form: TableFormat, path: Path) -> Iterator[ImportNote]:
-    """Yield a note if stray quotes may have joined rows of the user's file, which is at `path`."""
-    is_converted = form.source.path != path
-    if not is_converted and (lines := form.source.find_joined_lines(form.layout)):
-        yield ImportNote(
-            f"lines {lines[0]} to {lines[1]} are read as one row, because a pair of quotes spans "
-            "them; if they are separate rows, remove these quotes and check the file for others"
-        )
 
 
 def _spelling_notes(column: Column) -> Iterator[ImportNote]:

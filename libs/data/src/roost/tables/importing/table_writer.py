@@ -23,7 +23,7 @@ from roost.tables.importing.identifier_detection import RepeatedIdDetector, may_
 from roost.tables.importing.imported_table import ImportedTable, StoredTable
 from roost.tables.importing.label_column import LabelColumn, PredictionType, infer_label
 from roost.tables.importing.person_ids import PersonIds, grouping_order, write_subjects
-from roost.tables.importing.quality_checks import marker_notes, quality_notes, repeated_header_notes
+from roost.tables.importing.quality_checks import marker_notes, quality_notes
 from roost.tables.inference.reader import ColumnNeed, ReadOptions, RestartRead, TableFormat
 from roost.tables.npy_writer import NpyWriter, pack_array
 from roost.tables.parsing.columns import Column
@@ -49,6 +49,11 @@ class TableWriter:
         self._roles = ColumnSelection(answers)
         self._kind = "f"
         self._open_files = ExitStack()
+
+    @property
+    def identifiers(self) -> list[str]:
+        """The names of the columns that were dropped because they identify people."""
+        return [self._form.name(at) for at in self._roles.personal]
 
     def close(self) -> None:
         """Close the files, even if they are incomplete."""
@@ -235,7 +240,6 @@ class TableWriter:
             yield ImportNote(f"left out: {rows} without a {name!r}; only analyses use such rows")
         encoding = "" if self._answers.encoding else self._form.source.encoding
         only_analyzed = [self._form.columns[at] for at in self._roles.analysis_only]
-        yield from repeated_header_notes(self._form.layout)
         yield from marker_notes(self._form.columns[at] for at in self._roles.analyzed)
         yield from quality_notes(self._features, self._label, encoding, only_analyzed)
         yield from [finder.note() for finder in self._repeats.values() if finder.found][:1]

@@ -224,10 +224,15 @@ class ColumnTypeInferrer:
         elif fits and self._ambiguous_cell is None:
             self._ambiguous_cell = at, text
 
-    def infer_decimal_separator(self, names: Sequence[str]) -> tuple[str, AmbiguityQuestion | None]:
-        """Return the decimal separator (empty if no cell has one yet), and a question if unsure."""
-        if self._given_decimal is not None:
-            return self._given_decimal, None
+    def infer_decimal_separator(
+        self, names: Sequence[str], stored: str = ""
+    ) -> tuple[str, AmbiguityQuestion | None]:
+        """Return the decimal separator (empty if no cell has one yet), and a question if unsure.
+
+        The `stored` separator applies unless the cells allow only the other one.
+        """
+        if known := self._given_decimal or (stored if len(self._votes) != 1 else ""):
+            return known, None
         both = ("--decimal .", "--decimal ,")
         if len(self._votes) > 1:
             (one, point), (other, comma) = self._votes["."], self._votes[","]
@@ -263,6 +268,19 @@ class ColumnTypeInferrer:
             if count == seen.count:
                 return kind
         return "text" if seen.is_text else "words"
+
+    def fits_type(self, at: int, decimal: str, kind: ColumnKind) -> bool:
+        """Return whether all of a column's values can be read as a type."""
+        seen = self._columns[at]
+        counts = {
+            "number": seen.unit(decimal)[1],
+            "yes/no": seen.count * ({*map(str.lower, seen.words)} <= {*YES_NO, "0", "1"}),
+            "date": seen.dated.count,
+            "time": seen.timed.count,
+            "words": seen.count * (not seen.is_text),
+            "text": seen.count * (self.infer_column_type(at, decimal) == "words"),
+        }
+        return 0 < seen.count == counts.get(kind)
 
     def holds_months(self, at: int) -> bool:
         """Return whether a column's first distinct values are months, such as March 2025."""

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 from typing import Final, Literal, Protocol, cast
@@ -37,10 +37,12 @@ from roost.tables.files.text_encoding import check_encoding, find_encoding
 from roost.tables.files.unsupported_formats import reject_text_format
 from roost.tables.inference.column_types import ColumnTypeInferrer
 from roost.tables.npy_writer import pack_array
+from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.columns import (
     MAX_CATEGORIES,
     CellReader,
     Column,
+    ColumnKind,
     make_cell_key_encoder,
     make_cell_parser,
 )
@@ -61,6 +63,7 @@ __all__ = [
     "TableFormat",
     "apply_missing_markers",
     "detect_format",
+    "detect_layout",
     "feed_rows",
     "read_table",
     "verify_format",
@@ -111,6 +114,10 @@ class ReadOptions:
         analysis_only: The names of columns to store for statistics, but not as features.
         not_missing: Built-in missing-value markers to read as ordinary values, in any case.
             ``therapy=None`` applies only to the column ``therapy``.
+        header_row: The row with the column names, from 1.
+        types: The stored type of each column, which applies if all its values fit.
+        stored_decimal: The stored decimal separator, which applies unless the cells contradict it.
+        verbatim: Whether Roost wrote the file, with one header row and only data below it.
     """
 
     encoding: str | None = None
@@ -131,6 +138,10 @@ class ReadOptions:
     missing_ids: MissingIdPolicy | None = None
     analysis_only: frozenset[str] = frozenset()
     not_missing: frozenset[str] = frozenset()
+    header_row: int | None = None
+    types: Mapping[str, ColumnKind] = field(default_factory=dict, hash=False)
+    stored_decimal: str = ""
+    verbatim: bool = False
 
     def missing_markers(self, name: str) -> frozenset[str]:
         """Return the missing-value markers that apply to a column."""
@@ -242,6 +253,21 @@ def detect_format(
         TableError: If the file is not a table.
         OSError: If the file cannot be read.
     """
+    source, text = _read_sample(path, answers, known)
+    with suppress(StrayQuotesError):
+        return _infer_format(
+            source, _layout(source, text, answers, known), answers, only, thorough=thorough
+        )
+    layout = _layout(source, text, answers, known, literal_quotes=True)
+    return _infer_format(source, layout, answers, only, thorough=thorough)
+
+
+def detect_layout(path: Path, answers: ReadOptions, known: Collection[str] = ()) -> Layout:
+    """Detect a file's separator and header. See `detect_format` for arguments and errors."""
+    return _layout(*_read_sample(path, answers, known), answers, known)
+
+
+def _read_sample(path: Path, answers: ReadOptions, known: Collection[str]) -> tuple[RowSource, str]:
     source = RowSource(path, answers.encoding or find_encoding(path, {answers.label, *known}))
     if answers.encoding or source.encoding != "utf-8":  # Detecting UTF-8 already read every byte.
         check_encoding(path, source.encoding)
@@ -249,15 +275,11 @@ def detect_format(
     text = source.read_first_lines(_SAMPLE_CHARACTERS)
     if not text.strip():
         raise TableError(f"{path.name} is empty: its first line must name the columns")
-    reject_text_format(text, path.name)
+    if not answers.verbatim:
+        reject_text_format(text, path.name)
     if len(text) > _SAMPLE_CHARACTERS and "\n" not in text and "\r" not in text:
         raise TableError(f"{path.name} is one long line; import prose with --kind text")
-    with suppress(StrayQuotesError):
-        return _infer_format(
-            source, _layout(source, text, answers, known), answers, only, thorough=thorough
-        )
-    layout = _layout(source, text, answers, known, literal_quotes=True)
-    return _infer_format(source, layout, answers, only, thorough=thorough)
+    return source, text
 
 
 def _layout(
@@ -269,6 +291,9 @@ def _layout(
     literal_quotes: bool = False,
 ) -> Layout:
     """Detect the layout of a file that begins with `text`."""
+    if answers.verbatim:
+        names = tuple(normalize_nfc(name.strip()) for name in split_rows(text, ",")[0])
+        return Layout(",", names, ("",) * len(names), skipped=1, verbatim=True)
     requested = answers.separator
     separator = SEPARATORS.get(requested, requested) if requested else find_separator(text)
     first_line = text.lstrip().splitlines()[0]
@@ -283,13 +308,15 @@ def _layout(
             rows[: fixed.titles] = [[]] * fixed.titles
         else:
             rows = split_rows(text, separator, literal_quotes=literal_quotes)
-        layout = find_header(rows, separator, answers.header, quoted=quoted)
+        layout = find_header(
+            rows, separator, answers.header, quoted=quoted, header_row=answers.header_row
+        )
         if layout.doubtful and is_first_row_header_containing(rows, answers.label or answers.id):
             layout = find_header(rows, separator, header=True, quoted=quoted)
     except (csv.Error, TableError) as error:
         raise TableError(f"{source.path.name}: {error}") from error
     if not quoted:
-        named = answers.words | answers.leave_out | answers.analysis_only
+        named = answers.words | answers.leave_out | answers.analysis_only | {*answers.types}
         named |= {text.rpartition("=")[0] for text in answers.missing | answers.not_missing}
         layout = strip_comment_mark(layout, rows, {answers.label, answers.id, *named, *known})
     return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
@@ -316,7 +343,7 @@ def _infer_format(
         remaining -= len(block[0])
         if remaining <= 0:
             break
-    decimal, doubt = types.infer_decimal_separator(layout.names)
+    decimal, doubt = types.infer_decimal_separator(layout.names, answers.stored_decimal)
     if not layout.repeated and (repeated := _find_repeated_header(source, layout, types, decimal)):
         layout = replace(layout, repeated=repeated)
         return _infer_format(source, layout, answers, only, thorough=thorough)
@@ -333,6 +360,7 @@ def _infer_format(
         at
         for at, column in enumerate(columns)
         if column.name not in answers.leave_out | answers.words
+        and not _has_stored_words(column, answers)
         and (only is None or column.name in only)
     ]
     questions += _stray_cell_questions(
@@ -353,13 +381,28 @@ def _infer_format(
     return TableFormat(source, layout, decimal, order, columns, tuple(questions), sampled)
 
 
+def _has_stored_words(column: Column, answers: ReadOptions) -> bool:
+    return column.kind in ("words", "text") and answers.types.get(column.name) == column.kind
+
+
+def _column_type(
+    types: ColumnTypeInferrer, at: int, decimal: str, name: str, answers: ReadOptions
+) -> ColumnKind:
+    """Return the type that the user specified, else a stored type that fits, else infer it."""
+    stored = answers.types.get(name)
+    if stored and name not in answers.words and types.fits_type(at, decimal, stored):
+        return stored
+    as_classes = bool(name) and name == answers.label and types.holds_months(at)
+    return types.infer_column_type(at, decimal, as_words=as_classes or name in answers.words)
+
+
 def _find_repeated_header(
     source: RowSource, layout: Layout, types: ColumnTypeInferrer, decimal: str
 ) -> RepeatedHeader | None:
     """Search the file for copies of its header, if they could explain mistyped cells."""
     columns = range(len(layout.names))
     stray = {cell for at in columns for cell in types.find_mistyped_cells(at, decimal)[1]}
-    return source.find_repeated_header(layout, stray) if stray else None
+    return source.find_repeated_header(layout, stray) if stray and not layout.verbatim else None
 
 
 def _new_types(layout: Layout, answers: ReadOptions) -> ColumnTypeInferrer:
@@ -400,8 +443,9 @@ def _date_order(
 def _column(
     types: ColumnTypeInferrer, at: int, decimal: str, name: str, unit: str, answers: ReadOptions
 ) -> Column:
-    as_classes = bool(name) and name == answers.label and types.holds_months(at)
-    kind = types.infer_column_type(at, decimal, as_words=as_classes or name in answers.words)
+    kind = _column_type(types, at, decimal, name, answers)
+    is_declared = name in answers.words or answers.types.get(name) == kind
+    inferred = kind if name in answers.words else types.infer_column_type(at, decimal)
     cell_unit = types.most_common_unit(at, decimal) if kind == "number" else ""
     unit = cell_unit or ("" if is_missing(unit) else unit)
     return Column(
@@ -411,7 +455,8 @@ def _column(
         unit_in_cells=bool(cell_unit),
         missing_markers=answers.missing_markers(name),
         kept_markers=answers.kept_markers(name),
-        ambiguous_cell="" if name in answers.words else types.example_ambiguous_cell(at),
+        ambiguous_cell="" if is_declared else types.example_ambiguous_cell(at),
+        inferred_kind=inferred if is_declared and inferred != kind else "",
     )
 
 
@@ -630,8 +675,9 @@ def _types_hold(
     types = _new_types(form.layout, answers)
     for at, counter in counts.items():
         types.observe_counts(at, counter)
-        as_words = form.layout.names[at] in answers.words
-        if types.infer_column_type(at, form.decimal, as_words=as_words) != form.columns[at].kind:
+        name = form.layout.names[at]
+        as_words = name in answers.words or _has_stored_words(form.columns[at], answers)
+        if _column_type(types, at, form.decimal, name, answers) != form.columns[at].kind:
             return False
         has_limit = answers.limits is None and types.example_inequality_cell(at, form.decimal)
         if not as_words and (has_limit or types.find_mistyped_cells(at, form.decimal)[1]):

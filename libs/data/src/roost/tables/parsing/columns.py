@@ -79,6 +79,7 @@ class Column:
         needs_float64: Whether float32 would merge distinct values.
         extremes: The smallest and largest values, which may include sentinels for missing data.
         ambiguous_cell: A cell that could have another type, such as the postcode 01067; or empty.
+        inferred_kind: The type that the cells suggest, if a stored type overrides it; or empty.
     """
 
     name: str
@@ -100,6 +101,7 @@ class Column:
     needs_float64: bool = False
     extremes: ExtremeValues = field(default_factory=ExtremeValues)
     ambiguous_cell: str = field(default="", compare=False)
+    inferred_kind: str = field(default="", compare=False)
 
     @property
     def minimum(self) -> float:

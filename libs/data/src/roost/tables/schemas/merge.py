@@ -108,7 +108,7 @@ def _boolean_label_mismatches(tables: Mapping[str, Mapping[str, Any]]) -> dict[s
     if others <= {"f", "t"}:
         return {
             device: f"has only {label} = {', '.join(sorted(own))}, others have yes/no: write true "
-            "or false, and import it again"
+            "or false, and import it again with --reset-mapping"
             for device, own in classes.items()
             if own and device not in boolean
         }
@@ -307,10 +307,10 @@ def _type_fix(column: Mapping[str, Any], expected: str) -> str:
     if column["kind"] != "words":
         return ""
     if {word.lower() for word in column["words"]} in ({"f"}, {"t"}):
-        return ": write true or false if it is boolean, and import it again"
+        return ": write true or false if it is boolean, and import it again with --reset-mapping"
     if {word.lower() for word in column["words"]} & {"n", "y"}:
         return f": if they have only y or n, import theirs again with --words {column['name']!r}"
-    return ": import it again with the latest Roost, and without --words"
+    return ": import it again with the latest Roost and --reset-mapping, and without --words"
 
 
 def _output_difference(actual: Mapping[str, Any], name: str, kind: str, unit: str) -> str:

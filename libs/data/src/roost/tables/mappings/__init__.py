@@ -1,0 +1,1 @@
+"""Storing how a dataset was read, and applying that to later files."""
