@@ -104,6 +104,7 @@ nav:
           - guides/privacy/secure-aggregation.md
           - guides/privacy/differential-privacy.md
           - guides/privacy/budgets.md
+          - guides/privacy/data-owners.md
           - guides/privacy/data-access.md
           - guides/privacy/disclosure-control.md
       - Tasks:

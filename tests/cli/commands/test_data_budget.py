@@ -74,11 +74,10 @@ def test_new_budget_warns_that_incompatible_rules_no_longer_apply(roost: Roost) 
     assert "no longer apply" in roost(*ALLOW, "--epsilon", 3).err
 
 
-def test_inline_table_budget_must_be_edited_by_hand(
-    roost: Roost, ledgers: PrivacyLedgerStore
-) -> None:
+def test_inline_table_budget_is_edited_in_place(roost: Roost, ledgers: PrivacyLedgerStore) -> None:
     RULES.write_text('budget = [{mount = "m", epsilon = 3, delta = 1e-5}]\n')
-    assert "edit the file by hand" in roost(*ALLOW, "--epsilon", 5).err
+    assert roost(*ALLOW, "--epsilon", 5).code == 0
+    assert RULES.read_text().startswith('budget = [{mount = "m", epsilon = 5.0, delta = 1e-5}]')
 
 
 def test_budget_shows_spent_and_remaining_epsilon_by_program_and_task(

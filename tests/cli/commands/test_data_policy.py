@@ -14,10 +14,12 @@ from roost.client_wasm import guest_digest, guest_path, released_guests
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
 from roost.proplet.core.data_guard import MountRules
+from roost.site.device.mount_rules import read_rules
 from roost.site.state_dir import StateDir
 
 from tests.conftest import Mosquitto
 from tests.support.cli import CommandResult
+from tests.support.tutorial import Page
 
 A = "a" * 64
 Roost = Callable[..., CommandResult]
@@ -151,7 +153,7 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
 @pytest.mark.parametrize(
     ("args", "said"),
     [
-        (["--dataset", "fruit"], "exactly one of --on"),
+        (["--dataset", "fruit"], "exactly one of --dir"),
         (["--dataset", "fruit", "--on", "p1", "--file", "f"], "--on and --file"),
         (["--dataset", "../fruit", "--on", "p1"], "invalid mount id"),
         (["--dataset", "fruit", "--on", "a/b"], "invalid proplet id"),
@@ -267,12 +269,12 @@ def test_a_rule_without_topics_prints_the_command_that_permits_training(
 ) -> None:
     """The rule alone makes the device refuse every round."""
     allow = ["data", "allow", "--on", "p1", "--dataset", "fruit", "--state", state.root]
-    [command] = re.findall(r"`roost (.*--topic.*)`", roost(*allow).err)
+    [command] = re.findall(r"`roost (.*--training)`", roost(*allow).err)
     assert roost(*shlex.split(command), "--state", state.root).code == 0
     guard = MountRules(read_grants("m", place.read_bytes())).guard(["fruit"]).admit(guest_digest())
     guard.check(["fl/rounds/r1/updates/p1", "fl/tables/t1/p1", f"blobs/p1/{A}/0"])
     guard.check(["fl/rounds/r1/total", "outputs/sum-server/table-1"])
-    assert "--topic" not in roost(*allow).err
+    assert "--training" not in roost(*allow).err
 
 
 @pytest.mark.parametrize("reports", [False, True])
@@ -283,3 +285,29 @@ def test_a_program_that_can_send_nothing_gets_a_warning(
     allow = ["data", "allow", "--file", place, "--dataset", "fruit", "--image", "program:count"]
     result = roost(*allow, *(["--reports"] if reports else []))
     assert ("--topic" in result.err) is not reports
+
+
+@pytest.mark.parametrize(
+    "layout",
+    [
+        "\ufeff# ours\r\n[[allow]]\r\nmount = 'other'\r\nimages = []\r\ntopics = []",
+        "allow = [ # ours\n  {mount = 'other', images = [], topics = []},\n]\n",
+    ],
+    ids=["notepad", "inline"],
+)
+def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str) -> None:
+    device, rules = tmp_path / "ward", tmp_path / "ward/data/mounts.toml"
+    rules.parent.mkdir(parents=True)
+    rules.write_bytes(layout.encode())
+    (device / "state").mkdir()
+    (device / "proplet.env").write_text("ROOST_PROPLET_ID=ward\n")
+    commands = "".join(Page("../guides/privacy/data-owners.md").commands.values())
+    for user in ("ada", "ben"):
+        for line in commands.replace("ada", user).splitlines():
+            result = roost(*line.split()[1:], "--dir", device)
+            assert result.code == 0, result
+        assert [(grant.topics[:1], grant.requesters) for grant in read_rules(rules)] == [
+            ((), None), (("stats/#",), (user,)), (("fl/#",), (user,)),
+        ]  # fmt: skip
+    assert "# ours" in rules.read_text()
+    assert "no device is enrolled" in roost("data", "policy", "--dir", "typo").err

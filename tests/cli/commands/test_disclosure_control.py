@@ -64,7 +64,7 @@ def test_repeating_the_command_changes_only_the_given_terms(
     run("data", "allow", "--mount", "patients", "--image", "program:x", "--sum-of", 3)
     monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "2" * 64)
     assert allow("--min-subset", 3, "--per-device", "--partner", NEW_P2).code == 0
-    other, grant = grants(rules)
+    grant, other = grants(rules)
     assert (other.images, grant.images) == ({"program:x"}, {"2" * 64, *released_stats_guests()})
     assert (grant.partners, grant.sum_of, grant.budget.epsilon) == ((NEW_P2, P3), 4, 2)
     assert grant.settings == {
@@ -76,7 +76,7 @@ def test_repeating_the_command_changes_only_the_given_terms(
     assert "fewer than" not in shown, "noise replaces the thresholds under a budget"
     assert "every secure sum must include p2, p3" in shown
     allow("--reset")
-    _, grant = grants(rules)
+    grant, _ = grants(rules)
     assert (grant.partners, grant.settings, grant.budget.epsilon) == ((), {"min_subset": 5}, 2)
 
 
@@ -107,11 +107,12 @@ def test_owner_is_warned_that_a_budget_disables_thresholds(allow: Roost, run: Ro
     assert warning in allow("--min-subset", 20).err
 
 
-def test_an_inline_entry_is_not_rewritten(allow: Roost, rules: Path) -> None:
+def test_an_inline_entry_is_edited_in_place(allow: Roost, rules: Path) -> None:
     text = "allow = [{mount = 'patients', images = [], topics = ['stats/#'], settings = {}}]\n"
     rules.write_text(text)
-    assert "edit the file by hand" in allow().err
-    assert rules.read_text() == text
+    assert allow("--min-cell", 7).code == 0
+    assert rules.read_text().startswith("allow = [{mount = 'patients',")
+    assert "min_cell = 7" in rules.read_text()
 
 
 def test_a_partner_implies_sums_and_survives_renewal(run: Roost, rules: Path) -> None:

@@ -156,19 +156,22 @@ def test_editing_preserves_other_programs_comments_and_order(tmp_path: Path) -> 
         ["true"], tmp_path, env={"B": 'quoted "1"\t\x7f'}, wall_s=2.5
     )
     allowed_programs.allow_program(file, "x", entry)
-    assert file.read_text().startswith(f"{head}{tail}\n[program.x]\n")
+    assert file.read_text().startswith(f"{head}[program.x]\n")
+    assert file.read_text().endswith(tail)
     assert allowed_programs.read_programs(file)["x"] == entry
     assert allowed_programs.forbid_program(file, "b.c")
     assert list(allowed_programs.read_programs(file)) == ["a", "x"]
     assert not allowed_programs.forbid_program(file, "b.c")
 
 
-def test_inline_or_invalid_toml_must_be_edited_by_hand(tmp_path: Path) -> None:
+def test_only_invalid_toml_must_be_edited_by_hand(tmp_path: Path) -> None:
     file = tmp_path / "programs.toml"
     text = "program.x = { command = ['/bin/true'], folder = '/' }\n"
     file.write_text(text)
-    with pytest.raises(UsageError, match="edit it by hand"):
-        allowed_programs.forbid_program(file, "x")
+    entry = allowed_programs.read_programs(file)["x"]
+    allowed_programs.allow_program(file, "y", entry)
+    allowed_programs.forbid_program(file, "x")
+    assert allowed_programs.read_programs(file) == {"y": entry}
     file.write_text("[program.x]\nnonsense")
     with pytest.raises(UsageError, match=r"programs\.toml:2: not TOML.*fix it by hand"):
         allowed_programs.read_programs(file)

@@ -4,6 +4,7 @@ import copy
 import re
 from collections.abc import Callable, Iterable
 from functools import partial
+from pathlib import Path
 from typing import Any, Literal
 
 import click
@@ -74,3 +75,11 @@ def on_option(
     labels = [hidden("--label", "labels", multiple=True)] if "=" in takes else []
     on = click.option("--on", metavar=takes, **attributes)
     return combine_options(on, hidden(released_flag), *labels)
+
+
+dir_option = click.option(
+    "--dir",
+    "folder",
+    type=click.Path(path_type=Path),
+    help="Folder of a device that enrolled with --dir.",
+)

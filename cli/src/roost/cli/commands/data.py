@@ -1,7 +1,7 @@
 """`roost data`: private data for this machine's proplets, and its access policies."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
@@ -17,16 +17,18 @@ from roost.cli.commands.policy_options import (
     delta_option,
     epsilon_option,
     file_option,
-    init_ledger,
     parse_partners,
     partner_option,
+    report_terms,
+    requester_option,
     resolve_budget,
     select_rules_file,
-    warn_of_gaps,
+    split_names,
 )
 from roost.cli.device.policy_descriptions import (
     describe_budget,
     describe_partners,
+    describe_requesters,
     describe_sum_rule,
 )
 from roost.cli.help_sections import SectionedCommand
@@ -38,9 +40,10 @@ from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
 from roost.proplet.core.data_grants import ANY, privacy_budgets_by_mount
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
-from roost.site.device import local_proplets, mount_rules
+from roost.site.device import mount_rules
 
 DEFAULT_PROPLETS = 5
+TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 
 
 @click.group(name="data")
@@ -103,8 +106,8 @@ def digits(
     "allow",
     cls=SectionedCommand,
     sections={
-        "Data": "--dataset --on --file",
-        "Access": "--image --topic --reports --renew",
+        "Data": "--dataset --on --dir --file",
+        "Access": "--training --requester --image --topic --reports --renew",
         "Secure aggregation": "--sum-of --numbers --partner",
         "Privacy budget": "--epsilon --delta",
     },
@@ -143,6 +146,12 @@ def digits(
     help="With --sum-of, require the program to submit exactly this many values. The count is not "
     "masked, so one value per patient would reveal the number of patients.",
 )
+@click.option(
+    "--training",
+    is_flag=True,
+    help="Let the program send model updates, scores and table summaries.",
+)
+@requester_option
 @partner_option
 @epsilon_option
 @delta_option
@@ -167,10 +176,12 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
     epsilon: float | None,
     delta: float | None,
     *,
+    requesters: tuple[str, ...],
+    training: bool,
     reports: bool,
     renew: bool,
 ) -> None:
-    """Allow programs to read a mount and publish to given topics.
+    """Allow programs to read a dataset, on the owner's terms.
 
     All other programs are then denied access to the mount. A running proplet applies the new rule
     immediately.
@@ -180,9 +191,11 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
     digests = [
         mount_rules.image_name_in_rules(image) for image in images or (f"sha256:{guest_digest()}",)
     ]
+    topics += TRAINING_TOPICS if training else ()
+    users = sorted(split_names("--requester", requesters) or ()) or None
     if renew:
-        terms = (topics, reports, sum_of, numbers, partners, epsilon, delta)
-        _renew(call, rules_file, mount, digests, terms)
+        terms = (topics, reports, sum_of, numbers, partners, epsilon, delta, users)
+        _renew(call, proplet, rules_file, mount, digests, terms)
         return
     named = parse_partners(call, rules_file, partners)
     sum_of = sum_of or (MIN_SUM_DEVICES if named else None)
@@ -197,7 +210,7 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
         topics = topics or ("#",)  # Sums and budgeted outputs may go to any topic.
     entry = mount_rules.add_grant(
         rules_file, mount, digests, list(topics), reports=reports, sum_of=sum_of, numbers=numbers,
-        budget=limit, partners=named,
+        budget=limit, partners=named, requesters=users, replaces_requesters=users is not None,
     )  # fmt: skip
     verb = "may now" if entry else "could already"
     summary = f"{verb} read {mount!r} and write to {', '.join(topics) or 'no topic'}"
@@ -206,47 +219,41 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
     if limit is not None:
         summary += f", {describe_budget(limit)}"
     summary += f"; {describe_partners(named)}" if named else ""
-    warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
-    call.out.result(
-        {"mount": mount, "images": digests, "topics": topics, "reports": reports,
-         "sum_of": sum_of, "numbers": numbers, "budget": limit and asdict(limit),
-         **({"partners": named} if named else {}),
-         "file": str(rules_file), "new": entry is not None, "in_force": warning is None},
-        f"{'not in force: ' if warning else ''}{', '.join(digests)} {summary} ({rules_file})",
-    )  # fmt: skip
-    if warning:
-        call.out.note(warning)
-    if limit is not None:
-        init_ledger(call, rules_file, mount, limit, is_local_proplet=proplet is not None)
-        if any(grant.reports or ANY in grant.images for grant in before if grant.mount == mount):
-            call.out.note(f'"*" and `reports` in earlier entries no longer apply to {mount!r}')
-    if (sum_of is not None or limit is not None) and (
-        names := _programs_with_network(call, digests)
-    ):
-        call.out.note(
+    summary += f"; {describe_requesters(users)}" if users else ""
+    result = {
+        "mount": mount, "images": digests, "topics": topics, "reports": reports, "sum_of": sum_of,
+        "numbers": numbers, "budget": limit and asdict(limit), "new": entry is not None,
+        **({"partners": named} if named else {}), **({"requesters": users} if users else {}),
+    }  # fmt: skip
+    notes = list(_describe_missing_topics(proplet, rules_file, mount, digests))
+    if limit and any(g.reports or ANY in g.images for g in before if g.mount == mount):
+        notes.append(f'"*" and `reports` in earlier entries no longer apply to {mount!r}')
+    if (sum_of or limit) and (names := _programs_with_network(call, digests)):
+        notes.append(
             f"{', '.join(names)} can send the data it reads over the network; run "
             "`roost program allow` again without --network"
         )
-    _warn_if_no_topics(call, proplet, rules_file, mount, digests)
-    warn_of_gaps(call, proplet, rules_file, mount)
+    summary = f"{', '.join(digests)} {summary} ({rules_file})"
+    report_terms(call, proplet, rules_file, result, summary, notes)
 
 
 def _renew(
-    call: CommandContext, rules_file: Path, mount: str, digests: list[str], terms: Sequence[object]
+    call: CommandContext,
+    proplet: str | None,
+    rules_file: Path,
+    mount: str,
+    digests: list[str],
+    terms: Sequence[object],
 ) -> None:
     if any(terms):
         raise UsageError("--renew copies the existing terms; combine it only with --image")
     is_new = mount_rules.extend_grants_to_images(rules_file, mount, digests)
-    warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
-    call.out.result(
-        {"mount": mount, "images": digests, "file": str(rules_file), "new": is_new,
-         "in_force": warning is None},
-        f"{'not in force: ' if warning else ''}{', '.join(digests)} "
-        f"{'may now' if is_new else 'could already'} read {mount!r} on the same terms as the "
-        f"earlier training guest ({rules_file})",
-    )  # fmt: skip
-    if warning:
-        call.out.note(warning)
+    summary = (
+        f"{', '.join(digests)} {'may now' if is_new else 'could already'} read {mount!r} on the "
+        f"same terms as the earlier training guest ({rules_file})"
+    )
+    result = {"mount": mount, "images": digests, "new": is_new}
+    report_terms(call, proplet, rules_file, result, summary, ())
     if is_new and f"sha256:{guest_digest()}" in digests:
         call.out.note(
             "this guest also trains models converted from PyTorch, whose author chooses what they "
@@ -255,10 +262,10 @@ def _renew(
         )
 
 
-def _warn_if_no_topics(
-    call: CommandContext, proplet: str | None, rules_file: Path, mount: str, digests: list[str]
-) -> None:
-    """Warn if data rules let programs read a mount but not publish any results."""
+def _describe_missing_topics(
+    proplet: str | None, rules_file: Path, mount: str, digests: list[str]
+) -> Iterator[str]:
+    """Yield a warning if data rules let programs read a mount but not publish any results."""
     grants = [
         grant
         for grant in mount_rules.read_rules(rules_file)
@@ -269,15 +276,13 @@ def _warn_if_no_topics(
         return
     if digests == [f"sha256:{guest_digest()}"]:
         owner = ("--on", proplet) if proplet else ("--file", str(rules_file))
-        topics = ("fl/#", "outputs/sum-server/+", "blobs/#")
-        options = [word for topic in topics for word in ("--topic", topic)]
-        call.out.note(
-            "warning: without --topic, this device refuses to train on the data. To let it send "
+        yield (
+            "warning: without --training, this device refuses to train on the data. To let it send "
             "model updates and table summaries, run "
-            f"`{shlex.join(('roost', 'data', 'allow', *owner, '--dataset', mount, *options))}`"
+            f"`{shlex.join(('roost', 'data', 'allow', *owner, '--dataset', mount, '--training'))}`"
         )
     elif not any(grant.reports for grant in grants):
-        call.out.note(
+        yield (
             "warning: no results may leave this device. Repeat the command with --topic for the "
             "program's outputs, or with --reports for its printed text"
         )

@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 
 import click
+from roost.cli.commands.policy_options import file_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option, renamed_option
@@ -47,7 +48,7 @@ class _BudgetedMount:
     "budget",
     cls=SectionedCommand,
     sections={
-        "Data": "--on --file --proplet-state --dataset",
+        "Data": "--on --dir --file --proplet-state --dataset",
         "Actions": "--tasks --resume --ledger --reset --yes",
     },
 )
@@ -56,7 +57,7 @@ class _BudgetedMount:
     show_default="all local proplets, including this device if it has enrolled",
     help="Proplet that has the data.",
 )
-@click.option("--file", type=click.Path(path_type=Path), help="Data rules file, instead of --on.")
+@file_option
 @click.option(
     "--proplet-state",
     type=click.Path(path_type=Path, exists=True, file_okay=False),

@@ -7,7 +7,8 @@ from typing import Any
 
 import click
 from roost.cli.commands.dictionary_import import load_dictionary
-from roost.cli.commands.stats_allow import proposed_terms, split_names, study_term_options
+from roost.cli.commands.policy_options import split_names
+from roost.cli.commands.stats_allow import proposed_terms, study_term_options
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.tabular.parsing_options import convert_table_errors

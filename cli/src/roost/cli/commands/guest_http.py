@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import click
-from roost.cli.commands.program_review import dir_option
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
 from roost.site.device import allowed_programs

@@ -3,8 +3,10 @@
 import math
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import wraps
 from pathlib import Path
+from typing import Any
 
 import click
 from roost.cli.device.policy_descriptions import (
@@ -17,6 +19,7 @@ from roost.cli.device.policy_descriptions import (
     replaced_thresholds,
 )
 from roost.cli.options import CommandContext
+from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import (
@@ -25,6 +28,7 @@ from roost.proplet.core.data_grants import (
     MIN_DELTA,
     MIN_EPSILON,
     PrivacyBudgetLimit,
+    privacy_budgets_by_mount,
 )
 from roost.protocol.task.owner_policy import PARTNER_PATTERN, partner_name
 from roost.protocol.task.privacy_budgets import format_epsilon
@@ -53,12 +57,50 @@ delta_option = click.option(
     show_default=f"unchanged, else {DEFAULT_DELTA:g}",
     help="With --epsilon, the probability that the bound fails. Keep it below 1 / rows.",
 )
-file_option = click.option(
+requester_option = click.option(
+    "--requester",
+    "requesters",
+    multiple=True,
+    metavar="USERS",
+    show_default="anyone",
+    help="Users who may send these requests, comma-separated. Replaces an earlier list.",
+)
+_file_option = click.option(
     "--file",
     type=click.Path(path_type=Path),
     show_default="this device's, if it has enrolled",
     help="Data rules file of an enrolled device, instead of --on.",
 )
+
+
+def file_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--file` and `--dir`, and pass the rules file that either selects as `file`."""
+
+    @wraps(command)
+    def with_rules_file(*args: Any, folder: Path | None, file: Path | None, **options: Any) -> Any:
+        if folder is not None:
+            if file is not None or options.get("proplet") is not None:
+                raise UsageError("specify only one of --dir, --on and --file")
+            if (device := local_proplets.read_enrolled_device(folder)) is None:
+                raise UsageError(f"no device is enrolled in {folder}, or reading it needs sudo")
+            file = device.rules
+            if "proplet_state" in options:
+                options["proplet_state"] = options["proplet_state"] or device.state
+        return command(*args, file=file, **options)
+
+    return dir_option(_file_option(with_rules_file))
+
+
+def split_names(option: str, values: Sequence[str]) -> list[str] | None:
+    """Return the distinct names in an option's comma-separated values; None if it is absent.
+
+    Raises:
+        UsageError: If a name is empty.
+    """
+    names = [name.strip() for value in values for name in value.split(",")]
+    if not all(names):
+        raise UsageError(f"{option} has an empty name: {','.join(values)!r:.200}")
+    return list(dict.fromkeys(names)) or None
 
 
 def select_rules_file(call: CommandContext, proplet: str | None, file: Path | None) -> Path:
@@ -74,7 +116,7 @@ def select_rules_file(call: CommandContext, proplet: str | None, file: Path | No
     ):
         return device.rules
     if (proplet is None) == (file is None):
-        raise UsageError("specify exactly one of --on and --file")
+        raise UsageError("specify exactly one of --dir, --on and --file")
     return file or local_proplets.get_local_proplet(call.state, proplet or "").rules
 
 
@@ -99,6 +141,28 @@ def parse_partners(call: CommandContext, rules_file: Path, values: Sequence[str]
     if values and not partners:
         raise UsageError("--partner must name at least one device other than this one")
     return sorted(partners.values())
+
+
+def report_terms(
+    call: CommandContext,
+    proplet: str | None,
+    rules_file: Path,
+    result: Mapping[str, Any],
+    summary: str,
+    notes: Sequence[str],
+) -> None:
+    """Report the new terms of `result["mount"]` and their gaps, and open its budget's ledger."""
+    mount = result["mount"]
+    warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
+    call.out.result(
+        {**result, "file": str(rules_file), "in_force": warning is None},
+        f"not in force: {summary}" if warning else summary,
+    )
+    for note in filter(None, (warning, *notes)):
+        call.out.note(note)
+    if limit := privacy_budgets_by_mount(mount_rules.read_rules(rules_file)).get(mount):
+        _init_ledger(call, rules_file, mount, limit, is_local_proplet=proplet is not None)
+    warn_of_gaps(call, proplet, rules_file, mount)
 
 
 def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mount: str) -> None:
@@ -152,7 +216,7 @@ def resolve_budget(
     return limit
 
 
-def init_ledger(
+def _init_ledger(
     call: CommandContext,
     rules_file: Path,
     mount: str,

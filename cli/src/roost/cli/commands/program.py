@@ -18,7 +18,7 @@ from roost.cli.options import (
     parse_key_values,
     with_local_options,
 )
-from roost.cli.spellings import on_option
+from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
@@ -248,7 +248,7 @@ def _wait_until_advertised(
 
 @group.command("list")
 @_scope_options
-@program_review.dir_option
+@dir_option
 @with_local_options
 def list_(
     call: CommandContext, proplet: str | None, file: Path | None, folder: Path | None
@@ -299,7 +299,7 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
 @group.command("forbid")
 @click.argument("name")
 @_scope_options
-@program_review.dir_option
+@dir_option
 @with_local_options
 def forbid(
     call: CommandContext, name: str, proplet: str | None, file: Path | None, folder: Path | None

@@ -11,7 +11,7 @@ import click
 from roost.cli import platform_guards
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
-from roost.cli.spellings import on_option
+from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.project_records import SITE_SIGNER, Approval, TrustedSigner
@@ -24,12 +24,6 @@ from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
 from roost.site.device.project_review import describe_changes, describe_requests
 
-dir_option = click.option(
-    "--dir",
-    "folder",
-    type=click.Path(path_type=Path),
-    help="Folder of a device that enrolled with --dir.",
-)
 _scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,

@@ -11,12 +11,13 @@ from roost.cli.commands.policy_options import (
     delta_option,
     epsilon_option,
     file_option,
-    init_ledger,
     parse_partners,
     partner_option,
+    report_terms,
+    requester_option,
     resolve_budget,
     select_rules_file,
-    warn_of_gaps,
+    split_names,
 )
 from roost.cli.device.policy_descriptions import (
     STATISTICS_TOPICS,
@@ -36,7 +37,7 @@ from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_diges
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
-from roost.site.device import local_proplets, mount_rules
+from roost.site.device import mount_rules
 from roost.tables.public_columns import DataDictionary
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
@@ -51,14 +52,6 @@ NO_PARTNERS_WARNING: Final = (
     "it with devices of their own. Exchange `roost data fingerprint` with the other owners"
 )
 
-requester_option = click.option(
-    "--requester",
-    "requesters",
-    multiple=True,
-    metavar="USERS",
-    show_default="anyone",
-    help="Users who may request statistics, comma-separated. Replaces an earlier list.",
-)
 study_term_options = combine_options(
     click.option(
         "--analyses",
@@ -116,7 +109,7 @@ class StatisticsTerms:
     "allow",
     cls=SectionedCommand,
     sections={
-        "Data": "--dataset --on --file --reset",
+        "Data": "--dataset --on --dir --file --reset",
         "Disclosure control": "--analyses --columns --min-subset --min-cell --per-device "
         "--requester",
         "Secure aggregation": "--partner --sum-of",
@@ -186,28 +179,19 @@ def allow(  # noqa: PLR0913 - one for each option
     limit = resolve_budget(grant.budget, epsilon, delta)
     grant = replace(grant, budget=limit)
     is_new = write_grant(rules_file, grant)
-    warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
-    terms = describe_terms(grant)
-    status = "not in force: " if warning else ""
-    call.out.result(
-        {"mount": mount, "images": _guest_images(), "sum_of": grant.sum_of,
-         "partners": list(grant.partners), "requesters": grant.requesters,
-         "settings": grant.settings, "budget": limit and asdict(limit), "file": str(rules_file),
-         "new": is_new, "in_force": warning is None},
-        "\n  ".join([f"{status}statistics on {mount!r} are allowed ({rules_file}):", *terms]),
-    )  # fmt: skip
-    if warning:
-        call.out.note(warning)
-    if limit is not None:
-        init_ledger(call, rules_file, mount, limit, is_local_proplet=proplet is not None)
-    elif not grant.partners:
-        call.out.note(NO_PARTNERS_WARNING)
+    notes = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
     if not any(grant.mount == mount for grant in before):
-        call.out.note(
+        notes.append(
             f"no other program may read {mount!r} now; `roost data allow` adds training with "
-            "--sum-of, --epsilon or --topic"
+            "--training, --sum-of or --epsilon"
         )
-    warn_of_gaps(call, proplet, rules_file, mount)
+    result = {
+        "mount": mount, "images": _guest_images(), "sum_of": grant.sum_of,
+        "partners": list(grant.partners), "requesters": grant.requesters,
+        "settings": grant.settings, "budget": limit and asdict(limit), "new": is_new,
+    }  # fmt: skip
+    lines = [f"statistics on {mount!r} are allowed ({rules_file}):", *describe_terms(grant)]
+    report_terms(call, proplet, rules_file, result, "\n  ".join(lines), notes)
 
 
 def proposed_terms(study: DataDictionary) -> StatisticsTerms:
@@ -308,18 +292,6 @@ def _merge_settings(earlier: dict[str, Any] | None, given: Mapping[str, Any]) ->
     if given.get("per_device"):
         settings.setdefault("min_cell", PER_DEVICE_MIN_CELL)
     return settings
-
-
-def split_names(option: str, values: Sequence[str]) -> list[str] | None:
-    """Return the distinct names in an option's comma-separated values; None if it is absent.
-
-    Raises:
-        UsageError: If a name is empty.
-    """
-    names = [name.strip() for value in values for name in value.split(",")]
-    if not all(names):
-        raise UsageError(f"{option} has an empty name: {','.join(values)!r:.200}")
-    return list(dict.fromkeys(names)) or None
 
 
 def _parse_analyses(values: Sequence[str]) -> list[str] | None:

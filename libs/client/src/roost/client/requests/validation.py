@@ -206,7 +206,7 @@ def _policy_obstacle(
         if mount in device.sums_of:
             options += f" --sum-of {device.sums_of[mount]}"
         elif budget is None:
-            options += " --topic 'fl/rounds/#' --topic 'blobs/#'"
+            options += " --training"
         return _Obstacle(
             f"the owner's policy does not allow {image} to read {mount!r}",
             f"ask the owner to run `roost data allow {options}` on the device",

@@ -10,7 +10,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,12 +28,12 @@ from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets
 from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.toml_editing import Table, edit_toml, set_table
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 from roost.wire.message import summarize_validation_error
 
 _PROBE_S = 60.0
-_MAX_INLINE_ITEMS = 8
 # Prints the paths in which a Python interpreter looks for packages.
 _PROBE = """
 import json, site, sys
@@ -44,10 +44,6 @@ _SHEBANG_BYTES = 1024
 _TRAIN = "roost.train"
 # Matches a Python shebang, including the /bin/sh form that pip writes for long paths.
 _INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' )?\"?(?P<python>/[^\n\"]*/python[0-9.]*)[ \"\n]")
-_HEADER = re.compile(
-    r"""\s*\[\s*program\s*\.\s*(?P<quote>["']?)(?P<name>[^"'\]]*?)(?P=quote)\s*[.\]]"""
-)
-_ANY_HEADER = re.compile(r"\s*\[")
 
 
 def require_consent_if_unsandboxed(out: Reporter, *, is_given: bool) -> None:
@@ -194,11 +190,15 @@ def allow_program(file: Path, name: str, entry: ProgramEntry) -> None:
     Raises:
         UsageError: If the file is invalid or cannot be written.
     """
-    with lock_for_edit(file) as target:
-        before = read_programs(target)
-        text = _text_without(target, name)
-        gap = "" if not text or text.endswith("\n\n") else "\n" if text.endswith("\n") else "\n\n"
-        _write(target, text + gap + _format_section(name, entry), {**before, name: entry})
+
+    def change(document: Table) -> None:
+        if "program" not in document:
+            document["program"] = {name: {}}
+        elif name not in document["program"]:
+            document["program"][name] = {}
+        set_table(document["program"][name], entry.model_dump(mode="json", exclude_defaults=True))
+
+    _edit(file, change)
 
 
 def forbid_program(file: Path, name: str) -> bool:
@@ -209,64 +209,21 @@ def forbid_program(file: Path, name: str) -> bool:
     """
     if name not in read_programs(file):
         return False
-    with lock_for_edit(file) as target:
-        others = {other: entry for other, entry in read_programs(target).items() if other != name}
-        _write(target, _text_without(target, name), others)
+    _edit(file, lambda document: document["program"].pop(name, None))
     return True
 
 
-def _write(file: Path, text: str, wanted: Mapping[str, ProgramEntry]) -> None:
-    """Replace an allowed-programs file after checking that the new text parses as intended."""
-    try:
-        parsed = parse_programs_file(str(file), text.encode())
-    except (InvalidProgramsFileError, UnicodeError):
-        parsed = {}
-    if parsed != wanted:
-        raise UsageError(f"cannot edit the TOML layout of {file} automatically: edit it by hand")
-    try:
-        write_atomic(file, text.encode())
-    except OSError as error:
-        raise UsageError(f"cannot write {file}: {error.strerror}") from error
-
-
-def _text_without(file: Path, name: str) -> str:
-    """Return the text of an allowed-programs file without one program's TOML tables."""
-    if not file.exists():
-        return ""
-    remaining, inside = [], False
-    for line in file.read_text(encoding="utf-8").splitlines(keepends=True):
-        if _ANY_HEADER.match(line):
-            header = _HEADER.match(line)
-            inside = header is not None and header["name"] == name
-        if not inside:
-            remaining.append(line)
-    return "".join(remaining)
-
-
-def _format_section(name: str, entry: ProgramEntry) -> str:
-    key = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else _quoted(name)
-    fields = entry.model_dump(mode="json", exclude_defaults=True)
-    lines = [f"{field} = {_format_value(value)}\n" for field, value in fields.items()]
-    return f"[program.{key}]\n{''.join(lines)}"
-
-
-def _format_value(value: object) -> str:
-    if isinstance(value, Mapping):
-        return (
-            "{ "
-            + ", ".join(f"{name} = {_format_value(item)}" for name, item in value.items())
-            + " }"
-        )
-    if isinstance(value, list):
-        if len(value) > _MAX_INLINE_ITEMS:
-            return "[\n" + "".join(f"    {_format_value(item)},\n" for item in value) + "]"
-        return f"[{', '.join(map(_format_value, value))}]"
-    return _quoted(value)
-
-
-def _quoted(value: object) -> str:
-    """Format a scalar as TOML. JSON's escapes and numbers are valid in TOML."""
-    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+def _edit(file: Path, change: Callable[[Table], None]) -> None:
+    with lock_for_edit(file) as target:
+        read_programs(target)
+        content = edit_toml(target, change)
+        try:
+            parse_programs_file(str(file), content)
+            write_atomic(target, content)
+        except InvalidProgramsFileError as error:
+            raise UsageError(str(error)) from error
+        except OSError as error:
+            raise UsageError(f"cannot write {file}: {error.strerror}") from error
 
 
 def _find_executable(command: str, folder: Path) -> str:

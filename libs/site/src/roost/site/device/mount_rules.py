@@ -5,14 +5,12 @@ entries that are replaced. New entries are appended, and the file is replaced at
 that a proplet never reads a partial one.
 """
 
-import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from dataclasses import asdict
 from pathlib import Path
 
 from roost.chassis.files import write_atomic
-from roost.chassis.toml import InvalidTomlError, read_toml
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
 from roost.client_wasm import guest_digest, released_guests
@@ -24,14 +22,13 @@ from roost.proplet.core.data_grants import (
     privacy_budgets_by_mount,
     read_grants,
 )
-from roost.protocol.task.owner_policy import FINGERPRINT_DIGITS, partner_name
+from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.toml_editing import Table, append_table, edit_toml, format_toml, set_table
 
 _DIGEST = re.compile(r"(?:sha256:|blob:[A-Za-z0-9._-]+/)([0-9a-f]{64})")
-_BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
-_VALUE = re.compile(rb"=[ \t]*[^\s#]+")
 
 
 def image_name_in_rules(image: str) -> str:
@@ -153,11 +150,13 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     settings: Mapping[str, object] | None = None,
     requesters: Sequence[str] | None = None,
     replaces: Callable[[DataAccessGrant], bool] = lambda _grant: False,
+    replaces_requesters: bool = False,
 ) -> DataAccessGrant | None:
     """Add an access grant to a `mounts.toml` file, and set the mount's privacy budget if given.
 
     Entries for which `replaces` is true are removed. A device has one key, so the fingerprints in
-    `partners` also replace any others for the same devices throughout the file.
+    `partners` also replace any others for the same devices throughout the file. With
+    `replaces_requesters`, `requesters` also applies to the other entries for just these images.
 
     Returns:
         The new entry, or None if the file already had it.
@@ -165,31 +164,37 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     Raises:
         UsageError: If the file or the new entry is invalid, or the file cannot be written.
     """
+    keys = {
+        "mount": mount, "images": images, "topics": topics, "reports": reports or None,
+        "sum_of": sum_of, "numbers": numbers, "partners": list(partners) or None,
+        "requesters": None if requesters is None else list(requesters), "settings": settings,
+    }  # fmt: skip
+    values = {name: value for name, value in keys.items() if value is not None}
     with lock_for_edit(file) as target:
         grants = read_rules(file)
-        old = file.read_bytes() if grants or file.exists() else b""
-        keys = {
-            "mount": mount, "images": images, "topics": topics, "reports": reports or None,
-            "sum_of": sum_of, "numbers": numbers, "partners": list(partners) or None,
-            "requesters": requesters, "settings": settings,
-        }  # fmt: skip
+        (entry,) = _parse("the new entry", format_toml({"allow": [values]}))
         old_budget = privacy_budgets_by_mount(grants).get(mount)
-        try:
-            text = _format_entry(keys).encode()
-            (entry,) = read_grants("the new entry", text)
-            stored = entry if old_budget is None else entry.with_budget(old_budget)
-            new = _without_entries(file, old, lambda grant: replaces(grant) and grant != stored)
-            new = _with_current_fingerprints(new, partners)
-            read_grants(str(file), new + b"\n" + text)  # It may conflict with other entries.
-        except UnicodeEncodeError as error:
-            raise UsageError(f"{error.object!r:.200} is not valid UTF-8") from error
-        except InvalidRulesError as error:
-            raise UsageError(str(error)) from error
-        if stored not in read_grants(str(file), new):
-            new = _append_entry(new, text)
-        if budget is not None and budget != old_budget:
-            new = _with_budget(file, new, mount, budget)
-        if new != old:
+        stored = entry if old_budget is None else entry.with_budget(old_budget)
+
+        def change(document: Table) -> None:
+            tables = document.get("allow", [])
+            for table, grant in zip(tables, grants, strict=False):
+                _update_fingerprints(table, partners)
+                if replaces_requesters and grant.mount == mount and grant.images <= entry.images:
+                    set_table(table, {**table, "requesters": values["requesters"]})
+            outdated = [
+                n for n in range(len(tables)) if replaces(grants[n]) and grants[n] != stored
+            ]
+            if stored not in grants and values not in list(tables):
+                _add(document, values, outdated.pop() if outdated else None)
+            for index in reversed(outdated):
+                if tables[index] != values:
+                    del tables[index]
+            if budget is not None:
+                _set_budget(document, mount, budget)
+
+        new = edit_toml(file, change)
+        if _parse(str(file), new) != grants:  # The entry may conflict with others.
             try:
                 write_atomic(target, new)
             except OSError as error:
@@ -197,87 +202,30 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     return None if stored in grants else entry
 
 
-def _with_current_fingerprints(content: bytes, partners: Sequence[str]) -> bytes:
-    for partner in partners:
-        name = re.escape(partner_name(partner))
-        outdated = rf"(?<=[\"']){name}:[0-9a-f]{{{FINGERPRINT_DIGITS}}}(?=[\"'])"
-        content = re.sub(outdated.encode(), partner.encode(), content)
-    return content
+def _parse(name: str, content: bytes) -> tuple[DataAccessGrant, ...]:
+    try:
+        return read_grants(name, content)
+    except InvalidRulesError as error:
+        raise UsageError(str(error)) from error
 
 
-def _without_entries(
-    file: Path, content: bytes, is_removed: Callable[[DataAccessGrant], bool]
-) -> bytes:
-    """Return the content of a `mounts.toml` file without some entries. Comment lines are kept.
-
-    Raises:
-        UsageError: If the entries use a TOML layout that has to be edited by hand.
-    """
-    document, line_numbers = read_toml(content)
-    grants = read_grants(str(file), content)[: len(document.get("allow", ()))]
-    removed = {index for index, grant in enumerate(grants) if is_removed(grant)}
-    if not removed:
-        return content
-    # A line belongs to the last table or key that starts on or before it.
-    starts = {line: path[:2] for path, line in line_numbers.items() if len(path) > 1}
-    kept, is_kept = [], True
-    for number, line in enumerate(content.splitlines(keepends=True), 1):
-        if number in starts:
-            is_kept = starts[number] not in {("allow", index) for index in removed}
-        if is_kept or line.lstrip().startswith(b"#"):
-            kept.append(line)
-    new = b"".join(kept).rstrip()
-    expected = [table for index, table in enumerate(document["allow"]) if index not in removed]
-    with suppress(InvalidTomlError):
-        if {"allow": [], **read_toml(new)[0]} == {**document, "allow": expected}:
-            return new + b"\n" if new else new
-    raise UsageError(f"the entries in {file} are not [[allow]] tables: edit the file by hand")
-
-
-def _append_entry(old: bytes, text: bytes) -> bytes:
-    gap = b"\n" if old.endswith(b"\n") else b"\n\n"
-    return old + gap + text if old else text
-
-
-def _with_budget(file: Path, old: bytes, mount: str, budget: PrivacyBudgetLimit) -> bytes:
-    """Return the content of a `mounts.toml` file with one mount's privacy budget set.
-
-    Raises:
-        UsageError: If the budgets use a TOML layout that has to be edited by hand.
-    """
-    values = {"epsilon": budget.epsilon, "delta": budget.delta}
-    document, line_numbers = read_toml(old)
-    mounts = [table["mount"] for table in document.get("budget", [])]
-    if mount in mounts:
-        lines = old.split(b"\n")
-        for name, value in values.items():
-            if (line := line_numbers.get(("budget", mounts.index(mount), name))) is not None:
-                lines[line - 1] = _VALUE.sub(b"= %r" % value, lines[line - 1], count=1)
-        new = b"\n".join(lines)
+def _add(document: Table, values: Mapping[str, object], replaced: int | None) -> None:
+    if replaced is None:
+        append_table(document, "allow", values)
     else:
-        assignments = "".join(f"{name} = {value!r}\n" for name, value in values.items())
-        new = _append_entry(
-            old, f"[[budget]]\nmount = {_format_value(mount)}\n{assignments}".encode()
-        )
-    with suppress(InvalidRulesError):
-        if privacy_budgets_by_mount(read_grants(str(file), new)).get(mount) == budget:
-            return new
-    raise UsageError(f"the budgets in {file} are not [[budget]] tables: edit the file by hand")
+        set_table(document["allow"][replaced], values)
 
 
-def _format_entry(keys: Mapping[str, object]) -> str:
-    lines = (
-        f"{name} = {_format_value(value)}" for name, value in keys.items() if value is not None
-    )
-    return "".join(f"{line}\n" for line in ("[[allow]]", *lines))
+def _update_fingerprints(table: Table, partners: Sequence[str]) -> None:
+    current = {partner_name(partner): partner for partner in partners}
+    for index, partner in enumerate(table.get("partners", ())):
+        table["partners"][index] = current.get(partner_name(partner), partner)
 
 
-def _format_value(value: object) -> str:
-    """Format a value as TOML, which shares JSON's syntax for scalars and lists."""
-    if not isinstance(value, Mapping):
-        return json.dumps(value, ensure_ascii=False)
-    pairs = (
-        f"{name if _BARE_KEY.fullmatch(name) else _format_value(name)} = {_format_value(item)}"
-        for name, item in value.items()
-    )
-    return f"{{ {', '.join(pairs)} }}"
+def _set_budget(document: Table, mount: str, budget: PrivacyBudgetLimit) -> None:
+    values = {"mount": mount, **asdict(budget)}
+    for table in document.get("budget", ()):
+        if table["mount"] == mount:
+            set_table(table, values)
+            return
+    append_table(document, "budget", values)

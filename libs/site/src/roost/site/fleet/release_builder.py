@@ -33,6 +33,7 @@ DEVICE_DEPENDENCIES: Final = (
     "pydantic",
     "pydantic-settings",
     "structlog",
+    "tomlkit",
     "wasmtime",
     "wsproto",
     "zeroconf",
