@@ -24,5 +24,5 @@ def format_service_result(entry: ServiceResult, state: TaskState | None) -> str:
     elif state is not None and state.update and entry.result in ("updating", "rolled_back"):
         parts = [format_update_status(state.update)]
     elif state is not None:
-        parts += [state.deployment and format_deployment(state.deployment), state.message]
+        parts += [format_deployment(state.deployment) if state.deployment else None, state.message]
     return f"service {entry.name}: {'; '.join(filter(None, [*parts, entry.message]))}"
