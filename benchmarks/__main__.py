@@ -51,6 +51,7 @@ TOPICS = (
     "failover",
     "averaging",
     "forwarding",
+    "streams",
     "embedded",
     "startup",
     "overrides",
