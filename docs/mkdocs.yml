@@ -116,6 +116,7 @@ nav:
           - guides/tasks/images.md
           - guides/tasks/workloads.md
           - guides/tasks/streams.md
+          - guides/tasks/local-broker.md
           - guides/tasks/kafka.md
       - Devices:
           - guides/devices/enrollment.md

@@ -113,3 +113,12 @@ def test_stream_output_that_the_acl_denies_gets_a_warning(topic, proplet, warns)
     request = TaskRequest(task_id="t", image="program:hot", stream=stream, proplet=proplet)
     note = warning_for(request, TASK)
     assert f"may not publish on {topic}" in note if warns else note is None
+
+
+def test_local_topics_need_and_yield_no_permissions():
+    """STREAM-020."""
+    binding = TASK.replace('"sensors', '"$local/sensors').replace('"alarms', '"$local/alarms')
+    bindings = bindings_of(binding)
+    topics = topics_of(bindings)
+    assert topics.inputs == topics.outputs == topics.readings == ()
+    assert warning_for(bindings.services[0].request, binding) is None

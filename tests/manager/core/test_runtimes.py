@@ -247,3 +247,13 @@ def test_extended_stream_reaches_no_older_proplet_or_client(world: World, featur
     state = world.state("any")
     assert (state["proplet"], state["extended_stream"]["to"]) == ("new", stream["to"])
     assert "stream" not in state
+
+
+def test_local_topics_reach_no_older_proplet(world: World) -> None:
+    """STREAM-011, STREAM-020."""
+    stream = {"topics": ["$local/+/{proplet}"], "to": "$local/out"}
+    for name, more in (("old", []), ("new", ["streams-2"])):
+        world.presence(name, runtimes=["wasm", "streams", "services", *more])
+        world.launch(f"on-{name}", stream=stream, proplet=name, restart="always")
+    assert "update Roost there" in world.state("on-old")["message"]
+    assert world.state("on-new")["extended_stream"]["topics"] == ["$local/+/new"]

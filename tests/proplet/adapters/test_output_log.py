@@ -157,3 +157,9 @@ def test_log_requests_are_paginated(device: Device, monkeypatch: pytest.MonkeyPa
     assert after is None
     broker.route(Publish(LOG.format(proplet_id="p"), b"{}"))
     requests.stop()
+
+
+def test_truncated_line_is_marked(tmp_path: Path) -> None:
+    device, full = Device(tmp_path), "x" * output_log.MAX_LINE_BYTES
+    device.prints(f"{full}\n{full}y\n{full}z")
+    assert device.said() == [full, f"{full} [truncated]", f"{full} [truncated]"]

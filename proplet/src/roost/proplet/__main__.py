@@ -219,7 +219,11 @@ def build(
     cache, meter = _create_input_cache(settings, context), TransferMeter()
     transport = MqttTransport(context.session, context.fetcher)
     folders = TaskFolders(settings.state_dir / "tasks")
-    programs = create_program_runtime(settings, mounts.guarded, context.refresh_ca)
+
+    def guarded() -> tuple[str, ...]:
+        return (*mounts.guarded(), *executor.streams.local.guarded())
+
+    programs = create_program_runtime(settings, guarded, context.refresh_ca)
     egress_log = EgressLog(settings.state_dir, context.clock)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)
@@ -403,6 +407,7 @@ def _create_executor(
             lambda tasks: context.post(SharedStreamsChanged(context.clock(), tasks)),
         ),
         settings.spool_mb * _MB,
+        mounts.rules.local_broker_file,
     )
     streams.sweep()
     followers = LogStreamer(context.session, settings.proplet_id, context.clock, egress_log.add)

@@ -11,6 +11,7 @@ from roost.cli.commands.data_dictionary import dictionary
 from roost.cli.commands.data_fingerprint import fingerprint
 from roost.cli.commands.data_import import import_, refuse_data_overwrite, replace_option
 from roost.cli.commands.data_list import list_
+from roost.cli.commands.data_local_broker import local_broker
 from roost.cli.commands.data_policy import policy
 from roost.cli.commands.data_sent import sent
 from roost.cli.commands.policy_options import (
@@ -58,6 +59,7 @@ group.add_command(sent)
 group.add_command(budget)
 group.add_command(policy)
 group.add_command(fingerprint)
+group.add_command(local_broker)
 
 
 @group.command("digits")

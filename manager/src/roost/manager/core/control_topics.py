@@ -4,7 +4,7 @@ from typing import Final
 
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.request import TaskRequest
-from roost.protocol.task.stream_topics import SENSOR_FIELD, may_overlap, widen
+from roost.protocol.task.stream_topics import SENSOR_FIELD, is_local, may_overlap, widen
 from roost.protocol.task.topics import TOPICS
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.refusal import RejectedError
@@ -37,7 +37,8 @@ def check_no_control_topics(request: TaskRequest) -> None:
     for output in request.outputs:
         _refuse_control(request, f"its output '{output.file}'", output.topic)
     if request.stream is not None:
-        _refuse_control(request, "its stream output", request.stream.to)
+        if not is_local(request.stream.to):
+            _refuse_control(request, "its stream output", request.stream.to)
         for topic in request.stream.topics:
             if any(overlaps(widen(topic), own) for own in _UNREADABLE):
                 text = f"task '{request.task_id}': it may not read '{topic[:200]}', which covers"

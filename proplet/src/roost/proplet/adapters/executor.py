@@ -66,6 +66,7 @@ from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.protocol.task.runtimes import COMPILE_ONLY, PROGRAM_SCHEME
+from roost.protocol.task.stream_topics import is_local
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_INTERVAL_S: Final = 1.0
@@ -78,6 +79,8 @@ GRACE_S: Final = 10.0
 """The time that a service or a stream has to exit before it is killed."""
 
 _UNHEALTHY: Final = FailureReason.UNHEALTHY
+_OWN_STOPS: Final = (_UNHEALTHY, FailureReason.DATA_REFUSED)
+"""The reasons for which the executor stops a run without a request from the core."""
 
 Key = tuple[str, int]
 
@@ -225,7 +228,7 @@ class Executor:
                 self._deferred.discard(key)
         if was_put_off:
             return (TaskPreparationDeferred(self.clock(), effect.task_id, effect.attempt),)
-        if ended is None or (stopper.is_requested and ended.outcome.reason is not _UNHEALTHY):
+        if ended is None or (stopper.is_requested and ended.outcome.reason not in _OWN_STOPS):
             return ()
         return (GuestEnded(self.clock(), *key, ended.outcome, ended.access),)
 
@@ -317,6 +320,10 @@ class Executor:
     ) -> EgressRecord:
         program, person = ready.runnable.identity, effect.spec.requested_by
         return EgressRecord(what, effect.task_id, program, topic, size, requested_by=person)
+
+    def _record_stream(self, effect: Execute, ready: "_Ready", topic: str) -> None:
+        if not is_local(topic):
+            self.record_egress(self._egress_record("printed lines", effect, ready, topic))
 
     def _record_tails(
         self, effect: Execute, ready: "_Ready", outcome: AttemptOutcome
@@ -412,6 +419,8 @@ class Executor:
         )
         self.inputs.fetch(request, self.transport)
         mounts, guard, access = self._authorize(spec, runnable)
+        if spec.stream is not None and spec.stream.uses_local_broker:
+            self.streams.local.connect()
         proplet_id = self.followers.proplet_id
         if guard.partners:
             self.check_partners(spec.outputs, guard.partners)
@@ -457,7 +466,8 @@ class Executor:
             access = replace(access, mounts=tuple(sorted({*mounts, *earlier_mounts})))
         guard = self.mounts.guard(access.mounts, known)
         if runnable is not None:
-            guard = guard.admit(runnable.identity).bind(spec)
+            guard = guard.admit(runnable.identity)
+            guard = self.streams.local.restrict(guard, spec.stream, runnable).bind(spec)
         if isinstance(runnable, Guest) and runnable.http and guard.mounts:
             raise DataRefusedError(
                 f"a component with HTTP access may not read the protected '{min(guard.mounts)}'",
@@ -478,7 +488,37 @@ class Executor:
             )
             if COMPILE_ONLY in spec.env and not (spec.outputs or spec.is_service):
                 return AttemptOutcome(None, exit_code=0)
+        if effect.spec.stream is not None and effect.spec.stream.uses_local_broker:
+            return self._run_with_local_broker(effect, ready, stopper)
         return self._run_prepared(effect, ready, stopper)
+
+    def _run_with_local_broker(
+        self, effect: Execute, ready: "_Ready", stopper: Stopper
+    ) -> AttemptOutcome | None:
+        """Run a service until it ends, or the owner changes the local broker (STREAM-023)."""
+        changed = threading.Event()
+
+        def is_still_allowed() -> bool:
+            try:
+                guard = self._authorize(effect.spec, ready.runnable)[1]
+            except (PropletError, OSError):
+                return False
+            return ready.guard.withholds_details or not guard.withholds_details
+
+        def stop() -> None:
+            if not stopper.is_requested:
+                changed.set()
+            if is_still_allowed():
+                stopper.terminate(self.grace_s)
+            else:
+                stopper.stop()
+
+        with self.streams.local.hold(stop):
+            if is_still_allowed():
+                outcome = self._run_prepared(effect, ready, stopper)
+                if not changed.is_set():
+                    return outcome
+        raise DataRefusedError("the device's owner changed the local broker's declaration", hint="")
 
     def _run_prepared(
         self, effect: Execute, ready: "_Ready", stopper: Stopper
@@ -503,7 +543,7 @@ class Executor:
                 on_output = stack.enter_context(self.output_log.capture(effect.task_id, on_output))
                 run = replace(run, on_output=on_output)
             if stream is not None:
-                self.record_egress(self._egress_record("printed lines", effect, ready, stream.to))
+                self._record_stream(effect, ready, stream.to)
                 run = replace(
                     run,
                     piped=stack.enter_context(
@@ -541,7 +581,8 @@ class Executor:
     ) -> RunRequest:
         if self.states is None or not effect.spec.is_service:
             return run
-        return self.states.attach(run, ready.runnable, ready.guard)
+        sources = () if effect.spec.stream is None else effect.spec.stream.local_topics
+        return self.states.attach(run, ready.runnable, ready.guard, sources)
 
     def _watch_health(
         self, effect: Execute, ready: "_Ready", run: RunRequest, stopper: Stopper, stack: ExitStack

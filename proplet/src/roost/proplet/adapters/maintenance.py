@@ -103,7 +103,7 @@ class Maintenance:
             background.append(trial)
 
         def is_busy() -> bool:
-            has_backlog = executor.streams.spool.has_backlog
+            has_backlog = executor.streams.has_backlog
             return executor.running > len(settled) or has_backlog or has_other_work()
 
         pace = PaceFollower(context.session, settings.proplet_id)

@@ -29,6 +29,8 @@ from roost.wire.topic import matches
 MAX_READERS = 256
 MAX_POLICY_BYTES = 16_000
 """The room for settings and partners in a presence, which must fit in an MQTT last will."""
+LOCAL_TOPICS = "$local"
+"""The name under which a local broker's topics are guarded like a mount."""
 _BLOBS = BLOB_MANIFEST.template.partition("/")[0]
 
 
@@ -87,11 +89,7 @@ class DataGuard:
             for name, grants in self.mounts.items():
                 filters = [pattern for grant in grants for pattern in grant.topics]
                 if not any(matches(pattern, topic) for pattern in filters):
-                    raise DataRefusedError(
-                        _describe_refused_topic(name, topic),
-                        "Ask the device's owner to repeat `roost data allow` with a `--topic` "
-                        "that covers it.",
-                    )
+                    raise _topic_refusal(name, topic)
 
     @property
     def sum_of(self) -> int:
@@ -228,6 +226,11 @@ class DataGuard:
         message = (
             f"details withheld, because the task read the guarded mount {', '.join(self.mounts)}"
         )
+        if self.mounts.keys() == {LOCAL_TOPICS}:
+            message = (
+                "details withheld, because the task has access to local topics; the device's owner "
+                "can release them with `roost data local-broker --reports`"
+            )
         if self.budgets:
             message = (
                 f"details withheld, because mount '{min(self.budgets)}' has a privacy budget; run "
@@ -355,6 +358,19 @@ def announce_policies(guards: Mapping[str, DataGuard]) -> dict[str, tuple[MountP
 
 def _reader_name(image: str) -> str:
     return image if image == ANY or image.startswith(PROGRAM_SCHEME) else f"sha256:{image}"
+
+
+def _topic_refusal(mount: str, topic: str) -> DataRefusedError:
+    if mount == LOCAL_TOPICS:
+        return DataRefusedError(
+            f"a program that reads local topics may not publish to {topic} from this device",
+            "Ask the device's owner to repeat `roost data local-broker` with an `--export` that "
+            "covers it.",
+        )
+    return DataRefusedError(
+        _describe_refused_topic(mount, topic),
+        "Ask the device's owner to repeat `roost data allow` with a `--topic` that covers it.",
+    )
 
 
 def _describe_refused_topic(mount: str, topic: str) -> str:

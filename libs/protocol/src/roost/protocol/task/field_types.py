@@ -27,7 +27,7 @@ TopicName = Annotated[
 ]
 
 
-def _check_filter(topic_filter: str) -> str:
+def check_filter(topic_filter: str) -> str:
     """Reject an invalid topic filter, or one for the broker's reserved ``$`` topics."""
     problem = find_filter_error(topic_filter)
     if topic_filter.startswith("$"):
@@ -38,7 +38,7 @@ def _check_filter(topic_filter: str) -> str:
 
 
 TopicFilter = Annotated[
-    str, StringConstraints(min_length=1, max_length=1024), AfterValidator(_check_filter)
+    str, StringConstraints(min_length=1, max_length=1024), AfterValidator(check_filter)
 ]
 Attempt = Annotated[int, Field(ge=1, le=MAX_SAFE_INT)]
 FileName = Annotated[str, StringConstraints(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$")]

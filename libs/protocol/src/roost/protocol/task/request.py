@@ -6,7 +6,7 @@ from enum import StrEnum
 from itertools import combinations
 from typing import Annotated, Final, Literal, Self
 
-from pydantic import Field, model_validator
+from pydantic import AfterValidator, Field, StringConstraints, model_validator
 from pydantic.json_schema import SkipJsonSchema
 from roost.protocol.task.field_types import (
     BlobRef,
@@ -17,13 +17,19 @@ from roost.protocol.task.field_types import (
     MountName,
     ShortText,
     Text,
-    TopicFilter,
     TopicName,
+    check_filter,
 )
 from roost.protocol.task.health import HealthCheck
 from roost.protocol.task.rolling_update import UpdatePolicy
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
-from roost.protocol.task.stream_topics import PROPLET_FIELD, expand_filter, may_overlap
+from roost.protocol.task.stream_topics import (
+    LOCAL_PREFIX,
+    PROPLET_FIELD,
+    expand_filter,
+    is_local,
+    may_overlap,
+)
 from roost.protocol.task.sums import PrivateSum
 from roost.wire.ids import MAX_DERIVED_LENGTH, DerivedId, Id
 from roost.wire.message import Count, Message, MessagePart
@@ -123,14 +129,25 @@ class Readers(StrEnum):
     ONE = "one"
 
 
+def _check_stream_filter(topic: str) -> str:
+    check_filter(topic.removeprefix(LOCAL_PREFIX))
+    return topic
+
+
+_StreamFilter = Annotated[
+    str, StringConstraints(min_length=1, max_length=1024), AfterValidator(_check_stream_filter)
+]
+
+
 class TaskStream(MessagePart):
     """The topics that a program reads on standard input, and the topic for its output lines."""
 
-    topics: tuple[TopicFilter, ...] = Field(
+    topics: tuple[_StreamFilter, ...] = Field(
         default=(),
         max_length=16,
         description="MQTT filters; each message becomes a line. `{proplet}` is replaced with "
-        "the proplet's id, and a level `{sensor}` with `+`. Empty if the task only publishes",
+        "the proplet's id, and a level `{sensor}` with `+`. Empty if the task only publishes. "
+        "The prefix `$local/`, here and in `to`, selects the device's local broker",
     )
     to: TopicName = Field(
         description="topic for each line that the program prints; `{proplet}` is replaced with "
@@ -147,10 +164,21 @@ class TaskStream(MessagePart):
     )
 
     @property
+    def local_topics(self) -> tuple[str, ...]:
+        """The filters that the stream reads from the device's local broker, with their prefix."""
+        return tuple(filter(is_local, self.topics))
+
+    @property
+    def uses_local_broker(self) -> bool:
+        """Whether the stream reads or publishes on the device's local broker."""
+        return bool(self.local_topics) or is_local(self.to)
+
+    @property
     def is_extended(self) -> bool:
         """Whether the stream uses a feature that older releases reject (STREAM-011)."""
         return (
             not self.topics
+            or self.uses_local_broker
             or self.lines not in (LineFormat.TEXT, LineFormat.JSON)
             or any(may_overlap(*pair) for pair in combinations(self.topics, 2))
         )
@@ -160,6 +188,14 @@ class TaskStream(MessagePart):
         topics = tuple(expand_filter(topic, proplet) for topic in self.topics)
         to = self.to.replace(PROPLET_FIELD, proplet)
         return self.model_copy(update={"topics": topics, "to": to})
+
+    @model_validator(mode="after")
+    def _check_local_topics(self) -> Self:
+        if self.local_topics and self.readers is Readers.ONE:
+            raise ValueError("devices cannot share local topics; set readers to 'all'")
+        if is_local(self.to):
+            _check_stream_filter(self.to)
+        return self
 
     @model_validator(mode="after")
     def _no_feedback(self) -> Self:
@@ -259,6 +295,12 @@ class TaskSpec(MessagePart):
         description="user who requested the task, as verified by the broker; only the manager "
         "sets it, and omits it if the request named nobody",
     )
+
+    @model_validator(mode="after")
+    def _only_services_use_local_topics(self) -> Self:
+        if self.stream is not None and self.stream.uses_local_broker and not self.is_service:
+            raise ValueError("only a task with restart 'always' can use local topics")
+        return self
 
     @property
     def is_service(self) -> bool:

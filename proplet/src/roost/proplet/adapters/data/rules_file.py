@@ -11,6 +11,7 @@ from roost.proplet.core.data_guard import MountRules
 from roost.wire.refusal import sanitize_text
 
 RULES_FILE_NAME: Final = "mounts.toml"
+LOCAL_BROKER_FILE_NAME: Final = "local-broker.toml"
 MAX_BYTES: Final = 1_000_000
 
 
@@ -39,6 +40,11 @@ class MountRulesFile:
         broken = self.current().broken
         if broken is not None:
             raise RulesLoadError(f"cannot load the mount rules: {broken}")
+
+    @property
+    def local_broker_file(self) -> Path | None:
+        """The path of the local broker's declaration, which is stored beside the rules."""
+        return self._path and self._path.with_name(LOCAL_BROKER_FILE_NAME)
 
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes whenever the mount rules file does, without reading it."""

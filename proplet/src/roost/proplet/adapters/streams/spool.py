@@ -92,6 +92,8 @@ class Spool:
             with self._changed:
                 if self._stats.get(stream) is stats:
                     del self._attached[stream]
+                    if not stats.dropped:
+                        del self._stats[stream]
                 self._commit()
             self._wake.set()
 

@@ -2,10 +2,13 @@
 
 import sqlite3
 from collections.abc import Iterable, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from roost.chassis.storage.store import open_readonly
+
+SPOOL_DIR: Final = "spool"
 _ROW_BYTES: Final = 32
 _MAX_LOSS_RECORDS: Final = 256
 _SCHEMA: Final = """
@@ -99,3 +102,12 @@ class SpoolFile:
     def sync(self) -> None:
         """Release unused disk space, and make all commits survive a power loss."""
         self._db.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(PASSIVE);")
+
+
+def read_losses(folder: Path) -> list[tuple[str, int, str]]:
+    """Return `SpoolFile.losses` for every readable spool in a directory, without changing it."""
+    losses = []
+    for path in sorted(folder.glob("*.db")):
+        with suppress(sqlite3.Error), open_readonly(path) as db:
+            losses += db.execute("SELECT * FROM losses ORDER BY rowid").fetchall()
+    return losses

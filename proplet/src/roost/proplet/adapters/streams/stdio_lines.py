@@ -134,8 +134,8 @@ class StdinWriter:
             queued = len(self._lines)
             self._lines.clear()
             self.end_input()
-        assert sys.platform != "win32"
-        os.set_blocking(self.read_end, False)
+        if sys.platform != "win32":  # Windows has no streams.
+            os.set_blocking(self.read_end, False)
         in_pipe, is_writing = 0, True
         while is_writing:
             self._thread.join(_POLL_S)

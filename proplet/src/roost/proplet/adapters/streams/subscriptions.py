@@ -12,7 +12,9 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.streams.broker_link import BrokerLink
 from roost.proplet.adapters.streams.load_balancing import PRESENCES, StreamLoadBalancer
+from roost.proplet.adapters.streams.local_broker import LocalBroker
 from roost.proplet.adapters.streams.spool import DEFAULT_MAX_BYTES, Spool
+from roost.proplet.adapters.streams.spool_file import SPOOL_DIR
 from roost.proplet.adapters.streams.stdio_lines import (
     StdinWriter,
     StdoutSplitter,
@@ -21,9 +23,9 @@ from roost.proplet.adapters.streams.stdio_lines import (
 )
 from roost.proplet.guest.output_capture import OnProgress, StdioPipes
 from roost.protocol.task.request import Readers, TaskStream
+from roost.protocol.task.stream_topics import LOCAL_PREFIX, is_local
 
 STATS_INTERVAL_S: Final = 10.0
-SPOOL_DIR: Final = "spool"
 
 
 class TaskStreamManager:
@@ -35,6 +37,7 @@ class TaskStreamManager:
         filters_file: Path,
         sharing: StreamLoadBalancer,
         spool_bytes: int = DEFAULT_MAX_BYTES,
+        local_broker_file: Path | None = None,
     ) -> None:
         """Start without streams.
 
@@ -43,14 +46,22 @@ class TaskStreamManager:
             filters_file: A file that lists the current filters. The broker session outlives a
                 killed proplet and would otherwise keep them forever. The spool is stored beside it.
             sharing: Decides which messages other devices handle.
-            spool_bytes: The size limit of the spool.
+            spool_bytes: The size limit of each broker's spool.
+            local_broker_file: The owner's declaration of a local broker, which need not exist.
         """
         self.session, self.sharing, self._filters_file = session, sharing, filters_file
-        self.spool = Spool(filters_file.with_name(SPOOL_DIR) / "site.db", session, spool_bytes)
-        self._site = BrokerLink(session, self.spool, self._record_filters)
+        spools = filters_file.with_name(SPOOL_DIR)
+        spool = Spool(spools / "site.db", session, spool_bytes)
+        self._site = BrokerLink(session, spool, self._record_filters)
+        self.local = LocalBroker(local_broker_file, spools / "local.db", spool_bytes)
         self._recorded: frozenset[str] = frozenset()
         self._shared_streams = 0
         self._lock = threading.RLock()
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether spooled lines wait for either broker."""
+        return any(link and link.spool.has_backlog for link in (self._site, self.local.link))
 
     def sweep(self) -> None:
         """Remove the subscriptions of an earlier process, and publish the lines that it spooled."""
@@ -58,7 +69,8 @@ class TaskStreamManager:
             stale_filters = self._filters_file.read_text(encoding="utf-8").splitlines()
             if stale_filters:
                 self.session.unsubscribe(stale_filters)
-        self.spool.resume()
+        self._site.spool.resume()
+        self.local.resume()
 
     @contextmanager
     def open(
@@ -67,7 +79,8 @@ class TaskStreamManager:
         """Connect a task's stdin and stdout to its topics for the duration of the context.
 
         The context begins once the broker has acknowledged the subscriptions. It also begins after
-        a timeout, and immediately while the proplet is offline.
+        a timeout, and immediately while the proplet is offline. For local topics, the caller
+        must be inside ``local.hold``.
 
         Args:
             task_id: The task's id.
@@ -75,8 +88,10 @@ class TaskStreamManager:
             on_progress: Called every ten seconds with the stream's statistics, if they changed.
                 None if they must stay on the device.
         """
-        sources = [(self._site, stream.topics)] if stream.topics else []
-        spool = self.spool
+        site_topics = tuple(topic for topic in stream.topics if not is_local(topic))
+        groups = filter(None, (site_topics, stream.local_topics))
+        sources = [(self._link_for(filters[0]), filters) for filters in groups]
+        spool = self._link_for(stream.to).spool
         # An unrestricted version of the task must not report the counts of a restricted one.
         name = task_id if on_progress else f"{task_id} (private)"
         is_shared = stream.readers is Readers.ONE
@@ -89,7 +104,7 @@ class TaskStreamManager:
                     stats.drop(str(error))
 
         def publish(payloads: Sequence[bytes]) -> None:
-            spool.append(name, stream.to, payloads)
+            spool.append(name, stream.to.removeprefix(LOCAL_PREFIX), payloads)
 
         def report() -> dict[str, Any]:
             gaps = sum(link.interruptions for link, _ in sources) - connections
@@ -113,6 +128,11 @@ class TaskStreamManager:
                 stack.callback(self.sharing.end, task_id)
             yield StdioPipes(stdin.read_end, stdout.take, stdin.end_input)
             stdout.flush()
+
+    def _link_for(self, topic: str) -> BrokerLink:
+        link = self.local.link if is_local(topic) else self._site
+        assert link is not None
+        return link
 
     @contextmanager
     def _following_presences(self) -> Iterator[None]:

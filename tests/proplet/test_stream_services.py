@@ -1,0 +1,168 @@
+"""Stream services on a real proplet, with the site's broker behind a link that can be cut."""
+
+import json
+import re
+import shlex
+import signal
+import subprocess
+import tomllib
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from roost.chassis.effects import Publish
+from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.topics import LOG, LOGGED
+from roost.site.broker import plan_broker
+from roost.site.state_dir import StateDir
+
+from tests.proplet import programs
+from tests.proplet.test_system import WAIT_S, Operator, Process
+from tests.support.cli import roost  # noqa: F401 - fixture
+from tests.support.loopback_site import eventually
+from tests.support.ports import free_port, wait_open
+from tests.support.tcp_gate import TcpGate
+
+pytestmark = [pytest.mark.system, programs.sandboxed]
+GUIDE = (Path(__file__).parents[2] / "docs/guides/tasks/local-broker.md").read_text()
+COMMAND = re.search(r"```sh\nroost (.*)", GUIDE)[1]
+STREAM = tomllib.loads(re.search(r"(?m)^stream = .*", GUIDE)[0])["stream"]
+# The padding exceeds a pipe's capacity, so the proplet has read the lines when `printed` appears.
+SCRIPT = """
+echo "state:$(cat ~/last 2>/dev/null)"
+while read -r line; do case $line in
+  crash) exit 3;;
+  burst) seq 2000; head -c 4000000 /dev/zero; touch ~/printed;;
+  *) echo "$line" > ~/last; echo "$line" >&2; echo "$line";;
+esac; done
+"""
+
+
+class Site:
+    """A proplet, the site's broker and a local broker, with a client on each broker."""
+
+    def __init__(self, folder, stack, cli):
+        self.folder, self.cli, self.attempt, ports = folder, cli, 0, []
+        for name in ("site", "local"):
+            plan = plan_broker("auto", free_port(), StateDir.at(folder / name))
+            stack.callback(stack.enter_context(subprocess.Popen(plan.argv)).kill)
+            assert wait_open(plan.host, plan.port, WAIT_S)
+            ports.append(plan.port)
+        self.server, self.local, self.witness = (
+            Operator(f"mqtt://127.0.0.1:{port}", f"client-{index}")
+            for index, port in enumerate((*ports, ports[0]))
+        )
+        self.local.session.subscribe("valves/#", self.local._hear)
+        self.witness.session.subscribe("#", self.witness._hear)
+        for client in (self.server, self.local, self.witness):
+            stack.callback(client.session.stop)
+            assert client.session.wait_subscribed(WAIT_S)
+        self.gate, self.local_port = TcpGate(ports[0]), ports[1]
+        stack.callback(self.gate.stop)
+        self.device = Process(folder, f"mqtt://127.0.0.1:{self.gate.port}")
+        stack.callback(self.device.log.close)
+        stack.callback(self.device.end, signal.SIGKILL)
+        programs.allow(folder / "data", cooling=programs.entry(folder, ["/bin/sh", "-c", SCRIPT]))
+        self.server.presence(lambda presence: "cooling" in presence.programs)
+
+    def declare(self, *options):
+        """Run the guide's command with more options."""
+        command = shlex.split(COMMAND.replace("1884", str(self.local_port)))
+        result = self.cli(*command, "--file", self.folder / "data/mounts.toml", *options)
+        assert result.code == 0, result.err
+
+    def deploy(self, **changes):
+        """Start the next version of the guide's service."""
+        self.attempt += 1
+        task = {"image": "program:cooling", "restart": "always", "stream": STREAM | changes}
+        self.server.start("cooling", self.attempt, **task)
+
+    def measure(self, reading):
+        """Publish a reading on the local broker."""
+        self.local.session.publish(Publish("sensors/a/temp", reading))
+
+    def wait_report(self, text):
+        """Wait for a report that contains a text."""
+        self.server.until(lambda message: text.encode() in message.payload or None)
+
+    def cut_link(self):
+        """Disconnect the proplet from the site's broker."""
+        self.gate.close()
+        self.server.presence(lambda presence: presence.status is not PresenceStatus.ONLINE)
+
+
+@pytest.fixture
+def site(tmp_path, roost):  # noqa: F811
+    with ExitStack() as stack:
+        yield Site(tmp_path, stack, roost)
+
+
+def test_local_readings_stay_on_the_device(site):
+    """STREAM-020, STREAM-021, STREAM-022, STREAM-023."""
+    site.deploy()
+    site.wait_report("this device has no local broker")
+    site.declare()
+    site.deploy()
+    assert site.local.output("valves/cooling").payload == b"state:"
+    site.server.session.publish(Publish("proplets/p1/tasks/cooling/follow"))
+    site.measure(b"secret-1")
+    assert site.local.output("valves/cooling").payload == b"secret-1"
+    site.measure(b"crash")
+    site.wait_report("details withheld")
+    site.cut_link()
+    assert site.local.output("valves/cooling").payload == b"state:secret-1"
+    site.measure(b"secret-2")
+    assert site.local.output("valves/cooling").payload == b"secret-2"
+    site.gate.open()
+
+    site.deploy(to="out/leak")
+    site.wait_report("may not publish to out/leak")
+    site.deploy(topics=[], to="out/unrestricted")
+    assert site.server.output("out/unrestricted").payload == b"state:"
+    request = json.dumps({"request_id": "r", "task_id": "cooling"}).encode()
+    site.server.session.publish(Publish(LOG.format(proplet_id="p1"), request))
+    while True:
+        message = site.witness.heard.get(timeout=WAIT_S)
+        assert b"secret-" not in message.payload
+        if LOGGED.match(message.topic):
+            break
+
+    site.declare("--export", "out/#")
+    site.deploy(to="out/exported")
+    assert site.server.output("out/exported").payload == b"state:secret-2"
+    site.declare()
+    site.wait_report("changed the local broker")
+    site.wait_report("may not publish to out/exported")
+
+
+def test_spool_survives_a_kill_during_an_outage_and_an_update(site):
+    """STREAM-005."""
+    site.declare("--export", "out/#")
+    site.deploy(to="out/lines")
+    site.server.output("out/lines")
+    site.cut_link()
+    site.measure(b"burst")
+    eventually(lambda: any(site.folder.glob("state/programs/*/_services/*/printed")))
+    site.device.end(signal.SIGKILL)
+    site.deploy(to="out/lines")
+    site.gate.open()
+    site.device.start()
+    site.server.until(lambda message: message.payload == b"1" or None)
+    lines = [site.server.output("out/lines").payload for _ in range(1999)]
+    assert lines == [b"%d" % number for number in range(2, 2001)]
+
+
+@pytest.mark.thorough
+def test_local_stream_starts_after_a_reboot_without_the_server(site):
+    """STREAM-022."""
+    site.declare()
+    site.deploy()
+    site.local.output("valves/cooling")
+    site.measure(b"21")
+    site.local.output("valves/cooling")
+    site.cut_link()
+    site.device.end(signal.SIGKILL)
+    site.device.start()
+    site.local.until(lambda message: message.payload == b"state:21" or None)
+    site.measure(b"22")
+    assert site.local.output("valves/cooling").payload == b"22"

@@ -1,0 +1,33 @@
+"""Recorded spools and local broker declarations still open."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from roost.proplet.adapters.streams.local_broker_file import read_declaration
+from roost.proplet.adapters.streams.spool import Spool
+from roost.proplet.adapters.streams.spool_file import read_losses
+from roost.proplet.core.local_topics import LocalTopicRules
+
+from tests.proplet.adapters.test_spool import Link
+
+RECORDINGS = sorted(Path(__file__).with_name("streams").iterdir())
+pytestmark = pytest.mark.parametrize("recording", RECORDINGS, ids=lambda path: path.name)
+
+
+def test_recorded_spool_is_delivered(recording, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "site.db")) as db:
+        db.executescript((recording / "spool.sql").read_text())
+    link = Link()
+    with closing(Spool(tmp_path / "site.db", link.session)) as spool:
+        spool.resume()
+        assert link.receive(2) == [b"31.5", b"\xff\n"]
+    assert read_losses(tmp_path) == [("alarm:b1", 3, "the spool is full")]
+
+
+def test_recorded_declaration_keeps_its_terms(recording):
+    rules = read_declaration(recording / "local-broker.toml").rules
+    assert rules == LocalTopicRules(
+        ("s/#",), ("v/#",), ("alarms/+",), reports=True, images=("program:alarm",)
+    )
