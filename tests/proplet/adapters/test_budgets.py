@@ -5,6 +5,7 @@ import threading
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from roost.agent.effects import SendOutputs
@@ -235,7 +236,9 @@ def test_streams_services_and_health_checks_are_denied_budgeted_mounts(
     assert "streams and services are not allowed" in device.run(**spec).message
     device.run(allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
-    said = device.executor._run_health_check(check, programs.order(device.folder), Stopper())
+    said = device.executor._run_health_check(
+        check, Mock(), programs.order(device.folder), Stopper()
+    )
     assert "has a privacy budget" in (said or "")
 
 

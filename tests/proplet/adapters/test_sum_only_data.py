@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import structlog
@@ -322,7 +323,9 @@ def test_health_check_cannot_read_sum_only_data(device: Device) -> None:
     """Repeated health results would be a covert channel (SUM-031)."""
     device.run("print(1)", allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
-    said = device.executor._run_health_check(check, programs.order(device.folder), Stopper())
+    said = device.executor._run_health_check(
+        check, Mock(), programs.order(device.folder), Stopper()
+    )
     assert said is not None
     assert "only in a secure sum" in said
 
