@@ -169,3 +169,22 @@ def test_the_header_row_is_found_or_specified_and_then_stored(tmp_path):
     assert [*kinds(store(tmp_path, text))] == ["x", "y"]
     with pytest.raises(TableError, match="row 9 has no column names"):
         store(tmp_path, text, header_row=9)
+
+
+def test_the_century_is_asked_once_for_each_column(tmp_path):
+    text = "born,seen\n17-Mar-68,02-Jan-70\n01-Jan-05,03-Jan-70\n"
+    with pytest.raises(TableError, match="'born' could be in 1968 or 2068"):
+        store(tmp_path, text)
+    [note] = store(tmp_path, text, century={"born=1930"}).notes
+    assert "'seen' are read as 1969 or later" in note.text
+    store(tmp_path, text)
+    assert list(analysis_columns(tmp_path / "data")["born"]) == [-655, 12784]
+    with pytest.raises(TableError, match="must be a year"):
+        store(tmp_path, text, century={"19"})
+
+
+@pytest.mark.parametrize("sign", "./-")
+def test_dates_that_may_begin_with_the_year_are_asked(tmp_path, sign):
+    text = "at,x\n" + "".join(f"26{sign}04{sign}{day} 12:00,5\n" for day in range(10, 20))
+    with pytest.raises(TableError, match="--dates day or --dates year"):
+        store(tmp_path, text)

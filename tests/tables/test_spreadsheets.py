@@ -235,3 +235,18 @@ def test_a_parquet_file_is_read(tmp_path: Path) -> None:
     import_table(tmp_path / "t.parquet", tmp_path / "data", "k")
     found = np.load(tmp_path / "data" / "features.npy")
     np.testing.assert_array_equal(found, [[1.5], [np.nan]])
+
+
+@pytest.mark.parametrize("gap", [[], [[]]])
+def test_footnotes_are_not_stored_as_rows(tmp_path: Path, gap: list[Any]) -> None:
+    workbook, file = openpyxl.Workbook(), tmp_path / "t.xlsx"
+    for row in [["ward", "beds"], ["north"], ["south", 4], ["west", 7], *gap, ["* Estimated"]]:
+        workbook.active.append(row)
+    workbook.save(file)
+    if not gap:
+        with pytest.raises(AmbiguousTableError, match="--footnotes skip"):
+            import_table(file, tmp_path / "data")
+        import_table(file, tmp_path / "data", None, ReadOptions(footnotes="skip"))
+    table = import_table(file, tmp_path / "data")
+    assert (table.rows, table.lines.skipped["footnote"]) == (3, 1)
+    assert import_table(file, tmp_path / "data", None, ReadOptions(footnotes="keep")).rows == 4

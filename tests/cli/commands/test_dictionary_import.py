@@ -181,3 +181,36 @@ main(sys.argv[1:])
     assert killed.returncode == -signal.SIGKILL
     assert list(find_mounts(DATA)) == [grant.mount for grant in read_rules(RULES)] == ["trial"]
     assert load(DIED, "died|no|yes").code == 0
+
+
+def test_the_century_is_asked_and_then_stored(load):
+    assert "could be in 1968 or 2068" in load(SEEN, "seen|17-Mar-68", "--yes").err
+    assert load(SEEN, "seen|17-Mar-68", "--yes", "--century", "seen=1930").code == 0
+    assert load(SEEN, "seen|18-Mar-68").code == 0
+    assert stored() == [-654]
+
+
+def test_the_end_of_the_studys_own_name_is_not_a_unit(load):
+    left = {"name": "volume_l", "type": "number", "unit": "mL"}
+    assert "states no unit" in load(left, "volume_l|187", "--yes").err
+    assert load(left, "volume_l|187", "--yes", "--unit", "volume_l=mL").code == 0
+    assert stored() == [187]
+
+
+def test_the_owners_unit_overrides_the_heading_in_later_imports_too(load):
+    for options in (("--yes", "--unit", "weight=kg"), ()):
+        assert "overrides the file's unit, lb" in load(WEIGHT, "weight (lb)|70", *options).err
+        assert stored() == [70]
+
+
+def test_a_unit_that_differs_from_the_titles_is_asked(load, roost):
+    alt = {"name": "alt", "type": "number", "title": "ALT (U/L)"}
+    assert "cannot convert µkat/L to U/L" in load(alt, "ALT (µkat/L)|0.5", "--yes").err
+    assert load(alt, "ALT (µkat/L)|0.5", "--yes", "--factor", "alt=60").code == 0
+    again = ("export.csv", "--dataset", "trial", "--data-dir", DATA, "--replace")
+    assert "conforms" in roost("data", "import", *again).err
+    assert stored() == [30]
+
+
+def test_the_dictionarys_own_codes_are_not_proposed(load):
+    assert "Proposed mapping" not in load(ARM, "arm|1|2", "--yes").err

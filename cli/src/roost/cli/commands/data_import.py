@@ -193,6 +193,8 @@ def import_(  # noqa: PLR0913 - an option each
     location = {"proplet": proplet, "mount": mount, "folder": str(folder)}
     references = (Path(media[name]) for name in ("model", "vocabulary") if name in media)
     with convert_table_errors(*paths, *references), _spool_stdin(paths, folder) as files:
+        if not (study or media or reset_mapping):
+            study = dictionary_import.DictionaryImport.from_mapping(folder, files[0], options)
         if study:
             if media or len(files) > 1:
                 raise UsageError("--dictionary applies to one table, not to other kinds of data")

@@ -30,6 +30,8 @@ from roost.tables.dictionary.importer import conformance_tag, import_with_dictio
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.report import ConformanceReport, NonconformingTableError
+from roost.tables.mapped_table import has_mapped_columns, stored_dictionary
+from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.public_columns import DataDictionary
 
@@ -63,7 +65,7 @@ options = combine_options(
         "--unit",
         multiple=True,
         metavar="COLUMN=UNIT",
-        help="Unit of a column for which the file states none. Can be repeated.",
+        help="Unit of a column in the file, whatever its heading states. Can be repeated.",
     ),
     click.option(
         "--factor",
@@ -96,7 +98,7 @@ def load_dictionary(
 
 @dataclass(frozen=True)
 class DictionaryImport:
-    """The values of `options`."""
+    """The values of `options`. An empty `dictionary` is the one in the dataset's mapping."""
 
     dictionary: str
     rename: tuple[str, ...]
@@ -121,6 +123,25 @@ class DictionaryImport:
             raise UsageError(f"--{name.replace('ers', 'er')} needs --dictionary NAME")
         return None
 
+    @classmethod
+    def from_mapping(cls, folder: Path, path: Path, reading: ReadOptions) -> Self | None:
+        """Return the import under a dataset's dictionary, if the file has the mapped columns.
+
+        Raises:
+            UsageError: If that dictionary is neither stored nor published.
+        """
+        mapping = load_mapping(folder)
+        if not (
+            mapping.reference and path.is_file() and has_mapped_columns(path, mapping, reading)
+        ):
+            return None
+        if mapping.reference == "file" and not mapping.dictionary:
+            raise UsageError(
+                f"{folder.name!r} was imported with a dictionary; specify its file with "
+                "--dictionary, or use --reset-mapping to import the values unconverted"
+            )
+        return cls("", (), (), (), (), (), (), yes=False)
+
     @property
     def dataset(self) -> str:
         """The default name of the dataset."""
@@ -141,7 +162,10 @@ class DictionaryImport:
         nearby = local_proplets.find_local_proplets(call.state, folder.parent)
         device = next((p for p in nearby if p.data.resolve() == folder.parent.resolve()), None)
         rules_file = device.rules if device else folder.parent / RULES_FILE_NAME
-        study = load_dictionary(call, self.dictionary, device)
+        mapping = TableMapping() if self.dictionary else load_mapping(folder)
+        study = stored_dictionary(mapping) or load_dictionary(
+            call, self.dictionary or mapping.reference, device
+        )
         try:
             table = import_with_dictionary(
                 path, folder, study, self._answers(study), reading,
@@ -187,7 +211,7 @@ class DictionaryImport:
         if (is_new or report.proposals) and not (self.yes or _ask(call)):
             raise UsageError(
                 "nothing was imported. To accept these proposals, repeat the command with "
-                f"--dictionary {study.reference or self.dictionary} --yes",
+                f"--dictionary {study.reference or self.dictionary or 'FILE'} --yes",
                 proposals=report.proposals,
             )
         if is_new:

@@ -43,6 +43,20 @@ table_format_options = combine_options(
         help="Component that comes first in an ambiguous date such as 03/04/26.",
     ),
     click.option(
+        "--century",
+        multiple=True,
+        metavar="YEAR",
+        show_default="1969, but ask about future years",
+        help="Earliest year that two digits stand for, such as 1900, or born=1930 for the column "
+        "born only. Can be repeated.",
+    ),
+    click.option(
+        "--footnotes",
+        type=click.Choice(["skip", "keep"]),
+        show_default="skip below a blank row, else ask",
+        help="How to treat a sheet's last rows if they have text in the first column only.",
+    ),
+    click.option(
         "--encoding",
         metavar="NAME",
         show_default="auto-detected",
@@ -84,7 +98,8 @@ table_format_options = combine_options(
     ),
 )
 TABLE_FORMAT_SECTIONS = {
-    "File format": "--header --header-row --separator --decimal --dates --encoding --sheet",
+    "File format": "--header --header-row --separator --decimal --dates --century --encoding "
+    "--sheet --footnotes",
     "Missing and irregular values": "--missing --not-missing --others-missing --drop-marks "
     "--limits",
 }
@@ -93,7 +108,7 @@ TABLE_FORMAT_SECTIONS = {
 
 def build_parse_options(options: Mapping[str, Any], leave_out: tuple[str, ...] = ()) -> ReadOptions:
     """Convert the values of `table_format_options` to `ReadOptions`."""
-    markers = {name: frozenset(options[name]) for name in ("missing", "not_missing")}
+    markers = {name: frozenset(options[name]) for name in ("missing", "not_missing", "century")}
     return ReadOptions(**{**options, **markers}, leave_out=frozenset(leave_out))
 
 

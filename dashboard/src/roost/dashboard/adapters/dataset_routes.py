@@ -27,6 +27,7 @@ from roost.dashboard.core.tabular_defaults import suggest_experiment
 from roost.protocol.round.messages import ModelName
 from roost.tables.importing.preview import TablePreview as ParsedPreview
 from roost.tables.importing.preview import preview_table
+from roost.tables.mappings.stored_mapping import copy_mapping
 
 MAX_TABLE_BYTES: Final = 100 << 20
 _DEVICE_DATA_DIR: Final = "/var/lib/roost/data"
@@ -52,6 +53,13 @@ class ParseOptions(BaseModel):
     decimal: Literal[".", ","] | None = None
     dates: Literal["day", "month", "year"] | None = Field(
         default=None, description="which component comes first in dates"
+    )
+    century: list[str] = Field(
+        default=[], description="earliest year that two digits stand for: `1900` or `born=1930`"
+    )
+    header_row: int | None = Field(default=None, ge=1, description="row with the column names")
+    footnotes: Literal["skip", "keep"] | None = Field(
+        default=None, description="how to treat a sheet's last rows that have only a first cell"
     )
     encoding: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_-]{1,32}$")
     sheet: str | None = Field(default=None, description="sheet to read from a workbook")
@@ -105,7 +113,7 @@ class ParseOptions(BaseModel):
                 argv.append(f"--{option}" if setting else f"--no-{option}")
             else:
                 for value in setting if isinstance(setting, list) else [setting]:
-                    argv += [f"--{option}", value]
+                    argv += [f"--{option}", str(value)]
         return shlex.join(argv)
 
 
@@ -282,6 +290,8 @@ def _give(
         rows = machine.write_dataset(
             name, devices, lambda folders: partition_table(full_table, folders)
         )
+        for device in devices:
+            copy_mapping(full_table, machine.devices[device] / name)
     left_out = [f"excluded: {column}: {reason}" for column, reason in imported.left_out.items()]
     label = imported.label.column.name if isinstance(imported, tables.ImportedTable) else None
     return ImportResult(

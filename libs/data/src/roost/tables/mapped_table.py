@@ -1,7 +1,7 @@
 """Reading any file or DataFrame under a dataset's stored mapping."""
 
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,6 +16,7 @@ from roost.tables.inference.reader import (
     RowBatchSink,
     TableFormat,
     detect_format,
+    detect_layout,
     feed_rows,
 )
 from roost.tables.inference.table_source import TableInput, TableSource
@@ -102,7 +103,7 @@ def open_mapped_table(
             )
             form, reading = declared_format(converted, mapper, source.options)
             mapping = replace(stored, columns=stored.columns | mapper.mapping.columns)
-            notes, proposals = source.notes(original), mapper.report.proposals
+            notes, proposals = source.notes(original) + mapper.report.notes, mapper.report.proposals
             yield MappedTable(form, reading, source, original, mapping, notes, proposals)
 
 
@@ -112,6 +113,14 @@ def stored_dictionary(mapping: TableMapping) -> DataDictionary | None:
         return None
     reference = "" if mapping.reference == "file" else mapping.reference
     return replace(parse_table_schema(mapping.dictionary), reference=reference)
+
+
+def has_mapped_columns(table: TableInput, mapping: TableMapping, options: ReadOptions) -> bool:
+    """Return whether a table has all the columns that a mapping reads."""
+    with suppress(TableError), open_with_mapping(table, mapping, options) as source:
+        names = detect_layout(source.path, source.options, mapping.headings).names
+        return mapping.headings <= set(names)
+    return False
 
 
 def _check_types(

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Final
 
+from roost.tables.diagnostics import ImportNote
 from roost.tables.dictionary.mapping import ColumnMapping, MappingAnswers
 from roost.tables.dictionary.table_schema import format_value
 from roost.tables.dictionary.units import IDENTITY, find_conversion, is_known_unit, unit_in_brackets
@@ -13,7 +14,10 @@ from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.parsing.columns import MAX_CATEGORIES, YES_NO
 from roost.tables.parsing.dates import (
     DateOrder,
+    century_question,
     date_part_if_ambiguous,
+    date_part_if_short_year,
+    default_century_note,
     parse_date_as_epoch_days,
     parse_time_as_hours,
     possible_date_field_orders,
@@ -44,6 +48,7 @@ class ColumnMapper:
     Attributes:
         proposals: The added rules that the owner has yet to confirm.
         questions: The ambiguities that the owner must resolve.
+        notes: The findings that need no confirmation.
     """
 
     def __init__(
@@ -57,6 +62,7 @@ class ColumnMapper:
         self.column, self.rules, self._answers, self._decimal = column, rules, answers, decimal
         self.proposals: list[str] = []
         self.questions: list[str] = []
+        self.notes: list[ImportNote] = []
         is_boolean = column.kind == "yes/no"
         self._levels = ("no", "yes") if is_boolean else column.levels
         self._codes = dict(column.codes) or (_BOOLEAN_CODES if is_boolean else {})
@@ -65,13 +71,29 @@ class ColumnMapper:
         rules.recodes |= self._given
         absent = [*column.missing, *(old for old, new in rules.recodes.items() if not new)]
         self._missing_numbers = {parse_number(code, ".") for code in absent} - {None}
-        suffix = re.split(r"[_. ]", rules.source)[-1]
-        suffix = suffix if find_conversion(suffix, column.unit) else ""
-        self._header_unit = (unit or unit_in_brackets(rules.source) or suffix) * bool(column.unit)
+        self._is_renamed = rules.source.casefold() != column.name.casefold()
+        self._header_unit, self._target_unit = self._find_units(unit)
+        self._century: int | None = None
+        self._short_years: set[str] = set()
         self._values: set[str] = set()
         self._units: set[str] = set()
         self._dates: set[str] = set()
         self._separators: set[str] = set()
+
+    def _find_units(self, below_header: str) -> tuple[str, str]:
+        """Return the unit that the file's header states, and the study's; empty if unknown."""
+        column, source = self.column, self.rules.source
+        stated = below_header or unit_in_brackets(source)
+        if not column.unit:  # A REDCap dictionary has uncommon units only in its titles.
+            titled = unit_in_brackets(column.title)
+            is_answered = column.name in (*self._answers.units, *self._answers.factors)
+            return (stated, titled) if titled and (stated or is_answered) else ("", "")
+        suffix = re.split(r"[_. ]", source)[-1]
+        conversion = find_conversion(suffix, column.unit)
+        # The end of the study's own name, such as l for left, is not another unit.
+        is_own = suffix.casefold() == re.split(r"[_. ]", column.name)[-1].casefold()
+        is_unit = conversion == IDENTITY or (conversion and not is_own)
+        return stated or (suffix if is_unit else ""), column.unit
 
     def observe(self, cell: str) -> None:
         """Note the code, unit or date format of a cell."""
@@ -90,16 +112,24 @@ class ColumnMapper:
                 self._separators.add(self._decimal)
             elif value is None and parse_number(cell, _OTHER_DECIMAL[self._decimal]) is not None:
                 self._separators.add(_OTHER_DECIMAL[self._decimal])
-        elif len(self._dates) < _MAX_DATES and (date := date_part_if_ambiguous(cell)):
-            self._dates.add(date)
+        elif len(self._dates) < _MAX_DATES:
+            self._dates.update(filter(None, [date_part_if_ambiguous(cell)]))
+            self._short_years.update(filter(None, [date_part_if_short_year(cell)]))
 
-    def resolve(self, dates: DateOrder | None) -> None:
-        """Complete the rules from the observed cells; `dates` is the owner's date order, if any."""
+    def resolve(self, dates: DateOrder | None, century: int | None = None) -> None:
+        """Complete the rules from the observed cells and the owner's date order and century."""
         self._resolve_codes()
         self._resolve_decimal()
         self._resolve_units()
         if self.column.kind == "date" and self._dates:
             self._resolve_dates(dates)
+        self._century = century
+        if self.column.kind == "date" and self._short_years and not (century or self.questions):
+            name = self.column.name
+            if question := century_question(name, self._short_years, self.rules.dates):
+                self.questions.append(f"{name}: {question}")
+            else:
+                self.notes.append(default_century_note(name))
 
     def _is_declared_missing(self, cell: str) -> bool:
         if cell in self.rules.recodes:
@@ -122,10 +152,9 @@ class ColumnMapper:
         numeric = {v for v in self._values if parse_number(v, self._decimal) is not None}
         if numeric <= self._confirmed:
             return set()
-        is_renamed = self.rules.source.casefold() != self.column.name.casefold()
         is_labeled = self.column.kind == "words" and set(self._codes) != set(self._levels)
         expected = {code: self._level_of_code(code) for code in numeric}
-        is_foreign = (is_renamed and is_labeled) or any(
+        is_foreign = (self._is_renamed and is_labeled) or any(
             level is None or self.rules.recodes.get(code, level) != level
             for code, level in expected.items()
         )
@@ -145,7 +174,8 @@ class ColumnMapper:
                 unknown.add(value)
             else:
                 recodes[value] = level
-                self.proposals.append(f"{name}: read {value!r} as {level or 'missing'}")
+                if self._is_renamed or level != self._level_of_code(value):
+                    self.proposals.append(f"{name}: read {value!r} as {level or 'missing'}")
         if unknown:
             shown = sorted(unknown)[:_MAX_SHOWN]
             options = " ".join(f"--recode {quote(f'{name}:{value:.80}=VALUE')}" for value in shown)
@@ -182,41 +212,39 @@ class ColumnMapper:
             self.proposals.append(f"{self.column.name}: read {other!r} as the decimal separator")
 
     def _resolve_units(self) -> None:
-        name, target, conversions = self.column.name, self.column.unit, self.rules.conversions
-        given, factor = self._answers.units.get(name), self._answers.factors.get(name)
+        name, target, conversions = self.column.name, self._target_unit, self.rules.conversions
         is_mixed = sum(find_conversion(unit, target) is None for unit in self._units) > 1
         for stated in sorted(self._units):
-            known = find_conversion(stated, target)
-            answered = given and find_conversion(given, target)
-            if stated and known:
-                if factor or given:
-                    self._check_answer_is_needed(stated, given)
+            known = find_conversion(stated, target) if stated else None
+            given, factor = self._answers.units.get(name), self._answers.factors.get(name)
+            if stated != self._header_unit and len(self._units) > 1 and is_known_unit(stated):
+                # The answer is about the other cells, unless these need a factor.
+                given, factor = None, None if known else factor
+            answered = (factor, 0.0) if factor else given and find_conversion(given, target)
+            if is_mixed and not known and stated != self._header_unit:
+                conversions.pop(stated, None)  # Its cells are listed as mismatches.
+            elif answered:
+                conversions[stated] = answered
+            elif known and not given:
                 if known != IDENTITY and stated not in conversions:
                     self.proposals.append(f"{name}: convert {stated} to {target}")
-                conversions[stated] = known
-            elif is_mixed and stated != self._header_unit:
-                conversions.pop(stated, None)  # Its cells are listed as mismatches.
-            elif factor:
-                conversions[stated] = (factor, 0.0)
-            elif answered and not is_known_unit(stated):
-                conversions[stated] = answered
+                conversions.setdefault(stated, known)
             elif not target:
                 conversions.setdefault(stated, IDENTITY)
             elif given or stated not in conversions:
                 self.questions.append(
-                    f"{name}: cannot convert {stated or given} to {target}; specify the "
+                    f"{name}: cannot convert {given or stated} to {target}; specify the "
                     f"multiplier with --factor {quote(f'{name}=NUMBER')}"
                     if stated or given
                     else f"{name}: the file states no unit, and the study uses {target}; specify "
                     f"the file's with --unit {quote(f'{name}=UNIT')}"
                 )
-
-    def _check_answer_is_needed(self, stated: str, given: str | None) -> None:
-        if len(self._units) == 1 and find_conversion(stated, given or "") != IDENTITY:
-            self.questions.append(
-                f"{self.column.name}: the file states the unit {stated}; correct the file, or omit "
-                "--unit and --factor"
-            )
+            used = tuple(conversions.get(stated, ()))
+            if (known and used != known) or (
+                given and not (known or factor) and is_known_unit(stated)
+            ):
+                text = f"warning: {name}: your answer overrides the file's unit, {stated}"
+                self.notes.append(ImportNote(text, f"--unit {quote(f'{name}={stated}')}"))
 
     def _resolve_dates(self, given: DateOrder | None) -> None:
         name, example = self.column.name, min(self._dates)
@@ -228,8 +256,6 @@ class ColumnMapper:
                 return
             given = orders[0]
             self.proposals.append(f"{name}: read dates such as {example} with the {given} first")
-        if self.rules.dates is None and not re.search(r"\d{4}", example):
-            self.proposals.append(f"{name}: read two-digit years as 1969 to 2068")
         self.rules.dates = given or self.rules.dates
 
     def convert(self, cell: str) -> str:
@@ -252,7 +278,7 @@ class ColumnMapper:
         if kind not in ("number", "date") or self.questions:
             return cell
         if kind == "date":
-            value = parse_date_as_epoch_days(cell, self.rules.dates)
+            value = parse_date_as_epoch_days(cell, self.rules.dates, self._century)
         else:
             value = parse_number(cell, ".") if is_recoded else self._convert_number(cell)
         if value is None or not math.isfinite(value):

@@ -103,6 +103,7 @@ def import_with_dictionary(
         mapping.options = {key: recorded[key] for key in recorded if key not in _COLUMN_OPTIONS}
         notes = [
             *source.notes(form),
+            *mapper.report.notes,
             *inherited_notes(options, source.options),
             *change_notes(previous, mapping, declared),
         ]

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from roost.tables.diagnostics import TableError
+from roost.tables.diagnostics import ImportNote, TableError
 
 MAX_MISMATCHES_PER_COLUMN: Final = 1000
 _MAX_SHOWN: Final = 10
@@ -29,12 +29,14 @@ class ConformanceReport:
         questions: The ambiguities, each with the options that resolve it.
         mismatches: The first cells of each column that do not conform.
         counts: The number of all such cells, by column.
+        notes: The findings that need no confirmation.
     """
 
     proposals: list[str] = field(default_factory=list)
     questions: list[str] = field(default_factory=list)
     mismatches: list[Mismatch] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
+    notes: list[ImportNote] = field(default_factory=list)
 
     def add(self, mismatch: Mismatch) -> None:
         """Count a mismatch, and store it unless its column has too many."""

@@ -14,7 +14,7 @@ from roost.tables.dictionary.column_mapper import CellMismatchError, ColumnMappe
 from roost.tables.dictionary.mapping import ColumnMapping, MappingAnswers, TableMapping
 from roost.tables.dictionary.report import ConformanceReport, Mismatch
 from roost.tables.dictionary.table_schema import columns_digest
-from roost.tables.dictionary.units import BRACKETS, find_conversion
+from roost.tables.dictionary.units import BRACKETS, find_conversion, unit_in_brackets
 from roost.tables.inference.reader import ReadOptions, TableFormat
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.public_columns import DataDictionary, PublicColumn
@@ -78,7 +78,7 @@ class TableMapper:
             if name not in columns:
                 raise TableError(f"the dictionary has no column {name!r}: {', '.join(columns)}")
         for name in (*answers.units, *answers.factors):
-            if not columns[name].unit:
+            if not (columns[name].unit or unit_in_brackets(columns[name].title)):
                 raise TableError(f"cannot convert {name!r}: the dictionary gives it no unit")
         for name in answers.sources.values():
             if name not in self._names:
@@ -146,9 +146,11 @@ class TableMapper:
             for mapper, cell in cells:
                 mapper.observe(cell)
         for mapper in self.mappers.values():
-            mapper.resolve(self._options.dates)
+            century = self._options.century_of(mapper.column.name, mapper.rules.source)
+            mapper.resolve(self._options.dates, century)
             self.report.proposals += mapper.proposals
             self.report.questions += mapper.questions
+            self.report.notes += mapper.notes
         with path.open("w", newline="", encoding="utf-8") as file:
             writer = csv.writer(file)
             writer.writerow(mapper.column.name for mapper in self.mappers.values())

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from roost.tables.diagnostics import ImportNote, TableError
 from roost.tables.files.columnar import columnar_rows
+from roost.tables.files.footnotes import FootnoteFilter
 from roost.tables.files.json_rows import json_rows
 from roost.tables.files.spreadsheets import sheet_rows
 from roost.tables.files.unsupported_formats import SIGNATURE_BYTES
@@ -33,6 +34,7 @@ def open_as_text(
     notes: list[ImportNote] | None = None,
     *,
     format_nested: Callable[[str, Any], str] | None = None,
+    footnotes: FootnoteFilter | None = None,
 ) -> Iterator[Path]:
     """Provide a table as a text file: the file itself, or a temporary CSV with the same name.
 
@@ -41,6 +43,7 @@ def open_as_text(
         sheet: For a workbook, the sheet; None selects the only visible sheet that has cells.
         notes: Receives findings about the file.
         format_nested: Converts a list or an object to text, given its column's name.
+        footnotes: Removes a sheet's footnotes; None keeps them.
 
     Raises:
         TableError: If the required reader is not installed, or the file is corrupt.
@@ -58,6 +61,8 @@ def open_as_text(
             text = Path(folder) / path.name
             with naming_full_disk(text), text.open("w", newline="", encoding="utf-8") as out:
                 rows: Iterable[Any] = read_rows(path, sheet, [] if notes is None else notes)
+                if footnotes and read_rows is sheet_rows:
+                    rows = footnotes.apply(rows)
                 if format_nested:
                     rows = _flatten_cells(iter(rows), format_nested)
                 csv.writer(out).writerows(map(format_cell, row) for row in rows)

@@ -16,6 +16,7 @@ from roost.tables.importing.identifier_detection import (
 )
 from roost.tables.parsing.categories import group_spellings
 from roost.tables.parsing.columns import Column
+from roost.tables.parsing.dates import default_century_note
 from roost.tables.parsing.numbers import explain_non_numeric, split_unit
 from roost.tables.stored_checks import StoredSummary, ValueRange
 
@@ -98,6 +99,8 @@ def _ambiguous_type_notes(column: Column) -> Iterator[ImportNote]:
     if column.kind == "number" and column.is_integer and (cell or _POSTCODE_HEADER.search(name)):
         code = cell or f"{column.minimum:.0f}"
         yield ImportNote(f"codes such as {code} in column {name!r} are read as numbers", as_words)
+    elif cell and column.kind == "date":
+        yield default_century_note(name)
     elif cell.isalpha() and column.kind == "yes/no" and column.minimum == column.maximum:
         yield ImportNote(f"column {name!r} holds only {cell!r}, and is read as yes/no", as_words)
     elif cell.isalpha() and len(column.words) == 1:

@@ -17,6 +17,7 @@ from roost.tables.parsing.columns import MAX_CATEGORIES, YES_NO, ColumnKind, is_
 from roost.tables.parsing.dates import (
     DateOrder,
     date_part_if_ambiguous,
+    date_part_if_short_year,
     is_date,
     is_duration,
     is_month,
@@ -89,6 +90,7 @@ class _ColumnEvidence:
     words: set[str] = field(default_factory=set)
     dates: dict[str, str] = field(default_factory=dict)
     """One cell for each day whose meaning depends on the field order."""
+    short_years: set[str] = field(default_factory=set)
     hashes: array[int] = field(default_factory=lambda: array("q"))
 
     @property
@@ -212,6 +214,8 @@ class ColumnTypeInferrer:
             seen.timed.observe(text, times, matches=is_time(text) or is_duration(text))
             dated = is_date(text)
             seen.dated.observe(text, times, matches=dated)
+            if dated and (day := date_part_if_short_year(text)):
+                seen.short_years.add(day)
             if dated and (day := date_part_if_ambiguous(text)):
                 seen.dates.setdefault(day, text)
             elif (point or comma) and not dated and _PLAIN.fullmatch(form := _form_of(text)):
@@ -331,6 +335,10 @@ class ColumnTypeInferrer:
     def ambiguous_dates(self, *columns: int) -> list[str]:
         """Return the dates in the given columns that depend on the day/month/year order."""
         return [date for at in columns for date in sorted(self._columns[at].dates.values())]
+
+    def short_year_dates(self, at: int) -> set[str]:
+        """Return a column's dates whose year has two digits."""
+        return self._columns[at].short_years
 
     def date_orders(self, *columns: int) -> tuple[DateOrder, ...]:
         """Return the day/month/year orders that fit the given columns; empty if they conflict."""

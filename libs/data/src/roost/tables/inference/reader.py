@@ -9,6 +9,7 @@ from __future__ import annotations
 import csv
 import io
 import itertools
+import re
 import sys
 from array import array
 from collections import Counter
@@ -46,7 +47,12 @@ from roost.tables.parsing.columns import (
     make_cell_key_encoder,
     make_cell_parser,
 )
-from roost.tables.parsing.dates import DATE_ORDERS, DateOrder, is_date_order_uncertain
+from roost.tables.parsing.dates import (
+    DATE_ORDERS,
+    DateOrder,
+    century_question,
+    is_date_order_uncertain,
+)
 from roost.tables.parsing.numbers import (
     KEEPABLE_MARKERS,
     is_missing,
@@ -115,6 +121,9 @@ class ReadOptions:
         not_missing: Built-in missing-value markers to read as ordinary values, in any case.
             ``therapy=None`` applies only to the column ``therapy``.
         header_row: The row with the column names, from 1.
+        century: The first of the 100 years that two digits stand for, such as ``1900``.
+            ``born=1930`` applies only to the column ``born``.
+        footnotes: Whether to ``skip`` or ``keep`` a sheet's last rows that have only a first cell.
         types: The stored type of each column, which applies if all its values fit.
         stored_decimal: The stored decimal separator, which applies unless the cells contradict it.
         verbatim: Whether Roost wrote the file, with one header row and only data below it.
@@ -139,9 +148,27 @@ class ReadOptions:
     analysis_only: frozenset[str] = frozenset()
     not_missing: frozenset[str] = frozenset()
     header_row: int | None = None
+    century: frozenset[str] = frozenset()
+    footnotes: Literal["skip", "keep"] | None = None
     types: Mapping[str, ColumnKind] = field(default_factory=dict, hash=False)
     stored_decimal: str = ""
     verbatim: bool = False
+
+    def century_of(self, *names: str) -> int | None:
+        """Return the century for a column with any of these names; None if it is unspecified.
+
+        Raises:
+            TableError: If a value of `century` is not a year.
+        """
+        years = {}
+        for entry in sorted(self.century):
+            name, _, year = entry.rpartition("=")
+            if not re.fullmatch(r"[12][0-9]{3}", year):
+                raise TableError(
+                    f"--century must be a year, as in 1900 or born=1930, got {entry!r}"
+                )
+            years[name] = int(year)
+        return next((years[name] for name in (*names, "") if name in years), None)
 
     def missing_markers(self, name: str) -> frozenset[str]:
         """Return the missing-value markers that apply to a column."""
@@ -368,10 +395,15 @@ def _infer_format(
     )
     dated = {at: columns[at].name for at in taken if columns[at].kind == "date"}
     order, open_dates = _date_order(types, dated, answers.dates)
-    questions += open_dates
+    short = [at for at in dated if not columns[at].century and types.short_year_dates(at)]
+    centuries = (century_question(dated[at], types.short_year_dates(at), order) for at in short)
+    questions += open_dates or filter(None, centuries)
+    for at in short:
+        columns[at].ambiguous_cell = min(types.short_year_dates(at))
     # Reading cannot confirm these decisions: their readers accept any cell, or either answer.
     is_open = (
         len(questions) > layout.doubtful
+        or short
         or any(column.others_missing or column.marked for column in columns)
         or (answers.dates is None and is_date_order_uncertain(types.ambiguous_dates(*dated)))
     )
@@ -456,6 +488,7 @@ def _column(
         missing_markers=answers.missing_markers(name),
         kept_markers=answers.kept_markers(name),
         ambiguous_cell="" if is_declared else types.example_ambiguous_cell(at),
+        century=answers.century_of(name),
         inferred_kind=inferred if is_declared and inferred != kind else "",
     )
 

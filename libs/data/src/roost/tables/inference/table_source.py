@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from roost.tables.diagnostics import ImportNote
 from roost.tables.files.csv_conversion import format_cell, open_as_text
+from roost.tables.files.footnotes import FootnoteFilter
 from roost.tables.files.row_source import LineAccount
 from roost.tables.inference.reader import ReadOptions, TableFormat
 
@@ -34,12 +35,14 @@ class TableSource:
         options: The options for reading that text.
         is_converted: Whether the source has another format, such as a workbook.
         file_notes: The findings of that conversion.
+        footnotes: The number of rows that it skipped as footnotes.
     """
 
     path: Path
     options: ReadOptions
     is_converted: bool
     file_notes: list[ImportNote] = field(default_factory=list)
+    footnotes: int = 0
 
     def notes(self, form: TableFormat) -> list[ImportNote]:
         """Return the notes on hidden, joined and skipped rows."""
@@ -59,6 +62,8 @@ class TableSource:
     def account(self, form: TableFormat) -> LineAccount:
         """Count the used, joined and skipped lines. In other formats than text, a row is a line."""
         account = form.source.count_lines(form.layout)
+        if self.footnotes:
+            account.skipped["footnote"] = self.footnotes
         return replace(account, joined=0) if self.is_converted else account
 
 
@@ -90,8 +95,11 @@ def open_table(
         yield TableSource(Path(table), options, is_converted=True)
     else:
         path, notes = Path(table), list[ImportNote]()
-        with open_as_text(path, options.sheet, notes, format_nested=format_nested) as text:
-            yield TableSource(text, options, text != path, notes)
+        footnotes = FootnoteFilter(path.name, options.footnotes, notes)
+        with open_as_text(
+            path, options.sheet, notes, format_nested=format_nested, footnotes=footnotes
+        ) as text:
+            yield TableSource(text, options, text != path, notes, footnotes.skipped)
 
 
 def verbatim_options(options: ReadOptions) -> ReadOptions:

@@ -23,6 +23,8 @@ OPTIONS: Final[dict[str, Any]] = {
     "header_row": int,
     "decimal": (".", ","),
     "dates": DATE_ORDERS,
+    "century": list,
+    "footnotes": ("skip", "keep"),
     "missing": list,
     "not_missing": list,
     "others_missing": bool,
@@ -196,6 +198,17 @@ def load_mapping(folder: Path) -> TableMapping:
         with suppress(ValueError, KeyError, TypeError, AttributeError):  # A damaged table has none.
             _recover_from_table(mapping, folder)
     return mapping
+
+
+def save_mapping(mapping: TableMapping, folder: Path) -> None:
+    """Store a dataset's mapping atomically."""
+    with files.staging_directory(folder) as staging:
+        mapping.save(mapping_file(folder), Path(staging))
+
+
+def copy_mapping(source: Path, folder: Path) -> None:
+    """Give a dataset the mapping of the one in the folder `source`."""
+    save_mapping(load_mapping(source), folder)
 
 
 def load_for_import(folder: Path, *, reset: bool) -> tuple[TableMapping, TableMapping]:

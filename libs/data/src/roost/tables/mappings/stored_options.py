@@ -30,7 +30,7 @@ def open_with_mapping(
         def enter(options: ReadOptions) -> TableSource:
             return stack.enter_context(open_table(table, options, format_nested=format_nested))
 
-        preferred = _fill(given, stored.options, "sheet")
+        preferred = _fill(given, stored.options, "sheet", "footnotes")
         try:
             source = enter(preferred)
         except TableError:
@@ -132,8 +132,11 @@ def _apply_values(given: ReadOptions, stored: TableMapping, names: set[str]) -> 
     keys = [*_CELL_OPTIONS, "exact_words"] if is_same else []
     keys += ["dates"] if is_same or "date" in types.values() else []
     words = {n for n in saved.get("words") or () if types.get(n, "words") in ("words", "empty")}
+    answered = {entry.rpartition("=")[0] for entry in given.century}
+    centuries = {e for e in inherit("century") if answered.isdisjoint(("", e.rpartition("=")[0]))}
     return replace(
         _fill(given, saved, *keys),
+        century=given.century | centuries,
         types={**types, **given.types},
         words=given.words | (words & names),
         missing=given.missing | (inherit("missing") - given.not_missing),

@@ -80,6 +80,7 @@ class Column:
         extremes: The smallest and largest values, which may include sentinels for missing data.
         ambiguous_cell: A cell that could have another type, such as the postcode 01067; or empty.
         inferred_kind: The type that the cells suggest, if a stored type overrides it; or empty.
+        century: The first of the 100 years that two digits stand for; None is the default.
     """
 
     name: str
@@ -102,6 +103,7 @@ class Column:
     extremes: ExtremeValues = field(default_factory=ExtremeValues)
     ambiguous_cell: str = field(default="", compare=False)
     inferred_kind: str = field(default="", compare=False)
+    century: int | None = None
 
     @property
     def minimum(self) -> float:
@@ -282,7 +284,7 @@ def _reader(column: Column, decimal: str, order: DateOrder | None) -> CellReader
         return lambda cells: parse_numbers(cells, decimal)
     readers: dict[str, Callable[[str], float | None]] = {
         "yes/no": lambda cell: (YES_NO | _DIGITS).get(cell.lower()),
-        "date": lambda cell: parse_date_as_epoch_days(cell, order),
+        "date": lambda cell: parse_date_as_epoch_days(cell, order, column.century),
         "time": parse_time_as_hours,
     }
     if column.others_missing:

@@ -5,6 +5,8 @@ import re
 from collections.abc import Collection
 from typing import Final, Literal, NamedTuple
 
+from roost.tables.diagnostics import AmbiguityQuestion, ImportNote
+
 DateOrder = Literal["day", "month", "year"]
 """The first field of an ambiguous date such as 03/04/26."""
 DATE_ORDERS: Final[tuple[DateOrder, ...]] = ("day", "month", "year")
@@ -62,8 +64,8 @@ _EPOCH: Final = dt.date(1970, 1, 1).toordinal()
 _HALF_DAY: Final = 12
 _FULL_YEAR_DIGITS: Final = 4
 _TWO_DIGITS: Final = 2
-_PIVOT: Final = 68
-"""Two-digit years up to this one are in the 2000s, as in C and POSIX."""
+DEFAULT_CENTURY: Final = 1969
+"""The first of the 100 years that two digits stand for, as in C and POSIX."""
 
 
 class _Date(NamedTuple):
@@ -130,12 +132,15 @@ def parse_time_as_hours(cell: str) -> float | None:
     return _hours(match[1] or match[5], match[2], match[3], match[4] or match[6])
 
 
-def parse_date_as_epoch_days(cell: str, order: DateOrder | None) -> float | None:
+def parse_date_as_epoch_days(
+    cell: str, order: DateOrder | None, century: int | None = None
+) -> float | None:
     """Parse a date into days since 1970, with the time of day as a fraction.
 
     Args:
         cell: The text of the cell.
         order: The first field of an ambiguous date; None rejects ambiguous dates.
+        century: The first of the 100 years that two digits stand for; None is `DEFAULT_CENTURY`.
 
     Returns:
         The number of days, or None if the cell is not a valid date in this field order.
@@ -152,7 +157,8 @@ def parse_date_as_epoch_days(cell: str, order: DateOrder | None) -> float | None
         return None
     full_year = int(year)
     if len(year) == _TWO_DIGITS:
-        full_year += 2000 if full_year <= _PIVOT else 1900
+        first = century or DEFAULT_CENTURY
+        full_year = first + (full_year - first) % 100
     try:
         date = dt.date(full_year, int(month), int(day))
     except ValueError:
@@ -166,21 +172,52 @@ def date_part_if_ambiguous(cell: str) -> str | None:
     return parsed.sign.join(parsed.fields) if parsed and parsed.is_ambiguous else None
 
 
+def date_part_if_short_year(cell: str) -> str | None:
+    """Return a cell's date part if its year has two digits, otherwise None."""
+    parsed = None if cell[:_FULL_YEAR_DIGITS].isdigit() else _parse_date(cell)
+    if parsed is None or max(map(len, parsed.fields)) > _TWO_DIGITS:
+        return None
+    if parsed.is_ambiguous:
+        return parsed.sign.join(parsed.fields)
+    year, month, day = parsed.fields
+    return f"{day}-{_MONTHS[int(month) - 1][:3].title()}-{year}"
+
+
+def century_question(
+    column: str, dates: Collection[str], order: DateOrder | None
+) -> AmbiguityQuestion | None:
+    """Ask for the century of two-digit years, if the default would put one in the future."""
+    parsed = ((parse_date_as_epoch_days(date, order) or 0, date) for date in dates)
+    days, latest = max(parsed, default=(0, ""))
+    year, this_year = dt.date.fromordinal(_EPOCH + int(days)).year, dt.datetime.now(dt.UTC).year
+    if year <= this_year:
+        return None
+    return AmbiguityQuestion(
+        f"{latest} in column {column!r} could be in {year - 100} or {year}, depending on the "
+        "earliest possible year",
+        tuple(f"--century {f'{column}={first}'!r}" for first in (this_year - 99, DEFAULT_CENTURY)),
+    )
+
+
+def default_century_note(column: str) -> ImportNote:
+    """Return the note for a column whose two-digit years are read with the default century."""
+    text = f"two-digit years in column {column!r} are read as {DEFAULT_CENTURY} or later"
+    return ImportNote(text, f"--century {f'{column}=1900'!r}")
+
+
 def is_date_order_uncertain(cells: Collection[str]) -> bool:
     """Return whether year-first order is only a guess, as for dates such as 26-04-03."""
-    return bool(cells) and all(
-        "-" in cell and parse_date_as_epoch_days(cell, "year") is not None for cell in cells
-    )
+    return bool(cells) and all(parse_date_as_epoch_days(cell, "year") is not None for cell in cells)
 
 
 def possible_date_field_orders(cells: Collection[str]) -> tuple[DateOrder, ...]:
     """Return the day/month/year orders that fit a column's dates; empty if they conflict.
 
-    Year-first is considered only for dates like 26-04-03, and only if the data supports it: a
-    table has fewer distinct years than days.
+    Year-first is considered only if the data supports it: a table has
+    fewer distinct years than days.
     """
     ambiguous = [date for cell in cells if (date := _parse_date(cell)) and date.is_ambiguous]
-    if not ambiguous or any(date.sign == "." for date in ambiguous):  # nobody writes 12.31.2026
+    if not ambiguous:
         return ("day",)
     fits = [
         order
@@ -189,10 +226,12 @@ def possible_date_field_orders(cells: Collection[str]) -> tuple[DateOrder, ...]:
             parse_date_as_epoch_days("-".join(date.fields), order) is not None for date in ambiguous
         )
     ]
+    if any(date.sign == "." for date in ambiguous):  # nobody writes 12.31.2026
+        fits = ["day", "year"] if "year" in fits else ["day"]
     first, _, last = (
         len(set(values)) for values in zip(*(date.fields for date in ambiguous), strict=True)
     )
-    if len(fits) > 1 and "year" in fits and (first > last or ambiguous[0].sign == "/"):
+    if len(fits) > 1 and "year" in fits and first > last:
         fits.remove("year")
     return tuple(fits)
 
