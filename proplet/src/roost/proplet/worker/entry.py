@@ -64,7 +64,12 @@ def run_job(job: dict[str, Any], news: int) -> dict[str, Any]:
         return compile_module(job)
     from roost.proplet.worker.runner import run  # noqa: PLC0415 - the compiler does not need it
 
-    return run(job, lambda: send_status(news, {"news": "ready"}))
+    kind = None
+    if job.get("invoke"):
+        from roost.proplet.worker.invocation import ComponentCall, ModuleCall  # noqa: PLC0415 - costs 70 ms
+
+        kind = ComponentCall if job["component"] else ModuleCall
+    return run(job, lambda: send_status(news, {"news": "ready"}), kind)
 
 
 def die_with_parent(parent: int) -> None:

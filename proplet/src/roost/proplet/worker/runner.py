@@ -31,22 +31,21 @@ ANY = -1
 _NO_START = b"the module does not export _start; build it as a WASI command, or use --invoke"
 
 
-def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
+def run(
+    job: dict[str, Any], ready: Callable[[], None], kind: type[ModuleGuest] | None = None
+) -> dict[str, Any]:
     """Run a precompiled module or component with the job's arguments, mounts and limits.
 
     Args:
         job: The job description.
         ready: Called just before the guest starts.
+        kind: The class that runs it, or None for a command.
     """
     api = capi.load(job["library"])
     memory: Any = _EnginesMemory()
     if sys.platform == "linux":
         memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
-    kind = _ComponentGuest if job["component"] else ModuleGuest
-    if job.get("invoke"):
-        from roost.proplet.worker.invocation import ComponentCall, ModuleCall  # noqa: PLC0415 - costs 70 ms
-
-        kind = ComponentCall if job["component"] else ModuleCall
+    kind = kind or (_ComponentGuest if job["component"] else ModuleGuest)
     guest = kind(api, memory.creator, job)
     problem = guest.load(job["cwasm"])
     if problem is not None:
