@@ -167,6 +167,7 @@ nav:
       - reference/strategy-api.md
       - reference/rest-api.md
       - reference/data-formats.md
+      - reference/mappings.md
       - reference/statistics.md
       - reference/privacy.md
       - reference/dp-sgd-checks.md

@@ -285,10 +285,7 @@ def test_single_cell_with_a_different_unit_is_ambiguous(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("cells", "told"),
     [
-        (
-            "1 kg,200 g,3 kg,3 kg",
-            "'1 kg', '200 g' are treated as categories (override with --leave-out 'a'",
-        ),
+        ("1 kg,200 g,3 kg,3 kg", "'1 kg', '200 g' are treated as categories"),
         ("1.2.10,1.3.10,1.2.10,1.3.10", "'1.2.10', '1.3.10' are treated as categories"),
         ("1,2,-9999.0,3", "may mark a missing value (override with --missing -9999"),
     ],
@@ -409,7 +406,7 @@ def test_notes_name_the_column_and_the_override_option(tmp_path: Path) -> None:
     told = "\n".join(map(str, done.notes))
     assert "'patient_id' looks like an identifier" in told
     assert "--leave-out 'patient_id'" in told
-    assert "1 value is missing in column 'age'" in told
+    assert "over all devices: 1 in 'age'" in told
     assert "left out: 1 row without a 'ill'" in told
 
 

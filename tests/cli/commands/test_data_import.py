@@ -1,5 +1,8 @@
 """`roost data import` for statistics and with an id."""
 
+import re
+from pathlib import Path
+
 TABLE = "patient,age,days,died\n7,61,30,yes\n8,47,12,\n007,62,400,no\n"
 
 
@@ -8,10 +11,10 @@ def import_args(tmp_path, *options):
     return ["data", "import", tmp_path / "t.csv", "--data", tmp_path / "data", *options]
 
 
-def test_without_a_label_the_command_suggests_one(roost, tmp_path):
+def test_without_a_label_the_table_is_for_statistics(roost, tmp_path):
     result = roost(*import_args(tmp_path))
     assert (result.code, "3 rows with 4 columns" in result.out) == (0, True)
-    assert "--label 'died'" in result.err
+    assert "for statistics only (no label)" in result.out
     result = roost(*import_args(tmp_path, "--replace", "--predict", "number"))
     assert (result.code, "needs --label" in result.err) == (2, True)
 
@@ -22,3 +25,30 @@ def test_summary_reports_people_count_and_analysis_only_columns(roost, tmp_path)
     assert (summary["samples"], summary["analysis_rows"], summary["people"]) == (2, 3, 2)
     assert (summary["features"], summary["analysis_only"]) == (1, ["days"])
     assert "holds only per row" in roost(*args, "--replace").err
+
+
+def test_a_clean_wide_table_prints_few_lines_and_no_advice(roost, tmp_path):
+    names = [f"{kind}{n}" for n in range(15) for kind in ("dose", "grade")]
+    rows = [
+        names,
+        *([dose, grade] * 15 for dose in ("", "2.5", "4") for grade in ("0_no", "1_mild")),
+    ]
+    (tmp_path / "t.csv").write_text("\n".join(map(",".join, rows)))
+    command = ("data", "import", tmp_path / "t.csv", "--label", "grade0", "--data-dir", tmp_path)
+    result = roost(*command)
+    assert result.code == 0
+    assert len((result.out + result.err).splitlines()) <= 15
+    assert "--" not in result.err
+    assert "dose14" in roost(*command, "--replace", "--all-columns").out
+
+
+def test_the_mapping_page_runs_as_printed(roost, tmp_path, monkeypatch, capfd):
+    page = (Path(__file__).parents[3] / "docs/reference/mappings.md").read_text()
+    commands, program = re.findall(r"```(?:sh|python)\n(.*?)```", page, re.DOTALL)[:2]
+    monkeypatch.chdir(tmp_path)
+    for month in ("january", "february"):
+        Path(f"{month}.csv").write_text("age,last_seen,died\n50,2024-01-05,no\n61,2024-02-05,yes\n")
+    for command in commands.splitlines():
+        assert "date (analysis only)" in roost(*command.split()[1:]).out
+    exec(program, {})
+    assert "used=2, joined=0, skipped={'header': 1}" in capfd.readouterr().out

@@ -56,7 +56,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     sections={
         "Destination": "--on --data-dir --dataset --replace --reset-mapping",
         "Columns and rows": "--label --predict --id --missing-ids --leave-out --analysis-only "
-        "--words --exact-words --keep-totals",
+        "--words --exact-words --keep-totals --all-columns",
         **dictionary_import.SECTIONS,
         **data_media.SECTIONS,
         **TABLE_FORMAT_SECTIONS,
@@ -136,6 +136,9 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     help="Distinguish categories that differ only in case or spacing.",
 )
 @click.option("--keep-totals", is_flag=True, help="Keep a final row that totals the others.")
+@click.option(
+    "--all-columns", is_flag=True, help="Print the values of every column of a wide table."
+)
 @dictionary_import.options
 @data_media.options
 @with_broker_options
@@ -155,6 +158,7 @@ def import_(  # noqa: PLR0913 - an option each
     words: tuple[str, ...],
     exact_words: bool,
     keep_totals: bool,
+    all_columns: bool,
     **reading: Any,
 ) -> None:
     """Import a table, images, text or a time series.
@@ -208,8 +212,10 @@ def import_(  # noqa: PLR0913 - an option each
                 keep_totals=keep_totals,
                 reset_mapping=reset_mapping,
             )
-            report_import(call, table, location, is_replacement=had_data)
-        elif import_media := data_media.select_importer(call, files, media, label, options):
+            report_import(call, table, location, is_replacement=had_data, all_columns=all_columns)
+        elif import_media := data_media.select_importer(
+            call, files, media, label, options, reset_mapping=reset_mapping
+        ):
             data_media.report_dataset(call, import_media(folder), location)
         else:
             imported = import_table(
@@ -222,7 +228,9 @@ def import_(  # noqa: PLR0913 - an option each
                 keep_totals=keep_totals,
                 reset_mapping=reset_mapping,
             )
-            report_import(call, imported, location, is_replacement=had_data)
+            report_import(
+                call, imported, location, is_replacement=had_data, all_columns=all_columns
+            )
     _warn_if_unused(call, proplet, data)
 
 

@@ -253,6 +253,8 @@ def select_importer(
     given: Mapping[str, Any],
     label: str | None,
     reading: ReadOptions,
+    *,
+    reset_mapping: bool = False,
 ) -> Callable[[Path], ImportedDataset] | None:
     """Return the function that imports the paths into a folder, or None for a plain table.
 
@@ -291,10 +293,13 @@ def select_importer(
             options=reading,
             tokenizer=tokenizer,
             window=given.get("window", DEFAULT_WINDOW),
+            reset_mapping=reset_mapping,
         )
     if kind == "series":
         windows = SeriesOptions(**{k: v for k, v in given.items() if k in _OPTIONS_BY_KIND[kind]})
-        return lambda folder: import_series(paths[0], folder, model, windows, reading)
+        return lambda folder: import_series(
+            paths[0], folder, model, windows, reading, reset_mapping=reset_mapping
+        )
     return None
 
 

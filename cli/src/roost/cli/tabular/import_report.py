@@ -1,13 +1,19 @@
 """The output of `roost data import` for a table."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
+from typing import Final
 
 from roost.cli.options import CommandContext
 from roost.client.formatting.column_values import format_category_counts, format_column_values
 from roost.client.formatting.quantities import format_count
 from roost.tables import Column, ImportedTable, StoredTable
-from roost.tables.importing.preview import likeliest_label
+
+_MAX_LINES: Final = 15
+_POLICY_LINES: Final = 8
+"""The lines that an import with a dictionary needs for the policy and the conformance tag."""
+_ALWAYS_LISTED: Final = 5
+_MAX_NAMES: Final = 8
 
 
 def report_import(
@@ -16,6 +22,7 @@ def report_import(
     location: Mapping[str, object],
     *,
     is_replacement: bool,
+    all_columns: bool = False,
 ) -> None:
     """Print a table's columns, its size and all findings.
 
@@ -24,6 +31,7 @@ def report_import(
         table: The result of the import.
         location: The proplet, mount and folder that received it.
         is_replacement: Whether the mount existed before.
+        all_columns: Whether to list each column even if there are many.
     """
     label = table.label if isinstance(table, ImportedTable) else None
     summary = {
@@ -42,34 +50,51 @@ def report_import(
         "left_out": table.left_out,
         "notes": [str(note) for note in table.notes],
     }
+    notes = list(_notes(table, is_replacement=is_replacement, as_json=call.out.as_json))
     if not call.out.as_json:
-        call.out.table(("column", "type", "values"), _column_rows(table), empty="")
-    call.out.result(summary, f"{_describe_size(table)} are in {location['folder']}")
+        rows = list(_column_rows(table))
+        other_lines = 2 + len(notes) + _POLICY_LINES * table.features[0].is_public
+        if not all_columns and len(rows) > max(_ALWAYS_LISTED, _MAX_LINES - other_lines):
+            rows = list(_group_by_type(rows))
+        call.out.table(("column", "type", "values"), rows, empty="")
+    purpose = "" if label else ", for statistics only (no label)"
+    call.out.result(summary, f"{_describe_size(table)} are in {location['folder']}{purpose}")
+    for note in notes:
+        call.out.note(note)
+
+
+def _group_by_type(rows: Sequence[dict[str, object]]) -> Iterator[dict[str, object]]:
+    """Replace the rows of columns that share a type and a role with one row that names them."""
+    groups: dict[str, list[dict[str, object]]] = {}
+    for row in rows:
+        groups.setdefault(str(row.get("group", row["type"])), []).append(row)
+    for kind, group in groups.items():
+        names = ", ".join(str(row["column"]) for row in group[:_MAX_NAMES])
+        names += ", …" * (len(group) > _MAX_NAMES)
+        summary: dict[str, object] = {"column": f"({len(group)} columns)", "type": kind}
+        yield group[0] if len(group) == 1 else summary | {"values": names}
+
+
+def _notes(table: StoredTable, *, is_replacement: bool, as_json: bool) -> Iterator[str]:
+    names_by_reason: dict[str, list[str]] = {}
     for name, reason in table.left_out.items():
-        call.out.note(f"left out: {name}: {reason}")
-    for note in table.notes:
-        call.out.note(str(note))
+        names_by_reason.setdefault(reason, []).append(name)
+    for reason, names in names_by_reason.items():
+        yield f"left out: {', '.join(names)}: {reason}"
+    yield from map(str, table.notes)
     if table.people is not None:
         people = "1 person" if table.people == 1 else f"{table.people} people"
         earlier = ". Epsilon that was spent before on a table without --id holds only per row"
-        call.out.note(
+        yield (
             f"the rows belong to {people}; validation splits, thresholds and epsilon apply per "
             f"person{earlier if is_replacement else ''}"
         )
     columns = (*table.features, *table.analysis_only)
-    categorical = [repr(column.name) for column in columns if column.kind == "words"]
-    if categorical and not call.out.as_json:
-        use = "the model" if label else "statistics"
-        call.out.note(
-            f"the category names in {', '.join(categorical)} can leave the device and become part "
-            f"of {use}; use --leave-out for a column that identifies people"
-        )
-    if label is None:
-        call.out.note(
-            "without --label, the table can be analyzed with `roost stats`, but not trained on. To "
-            "train, repeat this command with --replace and the column to predict, such as "
-            f"--label {likeliest_label(table.features)!r}"
-        )
+    names = [repr(c.name) for c in columns if c.kind == "words" and not c.is_public]
+    if names and not as_json:
+        use = "the model" if isinstance(table, ImportedTable) else "statistics"
+        where = ", ".join(names)
+        yield f"the category names in {where} can leave the device and become part of {use}"
 
 
 def _describe_size(table: StoredTable) -> str:
@@ -87,6 +112,7 @@ def _column_rows(table: StoredTable) -> Iterator[dict[str, object]]:
             yield {
                 "column": column.name,
                 "type": _describe_kind(column) + role,
+                "group": _describe_kind(column).partition(",")[0] + role,
                 "values": format_column_values(column),
             }
     if isinstance(table, ImportedTable):

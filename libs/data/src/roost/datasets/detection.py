@@ -11,6 +11,7 @@ from roost.datasets.errors import DatasetError
 from roost.datasets.images import has_image_suffix
 from roost.datasets.text import has_table_suffix, has_text_suffix
 from roost.datasets.text_files import read_chunks
+from roost.datasets.unsupported_images import reject_dicom
 from roost.tables import ReadOptions, TableError
 from roost.tables.inference.reader import detect_format
 
@@ -35,6 +36,8 @@ def detect_kind(paths: Sequence[Path]) -> str:
     if first.is_dir():
         files = list(islice(walk_files(first), _FILES_EXAMINED))
         images, texts = (sum(map(test, files)) for test in (has_image_suffix, has_text_suffix))
+        if not images:
+            reject_dicom(first)
         if not images + texts:
             tables = "; import tables one by one" if any(map(has_table_suffix, files)) else ""
             raise DatasetError(f"{first} has no images or text files{tables}")

@@ -12,11 +12,12 @@ from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
-from roost.datasets.directories import DirectoryLayout, walk_files
+from roost.datasets.directories import DirectoryLayout, Source, walk_files
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape
 from roost.datasets.pixel_depth import DepthConverter
 from roost.datasets.previews import MAX_THUMBNAILS, THUMBNAIL_SIZE, preview_images
+from roost.datasets.unsupported_images import check_masks, reject_dicom
 from roost.datasets.writer import ImportedDataset, class_name, open_dataset
 
 if TYPE_CHECKING:
@@ -237,6 +238,17 @@ def _check_shape(shape: Shape, model: ModelInput | None) -> None:
         )
 
 
+def _find_images(
+    path: Path, model: ModelInput | None, leave_out: Collection[str], *, labeled: bool | None
+) -> tuple[list[Source], DirectoryLayout]:
+    if not any(map(_is_image, walk_files(path))):
+        reject_dicom(path)
+    layout = DirectoryLayout(_is_image, model, leave_out)
+    sources = layout.find_sources(path, labeled=labeled)
+    layout.notes += check_masks(sources, model.classes if model else ())
+    return sources, layout
+
+
 def import_images(
     path: str | Path,
     folder: str | Path,
@@ -275,8 +287,7 @@ def import_images(
     _load_formats()
     if path.is_file():
         raise DatasetError(f"{path} is a file; specify a directory with one subdirectory per class")
-    layout = DirectoryLayout(_is_image, model, leave_out)
-    sources = layout.find_sources(path, labeled=labeled)
+    sources, layout = _find_images(path, model, leave_out, labeled=labeled)
     with open_dataset(folder, model) as writer:
         for source in sources:  # before the slow part
             if source.label:

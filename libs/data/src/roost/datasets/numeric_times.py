@@ -19,6 +19,7 @@ _TIME_WORD: Final = re.compile(
     re.IGNORECASE,
 )
 _EPOCH: Final = dt.date(1970, 1, 1).toordinal()
+_PERIOD: Final = re.compile(r"(?:(\d{4})[-/ ]?)?([WQ])(\d\d?)(?:[-/ ](\d{4}))?")
 
 
 def parse_compact_dates(numbers: Iterable[float]) -> array[float] | None:
@@ -53,3 +54,17 @@ def holds_numeric_times(name: str, cells: Sequence[str]) -> bool:
     if all(map(_UNIX.fullmatch, cells)):
         return True
     return all(map(str.isdecimal, cells)) and parse_compact_dates(map(float, cells)) is not None
+
+
+def parse_period(cell: str) -> float | None:
+    """Number an ISO week (2025-W52) or a quarter (2025-Q4) consecutively; None for other text."""
+    match = _PERIOD.fullmatch(cell.strip().upper())
+    if match is None or bool(match[1]) == bool(match[4]):
+        return None
+    year, number = int(match[1] or match[4]), int(match[3])
+    try:
+        if match[2] == "W":
+            return dt.date.fromisocalendar(year, number, 1).toordinal() // 7
+        return 4 * year + dt.date(year, 3 * number, 1).month // 3
+    except ValueError:
+        return None

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from roost.datasets.calendar_columns import find_reopenings
+from roost.datasets.dataset_mapping import MappingUpdate
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape, squeeze
 from roost.datasets.previews import preview_window
@@ -142,7 +143,11 @@ def _check_targets(targets: Sequence[str], columns: Sequence[str]) -> Sequence[s
 
 
 def load_series(
-    path: Path, model: ModelInput | None, options: SeriesOptions, read_options: ReadOptions
+    path: Path,
+    model: ModelInput | None,
+    options: SeriesOptions,
+    read_options: ReadOptions,
+    mapping: MappingUpdate | None = None,
 ) -> tuple[Series, WindowLayout]:
     """Read, fill and scale a time series, and return it with the layout of its windows.
 
@@ -159,7 +164,7 @@ def load_series(
     columns = (model.columns if model else ()) or options.columns
     if len(set(columns)) < len(columns):
         raise DatasetError(f"--columns names a column twice: {format_names(columns)}")
-    series = read_series(path, read_options, columns, options.time, options.source)
+    series = read_series(path, read_options, columns, options.time, options.source, mapping)
     _check_units(series, model.units if model else (), path.name)
     for at, (name, values) in enumerate(series.columns.items()):
         for start, end in pairwise((0, *series.breaks, len(series))) if options.fill else ():
@@ -286,6 +291,8 @@ def import_series(
     model: ModelInput | None = None,
     options: SeriesOptions | None = None,
     read_options: ReadOptions | None = None,
+    *,
+    reset_mapping: bool = False,
 ) -> ImportedDataset:
     """Import windows of a time series into a data folder, replacing the data there.
 
@@ -295,6 +302,7 @@ def import_series(
         model: The model to prepare the windows for.
         options: How to cut the windows.
         read_options: How to read the file. Its `label` is the column of classes, if any.
+        reset_mapping: Whether to ignore how the replaced dataset was read.
 
     Raises:
         TableError: If the file is not a table, is too short, or does not fit the model.
@@ -309,7 +317,8 @@ def import_series(
             unused = read_options.leave_out | {read_options.label}
             read_options = replace(read_options, label="", leave_out=unused)
     stride = _choose_stride(model, options.stride)
-    series, inputs = load_series(path, model, options, read_options)
+    mapping = MappingUpdate.load(folder, "series", reset=reset_mapping)
+    series, inputs = load_series(path, model, options, read_options, mapping)
     forecast = _choose_forecast(model, inputs, options)
     if forecast and series.labels:
         raise DatasetError(
@@ -318,6 +327,7 @@ def import_series(
     length = inputs.rows + (forecast.rows if forecast else 0)
     segments = find_segments(series, length, options.max_gap)
     sides = split_rows(series, segments, length, options.holdout)
+    _require_time(series, length, path.name)
     windows = sum(len(range(0, len(rows) - length + 1, stride)) for rows in segments)
     check_size(windows * math.prod(inputs.shape) * array("f").itemsize)
     unlabeled = 0
@@ -337,13 +347,25 @@ def import_series(
         writer.notes += [*series.notes, *_stride_notes(model, stride)]
         if unlabeled:
             writer.notes.append(f"windows skipped because they have no label: {unlabeled}")
-        return writer.commit(
+        imported = writer.commit(
             folder,
             model.series_kind if model else "series",
             columns=inputs.columns,
             mean=model and model.mean,
             scale=model and model.scale,
             targets=forecast and forecast.columns,
+        )
+    mapping.save(folder)
+    return imported
+
+
+def _require_time(series: Series, length: int, file: str) -> None:
+    """Ask for the time column if the order of the rows matters, and a column may determine it."""
+    if length > 1 and series.time_candidates:
+        raise DatasetError(
+            f"{file}: no time column was recognized among {format_names(series.time_candidates)}. "
+            "Specify it with --time-column COLUMN, or use --time-column none if the rows run from "
+            "oldest to newest. If they come from several sensors or subjects, add --source COLUMN"
         )
 
 

@@ -36,6 +36,7 @@ class Series:
         keys: The values of the columns that may identify a row's source or recording.
         breaks: The first row of each recording except the first.
         has_business_days: Whether windows may span nights, weekends and holidays.
+        time_candidates: The columns that could hold the time, if none was recognized or specified.
     """
 
     columns: dict[str, array[float]]
@@ -48,6 +49,7 @@ class Series:
     keys: dict[str, array[float]] = field(default_factory=dict)
     breaks: list[int] = field(default_factory=list)
     has_business_days: bool = False
+    time_candidates: tuple[str, ...] = ()
 
     def __len__(self) -> int:
         return len(next(iter(self.columns.values())))

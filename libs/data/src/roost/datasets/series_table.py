@@ -15,22 +15,26 @@ from roost.datasets.calendar_columns import (
     find_calendar_fields,
     has_business_days,
 )
+from roost.datasets.dataset_mapping import MappingUpdate
 from roost.datasets.errors import DatasetError
 from roost.datasets.numeric_times import (
     changes_with_most_rows,
     holds_numeric_times,
     parse_compact_dates,
+    parse_period,
 )
 from roost.datasets.recordings import COUNTER_NAME, SOURCE_NAME
 from roost.datasets.series_rows import NO_SOURCE, SECONDS_PER_DAY, Series, order_rows
 from roost.datasets.table_columns import find_column
 from roost.datasets.writer import class_name
-from roost.tables import Column, ReadOptions, open_table
+from roost.tables import Column, ReadOptions
 from roost.tables.importing.quality_checks import marker_notes, sentinel_notes
 from roost.tables.importing.row_index import reason_to_drop_as_index
 from roost.tables.inference.reader import ColumnNeed, TableFormat, detect_format, read_table
+from roost.tables.mappings.stored_options import open_with_mapping
 from roost.tables.parsing.columns import CellReader, make_cell_parser
 from roost.tables.parsing.dates import is_month
+from roost.tables.parsing.numbers import is_missing
 from roost.tables.stored_checks import format_names
 
 NO_TIME: Final = "none"
@@ -52,8 +56,8 @@ _BATCH_ROWS: Final = 10_000
 class _ColumnSink:
     """A consumer that stores the parsed values of a table's columns."""
 
-    def __init__(self, leave_out: frozenset[str], source: str | None) -> None:
-        self._leave_out, self._source = leave_out, source
+    def __init__(self, leave_out: frozenset[str], source: str | None, time: str | None) -> None:
+        self._leave_out, self._source, self._time = leave_out, source, time
 
     def is_key(self, column: Column) -> bool:
         """Return whether a column may identify a row's source or recording."""
@@ -69,8 +73,12 @@ class _ColumnSink:
         self.form = form
         self.values = [array("d") for _ in form.columns]
         self.with_offsets: set[str] = set()
+        has_time = self._time and self._time != NO_TIME
+        self._clock = form.columns[find_column(form, self._time or "")] if has_time else None
 
     def wants(self, column: Column) -> ColumnNeed:
+        if column is self._clock and column.kind in ("words", "text"):
+            return lambda cells: [_read_period(column, cell) for cell in cells]
         if column.kind == "text" or column.name in self._leave_out:
             return "keys" if self.is_key(column) else None
         return self._make_utc_parser(column) if column.kind == "date" else "values"
@@ -100,6 +108,20 @@ class _ColumnSink:
         pass
 
 
+def _read_period(column: Column, cell: str) -> float:
+    period = math.nan if is_missing(cell) else parse_period(cell)
+    if period is None:
+        raise _unreadable_time_error(column)
+    return period
+
+
+def _unreadable_time_error(column: Column) -> DatasetError:
+    return DatasetError(
+        f"cannot read column {column.name!r} as dates, times or numbers; fix it, or use "
+        f"--time-column {NO_TIME} if the rows are in order"
+    )
+
+
 def _parse_offset_days(cell: str) -> float:
     """Return the UTC offset at the end of a timestamp, in days; 0 if it has none."""
     if (match := _UTC_OFFSET.search(cell)) is None:
@@ -114,6 +136,7 @@ def read_series(
     columns: Sequence[str] = (),
     time: str | None = None,
     source: str | None = None,
+    mapping: MappingUpdate | None = None,
 ) -> Series:
     """Read a time series from a table.
 
@@ -123,15 +146,19 @@ def read_series(
         columns: The columns to read, in order; empty reads all numeric ones.
         time: The time column, or `NO_TIME`; None detects it.
         source: The column that identifies each row's source, or `NO_SOURCE`; None detects it.
+        mapping: Supplies the stored options, and records the ones that were used.
 
     Raises:
         TableError: If the file is not a table, or a column is missing or not numeric.
         OSError: If the file cannot be read.
     """
-    with open_table(path, options) as opened:
+    given, mapping = options, mapping or MappingUpdate("series")
+    with open_with_mapping(path, mapping.stored, given) as opened:
         table = opened.path
-        options = _restrict_options(table, options, columns, time)
-        sink = _ColumnSink(options.leave_out, source)
+        time = time or mapping.column("time_column", opened)
+        source = source or mapping.column("source_column", opened)
+        options = _restrict_options(table, opened.options, columns, time)
+        sink = _ColumnSink(options.leave_out, source, time)
         read_table(table, options, sink)
         form = sink.form
         label = find_column(form, options.label) if options.label else None
@@ -159,20 +186,43 @@ def read_series(
     if combined := _set_calendar_times(series, sink, fields, clock, source):
         clock = combined
     elif clock:
-        _set_times(series, [(form.columns[at], sink.values[at]) for at in clock])
+        _set_times(
+            series, [(form.columns[at], sink.values[at]) for at in clock], is_requested=bool(time)
+        )
         series.is_utc = form.columns[clock[0]].name in sink.with_offsets
     if clock:
         used = " and ".join(repr(form.name(at)) for at in clock)
         notes += [] if time else [f"the time is in {used} (override with --time-column)"]
-    elif time is None:
+    sources = order_rows(series, source)
+    notes += mapping.record(
+        opened,
+        form,
+        given,
+        time_column=time or (form.name(clock[0]) if clock and not combined else None),
+        source_column=source or (sources[0] if len(sources) == 1 else None),
+    )
+    for name in sources:
+        if not columns and len(series.columns) > 1:
+            series.columns.pop(name, None)
+    if not clock and time is None:
         notes.append(
             "no time column was found, so rows stay in file order (override with --time-column)"
         )
-    for name in order_rows(series, source):
-        if not columns and len(series.columns) > 1:
-            series.columns.pop(name, None)
+        series.time_candidates = _find_time_candidates(
+            form, {options.label, *sources, *opened.options.leave_out}, wanted if columns else ()
+        )
     series.units = tuple(units[name] for name in series.columns)
     return series
+
+
+def _find_time_candidates(
+    form: TableFormat, taken: set[str], inputs: Sequence[int]
+) -> tuple[str, ...]:
+    """Return the columns without another role, unless a counter orders the rows."""
+    names = {at: form.name(at) for at in range(len(form.columns)) if form.name(at) not in taken}
+    if len(names) == 1 or any(COUNTER_NAME.fullmatch(column.name) for column in form.columns):
+        return ()
+    return tuple(name for at, name in names.items() if at not in inputs)
 
 
 def _restrict_options(
@@ -293,13 +343,13 @@ def _read_labels(column: Column, codes: array[float]) -> list[str | None]:
     return [None if math.isnan(code) else names[int(code)] for code in codes]
 
 
-def _set_times(series: Series, clock: Sequence[tuple[Column, array[float]]]) -> None:
+def _set_times(
+    series: Series, clock: Sequence[tuple[Column, array[float]]], *, is_requested: bool
+) -> None:
     column, times = clock[0]
-    if column.kind not in ("date", "time", "number"):
-        raise DatasetError(
-            f"cannot read column {column.name!r} as dates, times or numbers; fix it, or use "
-            f"--time-column {NO_TIME} if the rows are in order"
-        )
+    has_periods = is_requested and column.kind in ("words", "text")
+    if column.kind not in ("date", "time", "number") and not has_periods:
+        raise _unreadable_time_error(column)
     days = parse_compact_dates(times) if column.kind == "number" else None
     times, has_dates = days or times, column.kind == "date" or bool(days)
     if has_dates:

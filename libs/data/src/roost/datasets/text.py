@@ -8,6 +8,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from roost.datasets.dataset_mapping import MappingUpdate
 from roost.datasets.directories import DirectoryLayout, Source, walk_files
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
@@ -18,11 +19,12 @@ from roost.datasets.text_files import detect_encoding, read_chunks
 from roost.datasets.text_losses import TextLosses
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
 from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
-from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_table
+from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
 from roost.tables.importing.quality_checks import marker_notes
 from roost.tables.inference.reader import TableFormat, apply_missing_markers, detect_format
+from roost.tables.mappings.stored_options import open_with_mapping
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
 from roost.tables.stored_checks import format_names
 
@@ -106,6 +108,7 @@ def read_table_documents(
     options: ReadOptions,
     notes: list[str],
     id_column: str | None = None,
+    mapping: MappingUpdate | None = None,
 ) -> Iterator[Document]:
     """Yield the text of each row, with the class in the column `options.label` if that is set.
 
@@ -115,6 +118,7 @@ def read_table_documents(
         options: How to read the file.
         notes: Receives findings about the file, such as the number of rows without a label.
         id_column: The column that identifies the rows, or None.
+        mapping: Supplies the stored options, and records the ones that were used.
 
     Raises:
         TableError: If the file is not a table, or the columns are missing or ambiguous.
@@ -127,9 +131,11 @@ def read_table_documents(
         nested[name] = nested.get(name) or bool(content)
         return content or ""
 
-    with open_table(path, options, format_nested=format_nested) as source:
+    given, mapping = options, mapping or MappingUpdate("text")
+    with open_with_mapping(path, mapping.stored, given, format_nested=format_nested) as source:
         table = source.path
-        options = _detect_single_column(table, column, options)
+        column = column or mapping.column("text", source)
+        options = _detect_single_column(table, column, source.options)
         hinted = replace(
             options, label=options.label or column or id_column or ""
         )  # finds the header
@@ -138,20 +144,13 @@ def read_table_documents(
             raise AmbiguousTableError(path.name, questions)
         label = find_column(form, options.label) if options.label else None
         key = None if id_column is None else find_column(form, id_column)
-        candidates = [
-            form.name(at)
-            for at, candidate in enumerate(form.columns)
-            if candidate.kind in ("words", "text") and at not in (label, key)
-            if candidate.name not in options.leave_out
-        ]
-        if column is None and len(candidates) != 1:
-            names = format_names(candidates or form.layout.names)
-            raise DatasetError(f"{path.name}: specify the text column with --text, one of {names}")
-        text = find_column(form, column or candidates[0])
+        text = find_column(form, column or _only_text_column(form, {label, key}, options))
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
         form = replace(form, layout=_keep_first_texts(form, text))
         notes += map(str, source.notes(form))
+        if options.separator != _NO_SEPARATOR:  # A lone column of texts leaves nothing to decide.
+            notes += mapping.record(source, form, given, text=form.name(text))
         for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
@@ -165,6 +164,19 @@ def read_table_documents(
     notes += map(str, marker_notes(form.columns))
     if unlabeled:
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
+
+
+def _only_text_column(form: TableFormat, taken: set[int | None], options: ReadOptions) -> str:
+    candidates = [
+        form.name(at)
+        for at, column in enumerate(form.columns)
+        if column.kind in ("words", "text") and at not in taken
+        if column.name not in options.leave_out
+    ]
+    if len(candidates) != 1:
+        file, names = form.source.path.name, format_names(candidates or form.layout.names)
+        raise DatasetError(f"{file}: specify the text column with --text, one of {names}")
+    return candidates[0]
 
 
 def _keep_first_texts(form: TableFormat, text: int) -> Layout:
@@ -240,7 +252,7 @@ def _read_file_documents(
 
 def _find_documents(
     paths: Sequence[Path], model: ModelInput | None, column: str | None, options: ReadOptions,
-    layout: DirectoryLayout,
+    layout: DirectoryLayout, *, mapping: MappingUpdate,
 ) -> Iterator[Document]:  # fmt: skip
     labeled = None if model is None else not model.predicts_next_token
     if column or options.label or all(map(has_table_suffix, paths)):
@@ -250,7 +262,10 @@ def _find_documents(
                 if labeled
                 else "the model predicts the next token, so it needs no --label"
             )
-        tables = (read_table_documents(path, column, options, layout.notes) for path in paths)
+        tables = (
+            read_table_documents(path, column, options, layout.notes, None, mapping)
+            for path in paths
+        )
         return chain.from_iterable(tables)
     if len(paths) == 1 and paths[0].is_dir():
         sources = layout.find_sources(paths[0], labeled=labeled)
@@ -273,6 +288,7 @@ def import_text(
     options: ReadOptions | None = None,
     tokenizer: Tokenizer | None = None,
     window: int = DEFAULT_WINDOW,
+    reset_mapping: bool = False,
 ) -> ImportedDataset:
     """Import text into a data folder, replacing the data there.
 
@@ -287,6 +303,7 @@ def import_text(
         options: How to read the files. Its `label` is a table's column of classes.
         tokenizer: The tokenizer, if there is no model; None means bytes.
         window: The number of tokens in an input, if there is no model.
+        reset_mapping: Whether to ignore how the replaced dataset was read.
 
     Raises:
         TableError: If there is no text, or it does not fit the model.
@@ -308,14 +325,19 @@ def import_text(
         raise DatasetError(f"--window must be from 1 to {MAX_WINDOW} tokens, got {window}")
     layout = DirectoryLayout(has_text_suffix, model, options.leave_out)
     encoder = _DocumentEncoder(tokenizer or Tokenizer(), window, each_position=each_position)
+    mapping = MappingUpdate.load(folder, "text", reset=reset_mapping)
     with open_dataset(folder, model) as writer:
-        for document in _find_documents(files, model, text_column, options, layout):
+        for document in _find_documents(
+            files, model, text_column, options, layout, mapping=mapping
+        ):
             if document.label is not None:
                 writer.check_class(document.label, is_directory=files[0].is_dir())
             _store_document(document, encoder, writer)
         writer.summary.splits_words = encoder.tokenizer.type in ("hash", "vocabulary")
         writer.notes += [*layout.notes, *layout.skipped.notes(), *encoder.notes()]
-        return writer.commit(folder, "text", tokenizer=encoder.tokenizer.digest)
+        imported = writer.commit(folder, "text", tokenizer=encoder.tokenizer.digest)
+    mapping.save(folder)
+    return imported
 
 
 class _DocumentEncoder:

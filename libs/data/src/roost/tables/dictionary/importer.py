@@ -153,6 +153,8 @@ def declared_format(
             column.name,
             cast("ColumnKind", column.kind),
             column.unit,
+            is_declared=True,
+            is_public=True,
             kept_markers=KEEPABLE_MARKERS & {level.lower() for level in column.levels},
         )
         for column in (column_mapper.column for column_mapper in mapper.mappers.values())

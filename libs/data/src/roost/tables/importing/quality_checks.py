@@ -18,7 +18,7 @@ from roost.tables.parsing.categories import group_spellings
 from roost.tables.parsing.columns import Column
 from roost.tables.parsing.dates import default_century_note
 from roost.tables.parsing.numbers import explain_non_numeric, split_unit
-from roost.tables.stored_checks import StoredSummary, ValueRange
+from roost.tables.stored_checks import StoredSummary, ValueRange, format_names
 
 _UNNAMED: Final = re.compile(r"column \d+")
 """Matches the placeholder that `TableFormat.name` gives an unnamed column."""
@@ -70,9 +70,9 @@ def quality_notes(
             yield from _ambiguous_type_notes(column)
     for column in features:
         yield from _feature_notes(column)
-        if label is not None and column.missing:
-            yield _imputation_note(column)
         yield from _privacy_notes(column, f"--leave-out {column.name!r}")
+    yield from _unparsed_notes(features)
+    yield from _imputation_notes(features if label else ())
     for column in others:
         yield from _privacy_notes(column, f"--leave-out {column.name!r}")
     if label is not None:
@@ -149,9 +149,6 @@ def _feature_notes(column: Column) -> Iterator[ImportNote]:
         yield ImportNote(message, leave_out)
     elif _UNNAMED.match(name) and column.kind == "number" and column.is_integer:
         yield ImportNote(f"{name!r} has no name in the file, and may be a row index", leave_out)
-    elif _mostly_digits(column.words):
-        some = ", ".join(map(repr, islice(column.words, 2)))
-        yield ImportNote(f"in column {name!r}, {some} are treated as categories", leave_out)
     if column.kind == "number" and _are_days(column):
         message = f"dates such as {column.minimum:.0f} in column {name!r} are read as plain numbers"
         yield ImportNote(message, leave_out)
@@ -163,11 +160,26 @@ def _feature_notes(column: Column) -> Iterator[ImportNote]:
         yield ImportNote(message)
 
 
-def _imputation_note(column: Column) -> ImportNote:
-    is_categorical = column.kind == "words"
-    fill = "treated as no category" if is_categorical else "imputed with the mean over all devices"
-    some = "value is" if column.missing == 1 else "values are"
-    return ImportNote(f"{column.missing} {some} missing in column {column.name!r} and {fill}")
+def _unparsed_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
+    """Yield one note for the columns that may hold numbers or dates in an unknown format."""
+    if unparsed := [c for c in columns if not c.is_declared and _mostly_digits(c.words)]:
+        first, *others = unparsed
+        examples = ", ".join(map(repr, islice(first.words, 2)))
+        more = f", as are the values in {format_names([c.name for c in others])}" if others else ""
+        yield ImportNote(f"in column {first.name!r}, {examples} are treated as categories{more}")
+
+
+def _imputation_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
+    if incomplete := sorted((c for c in columns if c.missing), key=lambda c: -c.missing):
+        counts = ", ".join(f"{c.missing} in {c.name!r}" for c in incomplete[:_MAX_COLUMNS_SHOWN])
+        counts += ", …" * (len(incomplete) > _MAX_COLUMNS_SHOWN)
+        fills = {
+            "treated as no category"
+            if c.kind == "words"
+            else "imputed with the mean over all devices"
+            for c in incomplete
+        }
+        yield ImportNote(f"missing values are {' or '.join(sorted(fills))}: {counts}")
 
 
 def _header_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
@@ -189,7 +201,7 @@ def _header_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
 
 def _privacy_notes(column: Column, option: str = "") -> Iterator[ImportNote]:
     """Yield a warning if the categories of a column may identify people."""
-    if may_identify_people(column):
+    if not column.is_public and may_identify_people(column):
         text = (
             f"column {column.name!r} may identify people: its values, such as "
             f"{next(iter(column.words))!r}, can leave the device and become part of the model"

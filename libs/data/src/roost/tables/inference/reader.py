@@ -488,6 +488,7 @@ def _column(
         missing_markers=answers.missing_markers(name),
         kept_markers=answers.kept_markers(name),
         ambiguous_cell="" if is_declared else types.example_ambiguous_cell(at),
+        is_declared=is_declared,
         century=answers.century_of(name),
         inferred_kind=inferred if is_declared and inferred != kind else "",
     )

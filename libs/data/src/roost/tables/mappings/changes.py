@@ -50,7 +50,7 @@ def change_notes(
         *(stored.options.get("analysis_only") or ()),
         *(stored.options.get("leave_out") or ()),
     }
-    if features := (withheld & used) - {label, *new.options["analysis_only"]}:
+    if features := (withheld & used) - {label, *new.options.get("analysis_only", ())}:
         changes.append(f"no longer excluded from training: {format_names(sorted(features))}")
     if stored.reference and not new.reference:
         changes.append("its dictionary's codes and units no longer apply")

@@ -84,6 +84,7 @@ class TableMapping:
         units: The units that the file states for these columns.
         reference: The dictionary's `NAME@VERSION`, or `file`; empty if there is no dictionary.
         dictionary: Its Table Schema; empty if there is none or an earlier release imported it.
+        kind: The kind of dataset: `table`, `series` or `text`.
         checksum: The digest of the options and types as Roost saved them.
     """
 
@@ -95,6 +96,7 @@ class TableMapping:
     units: dict[str, str] = field(default_factory=dict)
     reference: str = ""
     dictionary: dict[str, Any] = field(default_factory=dict)
+    kind: str = "table"
     checksum: str = ""
 
     @property
@@ -211,14 +213,18 @@ def copy_mapping(source: Path, folder: Path) -> None:
     save_mapping(load_mapping(source), folder)
 
 
-def load_for_import(folder: Path, *, reset: bool) -> tuple[TableMapping, TableMapping]:
+def load_for_import(
+    folder: Path, kind: str = "table", *, reset: bool
+) -> tuple[TableMapping, TableMapping]:
     """Return the mapping that an import follows, and the one of the dataset that it replaces.
 
-    With `reset`, the first is empty, and an invalid file is no error.
+    With `reset`, the first is empty, and an invalid file is no error. Both are empty if the
+    dataset has another `kind`.
     """
     previous = TableMapping()
     with suppress(TableError) if reset else nullcontext():
         previous = load_mapping(folder)
+    previous = previous if previous.kind == kind else TableMapping()
     return TableMapping() if reset else previous, previous
 
 

@@ -54,7 +54,7 @@ def match_headings(options: ReadOptions, names: Collection[str]) -> ReadOptions:
     lookup = CategoryLookup(headings)
 
     def match(name: str) -> str:
-        index = lookup.index_of(normalize_nfc(name.strip())) if name.strip("01") else None
+        index = lookup.index_of(normalize_nfc(name.strip())) if name and name.strip("01") else None
         return name if index is None else headings[index]
 
     return replace(

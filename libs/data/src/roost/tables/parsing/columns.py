@@ -81,6 +81,8 @@ class Column:
         ambiguous_cell: A cell that could have another type, such as the postcode 01067; or empty.
         inferred_kind: The type that the cells suggest, if a stored type overrides it; or empty.
         century: The first of the 100 years that two digits stand for; None is the default.
+        is_declared: Whether an option, the stored mapping or a dictionary gives its type.
+        is_public: Whether a dictionary lists its categories.
     """
 
     name: str
@@ -104,6 +106,8 @@ class Column:
     ambiguous_cell: str = field(default="", compare=False)
     inferred_kind: str = field(default="", compare=False)
     century: int | None = None
+    is_declared: bool = field(default=False, compare=False)
+    is_public: bool = field(default=False, compare=False)
 
     @property
     def minimum(self) -> float:
