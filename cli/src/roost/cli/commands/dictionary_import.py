@@ -7,15 +7,18 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 import click
-from roost.cli.commands.policy_options import partner_option, warn_of_gaps
+from roost.cli.commands.policy_options import (
+    partner_option,
+    requester_option,
+    split_names,
+    warn_of_gaps,
+)
 from roost.cli.commands.stats_allow import (
     NO_PARTNERS_WARNING,
     StatisticsTerms,
     describe_terms,
     plan_grant,
     proposed_terms,
-    requester_option,
-    split_names,
     write_grant,
 )
 from roost.cli.device.policy_descriptions import is_statistics_grant

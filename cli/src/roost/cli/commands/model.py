@@ -6,12 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.commands import model_graph_predict, model_storage, model_torch
+from roost.cli.commands import model_dictionary, model_graph_predict, model_storage, model_torch
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import NOISY, format_evaluation, format_metrics
 from roost.cli.spellings import on_option, renamed_option
+from roost.cli.tabular import site_mapping
 from roost.cli.tabular.model_options import (
     DEFAULT_HIDDEN,
     parse_hidden,
@@ -33,7 +34,7 @@ from roost.client.model_download import resumable_download, save_model, temporar
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.graph_onnx.export import export_graph_onnx
-from roost.client.modeling.inference import predict_rows
+from roost.client.modeling.inference import predict_rows, require_schema
 from roost.client.modeling.onnx_export import export_onnx
 from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import (
@@ -50,6 +51,7 @@ from roost.client.privacy_protection import PrivacyProtection
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import model_index
 from roost.client.streaming_inference import LatestModelPredictor
+from roost.client.tabular.dictionaries import load_site_mapping
 from roost.client.tabular.model_builder import (
     QueryContext,
     model_from_sample,
@@ -87,8 +89,8 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
         "Model": "--name --arch --layers --type --hidden --seed",
         **model_torch.SECTION,
         "From the devices' tables": "--dataset --on --sum-of --min-category-rows",
-        "From a sample table": "--table --label --predict --leave-out --id --analysis-only "
-        "--words --exact-words",
+        "From a dictionary or a sample table": "--dictionary --table --label --predict "
+        "--leave-out --id --analysis-only --words --exact-words",
         **TABLE_FORMAT_SECTIONS,
     },
 )
@@ -115,8 +117,9 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "--label",
     metavar="COLUMN",
     show_default="guessed from the table",
-    help="Column to predict, with --table.",
+    help="Column to predict, with --dictionary or --table.",
 )
+@model_dictionary.option
 @sample_options
 @model_torch.options
 @click.option(
@@ -144,7 +147,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "--hidden",
     default=DEFAULT_HIDDEN,
     metavar="16,8",
-    help="With --dataset or --table, the size of each hidden layer, or 0 for none.",
+    help="For a tabular model, the size of each hidden layer, or 0 for none.",
 )
 @click.option("--seed", type=click.IntRange(min=0), default=0, help="Seed for the initial weights.")
 @click.option(
@@ -181,6 +184,11 @@ def init(  # noqa: PLR0913 - an option each
     """
     check_model_name(name)
     conversion = model_torch.pop_options(sample)
+    if (reference := sample.pop("dictionary")) is not None:
+        others = (arch, layers, mount, table, sum_of, min_category_rows, participants, conversion)
+        return model_dictionary.init(
+            call, reference, name, parse_hidden(hidden), seed, sample, others
+        )
     _check_sources(table, mount, sum_of, min_category_rows, sample)
     if conversion:
         return model_torch.init(call, name, seed, **conversion)
@@ -367,7 +375,7 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
     cls=SectionedCommand,
     example="new.csv --name fruit -o predictions.csv",
     common="--model --prompt",
-    sections={**model_graph_predict.SECTIONS, **TABLE_FORMAT_SECTIONS},
+    sections={**model_graph_predict.SECTIONS, **site_mapping.SECTION, **TABLE_FORMAT_SECTIONS},
 )
 @click.argument("paths", nargs=-1, metavar="PATH...", type=click.Path(path_type=Path))
 @click.option(
@@ -379,6 +387,7 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
 @output_option()
 @_name_option
 @model_graph_predict.options
+@site_mapping.options
 @table_format_options
 @with_broker_options
 def predict(
@@ -401,11 +410,16 @@ def predict(
     for path in paths:
         with convert_table_errors(path), nullcontext() if path.is_dir() else path.open("rb"):
             pass  # Open it now, or the error would be blamed on the output file.
-    with call.connect() as connection:
+    site = site_mapping.SiteSelection.pop(call, reading)
+    options, mapping, notes = build_parse_options(reading), None, list[str]()
+    with site.connect(call) as connection, convert_table_errors(*paths):
         version = find_version(connection, name, which)
         model = open_for_inference(connection, version, call.timeout_s)
-    notes: list[str] = []
-    options = build_parse_options(reading)
+        is_table = paths and ("schema" in model.metadata or site.dataset)
+        if is_table and (
+            dataset := site.find(paths[0], require_schema(model), options, name, notes)
+        ):
+            mapping = load_site_mapping(connection, dataset, call.timeout_s)
     with convert_table_errors(*paths), open_output_file(output) as out:
         if model.metadata.get("architecture") == GRAPH:
             predictions = model_graph_predict.predict(call, model, paths, given, options)
@@ -414,7 +428,7 @@ def predict(
         elif given or len(paths) > 1:
             raise UsageError(f"{version.topic} is not a graph model; specify only one table")
         else:
-            rows = predict_rows(model, paths[0], options, out, notes=notes)
+            rows = predict_rows(model, paths[0], options, out, notes=notes, mapping=mapping)
     for note in notes:
         call.out.note(note)
     if str(output) != "-":

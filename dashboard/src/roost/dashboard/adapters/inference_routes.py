@@ -96,8 +96,9 @@ def _predict(
         inputs = body.numbers if body.row is None else body.row
         if inputs is None:
             raise UsageError("this model takes `row` or `numbers`")
+        notes: list[str] = []
         try:
-            prediction = predict_one(model, inputs)
+            prediction = predict_one(model, inputs, notes)
         except TableError as error:
             raise UsageError(f"invalid row: {error}") from error
     return Prediction(
@@ -106,7 +107,8 @@ def _predict(
         certainty=prediction.probabilities.get(str(prediction.value)),
         probabilities=prediction.probabilities,
         unit=prediction.unit,
-        notes=[
+        notes=notes
+        + [
             f"unknown category {word!r} in column {column!r}: it matches none of the model's "
             "categories"
             for column, word in prediction.unknown.items()

@@ -33,6 +33,7 @@ from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
+from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary, load_site_mapping
 from roost.client.tabular.model_builder import (
     HIDDEN_SIZES,
     QueryContext,
@@ -43,6 +44,8 @@ from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.tensorfile import Array
 from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table, read_sample
+from roost.tables.dictionary.reading import read_dictionary
+from roost.tables.model_dictionary import columns_from_dictionary
 from roost.tables.public_columns import COLUMNS_KEY
 
 if TYPE_CHECKING:
@@ -158,6 +161,40 @@ class Models:
             return publish_new_model(
                 wire, name, model_from_sample(columns, hidden, seed), RESPONSE_TIMEOUT_S
             )
+
+    def init_from_dictionary(
+        self,
+        dictionary: str | Path,
+        *,
+        label: str,
+        name: str = DEFAULT_MODEL_NAME,
+        leave_out: Sequence[str] = (),
+        hidden: Sequence[int] = HIDDEN_SIZES,
+        seed: int = 0,
+    ) -> ModelVersion:
+        """Build a tabular model from a data dictionary with ranges, and publish it as version 0.
+
+        Args:
+            dictionary: A published dictionary (`NAME` or `NAME@VERSION`), or its file.
+            label: The column to predict.
+            name: The name of the new model.
+            leave_out: The columns that are not inputs, such as those that reveal the label.
+            hidden: The number of neurons in each hidden layer.
+            seed: The seed of the random weights.
+
+        Raises:
+            TableError: If a column is unknown, or a number or date has no range.
+            RoostError: If the dictionary does not exist, or the name is taken.
+        """
+        _check_new_model(name, hidden)
+        with self._connect() as wire:
+            if isinstance(dictionary, str) and REFERENCE.fullmatch(dictionary):
+                study = fetch_dictionary(wire, dictionary, RESPONSE_TIMEOUT_S)
+            else:
+                study = read_dictionary(Path(dictionary).expanduser(), log_notice)
+            columns = columns_from_dictionary(study, label, leave_out)
+            model = model_from_sample(columns, hidden, seed, study)
+            return publish_new_model(wire, name, model, RESPONSE_TIMEOUT_S)
 
     def init_from_torch(
         self,
@@ -407,16 +444,20 @@ class Models:
         which: str | int = "latest",
         name: str = DEFAULT_MODEL_NAME,
         answers: ReadOptions | None = None,
+        *,
+        dataset: str | Path | None = None,
     ) -> list[Prediction]:
         """Run inference with a tabular model and return a prediction for each row.
 
-        Unknown categories cause a warning, as do a file's hidden, joined or skipped rows.
+        Unknown categories and outliers cause a warning, as do hidden, joined or skipped rows.
 
         Args:
             table: A pandas DataFrame or a file: CSV, or Excel or Parquet if a reader is installed.
             which: The version, as for `pull`.
             name: The model's name.
             answers: Options for reading the file, where they cannot be detected.
+            dataset: The folder of an imported dataset, such as `/var/lib/roost/data/trial`, whose
+                headings, codes and units the table has. None means the model's own.
 
         Raises:
             UsageError: If the model is not a tabular model.
@@ -424,8 +465,12 @@ class Models:
         """
         model = self.pull(which, name).model
         notes: list[str] = []
+        mapping = None
+        if dataset is not None:
+            with self._connect() as wire:
+                mapping = load_site_mapping(wire, Path(dataset).expanduser(), RESPONSE_TIMEOUT_S)
         with _as_file(table, answers) as (file, reading):
-            predictions = predict(model, file, reading, notes)
+            predictions = predict(model, file, reading, notes, mapping)
         for note in notes:
             warnings.warn(note, stacklevel=2)
         return predictions

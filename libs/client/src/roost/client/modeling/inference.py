@@ -4,6 +4,7 @@ import io
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
@@ -18,19 +19,20 @@ from roost.tables import (
     OutputColumn,
     ReadOptions,
     Schema,
+    TableError,
     encode_record,
-    encode_table,
-    open_table,
     schema_from_json,
 )
-from roost.tables.files.row_source import Block
 from roost.tables.inference.reader import TableFormat
 from roost.tables.inference.table_source import TableInput
+from roost.tables.input_ranges import RangeCheck
+from roost.tables.mappings.stored_mapping import TableMapping
+from roost.tables.model_dictionary import decode_record, read_model_dictionary
+from roost.tables.prediction_input import open_prediction_input
 
 _PLACES: Final = 3
 
 Floats = NDArray[np.floating[Any]]
-_EncodedBlocks = Iterator[tuple[Block, list[list[float]]]]
 
 
 class Prediction(NamedTuple):
@@ -77,16 +79,15 @@ def require_schema(model: Model) -> Schema:
 
 
 def predict(
-    model: Model, file: TableInput, answers: ReadOptions, notes: list[str] | None = None
+    model: Model,
+    file: TableInput,
+    answers: ReadOptions,
+    notes: list[str] | None = None,
+    mapping: TableMapping | None = None,
 ) -> list[Prediction]:
     """Return a prediction for each row of a table. See `predict_rows` for arguments and errors."""
-    schema = require_schema(model)
-    with _open_table(file, schema, answers, None, notes) as (_, blocks):
-        return [
-            prediction
-            for _, inputs in blocks
-            for prediction in _predict_block(model, inputs, schema.output)
-        ]
+    with _predict_table(model, file, answers, None, notes, mapping) as (_, predictions):
+        return list(predictions)
 
 
 def predict_rows(
@@ -96,6 +97,7 @@ def predict_rows(
     out: BinaryIO,
     unknown: dict[str, str] | None = None,
     notes: list[str] | None = None,
+    mapping: TableMapping | None = None,
 ) -> int:
     """Write a table's rows as CSV, each with the model's prediction appended.
 
@@ -106,7 +108,8 @@ def predict_rows(
         out: Receives UTF-8 CSV with the input's separator. If the input was not plain UTF-8, the
             output starts with a byte order mark, which the spreadsheet that wrote it will need.
         unknown: Receives an example of an unknown category for each column that has one.
-        notes: Receives messages about unknown categories, and about hidden, joined or skipped rows.
+        notes: Receives messages about unknown categories, outliers, and joined or skipped rows.
+        mapping: The site's stored mapping, or None for a table in the model's own terms.
 
     Returns:
         The number of rows.
@@ -115,18 +118,20 @@ def predict_rows(
         TableError: If the file is not a table, or lacks one of the model's input columns.
     """
     schema = require_schema(model)
-    with _open_table(file, schema, answers, unknown, notes) as (form, blocks):
-        return _write_predictions(model, schema, form, blocks, out)
+    with _predict_table(model, file, answers, unknown, notes, mapping) as (form, predictions):
+        return _write_predictions(schema, form, predictions, out)
 
 
 def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, object]:
-    """Return a copy of a row with the model's prediction added.
+    """Return a copy of a row with the model's prediction, and any `model notes`, added.
 
     Raises:
         TableError: If one of the model's input columns is missing or has an invalid value.
     """
     schema = require_schema(model)
-    inputs = [[value] for value in encode_record(record, schema)]
+    notes: list[str] = []
+    inputs = [[value] for value in _encode_record(model, record, schema, {}, notes)]
+    record = {**record, "model notes": notes} if notes else record
     (prediction,) = _predict_block(model, inputs, schema.output)
     name = f"predicted {schema.output.name}"
     if isinstance(prediction.value, str):
@@ -143,8 +148,12 @@ def default_class_names(outputs: int) -> tuple[str, ...]:
     return tuple(map(str, range(max(2, outputs))))
 
 
-def predict_one(model: Model, about: Mapping[str, object] | Sequence[float]) -> DetailedPrediction:
+def predict_one(
+    model: Model, about: Mapping[str, object] | Sequence[float], notes: list[str] | None = None
+) -> DetailedPrediction:
     """Run inference on one table row or, with a non-tabular model, on one feature vector.
+
+    `notes` receives a warning for each value outside the range that the model knows.
 
     Raises:
         RoostError: If the model belongs to a script.
@@ -154,7 +163,8 @@ def predict_one(model: Model, about: Mapping[str, object] | Sequence[float]) -> 
     layers, unknown = dense_layers(model), dict[str, str]()
     if isinstance(about, Mapping):
         schema = require_schema(model)
-        inputs, output = encode_record(about, schema, unknown), schema.output
+        inputs = _encode_record(model, about, schema, unknown, [] if notes is None else notes)
+        output = schema.output
     elif "schema" in model.metadata:
         names = ", ".join(column.name for column in require_schema(model).inputs)
         raise UsageError(f"the model expects a row with the columns {names}, not a vector")
@@ -182,29 +192,43 @@ def _softmax(scores: Floats) -> Floats:
     return probabilities
 
 
-@contextmanager
-def _open_table(
-    file: TableInput,
+def _encode_record(
+    model: Model,
+    record: Mapping[str, object],
     schema: Schema,
+    unknown: dict[str, str],
+    notes: list[str],
+) -> list[float]:
+    dictionary = read_model_dictionary(model.metadata)
+    inputs = encode_record(decode_record(record, dictionary), schema, unknown)
+    ranges = RangeCheck(schema, model.metadata, dictionary)
+    ranges.observe([[value] for value in inputs])
+    notes += ranges.notes()
+    return inputs
+
+
+@contextmanager
+def _predict_table(
+    model: Model,
+    file: TableInput,
     answers: ReadOptions,
     unknown: dict[str, str] | None,
     notes: list[str] | None,
-) -> Iterator[tuple[TableFormat, _EncodedBlocks]]:
-    """Yield a table's format and encoded rows, and add to `notes` once the block has read them."""
-    unknown = {} if unknown is None else unknown
-    with open_table(file, answers) as table:
-        form, blocks = encode_table(table.path, schema, table.options, unknown)
-        yield form, blocks
+    mapping: TableMapping | None,
+) -> Iterator[tuple[TableFormat, Iterator[Prediction]]]:
+    """Yield a table's format and predictions, and add to `notes` once the block has read them."""
+    schema, unknown = require_schema(model), {} if unknown is None else unknown
+    with open_prediction_input(
+        file, schema, model.metadata, answers, mapping or TableMapping(), unknown
+    ) as table:
+        blocks = (_predict_block(model, inputs, schema.output) for inputs in table.blocks)
+        yield table.form, chain.from_iterable(blocks)
         if notes is not None:
-            notes += map(str, table.notes(form))
-            notes += (
-                f"the model does not know {word!r} in column {column!r}; it matches no category"
-                for column, word in unknown.items()
-            )
+            notes += table.notes
 
 
 def _write_predictions(
-    model: Model, schema: Schema, form: TableFormat, blocks: _EncodedBlocks, out: BinaryIO
+    schema: Schema, form: TableFormat, predictions: Iterator[Prediction], out: BinaryIO
 ) -> int:
     encoding = "utf-8" if form.source.encoding == "utf-8" else "utf-8-sig"
     text = io.TextIOWrapper(out, encoding=encoding, newline="", write_through=True)
@@ -213,16 +237,17 @@ def _write_predictions(
     added_names = [name, "certainty"] if schema.output.classes else [name]
     write_rows(text, [[*form.layout.names, *added_names]], separator=separator)
     rows = 0
-    for block, inputs in blocks:
-        predictions = _predict_block(model, inputs, schema.output)
-        block_rows = zip(zip(*block, strict=True), predictions, strict=True)
+    for block in form.source.iter_row_blocks(form.layout):
+        block_rows = zip(zip(*block, strict=True), islice(predictions, len(block[0])), strict=True)
         extended = (
             [*cells, *_cells(prediction, schema.output, form.decimal)]
             for cells, prediction in block_rows
         )
         write_rows(text, extended, separator=separator)
-        rows += len(predictions)
+        rows += len(block[0])
     text.detach()
+    if next(predictions, None) is not None:
+        raise TableError(f"{form.source.path.name} changed while it was being read")
     return rows
 
 

@@ -7,6 +7,7 @@ import json
 import re
 from collections.abc import Iterable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
@@ -16,6 +17,7 @@ from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.presence import Presence
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
+from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.public_columns import DataDictionary
 from roost.wire.name_lists import abbreviate_names
 
@@ -110,3 +112,18 @@ def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]
         return [f"All tables conform to the data dictionary: {groups}."]
     problem = "the tables do not share one data dictionary, so codes and units may differ"
     return [f"Warning: {problem}: {groups}. Ask the owners to import again with --dictionary."]
+
+
+def load_site_mapping(wire: BrokerConnection, dataset: Path, timeout_s: float) -> TableMapping:
+    """Return a dataset's mapping, with the dictionary that an earlier release did not store.
+
+    Raises:
+        UsageError: If the folder holds no imported table.
+    """
+    mapping = load_mapping(dataset)
+    if not mapping.headings:
+        raise UsageError(f"{dataset} is not an imported table; `roost data list` shows them")
+    if "@" in mapping.reference and not mapping.dictionary:
+        dictionary = fetch_dictionary(wire, mapping.reference, timeout_s)
+        mapping.dictionary = format_table_schema(dictionary)
+    return mapping

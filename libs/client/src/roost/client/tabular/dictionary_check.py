@@ -53,6 +53,14 @@ def fetch_shared_categories(
     return {}
 
 
+def fetch_common_dictionary(
+    context: QueryContext, presences: Iterable[Presence], mount: str
+) -> DataDictionary | None:
+    """Return the published dictionary to which all tables conform, if there is one."""
+    tags = _table_tags(presences, mount)
+    return _fetch_tagged(context.wire, tags.pop(), context.timeout_s) if len(tags) == 1 else None
+
+
 def _table_tags(presences: Iterable[Presence], mount: str) -> set[str]:
     return {(p.mount_tags or {}).get(mount, "") for p in presences if mount in p.mounts}
 

@@ -32,7 +32,7 @@ from roost.client.tabular.device_queries import (
     query_devices,
 )
 from roost.client.tabular.dictionaries import describe_conformance
-from roost.client.tabular.dictionary_check import check_model_columns
+from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelFormat
@@ -41,7 +41,8 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import PublicColumns, Schema, schema_from_json
-from roost.tables.public_columns import COLUMNS_KEY
+from roost.tables.model_dictionary import dictionary_metadata
+from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.column_statistics import schema_for_devices
 
 __all__ = [
@@ -97,7 +98,11 @@ def publish_tabular_model(
     schema, fitting = builder.build(names, test_on)
     inputs = ", ".join(column.name for column in schema.inputs)
     survey.tell(f"{name} predicts {schema.output.name} from {inputs}")
-    model = model_from_schema(schema, hidden, seed)
+    used = set(fitting)
+    presences = (p for p in list_retained(survey.wire, PRESENCE, Presence) if p.proplet_id in used)
+    model = model_from_schema(
+        schema, hidden, seed, fetch_common_dictionary(survey, presences, mount)
+    )
     return publish_new_model(survey.wire, name, model, survey.timeout_s), fitting
 
 
@@ -266,21 +271,30 @@ def query_table_summaries(
     return replies.answers, replies.problems
 
 
-def model_from_sample(columns: PublicColumns, hidden: Sequence[int], seed: int) -> Model:
+def model_from_sample(
+    columns: PublicColumns,
+    hidden: Sequence[int],
+    seed: int,
+    dictionary: DataDictionary | None = None,
+) -> Model:
     """Build an untrained model from public columns, which are stored in its metadata."""
-    model = model_from_schema(columns.schema(), hidden, seed)
+    model = model_from_schema(columns.schema(), hidden, seed, dictionary)
     return replace(model, metadata={**model.metadata, COLUMNS_KEY: columns.to_json()})
 
 
-def model_from_schema(schema: Schema, hidden: Sequence[int], seed: int) -> Model:
+def model_from_schema(
+    schema: Schema, hidden: Sequence[int], seed: int, dictionary: DataDictionary | None = None
+) -> Model:
     """Create an untrained MLP for a schema.
 
     Args:
         schema: The model's inputs and output. It is stored in the model's metadata.
         hidden: The number of neurons in each hidden layer.
         seed: The seed for the random weights.
+        dictionary: The definitions of the inputs, which the model then carries.
     """
     inputs, outputs = schema.sizes
     tensors = init_mlp([inputs, *hidden, outputs], seed)
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
+    metadata |= dictionary_metadata(dictionary, schema)
     return Model(ModelFormat.SAFETENSORS, tensors, metadata)

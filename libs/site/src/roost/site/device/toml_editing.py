@@ -78,7 +78,9 @@ def _format(value: Any) -> Any:
         table.update(value)
         return table
     if isinstance(value, list) and len(value) > _MAX_INLINE_ITEMS:
-        return tomlkit.item(value).multiline(multiline=True)
+        array = tomlkit.array()
+        array.extend(value)
+        return array.multiline(multiline=True)
     return value
 
 

@@ -1,0 +1,166 @@
+"""Reading a table for inference as the site's import would (DICT-041)."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from roost.tables.diagnostics import TableError
+from roost.tables.dictionary.report import NonconformingTableError
+from roost.tables.dictionary.table_schema import columns_digest
+from roost.tables.dictionary.units import IDENTITY
+from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
+from roost.tables.inference.table_source import TableInput
+from roost.tables.input_ranges import RangeCheck
+from roost.tables.mapped_table import MappedTable, open_mapped_table, stored_dictionary
+from roost.tables.mappings.stored_mapping import ColumnMapping, TableMapping, load_mapping
+from roost.tables.mappings.stored_options import open_with_mapping
+from roost.tables.model_dictionary import read_model_dictionary
+from roost.tables.public_columns import DataDictionary, PublicColumn
+from roost.tables.schemas.schema import Schema
+from roost.tables.schemas.table_encoding import encode_table
+from roost.tables.stored_checks import format_names
+
+
+@dataclass(frozen=True)
+class PredictionInput:
+    """A table that is encoded for a model.
+
+    Attributes:
+        form: The format of the table as it was given.
+        blocks: Its rows in blocks, each with one list of values per network input.
+        notes: The findings, which are complete after the last block.
+    """
+
+    form: TableFormat
+    blocks: Iterator[list[list[float]]]
+    notes: list[str]
+
+
+@contextmanager
+def open_prediction_input(
+    table: TableInput,
+    schema: Schema,
+    metadata: Mapping[str, Any],
+    options: ReadOptions,
+    mapping: TableMapping,
+    unknown: dict[str, str],
+) -> Iterator[PredictionInput]:
+    """Open a table under a site's mapping, which may be empty, and the model's dictionary.
+
+    `unknown` receives an example of an unknown category for each column that has one.
+
+    Raises:
+        TableError: If the table lacks an input, or does not conform to the dictionary.
+    """
+    dictionary = stored_dictionary(mapping) or read_model_dictionary(metadata)
+    ranges = RangeCheck(schema, metadata, dictionary)
+    with ExitStack() as stack:
+        if dictionary is None and not mapping.reference:
+            source = stack.enter_context(open_with_mapping(table, mapping, options))
+            form, encoded = encode_table(source.path, schema, source.options, unknown)
+            notes = list(map(str, source.notes(form)))
+        else:
+            mapped = stack.enter_context(_convert(table, schema, options, mapping, dictionary))
+            _, encoded = encode_table(mapped.form.source.path, schema, mapped.options, unknown)
+            form, notes = mapped.source_form, [*map(str, mapped.notes), *mapped.proposals]
+
+        def blocks() -> Iterator[list[list[float]]]:
+            for _, inputs in encoded:
+                ranges.observe(inputs)
+                yield inputs
+            notes.extend(ranges.notes())
+            notes.extend(
+                f"the model does not know {word!r} in column {column!r}; it matches no category"
+                for column, word in unknown.items()
+            )
+
+        yield PredictionInput(form, blocks(), notes)
+
+
+@contextmanager
+def _convert(
+    table: TableInput,
+    schema: Schema,
+    options: ReadOptions,
+    mapping: TableMapping,
+    dictionary: DataDictionary | None,
+) -> Iterator[MappedTable]:
+    if dictionary is None:
+        raise TableError(
+            f"the dataset does not contain its dictionary ({mapping.reference}); import it again, "
+            "or use --no-mapping for a table with the model's own units and categories"
+        )
+    units = {column.name: column.unit for column in dictionary.columns}
+    for column in schema.inputs:
+        if column.name not in units:
+            raise TableError(f"the dataset has no column {column.name!r}, which the model needs")
+        if column.unit and units[column.name] not in ("", column.unit):
+            raise TableError(
+                f"the dataset has {column.name!r} in {units[column.name]}, but the model takes it "
+                f"in {column.unit}"
+            )
+    if not mapping.reference:
+        mapping = replace(mapping, columns={c.name: _harmonized(c) for c in dictionary.columns})
+    # A model accepts outliers, gaps and fractions that the study's import would refuse.
+    relaxed = (replace(c, bounds=None, required=False, integer=False) for c in dictionary.columns)
+    try:
+        with open_mapped_table(
+            table,
+            mapping,
+            options,
+            columns=[column.name for column in schema.inputs],
+            dictionary=replace(dictionary, columns=tuple(relaxed)),
+        ) as mapped:
+            yield mapped
+    except NonconformingTableError as error:
+        details = str(error).partition("\n")[2]
+        raise TableError(
+            "the table does not fit the model's dictionary. Correct it, or store these answers "
+            f"with `roost data import` and select that dataset with --dataset:\n{details}"
+        ) from error
+
+
+def _harmonized(column: PublicColumn) -> ColumnMapping:
+    """Return the rules of a column whose numbers have the model's unit, unless they state one."""
+    meaning = PublicColumn(column.name, column.kind, column.unit, codes=column.codes)
+    return ColumnMapping(column.name, columns_digest(meaning), conversions={"": IDENTITY})
+
+
+def find_dataset(
+    data: Path, table: Path, schema: Schema, options: ReadOptions, model: str, notes: list[str]
+) -> Path | None:
+    """Return the dataset in `data` whose mapping yields a model's inputs from a table, if any.
+
+    A dataset with the model's name takes precedence.
+
+    Raises:
+        TableError: If several datasets with different rules qualify.
+    """
+    inputs, rules = {column.name for column in schema.inputs}, dict[str, str]()
+    for folder in sorted(path for path in data.glob("[!.]*") if path.is_dir()):
+        mapping = load_mapping(folder)
+        if mapping.reference and inputs <= mapping.columns.keys():
+            headings = {mapping.columns[name].source for name in inputs}
+        elif inputs <= mapping.types.keys():
+            headings = inputs
+        else:
+            continue
+        if headings <= _read_headings(table, mapping, options):
+            values = [mapping.options.get(key) for key in ("missing", "dates", "century")]
+            rules[folder.name] = repr((values, list(map(mapping.columns.get, sorted(inputs)))))
+        else:
+            notes.append(f"the mapping of {folder.name!r} is not used: it has other headings")
+    if model not in rules and len(set(rules.values())) > 1:
+        raise TableError(
+            f"{table.name} fits the datasets {format_names(list(rules))}, which are read "
+            "differently; select one with --dataset, or use --no-mapping"
+        )
+    return data / (model if model in rules else next(iter(rules))) if rules else None
+
+
+def _read_headings(table: Path, mapping: TableMapping, options: ReadOptions) -> set[str]:
+    with suppress(TableError), open_with_mapping(table, mapping, options) as source:
+        return set(detect_layout(source.path, source.options, mapping.headings).names)
+    return set()
