@@ -46,7 +46,7 @@ def test_a_redcap_dictionary_survives_conversion_to_a_table_schema(tmp_path, enc
     [
         ({"name": "a"}, "'a' is defined twice"),
         ({"name": 1}, "field 2 must be an object"),
-        ({"type": "geojson"}, "the type must be one of"),
+        ({"type": "float"}, "the type must be one of"),
         ({"categories": "xy"}, "must be a list"),
         ({"categories": ["x", "X"]}, "defined twice"),
         ({"type": "number", "constraints": {"minimum": 2, "maximum": 1}}, "above the maximum"),
@@ -91,8 +91,9 @@ def test_choices_without_any_codes_are_their_own_codes(tmp_path):
     file.write_text(REDCAP.replace("1, None | 2, Drug, high dose", "Drug | Placebo"), "utf-8")
     assert read_dictionary(file).columns[1].levels == ("Drug", "Placebo")
     file.write_text(REDCAP.replace("high dose", "high | low"), "utf-8")
-    with pytest.raises(TableError, match="must be 'CODE, LABEL': 'low'"):
-        read_dictionary(file)
+    warnings = []
+    assert read_dictionary(file, warnings.append).columns[1].name == "height"
+    assert "warning: arm is left out: a choice must be 'CODE, LABEL': 'low'" in warnings
 
 
 def test_quotes_that_may_have_joined_rows_of_an_export_are_reported(tmp_path):

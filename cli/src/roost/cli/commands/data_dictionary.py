@@ -17,6 +17,7 @@ from roost.site.device import local_proplets
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.table_schema import format_table_schema
+from roost.tables.dictionary.visits import expand_forms
 
 
 @click.group("dictionary")
@@ -28,19 +29,38 @@ def dictionary() -> None:
     "publish",
     cls=SectionedCommand,
     sections={
-        "Dictionary": "--name",
+        "Dictionary": "--name --eligibility --once",
         "Proposed policy": "--analyses --columns --min-subset --min-cell --sum-of --requester",
     },
 )
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--name", required=True, metavar="NAME", help="Name of the study.")
+@click.option(
+    "--eligibility",
+    metavar="CONDITION",
+    help="Inclusion criteria, such as 'age >= 18 and sex == female'. Sites import only these rows.",
+)
+@click.option(
+    "--once",
+    multiple=True,
+    metavar="NAMES",
+    help="Columns or REDCap forms that are recorded once and apply to all of a person's visits.",
+)
 @study_term_options
 @with_broker_options
-def publish(call: CommandContext, file: Path, name: str, **terms: Any) -> None:
+def publish(
+    call: CommandContext,
+    file: Path,
+    name: str,
+    eligibility: str | None,
+    once: tuple[str, ...],
+    **terms: Any,
+) -> None:
     """Publish a data dictionary and a proposed policy.
 
-    FILE is a Frictionless Table Schema (JSON) or REDCap's data dictionary (CSV). A changed file or
-    policy becomes the next version. Each owner accepts both with `roost data import --dictionary`.
+    FILE is a Frictionless Table Schema (JSON or YAML) or REDCap's data dictionary (CSV). A changed
+    file or policy becomes the next version. Each owner accepts both with
+    `roost data import --dictionary`.
     """
     from roost.client.tabular.dictionaries import publish_dictionary  # noqa: PLC0415 - slow to import
 
@@ -51,7 +71,12 @@ def publish(call: CommandContext, file: Path, name: str, **terms: Any) -> None:
     }
     with convert_table_errors(file):
         study = read_dictionary(file, call.out.note)
-        study = replace(study, policy={**study.policy, **given})
+        study = replace(
+            study,
+            policy={**study.policy, **given},
+            eligibility=study.eligibility if eligibility is None else eligibility,
+            once=expand_forms(study, split_names("--once", once)) or study.once,
+        )
         proposed_terms(study)
         with call.connect() as connection:
             study = publish_dictionary(connection, name, study, call.timeout_s)

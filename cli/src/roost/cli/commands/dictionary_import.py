@@ -33,13 +33,15 @@ from roost.tables.dictionary.importer import conformance_tag, import_with_dictio
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.report import ConformanceReport, NonconformingTableError
+from roost.tables.dictionary.visits import visit_columns
 from roost.tables.mapped_table import has_mapped_columns, stored_dictionary
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.public_columns import DataDictionary
 
 SECTIONS: Final = {
-    "Data dictionary": "--dictionary --rename --recode --unit --factor --partner --requester --yes"
+    "Data dictionary": "--dictionary --rename --recode --unit --factor --form --partner "
+    "--requester --yes"
 }
 _INFERENCE_OPTIONS: Final = (
     "words", "exact_words", "not_missing", "others_missing", "drop_marks", "limits",
@@ -76,6 +78,12 @@ options = combine_options(
         metavar="COLUMN=NUMBER",
         help="Multiplier that converts to the dictionary's unit, such as 1/88.4. Can be repeated.",
     ),
+    click.option(
+        "--form",
+        multiple=True,
+        metavar="FORM=once|repeated",
+        help="Whether a REDCap form applies to all of a person's rows. Can be repeated.",
+    ),
     partner_option,
     requester_option,
     click.option("--yes", is_flag=True, help="Accept the proposed mapping and policy."),
@@ -111,6 +119,7 @@ class DictionaryImport:
     partners: tuple[str, ...]
     requesters: tuple[str, ...]
     yes: bool
+    form: tuple[str, ...] = ()
 
     @classmethod
     def pop(cls, arguments: dict[str, Any]) -> Self | None:
@@ -234,7 +243,9 @@ class DictionaryImport:
             if recodes.setdefault(column, {}).setdefault(old, new) != new:
                 raise UsageError(f"--recode gives {old!r} in {column} two meanings")
         numbers = {column: _parse_factor(text) for column, text in factors.items()}
-        return MappingAnswers(sources, recodes, units, numbers)
+        return MappingAnswers(
+            sources, recodes, units, numbers, parse_key_values("--form", self.form)
+        )
 
 
 def _ask(call: CommandContext) -> bool:
@@ -243,7 +254,8 @@ def _ask(call: CommandContext) -> bool:
 
 def _parse_recode(text: str, study: DataDictionary) -> tuple[str, str, str]:
     """Split COLUMN:OLD=NEW. The column's name and its categories may contain both separators."""
-    matching = [column for column in study.columns if text.startswith(f"{column.name}:")]
+    columns = {column.name: column for column in study.columns} | visit_columns(study)
+    matching = [column for column in columns.values() if text.startswith(f"{column.name}:")]
     if not matching or "=" not in text:
         raise UsageError(f"--recode must be COLUMN:OLD=NEW for a dictionary column, got {text!r}")
     column = max(matching, key=lambda column: len(column.name))

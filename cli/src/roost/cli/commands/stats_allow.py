@@ -38,6 +38,7 @@ from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_m
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules
+from roost.tables.dictionary.visits import visit_columns
 from roost.tables.public_columns import DataDictionary
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
@@ -202,7 +203,9 @@ def proposed_terms(study: DataDictionary) -> StatisticsTerms:
     """
     patterns = {
         "analyses": "|".join(ANALYSES),
-        "columns": "|".join(re.escape(column.name) for column in study.columns),
+        "columns": "|".join(
+            map(re.escape, [*(c.name for c in study.columns), *visit_columns(study)])
+        ),
         "requesters": ID_PATTERN,
     }
     ranges = dict.fromkeys(("min_subset", "min_cell"), range(1, _MAX_THRESHOLD + 1))

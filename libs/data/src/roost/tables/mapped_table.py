@@ -39,6 +39,7 @@ class MappedTable:
         mapping: The dataset's mapping, with any proposals. It is not saved.
         notes: The findings to report.
         proposals: The dictionary rules that were applied but that the owner has not confirmed.
+        key: The columns that identify a row, the person first; empty if the table has no visits.
     """
 
     form: TableFormat
@@ -48,6 +49,7 @@ class MappedTable:
     mapping: TableMapping
     notes: list[ImportNote]
     proposals: list[str]
+    key: tuple[str, ...] = ()
 
     def feed(self, sink: RowBatchSink) -> None:
         """Pass the parsed rows to a consumer."""
@@ -72,6 +74,7 @@ def open_mapped_table(
         dataset: The dataset's folder, or a mapping, which may be empty.
         options: Options that override the stored ones.
         columns: The dataset's columns that are needed; None means all. Others are not checked.
+            With `columns`, eligibility criteria do not apply, so every row is kept.
         dictionary: Replaces the stored dictionary. Earlier releases stored only its name, which is
             `load_mapping(folder).reference`, so their datasets need this argument.
         answers: Further answers about the dictionary's columns, codes and units.
@@ -93,18 +96,28 @@ def open_mapped_table(
             return
         rules = stored
         if columns is not None:
-            needed = tuple(column for column in dictionary.columns if column.name in columns)
-            dictionary = DataDictionary(needed)
             rules = replace(stored, id="", left_out=[])
             source.options = replace(source.options, id="", missing_ids=None)
         with TemporaryDirectory(prefix="roost-table-") as staging:
             original, mapper, converted = convert_export(
-                source, dictionary, rules, answers or MappingAnswers(), Path(staging)
+                source,
+                dictionary,
+                rules,
+                answers or MappingAnswers(),
+                Path(staging),
+                needed=columns,
             )
             form, reading = declared_format(converted, mapper, source.options)
-            mapping = replace(stored, columns=stored.columns | mapper.mapping.columns)
+            mapping = replace(
+                stored,
+                columns=stored.columns | mapper.mapping.columns,
+                forms=mapper.mapping.forms,
+                outliers=mapper.mapping.outliers,
+            )
             notes, proposals = source.notes(original) + mapper.report.notes, mapper.report.proposals
-            yield MappedTable(form, reading, source, original, mapping, notes, proposals)
+            yield MappedTable(
+                form, reading, source, original, mapping, notes, proposals, mapper.key
+            )
 
 
 def stored_dictionary(mapping: TableMapping) -> DataDictionary | None:

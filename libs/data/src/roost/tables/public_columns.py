@@ -49,6 +49,8 @@ class PublicColumn:
         missing: The codes for a missing value.
         required: Whether every row must have a value.
         integer: Whether numbers that need no unit conversion must be integers.
+        form: The REDCap form (instrument) that collects the column.
+        heading: Its heading in REDCap's labeled export, if that is not its title.
     """
 
     name: str
@@ -63,6 +65,8 @@ class PublicColumn:
     missing: tuple[str, ...] = ()
     required: bool = False
     integer: bool = False
+    form: str = ""
+    heading: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +78,11 @@ class DataDictionary:
         id: The column that identifies each row's person; empty if there is none.
         policy: The terms that the study proposes to each owner.
         reference: `NAME@VERSION` if the dictionary is published; otherwise empty.
+        visit: The columns that tell a person's rows apart.
+        once: The columns that are recorded once and apply to all of a person's rows.
+        eligibility: The condition that a row must meet to be imported; empty if there is none.
+        is_redcap: Whether exports can have REDCap's visit columns, and ranges are advisory.
+        labels_results: Whether results use its titles and its order of categories.
 
     Raises:
         TableError: If the definitions contradict each other.
@@ -83,14 +92,31 @@ class DataDictionary:
     id: str = ""
     policy: Mapping[str, Any] = field(default_factory=dict)
     reference: str = field(default="", compare=False)
+    visit: tuple[str, ...] = ()
+    once: tuple[str, ...] = ()
+    eligibility: str = ""
+    is_redcap: bool = False
+    labels_results: bool = field(default=False, compare=False)
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """The person and visit columns. `MappedTable.key` adds those of a REDCap export."""
+        return (self.id, *self.visit) if self.visit else ()
 
     def __post_init__(self) -> None:
         names = [column.name for column in self.columns]
         if not (names and all(names)):
             raise TableError("a dictionary needs at least one field, and each needs a name")
         _reject_duplicates("field", names)
-        if self.id not in ("", *names):
-            raise TableError(f"the primary key {self.id!r} is not a field")
+        _reject_duplicates("the primary key", self.key)
+        if unknown := {self.id, *self.visit} - {"", *names}:
+            raise TableError(f"the primary key {min(unknown)!r} is not a field")
+        if unknown := set(self.once) - set(names).difference(self.visit):
+            raise TableError(
+                f"the once-only column {min(unknown)!r} is not a field outside the key"
+            )
+        if (self.once or self.visit) and not self.id:
+            raise TableError('visits need a "primaryKey" that starts with the person\'s column')
         for column in self.columns:
             where = f"field {column.name!r}:"
             _reject_duplicates(f"{where} the code", (code for code, _ in column.codes))

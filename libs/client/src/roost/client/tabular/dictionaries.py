@@ -42,6 +42,7 @@ def publish_dictionary(
 
     if not re.fullmatch(_NAME, name):
         raise UsageError(f"invalid dictionary name {name!r}: use up to 32 letters, digits and -")
+    dictionary = parse_table_schema(format_table_schema(replace(dictionary, labels_results=True)))
     text = json.dumps(format_table_schema(dictionary), separators=(",", ":"))
     if len(text) > _MAX_BYTES:
         raise UsageError(

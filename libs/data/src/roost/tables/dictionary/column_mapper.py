@@ -35,6 +35,14 @@ class CellMismatchError(Exception):
     """A cell does not conform to the dictionary. The message continues a sentence about it."""
 
 
+class OutOfRangeError(CellMismatchError):
+    """A cell is valid but outside its column's range. `value` is the converted cell."""
+
+    def __init__(self, message: str, value: str) -> None:
+        super().__init__(message)
+        self.value = value
+
+
 class ColumnMapper:
     """One column's converter: `observe` every cell, `resolve` the rules, then `convert` each cell.
 
@@ -71,7 +79,10 @@ class ColumnMapper:
         rules.recodes |= self._given
         absent = [*column.missing, *(old for old, new in rules.recodes.items() if not new)]
         self._missing_numbers = {parse_number(code, ".") for code in absent} - {None}
-        self._is_renamed = rules.source.casefold() != column.name.casefold()
+        self._is_renamed = rules.source.casefold() not in (
+            column.name.casefold(),
+            column.heading.casefold(),
+        )
         self._header_unit, self._target_unit = self._find_units(unit)
         self._century: int | None = None
         self._short_years: set[str] = set()
@@ -97,7 +108,7 @@ class ColumnMapper:
 
     def observe(self, cell: str) -> None:
         """Note the code, unit or date format of a cell."""
-        if self._is_declared_missing(cell) or self.column.kind == "text":
+        if self.is_declared_missing(cell) or self.column.kind == "text":
             return
         if self._levels or is_missing(cell):
             if len(self._values) <= 2 * MAX_CATEGORIES:
@@ -131,7 +142,8 @@ class ColumnMapper:
             else:
                 self.notes.append(default_century_note(name))
 
-    def _is_declared_missing(self, cell: str) -> bool:
+    def is_declared_missing(self, cell: str) -> bool:
+        """Return whether a cell is empty, or has a missing code of the study or the owner."""
         if cell in self.rules.recodes:
             return not self.rules.recodes[cell]
         if not cell or cell in self.column.missing:
@@ -265,7 +277,7 @@ class ColumnMapper:
             CellMismatchError: If it does not conform.
         """
         kind = self.column.kind
-        if self._is_declared_missing(cell):
+        if self.is_declared_missing(cell):
             if self.column.required:
                 raise CellMismatchError("is missing, but the study requires a value")
             return ""
@@ -288,7 +300,7 @@ class ColumnMapper:
         if not low <= (math.floor(value) if kind == "date" and high % 1 == 0 else value) <= high:
             side, bound = ("below the minimum", low) if value < low else ("above the maximum", high)
             limit = f"{format_value(bound, kind)} {self.column.unit}".rstrip()
-            raise CellMismatchError(f"is {side} of {limit}")
+            raise OutOfRangeError(f"is {side} of {limit}", str(format_value(value, kind)))
         return str(format_value(value, kind))
 
     def _convert_number(self, cell: str) -> float | None:

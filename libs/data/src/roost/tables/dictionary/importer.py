@@ -1,6 +1,6 @@
 """Importing an export so that it conforms to a study's data dictionary."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -10,9 +10,13 @@ from roost.tables.diagnostics import AmbiguousTableError, TableError
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.report import ConformanceReport, NonconformingTableError
 from roost.tables.dictionary.table_mapper import TableMapper
-from roost.tables.dictionary.table_schema import columns_digest, format_table_schema
+from roost.tables.dictionary.table_schema import (
+    ELIGIBILITY_KEY,
+    dictionary_digest,
+    format_table_schema,
+)
 from roost.tables.files.layout_detection import Layout
-from roost.tables.files.row_source import RowSource
+from roost.tables.files.row_source import LineAccount, RowSource
 from roost.tables.folder import TAG, has_person_ids, install_table, staging_directory
 from roost.tables.importing.imported_table import StoredTable
 from roost.tables.importing.importer import (
@@ -41,7 +45,7 @@ _COLUMN_OPTIONS: Final = (
 
 def conformance_tag(dictionary: DataDictionary) -> str:
     """Return the text that a device announces for a conforming table: `trial@0 (DIGEST)`."""
-    return f"{dictionary.reference or 'file'} ({columns_digest(*dictionary.columns)})"
+    return f"{dictionary.reference or 'file'} ({dictionary_digest(dictionary)})"
 
 
 def import_with_dictionary(
@@ -88,12 +92,13 @@ def import_with_dictionary(
             analysis_only=options.analysis_only | used.analysis_only.intersection(names),
         )
         form, mapper, converted = convert_export(source, dictionary, stored, answers, staging)
+        lines = _review_eligibility(mapper.report, dictionary, previous, source.account(form))
         declared, reading = declared_format(converted, mapper, source.options)
         predict = predict or stored_prediction_type(stored.options, declared, reading.label)
         with closing(TableWriter(staging, reading, keep_totals=keep_totals)) as writer:
             if not feed_rows(declared, reading, writer):
                 raise TableError(f"{source.path.name} changed while it was being read")
-            table = replace(writer.finish(predict), lines=source.account(form))
+            table = replace(writer.finish(predict), lines=lines)
         mapping = mapper.mapping
         mapping.reference = dictionary.reference or "file"
         mapping.dictionary = format_table_schema(dictionary)
@@ -118,12 +123,33 @@ def import_with_dictionary(
     return replace(table, left_out=left_out | table.left_out, notes=(*notes, *table.notes))
 
 
+def _review_eligibility(
+    report: ConformanceReport, study: DataDictionary, previous: TableMapping, lines: LineAccount
+) -> LineAccount:
+    """Propose criteria that the owner has not confirmed, and account for the excluded rows."""
+    if study.eligibility != previous.dictionary.get(ELIGIBILITY_KEY, ""):
+        proposal = report.eligibility or "eligibility: import all rows"
+        if previous.headings:
+            proposal += (
+                "; comparing results before and after this change can reveal the affected rows"
+            )
+        report.proposals.append(proposal)
+    if not report.ineligible:
+        return lines
+    if report.ineligible == lines.used:
+        raise TableError(f"{report.eligibility}; check the file's units and codes")
+    skipped = lines.skipped | {"ineligible": report.ineligible}
+    return replace(lines, used=lines.used - report.ineligible, skipped=skipped)
+
+
 def convert_export(
     source: TableSource,
     dictionary: DataDictionary,
     stored: TableMapping,
     answers: MappingAnswers,
     staging: Path,
+    *,
+    needed: Collection[str] | None = None,
 ) -> tuple[TableFormat, TableMapper, Path]:
     """Convert an export; return its format, its mapper and the converted file below `staging`.
 
@@ -137,7 +163,7 @@ def convert_export(
     form = detect_format(source.path, options, thorough=True, only=frozenset(), known=known)
     if form.questions:
         raise AmbiguousTableError(name, form.questions)
-    mapper = TableMapper(form, dictionary, stored, answers, options)
+    mapper = TableMapper(form, dictionary, stored, answers, options, needed=needed)
     mapper.write(converted)
     if mapper.report.questions or mapper.report.mismatches:
         raise NonconformingTableError(name, mapper.report)
@@ -168,7 +194,8 @@ def declared_format(
         label=options.label,
         id=mapper.mapping.id,
         missing_ids=options.missing_ids,
-        analysis_only=options.analysis_only,
+        analysis_only=options.analysis_only
+        | (mapper.untyped - {options.label} if options.label else set()),
         words=frozenset(column.name for column in columns if column.kind == "words"),
     )
     form = TableFormat(RowSource(path, "utf-8"), layout, ".", None, columns, (), sampled=False)

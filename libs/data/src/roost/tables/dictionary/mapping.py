@@ -17,9 +17,11 @@ class MappingAnswers:
         recodes: The dictionary's value for each value in the file; empty means missing.
         units: The unit of numbers for which the file states none.
         factors: The factor that converts numbers whose unit Roost cannot convert.
+        forms: `once` or `repeated`, by the name of a REDCap form.
     """
 
     sources: Mapping[str, str] = field(default_factory=dict)
     recodes: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     units: Mapping[str, str] = field(default_factory=dict)
     factors: Mapping[str, float] = field(default_factory=dict)
+    forms: Mapping[str, str] = field(default_factory=dict)

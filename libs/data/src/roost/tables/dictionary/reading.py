@@ -34,6 +34,6 @@ def read_dictionary(path: Path, warn: Callable[[str], None] = lambda _: None) ->
     except (TableError, ValueError, RecursionError, csv.Error) as error:
         raise TableError(f"cannot read the dictionary {path.name}: {error}") from error
     for column in dictionary.columns:
-        if column.kind == "text" and column.name != dictionary.id:
+        if column.kind == "text" and column.name not in (dictionary.id, *dictionary.visit):
             warn(f"{column.name} is free text, which is not imported; list its categories")
     return dictionary

@@ -30,6 +30,8 @@ class ConformanceReport:
         mismatches: The first cells of each column that do not conform.
         counts: The number of all such cells, by column.
         notes: The findings that need no confirmation.
+        ineligible: The number of rows that the eligibility criteria exclude.
+        eligibility: A description of the criteria and their effect; empty if there are none.
     """
 
     proposals: list[str] = field(default_factory=list)
@@ -37,6 +39,8 @@ class ConformanceReport:
     mismatches: list[Mismatch] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     notes: list[ImportNote] = field(default_factory=list)
+    ineligible: int = 0
+    eligibility: str = ""
 
     def add(self, mismatch: Mismatch) -> None:
         """Count a mismatch, and store it unless its column has too many."""

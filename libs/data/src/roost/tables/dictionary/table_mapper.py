@@ -3,21 +3,29 @@
 import csv
 import difflib
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 from shlex import quote
+from typing import Final
 
-from roost.tables.diagnostics import TableError
-from roost.tables.dictionary.column_mapper import CellMismatchError, ColumnMapper
+from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.dictionary.column_mapper import ColumnMapper
 from roost.tables.dictionary.mapping import ColumnMapping, MappingAnswers, TableMapping
-from roost.tables.dictionary.report import ConformanceReport, Mismatch
+from roost.tables.dictionary.report import ConformanceReport
+from roost.tables.dictionary.study_rows import StudyRows
 from roost.tables.dictionary.table_schema import columns_digest
 from roost.tables.dictionary.units import BRACKETS, find_conversion, unit_in_brackets
+from roost.tables.dictionary.visits import importable_columns, visit_columns
 from roost.tables.inference.reader import ReadOptions, TableFormat
+from roost.tables.mappings.stored_mapping import FORM_FREQUENCIES
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.public_columns import DataDictionary, PublicColumn
+from roost.wire.name_lists import abbreviate_names
+
+_REDCAP_METADATA: Final = re.compile(r"^redcap_|_complete$|_timestamp$|___")
+_NAMES_SHOWN: Final = 8
 
 
 class TableMapper:
@@ -29,11 +37,14 @@ class TableMapper:
         stored: The mapping that the owner confirmed for an earlier export.
         answers: The owner's answers, which override it.
         options: The owner's id column, date order, missing values and columns to leave out.
+        needed: The only columns to convert, for every row. None imports the eligible rows.
 
     Attributes:
         mapping: The new mapping, including the report's proposals.
         report: The findings, which are complete after `write`.
         mappers: The converters, by the position of their column in the export.
+        key: The person and visit columns; empty if the export has no visits or some are withheld.
+        untyped: The visit columns whose values the dictionary does not define.
 
     Raises:
         TableError: If an answer names an unknown column, or two columns have one source.
@@ -46,11 +57,21 @@ class TableMapper:
         stored: TableMapping,
         answers: MappingAnswers,
         options: ReadOptions,
+        *,
+        needed: Collection[str] | None = None,
     ) -> None:
         self._form, self._stored, self._options = form, stored, options
         self._names = form.layout.names
-        id_name = dictionary.id or options.id or stored.id
-        columns = {c.name: c for c in dictionary.columns if c.kind != "text"}
+        self._dictionary, self._is_import = dictionary, needed is None
+        person = dictionary.id or options.id or stored.id
+        id_name = person if needed is None else ""
+        declared = {column.name: column for column in dictionary.columns}
+        self._headings = {
+            c.name: c.heading for c in (*dictionary.columns, *visit_columns(dictionary).values())
+        }
+        columns = {
+            n: c for n, c in importable_columns(dictionary).items() if needed is None or n in needed
+        }
         if id_name:
             columns[id_name] = PublicColumn(id_name, "text")
         if options.id not in ("", id_name):
@@ -59,11 +80,30 @@ class TableMapper:
         self._check_answers()
         left_out = set(stored.left_out) - answers.sources.keys()
         self.mapping = TableMapping(left_out=sorted(left_out), id=id_name)
+        self.mapping.forms, self.mapping.outliers = (
+            {**stored.forms, **answers.forms},
+            [*stored.outliers],
+        )
         self.report = ConformanceReport()
         self.mappers: dict[int, ColumnMapper] = {}
+        self._absent: list[str] = []
         self._sources = {name: self._known_source(name) for name in columns}
-        for column in columns.values():
-            self._match(column)
+        expected = {id_name, *declared, *stored.columns, *(needed or ())}
+        for name, column in columns.items():
+            if name in expected or self._sources[name]:  # Only some REDCap projects have visits.
+                self._match(column)
+        visits = visit_columns(dictionary)
+        self.untyped = {
+            name
+            for name in visits.keys() & self.mapping.columns.keys()
+            if name not in declared or declared[name].kind == "text"
+        }
+        sources = {n: self._sources.get(n) or self._known_source(n) for n in (person, *visits) if n}
+        self._key = {
+            n: self._names.index(s) for n, s in sources.items() if s and sources.get(person)
+        }
+        has_key = len(self._key) > 1 and self._key.keys() <= self.mapping.columns.keys()
+        self.key = tuple(self._key) if has_key else ()
 
     def _check_answers(self) -> None:
         answers, columns = self._answers, self._columns
@@ -83,12 +123,23 @@ class TableMapper:
         for name in answers.sources.values():
             if name not in self._names:
                 raise TableError(f"the file has no column {name!r}: {', '.join(self._names)}")
+        forms = dict.fromkeys(column.form for column in self._dictionary.columns if column.form)
+        for name, frequency in answers.forms.items():
+            if self._dictionary.once:
+                raise TableError(
+                    "--form does not apply: the dictionary lists its once-only columns"
+                )
+            if name not in forms or frequency not in FORM_FREQUENCIES:
+                raise TableError(
+                    f"--form must be FORM=once or FORM=repeated, got {name}={frequency}; the "
+                    f"dictionary's forms are: {', '.join(forms) or 'none'}"
+                )
 
     def _known_source(self, name: str) -> str | None:
         if name in self._answers.sources:
             return self._answers.sources[name]
         earlier = self._stored.columns.get(name)
-        candidates = (earlier.source, name) if earlier else (name,)
+        candidates = (earlier.source if earlier else name, name, self._headings.get(name) or name)
         free = set(self._names).difference(self._answers.sources.values())
         return next((source for source in candidates if source in free), None)
 
@@ -97,11 +148,13 @@ class TableMapper:
         unused = sorted(set(self._names) - {"", *self._sources.values()})
         similar = [] if known else [heading for heading in unused if _is_variant(heading, column)]
         source = self._sources[name] = similar[0] if len(similar) == 1 else known
-        is_needed = column.required or name == self.mapping.id
+        is_needed = column.required or name in (self.mapping.id, *self._dictionary.visit)
         if name in self.mapping.left_out or {name, source} & self._options.leave_out:
             if is_needed:
                 raise TableError(f"cannot leave out {name!r}: the study requires it")
             self.mapping.left_out = sorted({name, *self.mapping.left_out})
+        elif source is None and not is_needed and self._is_not_exported(name, unused):
+            self._absent.append(name)
         elif source is None:
             close = similar or difflib.get_close_matches(name, unused)
             self.report.questions.append(
@@ -114,6 +167,15 @@ class TableMapper:
             if known is None or (is_added and name not in self._answers.sources):
                 self.report.proposals.append(f"{name}: use the column {source!r}")
             self._add_mapper(column, source)
+
+    def _is_not_exported(self, name: str, unused: Collection[str]) -> bool:
+        """Return whether a REDCap export omits a field, and has no column that could be it."""
+        is_optional = (
+            self._is_import and self._dictionary.is_redcap and name not in self._stored.columns
+        )
+        return is_optional and all(
+            h in self._headings or _REDCAP_METADATA.search(h) for h in unused
+        )
 
     def _add_mapper(self, column: PublicColumn, source: str) -> None:
         name, position = column.name, self._names.index(source)
@@ -151,19 +213,22 @@ class TableMapper:
             self.report.proposals += mapper.proposals
             self.report.questions += mapper.questions
             self.report.notes += mapper.notes
+        if absent := abbreviate_names(self._absent, _NAMES_SHOWN):
+            self.report.notes.append(ImportNote(f"warning: the export lacks the fields {absent}"))
+        rows = StudyRows(
+            self._form,
+            self._dictionary,
+            self.mappers,
+            self._key,
+            self.mapping,
+            self.report,
+            self._is_import,
+        )
         with path.open("w", newline="", encoding="utf-8") as file:
             writer = csv.writer(file)
             writer.writerow(mapper.column.name for mapper in self.mappers.values())
-            for line, cells in self._rows():
-                row = [self._convert(line, mapper, cell) for mapper, cell in cells]
+            for row in rows:
                 writer.writerow(row if any(row) else ["."] * len(row))  # Blank rows are skipped.
-
-    def _convert(self, line: int, mapper: ColumnMapper, cell: str) -> str:
-        try:
-            return mapper.convert(cell)
-        except CellMismatchError as error:
-            self.report.add(Mismatch(line, mapper.column.name, cell[:80], str(error)))
-            return ""
 
 
 def _words(heading: str) -> list[str]:

@@ -4,30 +4,48 @@ import datetime as dt
 import json
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any, Final
 
 from roost.tables.diagnostics import TableError
+from roost.tables.dictionary.eligibility import Eligibility
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.dates import parse_date_as_epoch_days
 from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.wire.refusal import RejectedError
-from roost.wire.spelling import FieldTree, check_fields, flat_fields
+from roost.wire.spelling import FieldTree, check_fields, find_near_miss, flat_fields
 
 POLICY_KEY: Final = "roost:policy"
+REDCAP_KEY: Final = "roost:redcap"
+FORM_KEY: Final = "roost:form"
+HEADING_KEY: Final = "roost:heading"
+_ONCE_KEY: Final = "roost:once"
+ELIGIBILITY_KEY: Final = "roost:eligibility"
+_LABELS_KEY: Final = "roost:labelResults"
+_EXTENSIONS: Final[dict[str, tuple[type, str]]] = {
+    POLICY_KEY: (dict, "an object"),
+    REDCAP_KEY: (bool, "true or false"),
+    _ONCE_KEY: (list, "a list of field names"),
+    ELIGIBILITY_KEY: (str, 'a condition, such as "age >= 18"'),
+    _LABELS_KEY: (bool, "true or false"),
+}
+_DESCRIPTIVE_KEYS: Final = frozenset({"$schema", "name", "title", "description"})
 _KINDS: Final = {
     "number": "number", "integer": "number", "year": "number", "boolean": "yes/no",
     "date": "date", "datetime": "date", "time": "time", "string": "text", "any": "text",
+    "array": "text", "list": "text", "object": "text", "geopoint": "text", "geojson": "text",
+    "duration": "text", "yearmonth": "text",
 }  # fmt: skip
 _TYPES: Final = {"yes/no": "boolean", "words": "string", "text": "string"}
 _BOOLEAN_KEYS: Final = {"trueValues": "yes", "falseValues": "no"}
 _BOUND_KEYS: Final = ("minimum", "maximum")
 _FIELD_KEYS: Final = frozenset({
     "name", "title", "description", "example", "type", "unit", "categories", "constraints",
-    "missingValues", *_BOOLEAN_KEYS,
+    "missingValues", *_BOOLEAN_KEYS, FORM_KEY, HEADING_KEY,
 })  # fmt: skip
 _SCHEMA_KEYS: Final[FieldTree] = {
-    **flat_fields(("missingValues", "primaryKey", POLICY_KEY)),
+    **flat_fields(("missingValues", "primaryKey", *_EXTENSIONS)),
     "fields": {
         **flat_fields(_FIELD_KEYS),
         "constraints": flat_fields(("required", "enum", *_BOUND_KEYS)),
@@ -48,6 +66,7 @@ def parse_table_schema(schema: Any, warn: Callable[[str], None] = lambda _: None
         raise TableError(error.detail) from None
     if not isinstance(schema, dict) or not isinstance(schema.get("fields"), list):
         raise TableError('a Table Schema must be a JSON object with the list "fields"')
+    _check_top_level(schema, warn)
     columns = []
     for number, field in enumerate(schema["fields"], 1):
         if not isinstance(field, dict) or not isinstance(field.get("name"), str):
@@ -58,12 +77,34 @@ def parse_table_schema(schema: Any, warn: Callable[[str], None] = lambda _: None
         except (ValueError, OverflowError) as error:
             raise TableError(f"field {field['name']!r}: {error}") from error
     key = schema.get("primaryKey") or ""
-    if isinstance(key, list) and len(key) > 1:
-        raise TableError(f'"primaryKey" must name only the column that identifies a person: {key}')
-    policy = schema.get(POLICY_KEY, {})
-    if not isinstance(policy, dict):
-        raise TableError(f'"{POLICY_KEY}" must be an object')
-    return DataDictionary(tuple(columns), _text(key[0] if isinstance(key, list) else key), policy)
+    person, *visit = map(_text, key if isinstance(key, list) else [key])
+    dictionary = DataDictionary(
+        tuple(columns),
+        person,
+        schema.get(POLICY_KEY, {}),
+        visit=tuple(visit),
+        once=tuple(map(_text, schema.get(_ONCE_KEY, ()))),
+        eligibility=_text(schema.get(ELIGIBILITY_KEY, "")),
+        is_redcap=schema.get(REDCAP_KEY, False),
+        labels_results=schema.get(_LABELS_KEY, False),
+    )
+    Eligibility(dictionary)  # Rejects invalid criteria.
+    if visit:
+        warn(f"{person} identifies a person, because it comes first in the primary key")
+    return dictionary
+
+
+def _check_top_level(schema: Mapping[str, Any], warn: Callable[[str], None]) -> None:
+    for key, (expected, description) in _EXTENSIONS.items():
+        if key in schema and not isinstance(schema[key], expected):
+            raise TableError(f'"{key}" must be {description}')
+    unprefixed = [key.removeprefix("roost:") for key in _EXTENSIONS]
+    ignored = sorted(schema.keys() - _SCHEMA_KEYS.keys() - _DESCRIPTIVE_KEYS)
+    for key in ignored:
+        if intended := key if key in unprefixed else find_near_miss(key, unprefixed):
+            raise TableError(f"unknown field {key!r} (did you mean 'roost:{intended}'?)")
+    if ignored:
+        warn(f"these properties of the schema are ignored: {', '.join(ignored)}")
 
 
 def _text(value: Any) -> str:
@@ -84,6 +125,8 @@ def _parse_field(field: Mapping[str, Any], warn: Callable[[str], None]) -> Publi
     name, type_name = _text(field["name"]), str(field.get("type", "string"))
     if type_name not in _KINDS:
         raise ValueError(f"the type must be one of {', '.join(_KINDS)}, got {type_name!r}")
+    if _KINDS[type_name] == "text" and type_name not in ("string", "any"):
+        return PublicColumn(name, "text")
     kind, constraints = _KINDS[type_name], field.get("constraints", {})
     if not isinstance(constraints, dict):
         raise ValueError('"constraints" must be an object')  # noqa: TRY004 - a value in a file
@@ -118,6 +161,8 @@ def _parse_field(field: Mapping[str, Any], warn: Callable[[str], None]) -> Publi
         missing=tuple(value for value, _ in _labeled_values(field, "missingValues") if value),
         required=constraints.get("required") is True,
         integer=kind == "number" and type_name != "number",
+        form=_text(field.get(FORM_KEY) or ""),
+        heading=_text(field.get(HEADING_KEY) or ""),
     )
 
 
@@ -151,6 +196,8 @@ def format_field(column: PublicColumn) -> dict[str, Any]:
         "unit": column.unit,
         "constraints": constraints,
         "missingValues": column.missing and ["", *column.missing],
+        FORM_KEY: column.form,
+        HEADING_KEY: column.heading,
     }
     if column.kind == "words":
         constraints["enum"] = [code for code, _ in column.codes]
@@ -166,7 +213,11 @@ def format_table_schema(dictionary: DataDictionary) -> dict[str, Any]:
     """Return a dictionary as a Table Schema."""
     schema = {
         "fields": [format_field(column) for column in dictionary.columns],
-        "primaryKey": dictionary.id and [dictionary.id],
+        "primaryKey": dictionary.id and [dictionary.id, *dictionary.visit],
+        _ONCE_KEY: list(dictionary.once),
+        ELIGIBILITY_KEY: dictionary.eligibility,
+        REDCAP_KEY: dictionary.is_redcap,
+        _LABELS_KEY: dictionary.labels_results,
         POLICY_KEY: dict(dictionary.policy),
     }
     return {key: value for key, value in schema.items() if value}
@@ -174,5 +225,15 @@ def format_table_schema(dictionary: DataDictionary) -> dict[str, Any]:
 
 def columns_digest(*columns: PublicColumn) -> str:
     """Return 12 hexadecimal digits that identify the definitions of columns."""
-    text = json.dumps([format_field(column) for column in columns], sort_keys=True)
-    return sha256(text.encode()).hexdigest()[:12]
+    return _digest([format_field(replace(column, form="", heading="")) for column in columns])
+
+
+def dictionary_digest(dictionary: DataDictionary) -> str:
+    """Return the digest of a dictionary's columns, and of any rules for visits and eligibility."""
+    columns = columns_digest(*dictionary.columns)
+    rules = [dictionary.key, sorted(dictionary.once), dictionary.eligibility]
+    return _digest([columns, *rules]) if any(rules) else columns
+
+
+def _digest(value: object) -> str:
+    return sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:12]

@@ -43,6 +43,7 @@ OPTIONS: Final[dict[str, Any]] = {
     "text": str,
 }
 """The import options that a mapping stores, each with its type or its choices."""
+FORM_FREQUENCIES: Final = ("once", "repeated")
 _TYPE_NAMES: Final = {
     str: "text in quotes",
     bool: "true or false",
@@ -86,6 +87,8 @@ class TableMapping:
         dictionary: Its Table Schema; empty if there is none or an earlier release imported it.
         kind: The kind of dataset: `table`, `series` or `text`.
         checksum: The digest of the options and types as Roost saved them.
+        forms: `once` for each REDCap form that applies to all of a person's rows, or `repeated`.
+        outliers: The columns in which the owner accepts values outside REDCap's range.
     """
 
     columns: dict[str, ColumnMapping] = field(default_factory=dict)
@@ -98,6 +101,8 @@ class TableMapping:
     dictionary: dict[str, Any] = field(default_factory=dict)
     kind: str = "table"
     checksum: str = ""
+    forms: dict[str, str] = field(default_factory=dict)
+    outliers: list[str] = field(default_factory=list)
 
     @property
     def headings(self) -> set[str]:
@@ -152,6 +157,8 @@ class TableMapping:
                 yield f'"{key}"', value, OPTIONS[key]
         for name, kind in self.types.items():
             yield f"the type of {name!r}", kind, get_args(ColumnKind)
+        for name, frequency in self.forms.items():
+            yield f"the form {name!r}", frequency, FORM_FREQUENCIES
         for name, unit in self.units.items():
             yield f"the unit of {name!r}", unit, str
         for name, rules in self.columns.items():
