@@ -188,3 +188,9 @@ def test_dates_that_may_begin_with_the_year_are_asked(tmp_path, sign):
     text = "at,x\n" + "".join(f"26{sign}04{sign}{day} 12:00,5\n" for day in range(10, 20))
     with pytest.raises(TableError, match="--dates day or --dates year"):
         store(tmp_path, text)
+
+
+def test_a_column_keeps_its_role_while_it_is_absent(tmp_path):
+    store(tmp_path, SALES, "sold", leave_out={"member"}, analysis_only={"month"})
+    store(tmp_path, "price,sold\n1.5,high\n2.5,low\n")
+    assert kinds(store(tmp_path, SALES)) == {"price": "number"}

@@ -72,3 +72,10 @@ def test_a_name_that_was_only_looked_up_is_not_listed_as_a_column(sent):
     [line] = sent(lookup, {"op": "discover", "levels": True, "columns": ["end", "start"]})
     assert "columns: end, start;" in line
     assert "discover(columns=['end - start'])" in line
+
+
+def test_a_long_fit_shows_one_formula_and_every_column(sent):
+    fits = ({"op": "glm", "response": "y", "terms": [{"column": f"x{n}"}]} for n in range(30))
+    [line] = sent(*fits, users=["alice"] * 30)
+    assert "formula: glm(y ~ x0); computed: 29 glm (see --json)" in line
+    assert "x29" in line

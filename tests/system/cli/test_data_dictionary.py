@@ -118,6 +118,11 @@ def test_three_codings_give_the_pooled_model_after_a_server_restart(tmp_path):
         wait_for_presences(tmp_path, b"trial@0")
         printed["analyze"] = run(tmp_path, f"set -a; . {alice}; {SHELL['analyze']}")
         printed["sent"] = run(north, SHELL["sent"])
+        heaviest = f"weight > {pooled.weight.max() - 0.01:.2f}"
+        narrow = f"roost stats describe weight --dataset trial --where '{heaviest}'"
+        run(tmp_path, f"set -a; . {alice}; {narrow}", status=1)
+        logs = "".join(run(folder, SHELL["sent"]) for folder in folders)
+        assert re.search(r"filter: \(weight > .*refused: ", logs)
         refused = run(tmp_path, SHELL["analyze"], status=1)
         training = run(tmp_path, "roost round start --dataset trial", status=1)  # No consent.
         assert "conform to the data dictionary: trial@0" in training

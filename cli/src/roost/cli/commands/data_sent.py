@@ -43,6 +43,12 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
     help="Folder of a device that enrolled with --dir.",
 )
 @click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Select the proplet with this data folder, as in `roost data import`.",
+)
+@click.option(
     "--file",
     type=click.Path(path_type=Path),
     help="Select the proplet that reads this file of data rules, as in `roost data allow`.",
@@ -63,6 +69,7 @@ def sent(
     file: Path | None,
     since: str | None,
     *,
+    data_dir: Path | None,
     refusals: bool,
     show_all: bool,
 ) -> None:
@@ -80,7 +87,7 @@ def sent(
     # Scripts may assume that every JSON line is data that left the device.
     show_refusals = refusals or not call.out.as_json
     is_empty = True
-    proplets = select_proplets(call, proplet, directory, file)
+    proplets = select_proplets(call, proplet, directory, file, data_dir)
     for name, folder in ((local_proplet.name, local_proplet.state) for local_proplet in proplets):
         try:
             entries = [
@@ -105,7 +112,11 @@ def sent(
 
 
 def select_proplets(
-    call: CommandContext, name: str | None, directory: Path | None, file: Path | None
+    call: CommandContext,
+    name: str | None,
+    directory: Path | None,
+    file: Path | None,
+    data_dir: Path | None = None,
 ) -> list[local_proplets.LocalProplet]:
     """Return the proplets that the options select.
 
@@ -115,15 +126,19 @@ def select_proplets(
     if directory is not None:
         candidates = list(filter(None, [local_proplets.read_enrolled_device(directory)]))
     else:
-        candidates = local_proplets.find_local_proplets(call.state, file and file.parent)
+        candidates = local_proplets.find_local_proplets(
+            call.state, data_dir or (file and file.parent)
+        )
     selected = [
         proplet
         for proplet in candidates
         if (name is None or proplet.name == require_id("proplet", name))
         and (file is None or proplet.rules.resolve() == file.resolve())
+        and (data_dir is None or proplet.data.resolve() == data_dir.resolve())
     ]
     if not selected:
-        wanted = (f" {name}" if name else "") + (f" that reads {file}" if file else "")
+        path = file or data_dir
+        wanted = (f" {name}" if name else "") + (f" that reads {path}" if path else "")
         others = (
             f" (only {', '.join(proplet.name for proplet in candidates)})" if candidates else ""
         )
@@ -149,7 +164,7 @@ def _group_analyses(
     for entry in entries:
         if isinstance(entry, tuple) and (record := entry[1]).inputs and record.program in guests:
             # The requester chooses the id, so it must not merge different users or recipients.
-            key = (_analysis_id(record), record.requested_by, _describe_sum(record))
+            key = (_analysis_id(record), record.requested_by, _describe_sum(record), record.reason)
             if key not in analyses:
                 grouped.append(analyses.setdefault(key, []))
             analyses[key].append(entry)
@@ -162,10 +177,11 @@ def _show_analysis(call: CommandContext, name: str, entries: Sequence["Entry"]) 
     at, first = entries[0]
     inputs = [record.inputs or {} for _, record in entries]
     others = {f"; {key}: {item[key]}" for item in inputs for key in item if key != "query"}
+    result = _describe(first) if first.reason else format_count(len(entries), "message")
     text = (
         f"{_analysis_id(first)}, {_describe_requester(first.requested_by)}; "
         f"{describe_queries(item.get('query') for item in inputs)}{''.join(sorted(others))}; "
-        f"{format_count(len(entries), 'message')}{_describe_sum(first)}"
+        f"{result}{_describe_sum(first)}"
     )
     when = datetime.fromtimestamp(at).astimezone()
     call.out.line(f"{when:%Y-%m-%d %H:%M:%S} {name} {_CONTROL.sub(' ', text)}")

@@ -1,8 +1,10 @@
 """Descriptions of the statistics queries that a device ran, for its owner (rule DICT-023).
 
 A key that this module does not know is shown as `key=value`, so no part of a query is hidden.
+The further steps of a long model fit are only counted, but their columns and filters are listed.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
@@ -52,11 +54,21 @@ def describe_queries(queries: Iterable[Any]) -> str:
         arguments = ", ".join(filter(None, [formula, *_format_keys(rest)]))
         parts["formula" if formula else "computed"].append(f"{operation}({arguments})")
     parts["columns"].sort()
+    _count_further_steps(parts)
     return "; ".join(
         f"{title}: {(' | ' if title == 'filter' else ', ').join(dict.fromkeys(texts))}"
         for title, texts in parts.items()
         if texts
     )
+
+
+def _count_further_steps(parts: dict[str, list[str]]) -> None:
+    """Keep the first formula, and replace the other computations with counts if they are long."""
+    steps = list(dict.fromkeys(parts["formula"] + parts["computed"]))[1:]
+    if parts["formula"] and sum(map(len, steps)) > _MAX_INLINED_CHARS:
+        counts = Counter(step.partition("(")[0] for step in steps)
+        summary = ", ".join(f"{count} {operation}" for operation, count in counts.items())
+        parts["formula"], parts["computed"] = parts["formula"][:1], [f"{summary} (see --json)"]
 
 
 def _substitute(value: Any, derived: Mapping[str, _Expression], key: str = "") -> Any:

@@ -37,6 +37,7 @@ class Series:
         breaks: The first row of each recording except the first.
         has_business_days: Whether windows may span nights, weekends and holidays.
         time_candidates: The columns that could hold the time, if none was recognized or specified.
+        period_names: The text of each time that numbers a week or a quarter.
     """
 
     columns: dict[str, array[float]]
@@ -50,6 +51,7 @@ class Series:
     breaks: list[int] = field(default_factory=list)
     has_business_days: bool = False
     time_candidates: tuple[str, ...] = ()
+    period_names: dict[float, str] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(next(iter(self.columns.values())))
@@ -63,7 +65,7 @@ class Series:
         if self.times is None:
             return f"row {row + 1}"
         if not self.has_dates:
-            return f"{self.times[row]:.15g}"
+            return self.period_names.get(self.times[row], f"{self.times[row]:.15g}")
         epoch = dt.datetime(1970, 1, 1, tzinfo=dt.UTC if self.is_utc else None)
         return (epoch + dt.timedelta(seconds=self.times[row])).isoformat(" ")
 

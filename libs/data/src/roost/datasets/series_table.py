@@ -73,15 +73,23 @@ class _ColumnSink:
         self.form = form
         self.values = [array("d") for _ in form.columns]
         self.with_offsets: set[str] = set()
+        self.period_names: dict[float, str] = {}
         has_time = self._time and self._time != NO_TIME
         self._clock = form.columns[find_column(form, self._time or "")] if has_time else None
 
     def wants(self, column: Column) -> ColumnNeed:
         if column is self._clock and column.kind in ("words", "text"):
-            return lambda cells: [_read_period(column, cell) for cell in cells]
+            return lambda cells: [self._read_period(column, cell) for cell in cells]
         if column.kind == "text" or column.name in self._leave_out:
             return "keys" if self.is_key(column) else None
         return self._make_utc_parser(column) if column.kind == "date" else "values"
+
+    def _read_period(self, column: Column, cell: str) -> float:
+        period = math.nan if is_missing(cell) else parse_period(cell)
+        if period is None:
+            raise _unreadable_time_error(column)
+        self.period_names[period] = cell.strip()
+        return period
 
     def _make_utc_parser(self, column: Column) -> CellReader:
         parse_local = make_cell_parser(column, self.form.decimal, self.form.dates)
@@ -106,13 +114,6 @@ class _ColumnSink:
 
     def end(self) -> None:
         pass
-
-
-def _read_period(column: Column, cell: str) -> float:
-    period = math.nan if is_missing(cell) else parse_period(cell)
-    if period is None:
-        raise _unreadable_time_error(column)
-    return period
 
 
 def _unreadable_time_error(column: Column) -> DatasetError:
@@ -171,7 +172,7 @@ def read_series(
     units = {name: form.columns[at].unit for name, at in zip(names, wanted, strict=True)}
     if source and source != NO_SOURCE:
         source = form.name(find_column(form, source))
-    series.notes = notes
+    series.notes, series.period_names = notes, sink.period_names
     series.keys = {
         form.name(at): sink.values[at][:]
         for at, column in enumerate(form.columns)

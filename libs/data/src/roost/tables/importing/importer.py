@@ -127,6 +127,10 @@ def import_table(
             source, form, predict=prediction_type(table), keep_totals=keep_totals
         )
         mapping.types |= dict.fromkeys(writer.identifiers, "text")
+        for role in ("leave_out", "analysis_only"):  # An absent column may return in a later file.
+            mapping.options[role] += sorted(
+                {*(stored.options.get(role) or ())}.difference(names, mapping.options[role])
+            )
         mapping.columns, mapping.left_out = stored.columns, stored.left_out
         notes = (
             *source.notes(form),

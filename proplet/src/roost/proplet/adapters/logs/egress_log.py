@@ -16,6 +16,7 @@ from typing import Any, Final
 from roost.chassis.clock import boot_id
 from roost.chassis.files import sync_descriptor
 from roost.chassis.service import BackgroundComponent
+from roost.proplet.adapters.logs.input_summary import summarize_inputs
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.request import TaskSpec
 
@@ -47,7 +48,7 @@ class EgressRecord:
         partners: The ids of the named partners, without which the sum cannot be unmasked.
         requested_by: Who requested the task according to the manager, or None if unknown.
         reason: Why the task was refused. It may depend on the data, so it stays on the device.
-        inputs: For a part of a sum, the task's inputs as `summarize_inputs` returns them.
+        inputs: For a task of a secure sum, its inputs as `summarize_inputs` returns them.
     """
 
     what: str
@@ -93,6 +94,29 @@ def record_refusal(
         topic="",
         requested_by=spec.requested_by,
         reason=error.owner_message[:_MAX_REASON_CHARS],
+    )
+    with suppress(OSError):
+        record(refusal)
+
+
+def record_failed_sum(
+    record: Callable[[EgressRecord], None],
+    task_id: str,
+    spec: TaskSpec,
+    program: str | None,
+    exit_code: int | None,
+) -> None:
+    """Record the inputs of a program that exited with an error instead of adding to a sum."""
+    if not (exit_code and spec.is_summed):
+        return
+    refusal = EgressRecord(
+        REFUSAL,
+        task_id,
+        program,
+        topic="",
+        requested_by=spec.requested_by,
+        reason=f"the program exited with code {exit_code} and sent no result",
+        inputs=summarize_inputs(spec.inputs),
     )
     with suppress(OSError):
         record(refusal)
