@@ -214,3 +214,8 @@ def test_a_unit_that_differs_from_the_titles_is_asked(load, roost):
 
 def test_the_dictionarys_own_codes_are_not_proposed(load):
     assert "Proposed mapping" not in load(ARM, "arm|1|2", "--yes").err
+
+
+def test_a_unit_that_cannot_be_compared_is_reported(load):
+    result = load({"name": "alt", "type": "number"}, "ALT (µkat/L)|0.5", "--yes")
+    assert "values in µkat/L are not converted" in result.err

@@ -132,6 +132,7 @@ class ColumnMapper:
         self._resolve_codes()
         self._resolve_decimal()
         self._resolve_units()
+        self._note_unchecked_unit()
         if self.column.kind == "date" and self._dates:
             self._resolve_dates(dates)
         self._century = century
@@ -257,6 +258,12 @@ class ColumnMapper:
             ):
                 text = f"warning: {name}: your answer overrides the file's unit, {stated}"
                 self.notes.append(ImportNote(text, f"--unit {quote(f'{name}={stated}')}"))
+
+    def _note_unchecked_unit(self) -> None:
+        stated = unit_in_brackets(self.rules.source) if self._is_renamed else ""
+        if stated and self.column.kind == "number" and not self._target_unit:
+            text = f"values in {stated} are not converted, since the dictionary has no known unit"
+            self.notes.append(ImportNote(f"warning: {self.column.name}: {text}"))
 
     def _resolve_dates(self, given: DateOrder | None) -> None:
         name, example = self.column.name, min(self._dates)
