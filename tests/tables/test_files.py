@@ -479,6 +479,7 @@ def test_import_is_fsynced_so_data_survives_the_loss_of_power(
     taken(tmp_path, "a,k\n1,0\n2,1\n", "k")
     folder = tmp_path / "data"
     paths = (folder.parent, folder, *folder.iterdir(), tmp_path / "data.mapping.json")
+    paths += (tmp_path / ".data.history", *tmp_path.glob(".data.history/*.rows"))
     assert {path.stat().st_ino for path in paths} == kept
 
 

@@ -6,11 +6,12 @@ import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.commands import data_media, dictionary_import
+from roost.cli.commands import data_append, data_media, dictionary_import
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.spellings import on_option, renamed_option
@@ -27,9 +28,11 @@ from roost.client.ids import require_id
 from roost.site.device import local_proplets
 from roost.site.state_dir import is_numbered_proplet
 from roost.tables import MISSING_ID_POLICIES, PredictionType, import_table
+from roost.tables.appending.versions import has_data
 from roost.tables.folder import staging_directory
 
 _SIMULATED_PHONE = re.compile(r"phone-[1-9][0-9]*")
+_ONLY_TABLES = "--append takes one table; import images, text or a time series with --replace"
 
 replace_option = click.option("--replace", is_flag=True, help="Overwrite existing data.")
 
@@ -57,6 +60,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
         "Destination": "--on --data-dir --dataset --replace --reset-mapping",
         "Columns and rows": "--label --predict --id --missing-ids --leave-out --analysis-only "
         "--words --exact-words --keep-totals --all-columns",
+        **data_append.SECTIONS,
         **dictionary_import.SECTIONS,
         **data_media.SECTIONS,
         **TABLE_FORMAT_SECTIONS,
@@ -73,7 +77,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     "id_column",
     metavar="COLUMN",
     help="Column that identifies each row's person, who becomes the unit of validation splits, "
-    "thresholds and epsilon. Its values are not stored.",
+    "thresholds and epsilon. Only salted hashes of its values are stored, for --append.",
 )
 @click.option(
     "--missing-ids",
@@ -139,6 +143,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
 @click.option(
     "--all-columns", is_flag=True, help="Print the values of every column of a wide table."
 )
+@data_append.options
 @dictionary_import.options
 @data_media.options
 @with_broker_options
@@ -168,9 +173,81 @@ def import_(  # noqa: PLR0913 - an option each
     Use - for standard input. The data stays on this device. If anything in it is ambiguous, the
     command stops and names the option that resolves it.
     """
-    study = dictionary_import.DictionaryImport.pop(reading)
+    append = data_append.pop_settings(reading, replaces=replace or reset_mapping)
+    study = dictionary_import.DictionaryImport.pop(reading, is_append=bool(append))
     source = click.get_current_context().get_parameter_source("mount")
-    mount = study.dataset if study and source is click.core.ParameterSource.DEFAULT else mount
+    mount = (
+        (study.dataset or mount)
+        if study and source is click.core.ParameterSource.DEFAULT
+        else mount
+    )
+    data = _check_destination(call, proplet, data, mount)
+    folder = (data or _find_data_folder(call, proplet or "")) / mount
+    refuse_data_overwrite({proplet or str(data): folder}, mount, replace=replace or bool(append))
+    media = data_media.pop_options(reading)
+    if append and (media or len(paths) > 1 or paths[0].is_dir()):
+        raise UsageError(_ONLY_TABLES)
+    parse_options = {**reading, "words": frozenset(words), "exact_words": exact_words}
+    parse_options["analysis_only"] = frozenset(reading["analysis_only"])
+    options = build_parse_options(parse_options, leave_out)
+    had_data = folder.is_dir()
+    location = {"proplet": proplet, "mount": mount, "folder": str(folder)}
+    references = (Path(media[name]) for name in ("model", "vocabulary") if name in media)
+    with convert_table_errors(*paths, *references), _spool_stdin(paths, folder) as files:
+        roles = dataclasses.replace(options, label=label or "", id=id_column or "")
+        run_append = partial(
+            data_append.run, call, files[0], folder, roles, predict=predict, keep_totals=keep_totals
+        )
+        if append and has_data(folder):
+            data_append.report(call, run_append(append, study=study), location)
+            return
+        if study and not study.dictionary:
+            raise UsageError(f"{mount!r} has no table yet; check --dataset, or add --dictionary")
+        if not (study or media or reset_mapping):
+            study = dictionary_import.DictionaryImport.from_mapping(folder, files[0], options)
+        if study:
+            if media or len(files) > 1:
+                raise UsageError("--dictionary applies to one table, not to other kinds of data")
+            table = study.run(
+                call,
+                files[0],
+                folder,
+                roles,
+                predict=predict,
+                keep_totals=keep_totals,
+                reset_mapping=reset_mapping,
+            )
+            report_import(call, table, location, is_replacement=had_data, all_columns=all_columns)
+        elif import_media := data_media.select_importer(
+            call, files, media, label, options, reset_mapping=reset_mapping
+        ):
+            if append:
+                raise UsageError(_ONLY_TABLES)
+            data_media.report_dataset(call, import_media(folder), location)
+        else:
+            imported = import_table(
+                files[0],
+                folder,
+                label,
+                options,
+                id=id_column,
+                predict=predict,
+                keep_totals=keep_totals,
+                reset_mapping=reset_mapping,
+            )
+            report_import(
+                call, imported, location, is_replacement=had_data, all_columns=all_columns
+            )
+        # The file is now a repeat, so this only stores the settings and applies the limits.
+        if append and append.declared() and (removed := run_append(append, study=None).removed):
+            call.out.note(f"rows removed by the limit: {removed}")
+    _warn_if_unused(call, proplet, data)
+
+
+def _check_destination(
+    call: CommandContext, proplet: str | None, data: Path | None, mount: str
+) -> Path | None:
+    """Validate the destination, and return its data folder unless `proplet` selects it."""
     if (
         proplet is None
         and data is None
@@ -187,51 +264,7 @@ def import_(  # noqa: PLR0913 - an option each
                 "`roost up` does not run proplets on Windows; specify a folder with --data-dir DIR "
                 "(`roost work` uses .roost/board/data)"
             )
-    folder = (data or _find_data_folder(call, proplet or "")) / mount
-    refuse_data_overwrite({proplet or str(data): folder}, mount, replace=replace)
-    media = data_media.pop_options(reading)
-    parse_options = {**reading, "words": frozenset(words), "exact_words": exact_words}
-    parse_options["analysis_only"] = frozenset(reading["analysis_only"])
-    options = build_parse_options(parse_options, leave_out)
-    had_data = folder.is_dir()
-    location = {"proplet": proplet, "mount": mount, "folder": str(folder)}
-    references = (Path(media[name]) for name in ("model", "vocabulary") if name in media)
-    with convert_table_errors(*paths, *references), _spool_stdin(paths, folder) as files:
-        if not (study or media or reset_mapping):
-            study = dictionary_import.DictionaryImport.from_mapping(folder, files[0], options)
-        if study:
-            if media or len(files) > 1:
-                raise UsageError("--dictionary applies to one table, not to other kinds of data")
-            options = dataclasses.replace(options, label=label or "", id=id_column or "")
-            table = study.run(
-                call,
-                files[0],
-                folder,
-                options,
-                predict=predict,
-                keep_totals=keep_totals,
-                reset_mapping=reset_mapping,
-            )
-            report_import(call, table, location, is_replacement=had_data, all_columns=all_columns)
-        elif import_media := data_media.select_importer(
-            call, files, media, label, options, reset_mapping=reset_mapping
-        ):
-            data_media.report_dataset(call, import_media(folder), location)
-        else:
-            imported = import_table(
-                files[0],
-                folder,
-                label,
-                options,
-                id=id_column,
-                predict=predict,
-                keep_totals=keep_totals,
-                reset_mapping=reset_mapping,
-            )
-            report_import(
-                call, imported, location, is_replacement=had_data, all_columns=all_columns
-            )
-    _warn_if_unused(call, proplet, data)
+    return data
 
 
 def _warn_if_unused(call: CommandContext, proplet: str | None, data: Path | None) -> None:

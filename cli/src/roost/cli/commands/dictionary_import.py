@@ -90,6 +90,21 @@ options = combine_options(
 )
 
 
+def reject_inference_options(reading: ReadOptions) -> None:
+    """Reject the options that a dictionary replaces."""
+    for name in _INFERENCE_OPTIONS:
+        if getattr(reading, name):
+            option = name.replace("_", "-")
+            raise UsageError(f"--{option} does not apply with --dictionary; use --recode")
+
+
+def find_device(call: CommandContext, folder: Path) -> tuple[LocalProplet | None, Path]:
+    """Return the proplet that has a dataset, if it is known, and the file with its terms."""
+    nearby = local_proplets.find_local_proplets(call.state, folder.parent)
+    device = next((p for p in nearby if p.data.resolve() == folder.parent.resolve()), None)
+    return device, device.rules if device else folder.parent / RULES_FILE_NAME
+
+
 def load_dictionary(
     call: CommandContext, reference: str, device: LocalProplet | None
 ) -> DataDictionary:
@@ -122,13 +137,19 @@ class DictionaryImport:
     form: tuple[str, ...] = ()
 
     @classmethod
-    def pop(cls, arguments: dict[str, Any]) -> Self | None:
+    def pop(cls, arguments: dict[str, Any], *, is_append: bool = False) -> Self | None:
         """Remove these options from a command's arguments; return None without `--dictionary`.
 
         Raises:
             UsageError: If an option would have no effect.
         """
         given = {option.name: arguments.pop(option.name) for option in fields(cls)}
+        if is_append and (given["partners"] or given["requesters"]):
+            raise UsageError(
+                "--append does not set partners or requesters; use `roost stats allow`"
+            )
+        if is_append and any(given.values()):
+            given["dictionary"] = given["dictionary"] or ""
         if given["dictionary"] is not None:
             return cls(**given)
         if name := next((name for name in given if given[name]), None):
@@ -167,20 +188,15 @@ class DictionaryImport:
         Raises:
             UsageError: If the table does not conform, or the owner does not confirm.
         """
-        for name in _INFERENCE_OPTIONS:
-            if getattr(reading, name):
-                option = name.replace("_", "-")
-                raise UsageError(f"--{option} does not apply with --dictionary; use --recode")
-        nearby = local_proplets.find_local_proplets(call.state, folder.parent)
-        device = next((p for p in nearby if p.data.resolve() == folder.parent.resolve()), None)
-        rules_file = device.rules if device else folder.parent / RULES_FILE_NAME
+        reject_inference_options(reading)
+        device, rules_file = find_device(call, folder)
         mapping = TableMapping() if self.dictionary else load_mapping(folder)
         study = stored_dictionary(mapping) or load_dictionary(
             call, self.dictionary or mapping.reference, device
         )
         try:
             table = import_with_dictionary(
-                path, folder, study, self._answers(study), reading,
+                path, folder, study, self.answers(study), reading,
                 confirm=lambda report: self._confirm(call, study, report, rules_file, folder.name),
                 **extra,
             )  # fmt: skip
@@ -220,7 +236,7 @@ class DictionaryImport:
             call.out.note(NO_PARTNERS_WARNING)
         if warning := local_proplets.unused_rules_file_warning(call.state, rules_file):
             call.out.note(warning)
-        if (is_new or report.proposals) and not (self.yes or _ask(call)):
+        if (is_new or report.proposals) and not (self.yes or ask_to_accept(call)):
             raise UsageError(
                 "nothing was imported. To accept these proposals, repeat the command with "
                 f"--dictionary {study.reference or self.dictionary or 'FILE'} --yes",
@@ -229,7 +245,8 @@ class DictionaryImport:
         if is_new:
             write_grant(rules_file, grant)
 
-    def _answers(self, study: DataDictionary) -> MappingAnswers:
+    def answers(self, study: DataDictionary) -> MappingAnswers:
+        """Parse the answers about the dictionary's columns, codes and units."""
         renames, units, factors = (
             parse_key_values(f"--{option}", tuple(map(normalize_nfc, getattr(self, option))))
             for option in ("rename", "unit", "factor")
@@ -248,7 +265,8 @@ class DictionaryImport:
         )
 
 
-def _ask(call: CommandContext) -> bool:
+def ask_to_accept(call: CommandContext) -> bool:
+    """Ask the owner to accept the printed proposals; return False without a terminal."""
     return not call.out.as_json and sys.stdin.isatty() and click.confirm("Accept?", err=True)
 
 

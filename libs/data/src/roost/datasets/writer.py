@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from array import array
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
@@ -15,7 +16,7 @@ from typing import Any, Final
 from roost.chassis.files import sync
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape
-from roost.tables.folder import TABLE_FILES, staging_directory
+from roost.tables.folder import TABLE_FILES, history_directory, staging_directory
 from roost.tables.npy_writer import NpyWriter
 from roost.tables.parsing.categories import CategoryLookup, group_spellings, normalize_nfc
 from roost.tables.stored_checks import StoredSummary, format_names
@@ -209,6 +210,7 @@ def _replace_files(staging: Path, folder: Path) -> None:
         path.replace(folder / path.name)
     sync(folder)
     sync(folder.parent)
+    shutil.rmtree(history_directory(folder), ignore_errors=True)
 
 
 @contextmanager

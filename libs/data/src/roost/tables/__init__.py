@@ -1,5 +1,7 @@
 """Reading real-world tables, inferring their schema, and preparing them for training."""
 
+from roost.tables.appending.appender import AppendResult, append_table
+from roost.tables.appending.settings import AppendSettings
 from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError, ImportNote, TableError
 from roost.tables.files.csv_conversion import open_as_text
 from roost.tables.files.layout_detection import SEPARATORS
@@ -26,6 +28,8 @@ __all__ = [
     "SEPARATORS",
     "AmbiguityQuestion",
     "AmbiguousTableError",
+    "AppendResult",
+    "AppendSettings",
     "Column",
     "ImportNote",
     "ImportedTable",
@@ -41,6 +45,7 @@ __all__ = [
     "StoredTable",
     "TableError",
     "add_label_classes",
+    "append_table",
     "combine_table_summaries",
     "describe_schema_mismatch",
     "encode_record",

@@ -47,6 +47,12 @@ def has_person_ids(folder: Path) -> bool:
     return (folder / SUBJECTS).exists() or (folder / ANALYSIS_SUBJECTS).exists()
 
 
+def history_directory(folder: Path) -> Path:
+    """Return the private directory for a table's appends, which no task can mount."""
+    folder = folder.absolute()
+    return folder.with_name(f".{folder.name}.history")
+
+
 @contextmanager
 def naming_full_disk(destination: Path) -> Iterator[None]:
     """Add the destination to errors about disk space, which name no file."""
@@ -102,23 +108,23 @@ def install_table(staging: Path, folder: Path) -> None:
     folder.mkdir(exist_ok=True)
     new = [name for name in TABLE_FILES if (staging / name).exists()]
     for name in new:
-        _sync(staging / name)
+        sync_to_disk(staging / name)
     for name in (*reversed(TABLE_FILES), "dataset.json"):  # The last describes other kinds of data.
         (folder / name).unlink(missing_ok=True)
     for name in new:
         (staging / name).replace(folder / name)
-    _sync(folder)
-    _sync(folder.parent)
+    sync_to_disk(folder)
+    sync_to_disk(folder.parent)
 
 
 def install_file(staged: Path, file: Path) -> None:
     """Replace a file atomically, and flush it to disk."""
-    _sync(staged)
+    sync_to_disk(staged)
     staged.replace(file)
-    _sync(file.parent)
+    sync_to_disk(file.parent)
 
 
-def _sync(path: Path) -> None:
+def sync_to_disk(path: Path) -> None:
     """Flush a file or a directory listing to disk, so that it survives a power loss."""
     if sys.platform == "win32":  # Windows cannot open directories.
         return

@@ -17,7 +17,8 @@ from roost.tables.dictionary.table_schema import (
 )
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.row_source import LineAccount, RowSource
-from roost.tables.folder import TAG, has_person_ids, install_table, staging_directory
+from roost.tables.folder import TAG, has_person_ids, staging_directory
+from roost.tables.history import install_with_history
 from roost.tables.importing.imported_table import StoredTable
 from roost.tables.importing.importer import (
     ID_DROPPED,
@@ -115,8 +116,9 @@ def import_with_dictionary(
         notes += [ID_DROPPED] if has_person_ids(folder) and not reading.id else []
         (staging / TAG).write_text(conformance_tag(dictionary), encoding="utf-8")
         confirm(mapper.report)
+        mapping.append = stored.append
         mapping.save(mapping_file(folder), staging)
-        install_table(staging, folder)
+        install_with_history(staging, folder, table.snapshot, writer.start_history(path))
     unused = (form.name(at) for at in range(len(form.columns)) if at not in mapper.mappers)
     left_out = dict.fromkeys(unused, "it is not mapped to a column of the dictionary")
     left_out |= dict.fromkeys(mapper.mapping.left_out, "as requested")

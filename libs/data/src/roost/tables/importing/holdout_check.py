@@ -9,8 +9,8 @@ from roost.tables.diagnostics import ImportNote
 from roost.tables.importing.label_column import LabelColumn
 from roost.tables.stored_checks import StoredSummary
 
-_MIN_ROWS: Final = 200
-_SECTION: Final = 10
+MIN_ROWS: Final = 200
+SECTION: Final = 10
 _MASK: Final = 2**64 - 1
 
 
@@ -24,14 +24,14 @@ def holdout_notes(
         labels: Each row's label.
         people: Each row's person; empty without ids.
     """
-    if not label.classes or len(labels) < _MIN_ROWS:
+    if not label.classes or len(labels) < MIN_ROWS:
         return
     if people:
         order = sorted(set(people))
-        chosen = {order[at] for at in _held_out_indexes(len(order))}
+        chosen = {order[at] for at in held_out_indexes(len(order))}
         held_out = Counter(compress(labels, map(chosen.__contains__, people)))
     else:
-        held_out = Counter(labels[at] for at in _held_out_indexes(len(labels)))
+        held_out = Counter(labels[at] for at in held_out_indexes(len(labels)))
     classes = label.classes.items()
     summary = StoredSummary(
         training_classes=[name for name, (value, rows) in classes if held_out[value] < rows],
@@ -41,10 +41,10 @@ def holdout_notes(
         yield ImportNote(f"warning: with the default holdout, {finding.text}")
 
 
-def _held_out_indexes(count: int) -> Iterator[int]:
+def held_out_indexes(count: int, first_section: int = 0) -> Iterator[int]:
     """Choose one of every ten indexes with SplitMix64. The guest's reference needs NumPy."""
-    for section in range(count // _SECTION):
+    for section in range(first_section, count // SECTION):
         bits = (section + 1) * 0x9E3779B97F4A7C15 & _MASK
         bits = (bits ^ bits >> 30) * 0xBF58476D1CE4E5B9 & _MASK
         bits = (bits ^ bits >> 27) * 0x94D049BB133111EB & _MASK
-        yield section * _SECTION + (((bits ^ bits >> 31) >> 32) * _SECTION >> 32)
+        yield section * SECTION + (((bits ^ bits >> 31) >> 32) * SECTION >> 32)

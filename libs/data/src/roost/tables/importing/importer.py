@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any, Final, overload
 
 from roost.tables.diagnostics import ImportNote, TableError
-from roost.tables.folder import has_person_ids, install_table, staging_directory
+from roost.tables.folder import has_person_ids, staging_directory
+from roost.tables.history import install_with_history
 from roost.tables.importing.imported_table import ImportedTable, StoredTable
 from roost.tables.importing.label_column import PredictionType
 from roost.tables.importing.table_writer import TableWriter
@@ -140,8 +141,9 @@ def import_table(
             *([ID_DROPPED] if has_person_ids(folder) and not options.id else []),
         )
         table = replace(table, notes=notes, lines=source.account(form))
+        mapping.append = stored.append if is_same_table(stored, names) else {}
         mapping.save(mapping_file(folder), Path(staging))
-        install_table(Path(staging), folder)
+        install_with_history(Path(staging), folder, table.snapshot, writer.start_history(path))
     return table
 
 

@@ -131,6 +131,11 @@ def infer_label(
     if column.kind == "number" and max(-column.minimum, column.maximum) > _MAX_EXACT_VALUE:
         message = f"the label {column.name!r} has numbers of more than 15 digits"
         raise AmbiguousTableError(file, [AmbiguityQuestion(message, (f"--words {column.name!r}",))])
+    return collect_classes(column, counts)
+
+
+def collect_classes(column: Column, counts: Counter[float]) -> LabelColumn:
+    """Name and sort the classes of a label, given the number of rows with each value."""
     names = _names(column, counts)
     return LabelColumn(
         column, {name: (value, counts[value]) for name, value in sorted(names, key=_order)}

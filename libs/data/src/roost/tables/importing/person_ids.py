@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError, ImportNote, TableError
+from roost.tables.history import TableHistory
 from roost.tables.inference.reader import MISSING_ID_POLICIES, MissingIdPolicy
 from roost.tables.npy_writer import NpyWriter
 from roost.tables.parsing.categories import normalized_spelling_key
@@ -73,6 +74,10 @@ class PersonIds:
             if self._policy != "drop":
                 people[row] = self._count
                 self._count += 1
+
+    def hash_with(self, history: TableHistory) -> array[int]:
+        """Return the salted hash of each person's id."""
+        return history.hash_ids(self._numbers, self._count)
 
     @property
     def is_empty(self) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from roost.tables import folder as files
 from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.history import TableHistory, digest_file
 from roost.tables.importing.analysis_table import (
     RowSpool,
     describe_for_analysis,
@@ -54,6 +55,12 @@ class TableWriter:
     def identifiers(self) -> list[str]:
         """The names of the columns that were dropped because they identify people."""
         return [self._form.name(at) for at in self._roles.personal]
+
+    def start_history(self, source: object) -> TableHistory:
+        """Return the history of the finished table, given the file or DataFrame that was read."""
+        history = TableHistory(digests=[*filter(None, [digest_file(source)])])
+        history.people = self._ids.hash_with(history)
+        return history
 
     def close(self) -> None:
         """Close the files, even if they are incomplete."""

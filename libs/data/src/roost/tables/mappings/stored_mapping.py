@@ -44,6 +44,7 @@ OPTIONS: Final[dict[str, Any]] = {
 }
 """The import options that a mapping stores, each with its type or its choices."""
 FORM_FREQUENCIES: Final = ("once", "repeated")
+_APPEND_SETTINGS: Final = {"key": list, "max_rows": int, "max_age_s": int, "time_column": str}
 _TYPE_NAMES: Final = {
     str: "text in quotes",
     bool: "true or false",
@@ -89,6 +90,7 @@ class TableMapping:
         checksum: The digest of the options and types as Roost saved them.
         forms: `once` for each REDCap form that applies to all of a person's rows, or `repeated`.
         outliers: The columns in which the owner accepts values outside REDCap's range.
+        append: The key and the limits for appended rows.
     """
 
     columns: dict[str, ColumnMapping] = field(default_factory=dict)
@@ -103,6 +105,7 @@ class TableMapping:
     checksum: str = ""
     forms: dict[str, str] = field(default_factory=dict)
     outliers: list[str] = field(default_factory=list)
+    append: dict[str, Any] = field(default_factory=dict)
 
     @property
     def headings(self) -> set[str]:
@@ -155,6 +158,9 @@ class TableMapping:
             yield "an option", key, tuple(OPTIONS)
             if value is not None:
                 yield f'"{key}"', value, OPTIONS[key]
+        for key, value in self.append.items():
+            yield 'a key of "append"', key, tuple(_APPEND_SETTINGS)
+            yield f'"{key}"', value, _APPEND_SETTINGS[key]
         for name, kind in self.types.items():
             yield f"the type of {name!r}", kind, get_args(ColumnKind)
         for name, frequency in self.forms.items():

@@ -1,0 +1,1 @@
+"""Appending rows to an imported table (rules TABLE-030 to TABLE-036)."""

@@ -1,0 +1,232 @@
+"""Appending a file or a DataFrame to an imported table."""
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from roost.tables import folder as files
+from roost.tables.appending import reading, schema_growth, versions
+from roost.tables.appending.keys import drop_repeats
+from roost.tables.appending.new_rows import NewRows
+from roost.tables.appending.row_plan import RowPlan, plan_rows
+from roost.tables.appending.settings import AppendSettings
+from roost.tables.appending.stored_rows import StoredRows
+from roost.tables.appending.version_writer import VersionWriter
+from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.dictionary.mapping import MappingAnswers
+from roost.tables.history import TableHistory, copy_owner, digest_file, lock_table
+from roost.tables.importing.holdout_check import MIN_ROWS
+from roost.tables.inference.reader import ReadOptions
+from roost.tables.inference.table_source import TableInput
+from roost.tables.mapped_table import open_mapped_table, stored_dictionary
+from roost.tables.mappings.stored_mapping import load_mapping, mapping_file
+from roost.tables.public_columns import DataDictionary
+
+_MAX_DIGESTS: Final = 10_000
+_BLOCK_BYTES: Final = 1 << 20
+
+
+@dataclass(frozen=True)
+class AppendResult:
+    """The outcome of an append.
+
+    Attributes:
+        rows: The number of rows that the table now has.
+        added: The number of new rows.
+        updated: The number of stored rows that were replaced by a row with the same key.
+        repeated: The number of rows that were skipped because their key and values are stored.
+        removed: The number of stored or new rows that exceeded a limit.
+        is_repeat: Whether the whole file was skipped because it was imported before.
+        notes: The findings to report.
+    """
+
+    rows: int
+    added: int
+    updated: int
+    repeated: int
+    removed: int
+    is_repeat: bool
+    notes: tuple[ImportNote, ...]
+
+
+def append_table(
+    table: TableInput,
+    folder: Path,
+    options: ReadOptions | None = None,
+    settings: AppendSettings | None = None,
+    *,
+    batch_id: str | None = None,
+    keep_totals: bool = False,
+    dictionary: DataDictionary | None = None,
+    answers: MappingAnswers | None = None,
+    confirm: Callable[[Sequence[str]], bool] = lambda _: False,
+) -> AppendResult:
+    """Add rows to an imported table atomically, under its stored mapping.
+
+    Args:
+        table: The file or DataFrame.
+        folder: The table's folder.
+        options: Options for reading the file that override the stored ones.
+        settings: Changes to the stored key and limits.
+        batch_id: Identifies these rows instead of the file's digest, so that a retry adds nothing
+            and another batch of equal readings is added. A DataFrame has no digest.
+        keep_totals: Whether to keep a last row that is the sum of the others, as a batch does.
+        dictionary: The table's dictionary, if an earlier release stored only its name.
+        answers: Further answers about the dictionary's columns, codes and units.
+        confirm: Returns whether the owner accepts newly proposed dictionary rules.
+
+    Raises:
+        TableError: If the folder holds no table, or the rows do not fit it. Nothing is changed.
+        OSError: If the file cannot be read, or the folder cannot be written.
+    """
+    if not versions.has_data(folder):
+        raise TableError(f"{folder} has no table to append to; import one first")
+    with files.naming_full_disk(folder), lock_table(folder):
+        versions.recover(folder)
+        append = _Append(folder, dictionary, settings or AppendSettings())
+        digest = digest_file(table) if batch_id is None else f"batch:{batch_id}"
+        is_repeat = digest in append.history.digests
+        if not is_repeat:
+            keep_totals = keep_totals or batch_id is not None
+            append.read(table, options or ReadOptions(), answers, confirm, keep_totals=keep_totals)
+            if batch_id is None and isinstance(table, str | Path) and not append.settings.key:
+                _refuse_grown_file(Path(table), append.history)
+            digests = [*append.history.digests, *filter(None, [digest])]
+            append.history.digests = digests[-_MAX_DIGESTS:]
+        with TemporaryDirectory(dir=files.history_directory(folder)) as scratch:
+            return append.store(Path(scratch), is_repeat=is_repeat)
+
+
+class _Append:
+    """One append to a locked table."""
+
+    def __init__(
+        self, folder: Path, dictionary: DataDictionary | None, settings: AppendSettings
+    ) -> None:
+        if not any((folder / name).exists() for name in (files.DESCRIPTION, files.ANALYSIS)):
+            raise TableError(
+                f"cannot append to {folder.name!r}: it is not an imported table. Import all of "
+                "its images, text, series or arrays again with --replace"
+            )
+        mapping = self._mapping = load_mapping(folder)
+        self._dictionary = dictionary = dictionary or stored_dictionary(mapping)
+        kinds = {c.name: c.kind for c in dictionary.columns} if dictionary else {**mapping.types}
+        label = "" if mapping.is_edited and not dictionary else mapping.options.get("label") or ""
+        stored = self._stored = StoredRows(folder, kinds.get(label, "empty"))
+        self.history = TableHistory.load(folder, stored.snapshot)
+        if stored.people and not self.history.people:
+            raise TableError(
+                f"cannot match new rows with the people in {folder.name!r}: its import stored "
+                "nothing about their ids. Import the original file once more with --replace and "
+                "the same --id, which keeps the split and the budget, and then append"
+            )
+        reading.check_dictionary(stored, dictionary)
+        mapping.append = mapping.append | settings.declared()
+        self.settings = AppendSettings(**mapping.append).resolve(stored, mapping.id)
+        self._options = ReadOptions()
+        self._new = NewRows(stored, self.history, self._options)
+        self._notes: list[ImportNote] = []
+
+    def read(
+        self,
+        table: TableInput,
+        options: ReadOptions,
+        answers: MappingAnswers | None,
+        confirm: Callable[[Sequence[str]], bool],
+        *,
+        keep_totals: bool,
+    ) -> None:
+        stored, mapping, dictionary = self._stored, self._mapping, self._dictionary
+        columns = None
+        if not dictionary:
+            columns = [*stored.columns, *filter(None, [mapping.id])]
+            types = {n: e["kind"] for n, e in stored.columns.items() if e["kind"] != "empty"}
+            options = replace(options, types=types)
+        with open_mapped_table(
+            table, mapping, options, columns=columns, dictionary=dictionary, answers=answers
+        ) as mapped:
+            self._options = mapped.options
+            reading.check_roles(stored, mapping, mapped.options)
+            if mapped.key and not self.settings.key:
+                self.settings = replace(self.settings, key=mapped.key).resolve(stored, mapping.id)
+            new = self._new = NewRows(stored, self.history, mapped.options)
+            mapped.feed(new)
+            if not (keep_totals or mapping.options.get("keep_totals")):
+                new.drop_totals_row()
+            if stored.people and new:
+                new.identify_people()
+            if mapped.proposals and not confirm(mapped.proposals):
+                raise TableError(
+                    f"nothing was appended. The file needs new rules: {'; '.join(mapped.proposals)}"
+                    ". To accept them, repeat the command with --yes"
+                )
+            self._notes += [*reading.file_notes(mapped, stored), *new.notes]
+            self._mapping = reading.updated_mapping(mapped, dictionary)
+
+    def store(self, scratch: Path, *, is_repeat: bool) -> AppendResult:
+        stored, new, history, notes = self._stored, self._new, self.history, self._notes
+        folder, snapshot, read, key = stored.folder, stored.snapshot, len(new), self.settings.key
+        notes += schema_growth.add_categories(stored, new, self._options)
+        schema_growth.match_precision(stored, new, history, scratch)
+        corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
+        notes += schema_growth.add_features(stored, new, self._options, scratch)
+        plan = plan_rows(stored, new, history, corrections, settings=self.settings, now=time.time())
+        notes += self._plan_notes(plan)
+        writer = VersionWriter(stored, new, plan, scratch, exact=self._options.exact_words)
+        if corrections or plan.expired != set(range(stored.rows, stored.rows + len(new))):
+            snapshot = writer.write(history)
+            history.save(folder, snapshot)
+        if self._mapping != load_mapping(folder) or not self._mapping.checksum:
+            self._mapping.save(mapping_file(folder), scratch)
+            copy_owner(files.history_directory(folder), mapping_file(folder))
+        if snapshot != stored.snapshot:
+            versions.commit(writer.folder, folder)
+        versions.delete_old_versions(folder, snapshot)
+        return AppendResult(
+            rows=plan.prefix + len(plan.rows),
+            added=len(new) - len(corrections),
+            updated=len(corrections),
+            repeated=read - len(new),
+            removed=len(plan.expired),
+            is_repeat=is_repeat,
+            notes=(*notes, *writer.notes),
+        )
+
+    def _plan_notes(self, plan: RowPlan) -> Iterator[ImportNote]:
+        people = self._stored.people
+        units = "people" if people else "rows"
+        if not self.settings.key and (known := sum(p <= people[-1] for p in self._new.people)):
+            yield ImportNote(
+                f"rows added to known people: {known}; without --key, none counts as a repeat"
+            )
+        if plan.spared:
+            yield ImportNote(
+                f"rows kept beyond the limit until new {units} arrive: {plan.spared}; removing "
+                f"them would move other {units} between training and held-out data"
+            )
+        if plan.split.moved:
+            yield ImportNote(
+                f"warning: {units} moved between training and held-out data: {plan.split.moved}. "
+                f"Training holds out a tenth of the {units} from {MIN_ROWS} labeled rows on, and "
+                "none below that. Train a new model for unbiased held-out scores"
+            )
+
+
+def _refuse_grown_file(path: Path, history: TableHistory) -> None:
+    """Reject a file that starts with the previous one, whose rows would be stored twice."""
+    length, _, expected = "".join(history.digests[-1:]).partition(":")
+    if not length.isdigit() or (size := int(length)) >= path.stat().st_size:
+        return
+    digest = sha256()
+    with path.open("rb") as file:
+        for start in range(0, size, _BLOCK_BYTES):
+            digest.update(file.read(min(_BLOCK_BYTES, size - start)))
+    if digest.hexdigest() == expected:
+        raise TableError(
+            f"{path.name} starts with the whole file that was imported last; declare the columns "
+            "that identify a row with --key, or append only the new rows"
+        )
