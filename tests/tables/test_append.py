@@ -16,6 +16,7 @@ import pytest
 from roost.client_wasm.reference import held_out
 from roost.proplet.adapters.data.mounts import find_mounts, read_tags
 from roost.tables import AppendSettings, ReadOptions, TableError, append_table
+from roost.train import split_table
 
 from tests.tables.test_analysis import analysis_columns, metadata, store
 from tests.tables.test_mappings import IN_MONTHS, store_export
@@ -139,6 +140,8 @@ def sides(folder):
     units = [unit for unit, _ in itertools.groupby(load(folder, "x", "features")[:, 0])]
     assert len(units) == len(set(units))
     chosen = set(held_out(len(units), 0.1))
+    in_script = load(folder, "x", "features")[split_table(folder / "data")[1], 0]
+    assert set(in_script) == {units[at] for at in chosen}
     return {unit: at in chosen for at, unit in enumerate(units)}
 
 

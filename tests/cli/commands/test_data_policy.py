@@ -301,7 +301,8 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
     rules.write_bytes(layout.encode())
     (device / "state").mkdir()
     (device / "proplet.env").write_text("ROOST_PROPLET_ID=ward\n")
-    commands = "".join(Page("../guides/privacy/data-owners.md").commands.values())
+    blocks = Page("../guides/privacy/data-owners.md").commands
+    commands = blocks["terms"] + blocks["audit"]
     for user in ("ada", "ben"):
         for line in commands.replace("ada", user).splitlines():
             result = roost(*line.split()[1:], "--dir", device)

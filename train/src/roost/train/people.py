@@ -74,7 +74,7 @@ def split_by_person(people: object, holdout: float = 0.1, seed: int = 0) -> tupl
     """Split samples for training and validation so that no person is on both sides.
 
     Do not use it for private rounds: one more person changes the whole split, which epsilon does
-    not account for.
+    not account for. For a table that grows by appends, use `split_table`.
 
     Args:
         people: The person of each sample, such as the array in ``subjects.npy``.

@@ -143,6 +143,8 @@ class _Append:
         stored, mapping, dictionary = self._stored, self._mapping, self._dictionary
         columns = None
         if not dictionary:
+            roles = replace(options, label=stored.label, id=options.id or mapping.id)
+            reading.check_roles(stored, mapping, roles)  # A new id would seem to change a type.
             columns = [*stored.columns, *filter(None, [mapping.id])]
             types = {n: e["kind"] for n, e in stored.columns.items() if e["kind"] != "empty"}
             options = replace(options, types=types)

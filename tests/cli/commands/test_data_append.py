@@ -1,0 +1,67 @@
+"""`roost data import --append`."""
+
+import io
+
+import numpy as np
+import pytest
+
+from tests.support.tutorial import Page
+
+JANUARY = "patient,visit,sbp\n1,1,140\n2,1,150\n"
+
+
+@pytest.fixture
+def append(roost, tmp_path, monkeypatch):
+    """Return a function that pipes a table into the command."""
+
+    def run(text, *options):
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
+        place = ("--data-dir", tmp_path / "data", "--dataset", "cohort")
+        return roost("data", "import", "-", "--append", *place, *options)
+
+    return run
+
+
+def test_the_first_append_creates_the_table_and_stores_the_limit(append):
+    assert "removed by the limit: 1" in append(JANUARY + "3,1,99\n", "--max-rows", "2").err
+    [result] = append("\ufeffsbp,patient,visit\r\n130,1,2\r\n", "--json").json
+    assert (result["added"], result["removed"], result["rows"]) == (1, 1, 2)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--replace", "cannot be combined"),
+        ("--window 3", "takes one table"),
+        ("--max-age 3m", "such as 90d"),
+        ("--id patient", "role of 'patient'"),
+        ("--rename a=b", "has no dictionary"),
+    ],
+)
+def test_unsuitable_options_are_refused(append, options, message):
+    append(JANUARY)
+    result = append("patient,visit,sbp\n1,2,130\n", *options.split())
+    assert (result.code, message in result.err) == (2, True), result
+
+
+def test_other_kinds_of_data_are_refused(append, tmp_path):
+    (tmp_path / "data/cohort").mkdir(parents=True)
+    np.save(tmp_path / "data/cohort/x.npy", np.ones((2, 2)))
+    assert "not an imported table" in append(JANUARY).err
+
+
+@pytest.mark.parametrize("budget", [(), ("--epsilon", "3")])
+def test_the_guide_runs_and_warns_of_differencing_once(roost, tmp_path, monkeypatch, budget):
+    """TABLE-036."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "data").mkdir()
+    roost("stats", "allow", "--dataset", "cohort", "--file", "data/mounts.toml", *budget)
+    terms = (tmp_path / "data/mounts.toml").read_bytes()
+    (tmp_path / "january.csv").write_text(JANUARY)
+    (tmp_path / "february.csv").write_text(JANUARY + "1,2,135\n")
+    (tmp_path / "march.csv").write_text(JANUARY + "1,2,136\n2,2,148\n")
+    lines = Page("../guides/privacy/data-owners.md").commands["append"].splitlines()
+    results = [roost(*line.split()[1:], "--data-dir", "data") for line in lines]
+    assert results[-1].out == "1 row added, 1 updated, 2 already stored; 'cohort' has 4 rows\n"
+    assert ["two analyses" in result.err for result in results] == [False, not budget, False]
+    assert (tmp_path / "data/mounts.toml").read_bytes() == terms
