@@ -104,3 +104,18 @@ def test_quotes_that_may_have_joined_rows_of_an_export_are_reported(tmp_path):
         file, tmp_path / "data", study, MappingAnswers(), ReadOptions(), confirm=lambda _: None
     )
     assert "lines 3 to 5 are read as one row" in str(table.notes[0])
+
+
+def test_a_schema_can_be_yaml_and_part_of_a_data_package(tmp_path):
+    """DICT-001."""
+    (tmp_path / "schema.yaml").write_text(
+        "fields:\n- {name: smoker, categories: [no, yes]}\n- {name: tags, type: array}\n"
+        "- {name: seen, type: date, constraints: {minimum: 1970-01-03}}\n"
+    )
+    package, table = tmp_path / "datapackage.json", {"name": "a", "schema": "schema.yaml"}
+    package.write_text(json.dumps({"resources": [table]}))
+    smoker, tags, seen = read_dictionary(package).columns
+    assert (smoker.levels, tags.kind, seen.bounds[0]) == (("no", "yes"), "text", 2)
+    package.write_text(json.dumps({"resources": [table, {"name": "b", "schema": {}}]}))
+    with pytest.raises(TableError, match=r"several tables \(a, b\)"):
+        read_dictionary(package)

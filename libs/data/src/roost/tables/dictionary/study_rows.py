@@ -13,6 +13,7 @@ from roost.tables.dictionary.eligibility import Eligibility
 from roost.tables.dictionary.mapping import TableMapping
 from roost.tables.dictionary.report import ConformanceReport, Mismatch
 from roost.tables.dictionary.visits import PersonValues
+from roost.tables.importing.person_ids import normalize_id
 from roost.tables.inference.reader import TableFormat
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.numbers import is_missing
@@ -99,7 +100,7 @@ class StudyRows:
                         if mapper.is_declared_missing(cell):
                             row.blank.add(name)
             if self.key and not is_missing(person := row.values[next(iter(self.key))]):
-                row.person = person
+                row.person = normalize_id(person)
             yield row
 
     def _find_once_only(self) -> tuple[list[str], PersonValues]:
@@ -163,9 +164,10 @@ class StudyRows:
             self.report.notes.append(ImportNote(self.report.eligibility))
 
     def _check_key(self, rows: Iterator[_Row]) -> Iterator[_Row]:
+        _, *visit = self.key
         lines: dict[tuple[str, ...], int] = {}
         for row in rows:
-            key = tuple(row.values[name] for name in self.key)
+            key = (row.person, *(row.values[name] for name in visit))
             is_valid = row.person and row.mismatches.keys().isdisjoint(self.key)
             if is_valid and (first := lines.setdefault(key, row.line)) != row.line:
                 problem = f"repeats the person and visit of line {first}"

@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.files import statistical_packages
 from roost.tables.files.columnar import columnar_rows
 from roost.tables.files.footnotes import FootnoteFilter
 from roost.tables.files.json_rows import json_rows
@@ -21,6 +22,7 @@ _READERS: Final = (
     (rb"PK\x03\x04|\xd0\xcf\x11\xe0", sheet_rows),
     (rb"PAR1|ARROW1|ORC", columnar_rows),
     (rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*"|\[\s*\{\s*")', json_rows),
+    (statistical_packages.SIGNATURE, statistical_packages.labeled_rows),
 )
 """The reader for each pattern of leading bytes."""
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
