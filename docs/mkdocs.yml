@@ -100,6 +100,7 @@ nav:
           - guides/training/flower.md
       - guides/statistics/analyses.md
       - guides/statistics/data-dictionary.md
+      - guides/statistics/visits.md
       - Privacy:
           - guides/privacy/secure-aggregation.md
           - guides/privacy/differential-privacy.md

@@ -4,12 +4,13 @@ from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
-from roost.client.errors import NotFound, UsageError
+from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.requests.privacy_notices import disclosure_notices
 from roost.client.tabular import dictionary_check, model_builder
 from roost.protocol.task.presence import Presence
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
+from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 
 FIELDS = [
@@ -95,7 +96,17 @@ def test_a_request_with_noise_states_that_other_spellings_go_undetected():
 
 
 @pytest.mark.usefixtures("prepare")
-@pytest.mark.parametrize(("other", "expected"), [(TAG, {"sex": ("Female", "Male")}), ("", {})])
+@pytest.mark.parametrize(("other", "expected"), [(TAG, True), ("", False)])
 def test_categories_are_shared_only_if_all_tables_have_the_dictionary(other, expected):
     presences = [Mock(mounts=("t",), mount_tags={"t": tag}) for tag in (TAG, other)]
-    assert dictionary_check.fetch_shared_categories(Mock(), presences, "t", 1) == expected
+    assert bool(dictionary_check.fetch_shared_dictionary(Mock(), presences, "t", 1)) == expected
+
+
+def test_criteria_that_an_earlier_release_ignored_are_reported(monkeypatch):
+    """DICT-018."""
+    study = DataDictionary((PublicColumn("age", "number"),), reference="trial@0")
+    presences = [Mock(mounts=("t",), mount_tags={"t": conformance_tag(study)})]
+    published = replace(study, eligibility="age < 85")
+    monkeypatch.setattr(dictionary_check, "fetch_dictionary", lambda *_: published)
+    with pytest.raises(RoostError, match="imported without the eligibility criteria"):
+        dictionary_check.fetch_shared_dictionary(Mock(), presences, "t", 1)

@@ -59,7 +59,7 @@ class LocalFleet(Stats):
         self.root, self.import_options = root, import_options
         self.settings, self.fields, self.model = {}, {}, None
         self.queries, self.totals = [], []
-        self.dictionary_levels = {}
+        self.dictionary = None
         self.before_sum = lambda _query: None
         self.names = [f"site-{number}" for number in range(1, len(sites) + 1)]
         for name, columns in zip(self.names, sites, strict=True):
@@ -100,7 +100,7 @@ class LocalFleet(Stats):
                 raise RoostError(str(error), reason=BELOW_THRESHOLD) from error
             return self.totals[-1]
 
-        yield Study(analysis, options, policies, add, lambda: self.dictionary_levels)
+        yield Study(analysis, options, policies, add, lambda: self.dictionary)
 
     def _run(self, policies, name, analysis, query, model):
         env = {"PROPLET_ID": name}

@@ -70,3 +70,15 @@ def test_names_stay_text_in_both_formats(tmp_path):
     for name, texts in {"t.md": [r"\<b\>\|x"], "t.csv": ["'=kind", "'  @sum(a)"]}.items():
         result.save(tmp_path / name)
         assert all(text in (tmp_path / name).read_text("utf-8") for text in texts)
+
+
+@pytest.mark.parametrize("name", ["bili", "chol"])
+def test_medians_have_an_overall_column_and_state_their_error(pbc, name):
+    fleet, rows = pbc
+    result = fleet.baseline(DATA, [name], by="trt", medians=[name])
+    line, (overall,) = result.rows()[0], result.rows("overall")
+    assert "median [Q1, Q3], approximate (±" in line["Characteristic"]
+    assert line["Overall (n = 312)"].startswith(f"{overall['50%']:.1f} [")
+    assert overall["error"] < rows[name].std() / 5
+    for key, exact in rows[name].describe()[["25%", "50%", "75%"]].items():
+        assert abs(overall[key] - exact) <= overall["error"]

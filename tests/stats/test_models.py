@@ -229,12 +229,11 @@ def test_the_hazards_test_uses_log_time_if_long_survivors_dominate(tmp_path, tim
     assert "linear trend in time:" in str(expected)
 
 
-@pytest.mark.parametrize(("shift", "step"), [(0, 10), (-30, None)])
-def test_a_refused_hazards_test_keeps_the_estimates(tmp_path, shift, step):
-    """Logarithms would change the ties of rounded times, and lose the rows with negative ones."""
-    rows = r_dataset("survival", "veteran").assign(time=lambda rows: rows.time + shift)
+def test_a_refused_hazards_test_keeps_the_estimates(tmp_path):
+    """Logarithms would change the ties of rounded times."""
+    rows = r_dataset("survival", "veteran")
     formula = "Surv(time, status) ~ trt + celltype + karno + age"
-    result = small_sites(tmp_path, rows).cox(DATA, formula, step=step, test_hazards=True)
+    result = small_sites(tmp_path, rows).cox(DATA, formula, step=10, test_hazards=True)
     assert (len(result.rows()), result.rows("proportional_hazards")) == (6, [])
     assert "Warning: proportional hazards were not tested" in str(result)
 

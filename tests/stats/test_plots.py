@@ -71,7 +71,9 @@ def test_every_caveat_is_inside_the_figure(fleet):
         cohort, notes = replace(result.cohort, offline=("attic",)), ("Warning: x.", *result.notes)
         figure = replace(result, cohort=cohort, notes=notes).plot()
         caption = " ".join(figure.get_supxlabel().split())
-        assert all(text in caption for text in (*notes, "age > 35", "attic"))
+        sentences = [text for note in notes for text in note.split(". ") if "`" not in text]
+        assert "`" not in caption
+        assert all(text in caption for text in (*sentences, "age > 35", "attic"))
         assert "See the warning" in figure.get_suptitle()
         figure.draw_without_rendering()
         for text in figure.texts:

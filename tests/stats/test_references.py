@@ -17,6 +17,7 @@ from roost.client.tabular.model_builder import model_from_schema
 from roost.stats.errors import FitError
 from roost.stats.formulas import parse_formula
 from roost.tables import InputColumn, OutputColumn, Schema
+from roost.tables.dictionary.table_schema import parse_table_schema
 from scipy import special, stats
 from sklearn import calibration, metrics
 
@@ -153,7 +154,7 @@ def test_unfittable_model_error_names_the_reason_and_terms(
 
 def test_the_advice_for_a_rare_category_works_under_the_default_policy(awkward, monkeypatch):
     awkward.settings = {name: {"min_subset": 5} for name in awkward.names}
-    monkeypatch.setattr(awkward, "dictionary_levels", {"blood": ("O", "A", "AB")})
+    monkeypatch.setattr(awkward, "dictionary", blood_dictionary("O", "A", "AB"))
     with pytest.raises(RoostError, match=r"Combine categories.*I\(blood in"):
         awkward.glm(DATA, "age ~ blood", min_count=10)
     result = str(awkward.glm(DATA, "age ~ I(blood in ('A', 'AB', 'X'))", min_count=10))
@@ -185,7 +186,7 @@ def test_constant_terms_separation_and_non_convergence_are_reported(awkward, mon
         awkward.glm(DATA, "age ~ blood")
     assert len(awkward.glm(DATA, "age ~ blood", levels={"blood": ["O", "A", "AB"]}).rows()) == 3
     listed = awkward.glm(DATA, "age ~ blood", levels={"blood": ["A", "AB", "O"]}).rows()
-    monkeypatch.setattr(awkward, "dictionary_levels", {"blood": ("O", "A", "B", "AB")})
+    monkeypatch.setattr(awkward, "dictionary", blood_dictionary("O", "A", "B", "AB"))
     assert awkward.glm(DATA, "age ~ blood").rows() == listed
     result = awkward.glm(DATA, "age ~ hospice", by="died")
     assert {row["group"] for row in result.rows()} == {"1"}
@@ -472,3 +473,7 @@ def test_special_characters_in_names_are_plotted_literally(tmp_path):
     assert all(name in text for name in [*names, "by kind $x$"])
     with pytest.raises(UsageError, match=r"must end in \.svg"):
         result.plot(tmp_path / "km.txt")
+
+
+def blood_dictionary(*levels):
+    return parse_table_schema({"fields": [{"name": "blood", "categories": [*levels]}]})

@@ -41,7 +41,7 @@ def study(learner):
 def test_sites_reproduce_the_pooled_table_figure_and_model(study):
     pbc = r_dataset("survival", "pbc").dropna(subset="trt")
     died, site = (pbc["status"] == 2) * 1, np.arange(len(pbc)) % 3
-    arms = {"penicillamine": pbc[pbc["trt"] == 1], "placebo": pbc[pbc["trt"] == 2]}
+    arms = {"placebo": pbc[pbc["trt"] == 2], "penicillamine": pbc[pbc["trt"] == 1]}
     km, cox = (
         json.loads(study.run(f"{PAGE.commands[n].strip()} --json 2>/dev/null"))["tables"]
         for n in ("km", "cox")
@@ -60,7 +60,7 @@ def test_sites_reproduce_the_pooled_table_figure_and_model(study):
         assert ((bounds["low"] - 1e-12 <= exact) & (exact <= bounds["high"] + 1e-12)).all()
     assert "At risk" in (study.home / "survival.svg").read_text()
 
-    terms = np.column_stack([pbc["trt"] == 2, pbc["age"], np.log(pbc["bili"]), pbc["albumin"]])
+    terms = np.column_stack([pbc["trt"] == 1, pbc["age"], np.log(pbc["bili"]), pbc["albumin"]])
     fit = PHReg(pbc["time"], terms, died, strata=site, ties="efron").fit()
     ours = pd.DataFrame(cox["coefficients"])
     np.testing.assert_allclose(ours[["coef", "std_err"]].T, [fit.params, fit.bse], atol=1e-6)

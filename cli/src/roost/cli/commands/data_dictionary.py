@@ -75,7 +75,7 @@ def publish(
             study,
             policy={**study.policy, **given},
             eligibility=study.eligibility if eligibility is None else eligibility,
-            once=expand_forms(study, split_names("--once", once)) or study.once,
+            once=expand_forms(study, split_names("--once", once) or ()) or study.once,
         )
         proposed_terms(study)
         with call.connect() as connection:

@@ -211,9 +211,10 @@ def describe(stats: Stats, quantiles: str, **options: Any) -> Result:
 @click.option(
     "--median",
     "medians",
-    default="",
+    multiple=True,
     metavar="A,B,…",
-    help="Columns to show as median and quartiles.",
+    help="Columns to show as approximate median and quartiles, if the owners allow quantiles. "
+    "Can be repeated.",
 )
 @click.option(
     "-o",
@@ -221,7 +222,7 @@ def describe(stats: Stats, quantiles: str, **options: Any) -> Result:
     type=click.Path(dir_okay=False, path_type=Path),
     help="Also write the table to a CSV or Markdown file.",
 )
-def baseline(stats: Stats, medians: str, output: Path | None, **options: Any) -> Result:
+def baseline(stats: Stats, medians: tuple[str, ...], output: Path | None, **options: Any) -> Result:
     """Build a baseline table (Table 1) of COLUMNS.
 
     With --by, it has a column per group, and standardized mean differences.
@@ -230,7 +231,7 @@ def baseline(stats: Stats, medians: str, output: Path | None, **options: Any) ->
 
     if output is not None:
         check_table_file(output)
-    result = stats.baseline(medians=_split(medians), **options)
+    result = stats.baseline(medians=[name for text in medians for name in _split(text)], **options)
     if output is not None:
         result.save(output)
     return result

@@ -12,6 +12,7 @@ from roost.client.errors import UsageError
 from roost.stats.description import QUARTILES, describe
 from roost.stats.frequencies import MISSING
 from roost.stats.inference import Array
+from roost.stats.labels import with_unit
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
 from roost.stats.text import Fields, format_number_as, group_label, split_groups
@@ -30,7 +31,8 @@ def baseline(study: Study, names: Sequence[str], medians: Collection[str]) -> Re
     if study.is_noisy:
         raise UsageError("baseline does not support --epsilon; use describe")
     names = [*dict.fromkeys([*names, *medians])] if names else []
-    result = describe(study, names, QUARTILES if medians else ())
+    result = describe(study, names, QUARTILES if medians else (), medians)
+    overall = {row["column"]: row for row in result.tables.get("overall", ())}
     columns: dict[str, list[Row]] = {name: [] for name in names or study.columns}
     for row in (*result.rows("numeric"), *result.rows("categories")):
         columns[row["column"]].append(row)
@@ -43,10 +45,11 @@ def baseline(study: Study, names: Sequence[str], medians: Collection[str]) -> Re
     table, differences = list[Row](), list[Row]()
     for name, rows in ((name, rows) for name, rows in columns.items() if rows):
         groups = [*split_groups(rows).values()]
+        title = study.labels.titles.get(name, name)
         if "level" in rows[0]:
-            lines, smd = _category_lines(name, groups, size), _category_smd(groups)
+            lines, smd = _category_lines(title, groups, size), _category_smd(groups)
         else:
-            lines, smd = _numeric_lines(rows, has_median=name in medians), _numeric_smd(rows)
+            lines, smd = _numeric_lines(title, rows, overall.get(name)), _numeric_smd(rows)
         differences.append({"column": name, "smd": smd})
         for index, (label, cells) in enumerate(lines):
             line = {"Characteristic": label, **dict(zip(headings, cells, strict=False))}
@@ -54,28 +57,40 @@ def baseline(study: Study, names: Sequence[str], medians: Collection[str]) -> Re
             table.append(line | ({"SMD": shown} if has_groups else {}))
     tables = {"baseline": table, "differences": differences, **result.tables}
     notes = [note for note in result.notes if "`error`" not in note]
-    notes += [_NOTE if has_groups else _NOTE.partition(" SMD")[0], *_median_notes(columns, medians)]
+    notes += [_NOTE if has_groups else _NOTE.partition(" SMD")[0], *_median_notes(columns, overall)]
     if (cohort := result.cohort).people != cohort.rows:
+        people = f"{cohort.people:,} people" if size == cohort.rows else "necessarily people"
         notes.append(
-            f"Warning: this table counts {cohort.rows:,} rows, not {cohort.people:,} people. "
+            f"Warning: this table counts {size:,} rows, not {people}. "
             "Select one row per person with --where, such as the first visit."
         )
     title = f"Baseline characteristics of {study.options.data}"
     return replace(result, analysis="baseline", title=title, tables=tables, notes=tuple(notes))
 
 
-def _median_notes(columns: Mapping[str, list[Row]], medians: Collection[str]) -> Iterator[str]:
-    for name in medians:
-        if error := max(row.get("error") or 0 for row in columns[name]):
+def _median_notes(columns: Mapping[str, list[Row]], overall: Mapping[str, Row]) -> Iterator[str]:
+    for name, pooled in overall.items():
+        if "50%" not in columns[name][0]:
+            yield f"Warning: {name!r} is shown as a mean, because quantiles are not allowed."
+        elif error := _largest_error([*columns[name], pooled]):
             yield f"The quartiles of {name!r} are within {error:.3g} of the exact ones."
 
 
-def _numeric_lines(rows: Sequence[Row], *, has_median: bool) -> Iterator[tuple[str, list[str]]]:
-    """Yield a column's labelled lines. Each has a cell per group, and then one for all groups."""
-    first, rows = rows[0], [*rows, _pool(rows)]
+def _largest_error(rows: Sequence[Row]) -> float:
+    return max(row.get("error") or 0 for row in rows)
+
+
+def _numeric_lines(
+    title: str, rows: Sequence[Row], quartiles: Row | None
+) -> Iterator[tuple[str, list[str]]]:
+    """Yield a column's labelled lines. Each has a cell per group, and then one for all groups.
+
+    `quartiles` are those of all groups together; None shows means instead.
+    """
+    first, rows = rows[0], [*rows, _pool(rows) | (quartiles or {})]
     spread = min((row["std"] for row in rows if row["std"]), default=1)
     decimals = max(1, 1 - math.floor(math.log10(spread)))
-    has_median = has_median and "50%" in first
+    has_median = quartiles is not None and "50%" in first
 
     def number(value: float) -> str:
         is_temporal = first["kind"] in ("date", "time")
@@ -88,10 +103,11 @@ def _numeric_lines(rows: Sequence[Row], *, has_median: bool) -> Iterator[tuple[s
             return f"{number(row['50%'])} [{number(row['25%'])}, {number(row['75%'])}]"
         return f"{number(row['mean'])} ({row['std']:.{decimals}f})"
 
-    unit = f" ({first['unit']})" if first["unit"] else ""
     spread_name = "SD in days" if first["kind"] == "date" else "SD"
     kind = "median [Q1, Q3]" if has_median else f"mean ({spread_name})"
-    yield f"{first['column']}{unit}, {kind}", [*map(cell, rows)]
+    if has_median and (error := _largest_error(rows)):
+        kind += f", approximate (±{error:.3g}{' days' * (first['kind'] == 'date')})"
+    yield f"{with_unit(title, first['unit'])}, {kind}", [*map(cell, rows)]
     if any(row["missing"] for row in rows):
         yield f"  {MISSING}", [_WITHHELD if r["withheld"] else f"{r['missing']:,}" for r in rows]
 

@@ -1,5 +1,7 @@
 """Bins with round edges, and quantiles with error bounds from binned counts."""
 
+import bisect
+import itertools
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,6 +11,7 @@ from typing import Any, Final, NamedTuple, Self
 from roost.stats.moments import Moments
 from roost.stats.totals import Cell
 
+_RUNS_PER_CELL: Final = 8
 _MIN_RELATIVE_STEP: Final = 1e-6
 """Narrower bins would coincide in a column that is stored as float32."""
 _MIN_RELATIVE_STEP_DOUBLE: Final = 1e-13
@@ -99,6 +102,38 @@ def estimate_quantile(
     return Estimate(*(a + (b - a) * (position % 1) for a, b in zip(lower, upper, strict=True)))
 
 
+def estimate_pooled_quantile(
+    bins: Bins, groups: Sequence[tuple[Sequence[Cell], Moments]], probability: float
+) -> Estimate:
+    """Estimate a quantile of all groups together from their cells, which may merge differently."""
+    runs: list[tuple[Estimate, int]] = []
+    for cells, moments in groups:
+        before = 0
+        for cell in cells:
+            rows = cell.rows or 0
+            # The estimates within a merged cell differ, so it is divided into short runs of ranks.
+            step = max(1, rows // _RUNS_PER_CELL)
+            for first in range(before, before + rows, step):
+                last = min(first + step, before + rows) - 1
+                a, b = (_estimate_rank(bins, [cell], moments, r, before) for r in (first, last))
+                runs.append((Estimate((a.value + b.value) / 2, a.low, b.high), last - first + 1))
+            before += rows
+        if before < moments.rows:  # The counts are withheld.
+            low, high = _rank_range(moments, 0)[0], _rank_range(moments, moments.rows - 1)[1]
+            runs.append((Estimate(moments.mean, low, high), moments.rows - before))
+    columns = (sorted((estimate[at], rows) for estimate, rows in runs) for at in range(3))
+    return Estimate(*(_weighted_quantile(column, probability) for column in columns))
+
+
+def _weighted_quantile(runs: Sequence[tuple[float, int]], probability: float) -> float:
+    ends = list(itertools.accumulate(rows for _, rows in runs))
+    position = (ends[-1] - 1) * probability
+    low, high = (
+        runs[bisect.bisect(ends, r)][0] for r in (math.floor(position), math.ceil(position))
+    )
+    return low + (high - low) * (position % 1)
+
+
 def _rank_range(moments: Moments, rank: int) -> tuple[float, float]:
     """Bound the value with a zero-based rank by Cantelli's inequality."""
     above = moments.rows - 1 - rank
@@ -108,9 +143,10 @@ def _rank_range(moments: Moments, rank: int) -> tuple[float, float]:
     )
 
 
-def _estimate_rank(bins: Bins, cells: Sequence[Cell], moments: Moments, rank: int) -> Estimate:
+def _estimate_rank(
+    bins: Bins, cells: Sequence[Cell], moments: Moments, rank: int, before: int = 0
+) -> Estimate:
     least, most = _rank_range(moments, rank)
-    before = 0
     for cell in cells:
         rows = cell.rows or 0
         if before + rows > rank:

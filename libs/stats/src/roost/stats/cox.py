@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 import numpy as np
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
 from roost.stats import fitting, inference
 from roost.stats.derived import Derived
@@ -24,12 +24,13 @@ from roost.stats.errors import AnalysisRefusedError, FitError
 from roost.stats.factors import Factor
 from roost.stats.fitting import GroupFit
 from roost.stats.formulas import parse_event, parse_formula
+from roost.stats.moments import block_moments, sum_moments
 from roost.stats.newton import Evaluation, NewtonFit
 from roost.stats.regression import open_formula
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
 from roost.stats.survival import check_duration, check_time_column
-from roost.stats.survival_intervals import undefined_event_message
+from roost.stats.survival_intervals import negative_time_error, undefined_event_message
 from roost.stats.totals import Section, decode_reals, single_cell
 from roost.stats.variance import MODEL, Variance
 
@@ -71,6 +72,10 @@ def cox(
         Term(f.label, ({"column": f.column, "op": "not in", "values": []},)) for f in formula.strata
     ]
     groups = fitting.start_groups(study, [*terms, *others, *variance.terms.values()], size)
+    if "entry" not in times:
+        _reject_negative_times(
+            study, times["time"].column, [*terms, *others[1:], *variance.terms.values()]
+        )
     scaling = Scaling.of(terms, fitting.pooled(groups)[:size], centred=True)
     for group in groups:
         if group.error is None:
@@ -148,9 +153,24 @@ def _check_times(study: Study, times: Mapping[str, Factor]) -> None:
         raise UsageError(f"{names} must both be dates, or both be durations")
 
 
+def _reject_negative_times(study: Study, time: str, others: Sequence[Term]) -> None:
+    """Repeat the sum over the model's complete rows, with the time replaced by its sign."""
+    if study.column(time).kind == "date":
+        return
+    negative = Term(time, ({"column": time, "op": "<", "value": 0},))
+    try:
+        total = sum_moments(study, [term.to_query() for term in (negative, *others)], complete=True)
+    except AnalysisRefusedError as refusal:  # The new term singles out a few people.
+        cause = negative_time_error(study, time)
+        message = f"a device refused to count negative times, which suggests that {cause}"
+        raise RoostError(message, **refusal.details) from refusal
+    if any((moments := block_moments(block)[0]) and moments.total for block in total.blocks):
+        raise negative_time_error(study, time)
+
+
 def _recode_status(study: Study, status: Factor) -> Factor:
     """Read the codes 1 and 2 as R's `Surv` does. Any other value remains an error."""
-    if not status.is_plain or study.column(status.column).levels != ("1", "2"):
+    if not status.is_plain or set(study.column(status.column).levels or ()) != {"1", "2"}:
         return status
     study.note(
         f"As in R, {status.label} counts as censored if it is 1, and as an event if it is 2."

@@ -1,13 +1,20 @@
 """The `describe` analysis: counts, means, standard deviations, quantiles and categories."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client_wasm.stats_vectors import MAX_NUMBERS
-from roost.stats.bins import Bins, Estimate, choose_step, estimate_quantile, quantile_range
+from roost.stats.bins import (
+    Bins,
+    Estimate,
+    choose_step,
+    estimate_pooled_quantile,
+    estimate_quantile,
+    quantile_range,
+)
 from roost.stats.columns import NUMBER, WORDS, Column
 from roost.stats.frequencies import category_rows, noisy_row_count
 from roost.stats.grids import Grid, count_rows, note_withheld
@@ -15,7 +22,7 @@ from roost.stats.moments import MOMENTS_SECTION, Moments, block_moments, sum_mom
 from roost.stats.noise import Noise, calibrate, public_bounds
 from roost.stats.results import Result, Row
 from roost.stats.study import Block, Study
-from roost.stats.totals import Section
+from roost.stats.totals import Cell, Section
 
 QUARTILES: Final = (0.25, 0.5, 0.75)
 _MAX_QUANTILES: Final = 20
@@ -32,6 +39,7 @@ class _Numeric:
     column: Column
     groups: list[tuple[Block, Moments | None]]
     quantiles: dict[int, list[Estimate]] = field(default_factory=dict)
+    binned: tuple[Bins, list[tuple[list[Cell], Moments]]] | None = None
 
     @property
     def published(self) -> dict[int, Moments]:
@@ -39,8 +47,16 @@ class _Numeric:
         return {block.index: moments for block, moments in self.groups if moments and moments.rows}
 
 
-def describe(study: Study, names: Sequence[str], quantiles: Sequence[float]) -> Result:
-    """Describe the named columns or, if there are none, all of them."""
+def describe(
+    study: Study,
+    names: Sequence[str],
+    quantiles: Sequence[float],
+    pooled_names: Collection[str] = (),
+) -> Result:
+    """Describe the named columns or, if there are none, all of them.
+
+    The table `overall` has the quantiles of `pooled_names` across the groups.
+    """
     if len(quantiles) > _MAX_QUANTILES or not all(0 < value < 1 for value in quantiles):
         raise UsageError(
             f"quantiles must be up to {_MAX_QUANTILES} numbers between 0 and 1, exclusive, got "
@@ -85,6 +101,10 @@ def describe(study: Study, names: Sequence[str], quantiles: Sequence[float]) -> 
             for row in category_rows(study, column, groups)
         ],
     }
+    if pooled_names:
+        tables["overall"] = [
+            _overall_row(s, quantiles) for s in summaries if s.column.name in pooled_names
+        ]
     blocks = [b for b, _ in summaries[0].groups] if summaries else [c.block for c in counts[0]]
     sizes = [{**block.labels, "rows": block.rows} for block in blocks]
     return study.result(title, tables, (block.rows for block in blocks), groups=sizes)
@@ -150,6 +170,7 @@ def _estimate_quantiles(
         pending = []
         for (summary, bins), groups in zip(binned, count_rows(study, grids, **keys), strict=True):
             cells = {counts.block.index: counts.cells for counts in groups}
+            summary.binned = bins, [(cells[i], m) for i, m in summary.published.items()]
             for index, moments in summary.published.items():
                 summary.quantiles[index] = [
                     estimate_quantile(bins, cells[index], moments, q)
@@ -162,6 +183,15 @@ def _estimate_quantiles(
             is_coarse = 0 < (high - low) * _MIN_ZOOM < bins.edges[-1] - bins.edges[0]
             if is_coarse and len(quantiles) > 1 and not summary.column.levels:
                 pending.append((summary, low, high))
+
+
+def _overall_row(summary: _Numeric, quantiles: Sequence[float]) -> Row:
+    row: Row = {"column": summary.column.name}
+    if summary.binned and all(moments is not None for _, moments in summary.groups):
+        estimates = {q: estimate_pooled_quantile(*summary.binned, q) for q in quantiles}
+        row |= {f"{100 * q:g}%": estimate.value for q, estimate in estimates.items()}
+        row["error"] = max(estimate.error for estimate in estimates.values())
+    return row
 
 
 def _fine_bins(summary: _Numeric, low: float, high: float, count: int) -> Bins:

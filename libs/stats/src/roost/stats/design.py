@@ -143,7 +143,8 @@ def binary_term(study: Study, factor: Factor) -> Term:
         UsageError: If it has words other than yes and no, so that the user must choose the outcome.
     """
     column = study.column(factor.column)
-    if factor.is_plain and column.kind == WORDS and column.levels == ("no", "yes"):
+    levels = set(column.levels or ())
+    if factor.is_plain and column.kind == WORDS and levels == {"no", "yes"}:
         (groups,) = count_rows(study, [Grid.of_categories(column)])
         if any(counts.cells[-1].rows != 0 for counts in groups):
             raise UsageError(
@@ -152,7 +153,7 @@ def binary_term(study: Study, factor: Factor) -> Term:
                 f"I({column.name} == 'yes') in a formula or --event \"{column.name} == yes\""
             )
         return Term(factor.label, ({"column": column.name, "op": "==", "value": "yes"},))
-    if factor.is_plain and column.kind == WORDS and column.levels != ("0", "1"):
+    if factor.is_plain and column.kind == WORDS and levels != {"0", "1"}:
         example = f"{column.name} == {(column.levels or ('A',))[-1]!r}"
         raise UsageError(
             f"{column.name!r} is categorical ({', '.join(column.levels or ())}), so name the "

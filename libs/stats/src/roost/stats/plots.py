@@ -3,6 +3,7 @@
 import importlib
 import itertools
 import math
+import re
 import textwrap
 import warnings
 from collections.abc import Callable, Mapping, Sequence
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.stats.errors import require_packages
+from roost.stats.labels import with_unit
 from roost.stats.survival_boxes import (
     Rectangle,
     bound_boxes,
@@ -43,6 +45,9 @@ _CAPTION_POINTS: Final = 8
 _CAPTION_CHARACTERS_PER_INCH: Final = 15
 _CAPTION_LINE_INCHES: Final = 0.14
 _SIDES: Final = {"low": "below", "high": "above"}
+_SENTENCE_BREAK: Final = re.compile(r"(?<=\.) (?=[A-Z`])")
+_TABLE_ONLY: Final = re.compile(r"(?!Warning).*`(?:width|error)`")
+"""Matches a sentence that explains a column of the text report, which figures do not have."""
 _HATCHES: Final = ("///", "\\\\\\", "||", "--")
 
 
@@ -59,17 +64,37 @@ def draw(result: Fields) -> Any:
     """Draw `Result.to_dict()`, and return the figure."""
     figure = importlib.import_module("matplotlib.figure").Figure((7, 5), layout="constrained")
     _PLOTS[result["analysis"]](figure, result)
-    by = f", by {result['cohort']['by']}" if result["cohort"]["by"] else ""
-    figure.suptitle(_literal(result["title"] + by))
+    by = f", by {_title(result, result['cohort']['by'])}" if result["cohort"]["by"] else ""
+    title, details = result["title"], result["details"]
+    if "time_title" in details:
+        title = f"Kaplan-Meier estimate of {_title(result, details['event'])}"
+    elif result["analysis"] == "histogram" and title.endswith(name := details.get("column", "")):
+        title = title.removesuffix(name) + _title(result, name)
+    figure.suptitle(_literal(title + by))
     _add_caption(figure, result)
     return figure
+
+
+def _title(result: Fields, name: str) -> str:
+    """Return the dictionary's title for a column, or for a term such as `arm[T.drug]`."""
+    titles: Mapping[str, str] = result["details"].get("titles", {})
+    term = re.fullmatch(r"([^\[]+)\[(?:T\.)?([^\]]+)\]", name)
+    return f"{titles[term[1]]}: {term[2]}" if term and term[1] in titles else titles.get(name, name)
+
+
+def _figure_note(note: str) -> str:
+    return " ".join(itertools.filterfalse(_TABLE_ONLY.match, _SENTENCE_BREAK.split(note)))
 
 
 def _add_caption(figure: Any, result: Fields) -> None:
     """Print the cohort and every caveat of the text report below the plot."""
     width = int(figure.get_figwidth() * _CAPTION_CHARACTERS_PER_INCH)
     wrapper = textwrap.TextWrapper(width, subsequent_indent="  ", break_on_hyphens=False)
-    paragraphs = [format_cohort(result), *format_selection(result), *result["notes"]]
+    paragraphs = [
+        format_cohort(result),
+        *format_selection(result),
+        *map(_figure_note, result["notes"]),
+    ]
     lines = [line for text in paragraphs for line in wrapper.wrap(printable(text))]
     figure.set_figheight(figure.get_figheight() + _CAPTION_LINE_INCHES * len(lines))
     caption = "\n".join(lines).replace("$", r"\$")
@@ -169,7 +194,8 @@ def _describe(figure: Any, result: Fields) -> None:
     by_column: dict[str, list[Fields]] = {}
     for row in (*result["tables"]["numeric"], *result["tables"]["categories"]):
         by_column.setdefault(row["column"], []).append(row)
-    for axes, rows in zip(_panels(figure, [*by_column]), by_column.values(), strict=False):
+    titles = [_title(result, name) for name in by_column]
+    for axes, rows in zip(_panels(figure, titles), by_column.values(), strict=False):
         if "level" in rows[0]:
             _category_bars(axes, rows)
             continue
@@ -199,7 +225,7 @@ def _histogram(figure: Any, result: Fields) -> None:
                 axes.bar(low, height, width, align="edge", color="C0", edgecolor="white")
         _label_dates(axes, details["kind"])
         unit = details["unit"]
-        axes.set_xlabel(_literal(details["column"] + (f" ({unit})" if unit else "")))
+        axes.set_xlabel(_literal(with_unit(_title(result, details["column"]), unit)))
         axes.set_ylabel(f"rows per {step:g}")
 
 
@@ -234,8 +260,8 @@ def _crosstab(figure: Any, result: Fields) -> None:
     groups = split_groups(result["tables"]["cells"])
     for axes, rows in zip(_panels(figure, [*groups] or [""]), groups.values(), strict=False):
         _heat_map(axes, rows, "row", "column", "count")
-        axes.set_xlabel(_literal(result["details"]["columns"]))
-        axes.set_ylabel(_literal(result["details"]["rows"]))
+        axes.set_xlabel(_literal(_title(result, result["details"]["columns"])))
+        axes.set_ylabel(_literal(_title(result, result["details"]["rows"])))
 
 
 def _corr(figure: Any, result: Fields) -> None:
@@ -281,7 +307,7 @@ def _forest(figure: Any, result: Fields) -> None:
         _label_ratios(axes)
     name = "coefficient" if ratio is None else ratio.replace("_", " ")
     axes.set_xlabel(f"{name}, with its {100 * result['details']['confidence']:g}% interval")
-    _name_rows(axes, terms)
+    _name_rows(axes, [_title(result, term) for term in terms])
     _legend(axes, handles)
 
 
@@ -313,7 +339,7 @@ def _km(figure: Any, result: Fields) -> None:
     handles[f"{100 * details['confidence']:g}% confidence"] = _swatch(color="gray", alpha=0.13)
     axes.set_xlim(0, last_bound_shown(bounds) if bounds else last_time_shown(curve))
     _print_at_risk(figure, axes, result["tables"]["at_risk"])
-    axes.set_xlabel(_literal(details["time"]))
+    axes.set_xlabel(_literal(details.get("time_title", details["time"])))
     if len(tests := result["tables"]["tests"]) == 1 and tests[0]["p"] is not None:
         basis = f"approximate, from {len(tests[0]['times'])} intervals"
         basis = "stratified by device" if "strata" in tests[0] else basis

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final, Protocol, TypeVar
 
 from roost.client.errors import RoostError, UsageError
@@ -22,11 +23,13 @@ from roost.stats.columns import (
 from roost.stats.derived import Derived, definitions
 from roost.stats.errors import CohortChangedError
 from roost.stats.filters import MAX_CONDITIONS, Condition, parse_filter
+from roost.stats.labels import Labels
 from roost.stats.options import Options
 from roost.stats.policies import Policies, refusal, suggest_column
 from roost.stats.results import Cohort, Result, Row, to_json_types
 from roost.stats.site_comparison import SiteComparison, schema_warnings
 from roost.stats.totals import Cell, Copy, Layout, Section
+from roost.tables.public_columns import DataDictionary
 from roost.wire.name_lists import abbreviate_names
 
 Item = TypeVar("Item")
@@ -95,6 +98,7 @@ class Study:
             them. The comparison of the devices then publishes no moments of its own.
         required: The columns without which the analysis drops a row, as the comparison then does.
         comparison_obstacle: Why the comparison cannot select the analysed rows; empty if it can.
+        has_repeated_people: Whether the tables have several rows per person. `open` sets it.
     """
 
     def __init__(
@@ -103,7 +107,7 @@ class Study:
         options: Options,
         policies: Policies,
         summer: Summer,
-        dictionary_levels: Callable[[], Mapping[str, Sequence[str]]] = dict,
+        fetch_dictionary: Callable[[], DataDictionary | None] = lambda: None,
     ) -> None:
         self.analysis, self.options, self.policies = analysis, options, policies
         self.columns: dict[str, Column] = {}
@@ -113,6 +117,7 @@ class Study:
         self.known_moments: dict[str, Sequence[float]] = {}
         self.required: list[str] = []
         self.comparison_obstacle = ""
+        self.has_repeated_people = False
         self._compared: dict[str, Column] = {}
         self._all_names: list[str] | None = None
         self._table_people = 0
@@ -121,7 +126,7 @@ class Study:
         self._has_withheld = False
         self._counted: set[str] = set()
         self._summer = summer
-        self._dictionary_levels = dictionary_levels
+        self._fetch_dictionary = fetch_dictionary
         self._clauses = [clause for text in options.filters for clause in parse_filter(text)]
         if sum(map(len, self._clauses)) > MAX_CONDITIONS:
             raise UsageError(f"where can have at most {MAX_CONDITIONS} conditions")
@@ -130,6 +135,18 @@ class Study:
         self._snapshot: tuple[int, int] | None = None
         self._size: tuple[int, int] | None = None
         self._sums = 0
+
+    @cached_property
+    def labels(self) -> Labels:
+        """The labels of the tables' data dictionary, which is fetched on first use."""
+        try:
+            dictionary = self._fetch_dictionary()
+        except RoostError as error:
+            self.note(f"Warning: cannot use the data dictionary: {error}.")
+            return Labels(None)
+        if dictionary and dictionary.eligibility:
+            self.note(f"The sites imported only the eligible rows: {dictionary.eligibility}.")
+        return Labels(dictionary)
 
     @property
     def is_noisy(self) -> bool:
@@ -260,7 +277,7 @@ class Study:
         column = self.column(name)
         if column.kind != WORDS or name in self.options.levels:
             return column
-        return column.with_levels(self._dictionary_levels().get(name, ()))
+        return self.labels.order(column.with_levels(self.labels.levels.get(name, ())))
 
     def condition(self, condition: Condition) -> dict[str, Any]:
         """Translate a condition for the guest, and note unknown categories."""
@@ -369,6 +386,8 @@ class Study:
             min_count=None if self.is_noisy else options.min_count,
             sums=self._sums,
         )
+        if titles := {n: title for n, title in self.labels.titles.items() if n in self.columns}:
+            details["titles"] = titles
         notes = tuple(sorted(self.notes, key=lambda note: not note.startswith("Warning")))
         return Result(self.analysis, title, cohort, to_json_types(tables), notes, details)
 
@@ -404,10 +423,15 @@ class Study:
             layout = Layout([Section(1, cells * NAME_CELL_SIZE)], selections=["the data"])
             (copy,) = self._run({**query, "cells": cells}, layout, None)
             self._table_people = copy.header["people"]
+            self.has_repeated_people = copy.header["rows"] > copy.header["people"]
             items = decode_names(copy.groups[0][0][0].values or ())
             if items is not None:
                 columns = merge_columns(items, len(self.policies.devices))
-                return {name: c for name, c in columns.items() if names is None or name in names}
+                return {
+                    name: self.labels.order(c)
+                    for name, c in columns.items()
+                    if names is None or name in names
+                }
         raise UsageError(
             f"{self.options.data} has too many columns and categories to list them all; name "
             "fewer columns"

@@ -104,6 +104,8 @@ def km(
         "step": step,
         "until": until,
     }
+    if (time_title := study.labels.describe_duration(duration.label)) != duration.label:
+        details["time_title"] = time_title
     used = [row["n"] for row in tables["summary"]]
     used += [None] * (len(used) < study.populated_groups)  # A curve may be withheld.
     title = f"Kaplan-Meier estimate of {event_text} over {duration.label}"

@@ -50,12 +50,17 @@ def check_follow_up(study: Study, total: Total, time: str, event: Term) -> None:
     if total.has_undefined:
         raise RoostError(undefined_event_message(event.name))
     if any(any(block.sections[0][0].values or [1]) for block in total.blocks):
-        if time in study.derived:
-            raise RoostError(
-                f"{time} is negative for some rows; check the order of the columns, or ask the "
-                "owners to correct those rows"
-            )
-        raise RoostError(f'{time!r} has negative values; exclude them with --where "{time} >= 0"')
+        raise negative_time_error(study, time)
+
+
+def negative_time_error(study: Study, time: str) -> RoostError:
+    """Return the error for follow-up that ends before it starts."""
+    if time in study.derived:
+        return RoostError(
+            f"{time} is negative for some rows; check the order of the columns, or ask the "
+            "owners to correct those rows"
+        )
+    return RoostError(f'{time!r} has negative values; exclude them with --where "{time} >= 0"')
 
 
 def estimate_intervals(

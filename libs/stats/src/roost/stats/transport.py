@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,7 +25,7 @@ from roost.client.mqtt.connection import (
 from roost.client.requests.partners import check_partners
 from roost.client.rounds import LOOKUP_TIMEOUT_S
 from roost.client.state.participant_failures import describe_task_failure
-from roost.client.tabular.dictionary_check import fetch_shared_categories
+from roost.client.tabular.dictionary_check import fetch_shared_dictionary
 from roost.client.wasm_images import publish_image
 from roost.client_wasm import released_stats_guests, stats_guest_digest, stats_guest_path
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -91,10 +91,10 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
     description = summarize_request(analysis, subject, options)
     latest = {presence.proplet_id: presence for presence in presences}
     summer = _BrokerSummer(wire, analysis, description, options.timeout_s, policies, latest)
-    levels = partial(
-        fetch_shared_categories, wire, policies.presences, policies.mount, LOOKUP_TIMEOUT_S
+    dictionary = partial(
+        fetch_shared_dictionary, wire, policies.presences, policies.mount, LOOKUP_TIMEOUT_S
     )
-    return Study(analysis, options, policies, summer, cache(levels))
+    return Study(analysis, options, policies, summer, dictionary)
 
 
 def choose_guest(policies: Policies) -> Policies:

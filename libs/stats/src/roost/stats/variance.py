@@ -90,6 +90,11 @@ class Variance:
             people, rows, *_ = group.block.sections[0][0].values or ()
             if self.kind != CLUSTER:
                 fitting.note_repeated_rows(study, people, rows)
+            elif people == rows and study.has_repeated_people:
+                study.note(
+                    f"Warning: {group.block.prefix}the model uses only one row per person. The "
+                    "other rows are not selected, or have a missing value."
+                )
             elif people == rows:
                 study.note(
                     f"Warning: {group.block.prefix}every row is its own cluster. If people have "

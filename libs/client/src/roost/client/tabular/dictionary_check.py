@@ -14,6 +14,7 @@ from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.task.presence import Presence
 from roost.tables import Schema
 from roost.tables.dictionary.importer import conformance_tag
+from roost.tables.dictionary.table_schema import columns_digest
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn
@@ -42,15 +43,30 @@ def check_model_columns(
                 context.tell(f"warning: {problem}")
 
 
-def fetch_shared_categories(
+def fetch_shared_dictionary(
     wire: BrokerConnection, presences: Iterable[Presence], mount: str, timeout_s: float
-) -> dict[str, tuple[str, ...]]:
-    """Return each column's categories; empty unless all tables share an available dictionary."""
+) -> DataDictionary | None:
+    """Return the oldest published dictionary in use; None unless all tables have its digest.
+
+    Raises:
+        RoostError: If the model server does not respond, or the imports ignored some of its rules.
+    """
     tags = _table_tags(presences, mount)
-    with suppress(RoostError):
-        if len(tags) == 1 and (dictionary := _fetch_tagged(wire, tags.pop(), timeout_s)):
-            return _categories(dictionary)
-    return {}
+    digests = {tag.partition(" ")[2] for tag in tags}
+    matches = (REFERENCE.fullmatch(tag.partition(" ")[0]) for tag in tags)
+    versions = [(int(match[2]), match[0]) for match in matches if match and match[2]]
+    if len(digests) != 1 or not versions:
+        return None
+    with suppress(NotFound):
+        dictionary = fetch_dictionary(wire, min(versions)[1], timeout_s)
+        if conformance_tag(dictionary) in tags:
+            return dictionary
+        if digests == {f"({columns_digest(*dictionary.columns)})"}:
+            raise RoostError(
+                "the tables were imported without the eligibility criteria and once-only columns "
+                f"of {dictionary.reference}; their owners must upgrade Roost and import them again"
+            )
+    return None
 
 
 def fetch_common_dictionary(
