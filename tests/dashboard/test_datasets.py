@@ -185,7 +185,7 @@ def test_data_is_overwritten_only_on_request(harness: DashboardHarness, tmp_path
     assert len(np.load(tmp_path / "q/fruit/label.npy")) == 20
     assert give(harness, fruit(30), "label=kind&replace=true").status_code == 201
     assert len(np.load(tmp_path / "q/fruit/label.npy")) == 15
-    assert [each.name for each in (tmp_path / "q").iterdir()] == ["fruit", "fruit.mapping.json"]
+    assert {path.name for path in (tmp_path / "q").iterdir()} == {"fruit", "fruit.mapping.json"}
 
 
 def test_upload_for_a_remote_device_returns_an_import_command_and_sends_nothing(

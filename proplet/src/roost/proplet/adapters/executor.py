@@ -34,7 +34,6 @@ from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
 from roost.proplet.adapters.logs.egress_log import (
     EgressRecord,
     ignore_egress_record,
-    record_failed_sum,
     record_refusal,
 )
 from roost.proplet.adapters.logs.log_streaming import LogStreamer
@@ -309,13 +308,6 @@ class Executor:
         # The task may have read private data by now, whatever its outcome.
         if outcome is None:
             return None
-        record_failed_sum(
-            self.record_egress,
-            effect.task_id,
-            effect.spec,
-            ready.runnable.identity,
-            outcome.exit_code,
-        )
         outcome = self._record_tails(effect, ready, redact(outcome))
         return _Ended(outcome, ready.access, shortage, is_charged=ready.charged.is_set())
 

@@ -94,29 +94,7 @@ def record_refusal(
         topic="",
         requested_by=spec.requested_by,
         reason=error.owner_message[:_MAX_REASON_CHARS],
-    )
-    with suppress(OSError):
-        record(refusal)
-
-
-def record_failed_sum(
-    record: Callable[[EgressRecord], None],
-    task_id: str,
-    spec: TaskSpec,
-    program: str | None,
-    exit_code: int | None,
-) -> None:
-    """Record the inputs of a program that exited with an error instead of adding to a sum."""
-    if not (exit_code and spec.is_summed):
-        return
-    refusal = EgressRecord(
-        REFUSAL,
-        task_id,
-        program,
-        topic="",
-        requested_by=spec.requested_by,
-        reason=f"the program exited with code {exit_code} and sent no result",
-        inputs=summarize_inputs(spec.inputs),
+        inputs=summarize_inputs(spec.inputs) if spec.is_summed else None,
     )
     with suppress(OSError):
         record(refusal)
