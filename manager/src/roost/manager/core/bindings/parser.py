@@ -65,6 +65,8 @@ TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "health": {"interval_s": NUMBER, "program": TEXT, "retries": NUMBER, "start_period_s": NUMBER},
     "selector": {"*": TEXT},
     "args": [TEXT],
+    "invoke": TEXT,
+    "writable_root": FLAG,
     "env": {"*": TEXT},
     "inputs": [{"name": TEXT, "topic": TEXT, "blob": TEXT, "text": TEXT, "base64": TEXT}],
     "outputs": [_OUTPUT],
