@@ -6,7 +6,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from roost.tables import ReadOptions
+from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.mapped_table import open_mapped_table
+from roost.tables.mappings.stored_mapping import TableMapping
+from roost.tables.model_dictionary import dictionary_metadata
+from roost.tables.prediction_input import open_prediction_input
+from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
 
 FOLDER = Path("data/trial")
 REDCAP = """\
@@ -68,6 +74,16 @@ def test_a_once_only_form_applies_to_every_visit(load):
     assert stored("redcap_event_name")[0] == "month_6_arm_1"
     with open_mapped_table("export.csv", FOLDER) as table:
         assert (table.key, table.proposals) == (("id", "redcap_event_name"), [])
+
+
+def test_a_model_applies_once_only_forms_without_a_sites_mapping(load):
+    load(VISITS)
+    schema = Schema((InputColumn("arm", "words", words=("Drug", "Placebo")),), OutputColumn("sbp"))
+    metadata = dictionary_metadata(read_dictionary(Path("trial.csv")), schema)
+    with open_prediction_input(
+        "export.csv", schema, metadata, ReadOptions(), TableMapping(), {}
+    ) as table:
+        assert list(next(table.blocks)[0]) == [1, 1, 0, 0]
 
 
 def test_the_owner_decides_whether_a_form_repeats(load):

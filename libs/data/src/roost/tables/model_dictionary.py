@@ -63,7 +63,12 @@ def dictionary_metadata(dictionary: DataDictionary | None, schema: Schema) -> di
     inputs = tuple(c for c in (dictionary.columns if dictionary else ()) if c.name in names)
     if len(inputs) < len(names):
         return {}
-    fields = format_table_schema(DataDictionary(inputs))
+    reduced = DataDictionary(inputs)
+    if dictionary and (dictionary.once or dictionary.is_redcap):  # Once-only values need the key.
+        used = {*names, dictionary.id, *dictionary.visit, *dictionary.once}
+        columns = tuple(column for column in dictionary.columns if column.name in used)
+        reduced = replace(dictionary, columns=columns, policy={}, eligibility="")
+    fields = format_table_schema(reduced)
     return {_METADATA_KEY: json.dumps(fields, ensure_ascii=False, separators=(",", ":"))}
 
 

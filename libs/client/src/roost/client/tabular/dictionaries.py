@@ -25,7 +25,7 @@ _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}"
 REFERENCE: Final = re.compile(rf"({_NAME})(?:@([0-9]{{1,9}}))?")
 _SUFFIX: Final = "_dictionary"
 _KEY: Final = "dictionary"
-_MAX_BYTES: Final = 500_000
+_MAX_BYTES: Final = 700_000
 _LENGTH_BYTES: Final = 8
 _NAMES_SHOWN: Final = 8
 

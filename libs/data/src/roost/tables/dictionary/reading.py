@@ -47,7 +47,8 @@ def _load(path: Path, warn: Callable[[str], None]) -> Any:
 def _parse_yaml(text: str) -> Any:
     """Parse YAML 1.2, in which `no` is text, into JSON's types."""
     try:
-        from ruamel.yaml import YAML, YAMLError  # noqa: PLC0415 - an extra
+        from ruamel.yaml import YAML  # noqa: PLC0415 - an extra
+        from ruamel.yaml.error import YAMLError  # noqa: PLC0415 - an extra
     except ImportError:
         raise TableError(
             "YAML needs a reader: pip install ruamel.yaml, or save it as JSON"
