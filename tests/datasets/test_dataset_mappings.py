@@ -56,3 +56,9 @@ def test_dicom_files_are_named(tmp_path, name):
     (tmp_path / name).write_bytes(bytes(128) + b"DICM")
     with pytest.raises(TableError, match="has DICOM files"):
         detect_kind([tmp_path])
+
+
+def test_only_a_column_that_contradicts_the_row_order_raises_the_question(tmp_path):
+    with pytest.raises(TableError, match="among 'Day'"):
+        import_windows(tmp_path, "Day,g\n0,44\n1,50\n2,57\n0,40\n1,47\n2,49\n")
+    assert import_windows(tmp_path, "x,y\n0.3,12\n-0.1,17\n0.8,11\n")  # as in 0.3.0

@@ -116,7 +116,7 @@ def test_a_series_is_cut_with_the_models_stride(vector, tmp_path):
     table.write_text("v,w\n" + "".join(f"{value},1.5\n" for value in rows))
     plain = linear([vector["window"]], [vector["window"]], "mse", kind="series", columns=["v"])
     model = declare(plain, stride=vector["stride"])
-    import_series(table, folder, spec(model), SeriesOptions(time="none"))
+    import_series(table, folder, spec(model))
     assert load(folder)[0][:, 0].astype(int).tolist() == vector["starts"]
     assert run_on(model, folder, "evaluate").code == 0
     for changes in ({"stride": 2}, {"columns": ("w",)}, {"mean": (1.0,), "scale": (2.0,)}):

@@ -40,12 +40,7 @@ def test_windows_match_the_vectors(tmp_path, case):
     classes = case.get("classes", [])
     model = spec(linear((2,), (2,), "nll" if classes else "mse", columns=["v"], classes=classes))
     reading = ReadOptions(label="y" if classes else "")
-    options = None
-    if case["name"].endswith(("twice an hour", "too coarse", "is an attribute")):
-        with pytest.raises(DatasetError, match="no time column was recognized"):
-            import_series(tmp_path / "s.csv", tmp_path / "out", model, None, reading)
-        options = SeriesOptions(time="none")
-    imported = import_series(tmp_path / "s.csv", tmp_path / "out", model, options, reading)
+    imported = import_series(tmp_path / "s.csv", tmp_path / "out", model, None, reading)
     expected = [[first, first + 1] for first in case["training"] + case["heldOut"]]
     assert load(tmp_path / "out")[0].tolist() == expected
     assert imported.held_out == len(case["heldOut"])

@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 import re
 from array import array
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -210,20 +212,34 @@ def read_series(
             "no time column was found, so rows stay in file order (override with --time-column)"
         )
         series.time_candidates = _find_time_candidates(
-            form, {options.label, *sources, *opened.options.leave_out}, wanted if columns else ()
+            sink, {options.label, *sources, *opened.options.leave_out}, wanted if columns else ()
         )
     series.units = tuple(units[name] for name in series.columns)
     return series
 
 
 def _find_time_candidates(
-    form: TableFormat, taken: set[str], inputs: Sequence[int]
+    sink: _ColumnSink, taken: set[str], inputs: Sequence[int]
 ) -> tuple[str, ...]:
-    """Return the columns without another role, unless a counter orders the rows."""
+    """Return the columns without another role that could contradict the order of the rows."""
+    form = sink.form
     names = {at: form.name(at) for at in range(len(form.columns)) if form.name(at) not in taken}
     if len(names) == 1 or any(COUNTER_NAME.fullmatch(column.name) for column in form.columns):
         return ()
-    return tuple(name for at, name in names.items() if at not in inputs)
+    return tuple(
+        name
+        for at, name in names.items()
+        if at not in inputs and _may_reorder(form.columns[at], sink.values[at])
+    )
+
+
+def _may_reorder(column: Column, values: array[float]) -> bool:
+    """Return whether a column changes like a clock, and is not known to be ascending."""
+    steps = [round(b - a, 6) for a, b in pairwise(values[:_BATCH_ROWS])]
+    if column.kind in ("text", "words"):
+        return 2 * steps.count(0) <= len(steps)
+    is_regular = any(step and 2 * n > len(steps) + 1 for step, n in Counter(steps).items())
+    return (is_regular or max(steps, default=0) < 0) and any(b < a for a, b in pairwise(values))
 
 
 def _restrict_options(
