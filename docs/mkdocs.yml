@@ -101,6 +101,7 @@ nav:
       - guides/statistics/analyses.md
       - guides/statistics/data-dictionary.md
       - guides/statistics/visits.md
+      - guides/statistics/prediction-models.md
       - Privacy:
           - guides/privacy/secure-aggregation.md
           - guides/privacy/differential-privacy.md

@@ -14,7 +14,7 @@ import click
 from roost.cli.commands import data_append, data_media, dictionary_import
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.spellings import on_option, renamed_option
+from roost.cli.spellings import dir_option, on_option, renamed_option
 from roost.cli.tabular.import_report import report_import
 from roost.cli.tabular.parsing_options import (
     TABLE_FORMAT_SECTIONS,
@@ -57,7 +57,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     example="fruit.csv --label kind --dataset fruit --on proplet-1",
     common="--id --leave-out --model --data-dir --replace",
     sections={
-        "Destination": "--on --data-dir --dataset --replace --reset-mapping",
+        "Destination": "--on --dir --data-dir --dataset --replace --reset-mapping",
         "Columns and rows": "--label --predict --id --missing-ids --leave-out --analysis-only "
         "--words --exact-words --keep-totals --all-columns",
         **data_append.SECTIONS,
@@ -92,6 +92,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     help="Column to store for statistics, but not as a feature. Can be repeated.",
 )
 @on_option("--proplet", help="Proplet that gets the data.")
+@dir_option
 @renamed_option(
     "--data-dir",
     "--data",
@@ -173,6 +174,7 @@ def import_(  # noqa: PLR0913 - an option each
     Use - for standard input. The data stays on this device. If anything in it is ambiguous, the
     command stops and names the option that resolves it.
     """
+    data = _resolve_dir(reading.pop("folder"), data)
     append = data_append.pop_settings(reading, replaces=replace or reset_mapping)
     study = dictionary_import.DictionaryImport.pop(reading, is_append=bool(append))
     source = click.get_current_context().get_parameter_source("mount")
@@ -265,6 +267,13 @@ def _check_destination(
                 "(`roost work` uses .roost/board/data)"
             )
     return data
+
+
+def _resolve_dir(folder: Path | None, data: Path | None) -> Path | None:
+    """Return the data folder that `--dir` or `--data-dir` selects, if any."""
+    if folder is not None and data is not None:
+        raise UsageError("specify only one of --dir and --data-dir")
+    return data if folder is None else local_proplets.require_enrolled_device(folder).data
 
 
 def _warn_if_unused(call: CommandContext, proplet: str | None, data: Path | None) -> None:

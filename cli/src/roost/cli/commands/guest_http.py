@@ -6,9 +6,9 @@ import click
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
-from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
 from roost.site.device import allowed_programs
 from roost.site.device.http_grants import list_http_grants, set_http_grant
+from roost.site.device.local_proplets import require_enrolled_device
 
 
 @click.command("allow-http")
@@ -49,9 +49,7 @@ def forbid_http(call: CommandContext, subject: str, folder: Path | None) -> None
 
 def _programs_files(call: CommandContext, folder: Path | None) -> list[Path]:
     if folder is not None:
-        if not (folder / "data").is_dir():
-            raise UsageError(f"no device is enrolled in {folder}")
-        return [folder / "data" / PROGRAMS_FILE_NAME]
+        return [require_enrolled_device(folder).programs[0]]
     if not allowed_programs.has_local_proplet(call.state):
         raise UsageError("found no proplet here; use sudo or --dir if you did so to enroll")
     return list(allowed_programs.shared_program_files(call.state))

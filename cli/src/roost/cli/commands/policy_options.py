@@ -81,8 +81,7 @@ def file_option(command: Callable[..., Any]) -> Callable[..., Any]:
         if folder is not None:
             if file is not None or options.get("proplet") is not None:
                 raise UsageError("specify only one of --dir, --on and --file")
-            if (device := local_proplets.read_enrolled_device(folder)) is None:
-                raise UsageError(f"no device is enrolled in {folder}, or reading it needs sudo")
+            device = local_proplets.require_enrolled_device(folder)
             file = device.rules
             if "proplet_state" in options:
                 options["proplet_state"] = options["proplet_state"] or device.state

@@ -12,7 +12,12 @@ from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
-from roost.site.device.local_proplets import LocalProplet, get_local_proplet, read_enrolled_device
+from roost.site.device.local_proplets import (
+    LocalProplet,
+    get_local_proplet,
+    read_enrolled_device,
+    require_enrolled_device,
+)
 from roost.tables import ReadOptions, Schema
 from roost.tables.prediction_input import find_dataset
 
@@ -55,9 +60,11 @@ class SiteSelection:
         )
         if sum(map(bool, (folder, proplet, data))) > 1:
             raise UsageError("specify only one of --dir, --on and --data-dir")
-        device = read_enrolled_device(folder or call.state.device_dir)
-        if folder and device is None:
-            raise UsageError(f"no device is enrolled in {folder}, or reading it needs sudo")
+        device = (
+            require_enrolled_device(folder)
+            if folder
+            else read_enrolled_device(call.state.device_dir)
+        )
         if device is None and call.state.is_enrolled and not (proplet or data or is_ignored):
             call.out.note("warning: this device's stored codes and units apply only with sudo")
         if proplet:

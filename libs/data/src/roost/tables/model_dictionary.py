@@ -24,7 +24,8 @@ def columns_from_dictionary(
     Raises:
         TableError: If a name is unknown, or a number or date has no range.
     """
-    usable = {c.name: c for c in dictionary.columns if c.kind != "text" and c.name != dictionary.id}
+    keys = (dictionary.id, *dictionary.visit)
+    usable = {c.name: c for c in dictionary.columns if c.kind != "text" and c.name not in keys}
     if label is None or label not in usable:
         raise TableError(f"--label must name the column to predict: {format_names(list(usable))}")
     if unknown := sorted(set(leave_out) - {column.name for column in dictionary.columns}):

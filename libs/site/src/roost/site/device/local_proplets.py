@@ -88,6 +88,13 @@ def read_enrolled_device(root: Path) -> LocalProplet | None:
     return replace(_from_settings(settings, root), settings=settings)
 
 
+def require_enrolled_device(root: Path) -> LocalProplet:
+    """Return the device that enrolled with this folder, or raise `UsageError`."""
+    if (device := read_enrolled_device(root)) is None:
+        raise UsageError(f"no device is enrolled in {root}, or reading it needs sudo")
+    return device
+
+
 def unused_data_folder_warning(state: StateDir, folder: Path) -> str | None:
     """Return a warning if this machine is an enrolled device that reads another data folder."""
     device = read_enrolled_device(state.device_dir)
