@@ -78,7 +78,10 @@ def test_an_append_stores_what_one_import_would(tmp_path, rows, label, id_):
 def test_the_dictionary_mapping_and_its_tag_still_apply(tmp_path):
     store_export(tmp_path, IN_MONTHS)
     tags = read_tags(find_mounts(tmp_path))
-    append(tmp_path, "id;Alter;seen;died\n1;612;2025-01-05;0\n")
+    export = "id;Alter;seen;died\n1;612;2025-01-05;0\n"
+    with pytest.raises(TableError, match="--key 'id' or --key ''"):
+        append(tmp_path, export)
+    append(tmp_path, export, key=[])
     assert analysis_columns(tmp_path / "data")["age"] == [50, 51, 60.5]
     assert read_tags(find_mounts(tmp_path)) == tags != {}
 
@@ -128,6 +131,12 @@ def test_a_refused_file_changes_nothing(tmp_path, text, arguments, message):
     with pytest.raises(TableError, match=message):
         append(tmp_path, text, **arguments)
     assert (contents(tmp_path), (tmp_path / "data.mapping.json").read_bytes()) == before
+
+
+def test_a_boolean_column_takes_no_other_number(tmp_path):
+    store(tmp_path, "n,ok\n1,yes\n2,no\n")
+    with pytest.raises(TableError, match="yes or no, got 9"):
+        append(tmp_path, "n,ok\n3,9\n")
 
 
 def unit_rows(units, unlabeled=0.0):
@@ -248,7 +257,7 @@ for step in itertools.count():
 """
 
 
-@pytest.mark.parametrize("can_exchange", [True, False])
+@pytest.mark.parametrize("can_exchange", [True, pytest.param(False, marks=pytest.mark.thorough)])
 def test_a_killed_append_loses_and_repeats_nothing(tmp_path, can_exchange):
     """TABLE-031."""
     (start := tmp_path / "start").mkdir()

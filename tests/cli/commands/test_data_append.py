@@ -1,11 +1,14 @@
 """`roost data import --append`."""
 
 import io
+import json
 
 import numpy as np
 import pytest
 
+from tests.cli.commands.test_study_import import AGES, REDCAP, SCHEMA, VISITS
 from tests.support.tutorial import Page
+from tests.tables.test_analysis import analysis_columns
 
 JANUARY = "patient,visit,sbp\n1,1,140\n2,1,150\n"
 
@@ -15,7 +18,9 @@ def append(roost, tmp_path, monkeypatch):
     """Return a function that pipes a table into the command."""
 
     def run(text, *options):
-        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
+        monkeypatch.setattr(
+            "sys.stdin", io.TextIOWrapper(io.BytesIO(text.replace("|", "\n").encode()))
+        )
         place = ("--data-dir", tmp_path / "data", "--dataset", "cohort")
         return roost("data", "import", "-", "--append", *place, *options)
 
@@ -65,3 +70,28 @@ def test_the_guide_runs_and_warns_of_differencing_once(roost, tmp_path, monkeypa
     assert results[-1].out == "1 row added, 1 updated, 2 already stored; 'cohort' has 4 rows\n"
     assert ["two analyses" in result.err for result in results] == [False, not budget, False]
     assert (tmp_path / "data/mounts.toml").read_bytes() == terms
+
+
+@pytest.mark.parametrize("start", [VISITS, VISITS.partition("|")[0]], ids=["cumulative", "new"])
+def test_a_second_redcap_export_needs_no_options(append, tmp_path, start):
+    """TABLE-032."""
+    (tmp_path / "trial.csv").write_text(REDCAP)
+    append(VISITS, "--dictionary", tmp_path / "trial.csv", "--yes")
+    [result] = append(f"{start}|1,month_12_arm_1,,118|3,baseline_arm_1,1,160", "--json").json
+    assert (result["added"], result["updated"], result["repeated"]) == (2, 0, start.count("|"))
+    columns = analysis_columns(tmp_path / "data/cohort")
+    assert columns["arm"] == ["Drug"] * 3 + ["Placebo"] * 2 + ["Drug"]
+    assert columns["sbp"] == [120, 140, 118, 150, None, 160]
+
+
+def test_once_only_columns_and_eligibility_span_stored_visits(append, tmp_path):
+    """TABLE-032."""
+    (tmp_path / "trial.json").write_text(json.dumps(SCHEMA))
+    append(AGES, "--dictionary", tmp_path / "trial.json", "--yes")
+    header = AGES.partition("|")[0]
+    assert "2 rows added;" in append(f"{header}|1,c,,110|3,a,720,150").out
+    assert "recorded only once" in append(f"{header}|1,d,612,110").err
+    assert "3 updated" in append(f"{header}|1,a,612,140").out
+    assert analysis_columns(tmp_path / "data/cohort")["age"] == [51, 51, 51, 60]
+    assert "no longer eligible: 3" in append(f"{header}|1,a,1100,140").err
+    assert analysis_columns(tmp_path / "data/cohort")["age"] == [60]

@@ -6,7 +6,7 @@ import math
 import numpy as np
 import pytest
 from roost.client_wasm.reference import held_out
-from roost.tables import ReadOptions, encode_table
+from roost.tables import ReadOptions, append_table, encode_table
 
 from scripts.stats_driver import run_query
 from tests.client_wasm.runner import Job, random_layers, run
@@ -209,14 +209,19 @@ def test_scores_match_the_reference_network(classifier, options, rows, positive)
         assert result.reals(1)[0] == pytest.approx(score[inside].sum(), rel=1e-6)
 
 
-def test_scores_use_the_people_that_training_holds_out(tmp_path):
+@pytest.mark.parametrize("first", [1500, 700], ids=["imported", "appended"])
+def test_scores_use_the_people_that_training_holds_out(tmp_path, first):
     """The table has an id column and unlabeled rows, which only the analysis reads (STAT-038)."""
     random = np.random.default_rng(0)
     lines = [
         f"p{random.integers(400)},{random.normal():.3f},{random.choice(['no', 'yes', ''])}\n"
         for _ in range(1500)
     ]
-    files = imported(tmp_path, "person,size,kind\n" + "".join(lines), id="person")
+    files = imported(tmp_path, "person,size,kind\n" + "".join(lines[:first]), id="person")
+    if lines[first:]:
+        (tmp_path / "t.csv").write_text("person,size,kind\n" + "".join(lines[first:]))
+        append_table(tmp_path / "t.csv", tmp_path / "data")
+        files = {f"train/{file.name}": file.read_bytes() for file in (tmp_path / "data").iterdir()}
     model = model_for(schema_for(files), random_layers([1, 4, 2], seed=1))
     evaluation = run(Job(model, files, argv=["evaluate", "held_out"]))
     expected = json.loads(evaluation.files["metrics.json"])

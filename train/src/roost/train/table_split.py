@@ -2,8 +2,10 @@
 
 import json
 from pathlib import Path
+from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 from roost.train.errors import UsageError
 from roost.train.people import SUBJECTS_FILES, People, Rows
 
@@ -29,7 +31,7 @@ def split_table(folder: str | Path) -> tuple[Rows, Rows]:
     rows = np.arange(json.loads(description.read_bytes())["rows"])
     people = People(np.load(subjects) if subjects.exists() else rows)
     sections = np.arange(len(people) // _SECTION if len(rows) >= _MIN_ROWS else 0, dtype=np.uint64)
-    bits = (sections + 1) * 0x9E3779B97F4A7C15  # SplitMix64
+    bits: NDArray[Any] = (sections + 1) * 0x9E3779B97F4A7C15  # SplitMix64
     bits = (bits ^ bits >> 30) * 0xBF58476D1CE4E5B9
     bits = (bits ^ bits >> 27) * 0x94D049BB133111EB
     chosen = sections * _SECTION + (((bits ^ bits >> 31) >> 32) * _SECTION >> 32)

@@ -144,7 +144,7 @@ def report(call: CommandContext, result: AppendResult, location: Mapping[str, ob
     counts = {
         "updated": result.updated,
         "already stored": result.repeated,
-        "removed by the limit": result.removed,
+        "removed": result.removed,
     }
     added = f"{result.added} row{'s' * (result.added != 1)} added"
     parts = ["this file was already imported" if result.is_repeat else added]

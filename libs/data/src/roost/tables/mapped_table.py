@@ -10,6 +10,7 @@ from roost.tables.diagnostics import AmbiguousTableError, ImportNote, TableError
 from roost.tables.dictionary.importer import convert_export, declared_format
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.table_schema import parse_table_schema
+from roost.tables.dictionary.visits import EarlierVisits
 from roost.tables.importing.importer import normalize_options
 from roost.tables.inference.reader import (
     ReadOptions,
@@ -66,6 +67,7 @@ def open_mapped_table(
     columns: Collection[str] | None = None,
     dictionary: DataDictionary | None = None,
     answers: MappingAnswers | None = None,
+    earlier: EarlierVisits | None = None,
 ) -> Iterator[MappedTable]:
     """Read a file or DataFrame as a dataset's import did, without changing the dataset.
 
@@ -78,6 +80,7 @@ def open_mapped_table(
         dictionary: Replaces the stored dictionary. Earlier releases stored only its name, which is
             `load_mapping(folder).reference`, so their datasets need this argument.
         answers: Further answers about the dictionary's columns, codes and units.
+        earlier: For an append, the stored visits. Those that complete the file follow its rows.
 
     Raises:
         TableError: If the table is ambiguous, or a needed column is absent or does not fit.
@@ -106,6 +109,7 @@ def open_mapped_table(
                 answers or MappingAnswers(),
                 Path(staging),
                 needed=columns,
+                earlier=earlier,
             )
             form, reading = declared_format(converted, mapper, source.options)
             mapping = replace(

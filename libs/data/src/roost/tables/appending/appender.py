@@ -15,8 +15,9 @@ from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.row_plan import RowPlan, plan_rows
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.stored_rows import StoredRows
+from roost.tables.appending.stored_visits import StoredVisits
 from roost.tables.appending.version_writer import VersionWriter
-from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError, ImportNote, TableError
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.history import TableHistory, copy_owner, digest_file, lock_table
 from roost.tables.importing.holdout_check import MIN_ROWS
@@ -39,7 +40,7 @@ class AppendResult:
         added: The number of new rows.
         updated: The number of stored rows that were replaced by a row with the same key.
         repeated: The number of rows that were skipped because their key and values are stored.
-        removed: The number of stored or new rows that exceeded a limit.
+        removed: The number of stored or new rows that exceeded a limit, or are no longer eligible.
         is_repeat: Whether the whole file was skipped because it was imported before.
         notes: The findings to report.
     """
@@ -141,7 +142,7 @@ class _Append:
         keep_totals: bool,
     ) -> None:
         stored, mapping, dictionary = self._stored, self._mapping, self._dictionary
-        columns = None
+        columns, earlier = None, StoredVisits(stored, self.history)
         if not dictionary:
             roles = replace(options, label=stored.label, id=options.id or mapping.id)
             reading.check_roles(stored, mapping, roles)  # A new id would seem to change a type.
@@ -149,18 +150,26 @@ class _Append:
             types = {n: e["kind"] for n, e in stored.columns.items() if e["kind"] != "empty"}
             options = replace(options, types=types)
         with open_mapped_table(
-            table, mapping, options, columns=columns, dictionary=dictionary, answers=answers
+            table,
+            mapping,
+            options,
+            columns=columns,
+            dictionary=dictionary,
+            answers=answers,
+            earlier=earlier,
         ) as mapped:
             self._options = mapped.options
             reading.check_roles(stored, mapping, mapped.options)
             if mapped.key and not self.settings.key:
                 self.settings = replace(self.settings, key=mapped.key).resolve(stored, mapping.id)
             new = self._new = NewRows(stored, self.history, mapped.options)
+            new.restated, new.ineligible = earlier.restated, earlier.ineligible
             mapped.feed(new)
             if not (keep_totals or mapping.options.get("keep_totals")):
                 new.drop_totals_row()
             if stored.people and new:
                 new.identify_people()
+                self._ask_for_key(mapped.source.path.name)
             if mapped.proposals and not confirm(mapped.proposals):
                 raise TableError(
                     f"nothing was appended. The file needs new rules: {'; '.join(mapped.proposals)}"
@@ -169,9 +178,18 @@ class _Append:
             self._notes += [*reading.file_notes(mapped, stored), *new.notes]
             self._mapping = reading.updated_mapping(mapped, dictionary)
 
+    def _ask_for_key(self, file: str) -> None:
+        """Ask whether a dictionary's primary key, unique until now, identifies rows or people."""
+        id_, people = self._dictionary and self._dictionary.id, set(self._stored.people)
+        is_open = id_ and not self.settings.key and "key" not in self._mapping.append
+        if is_open and len(people) == self._stored.rows and people.intersection(self._new.people):
+            text = "rows of known people can either replace their stored rows, or be added to them"
+            question = AmbiguityQuestion(text, (f"--key {id_!r}", "--key ''"))
+            raise AmbiguousTableError(file, [question])
+
     def store(self, scratch: Path, *, is_repeat: bool) -> AppendResult:
         stored, new, history, notes = self._stored, self._new, self.history, self._notes
-        folder, snapshot, read, key = stored.folder, stored.snapshot, len(new), self.settings.key
+        folder, snapshot, key = stored.folder, stored.snapshot, self.settings.key
         notes += schema_growth.add_categories(stored, new, self._options)
         schema_growth.match_precision(stored, new, history, scratch)
         corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
@@ -179,7 +197,8 @@ class _Append:
         plan = plan_rows(stored, new, history, corrections, settings=self.settings, now=time.time())
         notes += self._plan_notes(plan)
         writer = VersionWriter(stored, new, plan, scratch, exact=self._options.exact_words)
-        if corrections or plan.expired != set(range(stored.rows, stored.rows + len(new))):
+        new_rows = set(range(stored.rows, stored.rows + len(new)))
+        if corrections or new.ineligible or plan.expired != new_rows:
             snapshot = writer.write(history)
             history.save(folder, snapshot)
         if self._mapping != load_mapping(folder) or not self._mapping.checksum:
@@ -192,8 +211,8 @@ class _Append:
             rows=plan.prefix + len(plan.rows),
             added=len(new) - len(corrections),
             updated=len(corrections),
-            repeated=read - len(new),
-            removed=len(plan.expired),
+            repeated=new.repeated,
+            removed=len(plan.expired) + len(new.ineligible),
             is_repeat=is_repeat,
             notes=(*notes, *writer.notes),
         )
@@ -205,6 +224,8 @@ class _Append:
             yield ImportNote(
                 f"rows added to known people: {known}; without --key, none counts as a repeat"
             )
+        if count := len(self._new.ineligible):
+            yield ImportNote(f"stored rows that are no longer eligible: {count}")
         if plan.spared:
             yield ImportNote(
                 f"rows kept beyond the limit until new {units} arrive: {plan.spared}; removing "

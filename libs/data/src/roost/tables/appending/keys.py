@@ -49,6 +49,7 @@ def drop_repeats(
             matches[match] = start + offset
             is_kept[match] = not _is_equal(values, match, block, offset)
         start = stop
+    new.repeated = is_kept[: len(is_kept) - new.restated].count(False)
     new.keep(is_kept)
     kept = enumerate(compress(range(len(is_kept)), is_kept), stored.rows)
     return {matches[row]: number for number, row in kept if row in matches}

@@ -28,6 +28,9 @@ class NewRows:
         columns: The file's columns that the table stores, by name.
         values: Their values.
         people: The person of each row, numbered as in the table; empty if there is no id.
+        restated: The number of last rows that come from the table, for its once-only columns.
+        repeated: The number of the file's rows that were dropped as repeats.
+        ineligible: The stored rows that the file makes ineligible.
     """
 
     def __init__(self, stored: StoredRows, history: TableHistory, options: ReadOptions) -> None:
@@ -35,6 +38,8 @@ class NewRows:
         self.columns: dict[str, Column] = {}
         self.values: dict[str, Values] = {name: [] for name in stored.columns}
         self.people: Sequence[int] = []
+        self.restated = self.repeated = 0
+        self.ineligible: set[int] = set()
         self.notes: list[ImportNote] = []
 
     def __len__(self) -> int:
@@ -90,6 +95,12 @@ class NewRows:
         for name, column in self.columns.items():
             if max(-column.minimum, column.maximum) > _F32_MAX:
                 raise TableError(f"{self._file}, column {name!r}: a number is too large")
+            is_boolean = self._stored.columns[name]["kind"] == "yes/no"
+            if is_boolean and (others := {*filter(is_present, self._parsed[name])} - {0, 1}):
+                raise TableError(
+                    f"{self._file}: column {name!r} must be yes or no, got {min(others):g}; "
+                    "correct the file, or declare that value as --missing"
+                )
             entry = {"kind": column.kind, "words": column.words}
             self.values[name] = decode(entry, self._parsed.pop(name))
 

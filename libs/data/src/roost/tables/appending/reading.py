@@ -14,10 +14,16 @@ from roost.tables.mappings.stored_options import record_options
 from roost.tables.public_columns import DataDictionary
 from roost.tables.stored_checks import format_names
 
-_ANSWERS = (
-    "missing", "not_missing", "others_missing", "drop_marks", "limits", "words", "dates",
-    "decimal", "century", "missing_ids", "footnotes",
-)  # fmt: skip
+_FILE_ANSWERS = ("decimal", "century", "missing_ids", "footnotes")
+_CELL_ANSWERS = (
+    "missing",
+    "not_missing",
+    "others_missing",
+    "drop_marks",
+    "limits",
+    "words",
+    "dates",
+)
 
 
 def check_dictionary(stored: StoredRows, dictionary: DataDictionary | None) -> None:
@@ -51,7 +57,7 @@ def file_notes(mapped: MappedTable, stored: StoredRows) -> list[ImportNote]:
     notes, mapping = [*mapped.notes], mapped.mapping
     known = {"", *mapping.types, *stored.columns, *mapped.options.leave_out}
     extra = [name for name in mapped.form.layout.names if name not in known]
-    if extra and not mapping.reference:
+    if extra:
         notes.append(ImportNote(f"left out, because the table lacks them: {format_names(extra)}"))
     if not (mapping.checksum or mapping.reference):
         text = "an earlier release imported this table without storing options such as --missing"
@@ -63,7 +69,7 @@ def updated_mapping(mapped: MappedTable, dictionary: DataDictionary | None) -> T
     """Return the mapping with the answers that this file needed."""
     mapping = mapped.mapping
     recorded = record_options(mapped.source, mapped.source_form)
-    keys = _ANSWERS[_ANSWERS.index("decimal") :] if dictionary else _ANSWERS
+    keys = _FILE_ANSWERS if dictionary else _FILE_ANSWERS + _CELL_ANSWERS
     options = mapping.options | {key: recorded[key] for key in keys if recorded.get(key)}
     if dictionary:
         schema = mapping.dictionary or format_table_schema(dictionary)

@@ -69,6 +69,7 @@ def plan_rows(
         prefix, split.sections = settled_prefix(labeled, stored.rows)
     split.record(range(prefix, stored.rows))
     rows = substitute(range(prefix, total), corrections)
+    rows = [row for row in rows if row not in new.ineligible]
     expired, spared = set[int](), set[int]()
     if settings.has_limit:
         times = _row_times(stored, new, history, settings.time_column)

@@ -52,7 +52,7 @@ def match_precision(stored: StoredRows, new: NewRows, history: TableHistory, scr
         return
     table = stored.description
     entries = {entry["name"]: entry for entry in (*table["inputs"], table["output"])}
-    rounded = history.rounded if stored.analysis else _float32_columns(stored)
+    rounded = history.rounded if stored.analysis else stored.float32_columns()
     history.rounded = [name for name in rounded if _fits_float32(entries[name], new)]
     if not stored.analysis and (
         history.rounded != rounded
@@ -72,12 +72,6 @@ def match_precision(stored: StoredRows, new: NewRows, history: TableHistory, scr
     for name in history.rounded:
         values = new.values[name]
         new.values[name] = shortest_decimals(values) if stored.analysis else pack_array("f", values)
-
-
-def _float32_columns(stored: StoredRows) -> list[str]:
-    inputs = stored.description["inputs"] if stored.features.kind == "f" else []
-    names = [entry["name"] for entry in inputs if entry["kind"] != "words"]
-    return names + [stored.label] * (stored.labels.kind == "f")
 
 
 def _fits_float32(entry: Entry, new: NewRows) -> bool:

@@ -78,6 +78,12 @@ class StoredRows:
         empty = [{"name": name, "kind": "empty"} for name in self.description.get("empty", ())]
         return [copy_schema(entry) for entry in (*self.description["inputs"], label, *empty)]
 
+    def float32_columns(self) -> list[str]:
+        """Return the numeric columns that the training files round to float32."""
+        inputs = self.description["inputs"] if self.features.kind == "f" else []
+        names = [entry["name"] for entry in inputs if entry["kind"] != "words"]
+        return names + [self.label] * (self.labels.kind == "f")
+
     def classes(self) -> dict[int, Any]:
         """Return the label's value for each stored class code; empty for regression."""
         output = self.description["output"]

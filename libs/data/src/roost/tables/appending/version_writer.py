@@ -131,8 +131,6 @@ class VersionWriter:
         column = Column(name, self._stored.columns[name]["kind"])
         if column.kind == "words":
             column.words = dict.fromkeys(values, 0)
-        elif column.kind == "yes/no" and not {*values} <= {0, 1}:
-            column.kind = "number"
         known = set(output["classes"])
         output.pop("numbers", None)
         output |= collect_classes(column, Counter(values)).description()

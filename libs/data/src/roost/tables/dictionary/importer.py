@@ -15,6 +15,7 @@ from roost.tables.dictionary.table_schema import (
     dictionary_digest,
     format_table_schema,
 )
+from roost.tables.dictionary.visits import EarlierVisits
 from roost.tables.files.layout_detection import Layout
 from roost.tables.files.row_source import LineAccount, RowSource
 from roost.tables.folder import TAG, has_person_ids, staging_directory
@@ -152,6 +153,7 @@ def convert_export(
     staging: Path,
     *,
     needed: Collection[str] | None = None,
+    earlier: EarlierVisits | None = None,
 ) -> tuple[TableFormat, TableMapper, Path]:
     """Convert an export; return its format, its mapper and the converted file below `staging`.
 
@@ -166,7 +168,7 @@ def convert_export(
     if form.questions:
         raise AmbiguousTableError(name, form.questions)
     mapper = TableMapper(form, dictionary, stored, answers, options, needed=needed)
-    mapper.write(converted)
+    mapper.write(converted, earlier)
     if mapper.report.questions or mapper.report.mismatches:
         raise NonconformingTableError(name, mapper.report)
     return form, mapper, converted

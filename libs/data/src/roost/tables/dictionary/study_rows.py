@@ -12,7 +12,7 @@ from roost.tables.dictionary.column_mapper import CellMismatchError, ColumnMappe
 from roost.tables.dictionary.eligibility import Eligibility
 from roost.tables.dictionary.mapping import TableMapping
 from roost.tables.dictionary.report import ConformanceReport, Mismatch
-from roost.tables.dictionary.visits import PersonValues
+from roost.tables.dictionary.visits import EarlierVisits, PersonValues
 from roost.tables.importing.person_ids import normalize_id
 from roost.tables.inference.reader import TableFormat
 from roost.tables.parsing.categories import normalize_nfc
@@ -25,7 +25,10 @@ _NAMES_SHOWN: Final = 6
 
 @dataclass
 class _Row:
-    """A converted row, with the findings that count only if it is eligible."""
+    """A converted row, with the findings that count only if it is eligible.
+
+    A row that an earlier import stored has line 0.
+    """
 
     line: int
     values: dict[str, str]
@@ -47,6 +50,7 @@ class StudyRows:
         mapping: Receives the decisions about forms and outliers.
         report: Receives the findings.
         is_import: Whether eligibility and the key are enforced; predictions keep every row.
+        earlier: The stored visits, which complete the export; None unless it is appended.
     """
 
     form: TableFormat
@@ -56,6 +60,7 @@ class StudyRows:
     mapping: TableMapping
     report: ConformanceReport
     is_import: bool
+    earlier: EarlierVisits | None = None
 
     def __post_init__(self) -> None:
         self._columns = {mapper.column.name: mapper.column for mapper in self.mappers.values()}
@@ -102,6 +107,8 @@ class StudyRows:
             if self.key and not is_missing(person := row.values[next(iter(self.key))]):
                 row.person = normalize_id(person)
             yield row
+        for values in self.earlier.omitted if self.earlier else ():
+            yield _Row(0, dict.fromkeys(self._columns, "") | values, values[self.mapping.id])
 
     def _find_once_only(self) -> tuple[list[str], PersonValues]:
         """Return the once-only columns, and propose the forms that nobody has decided on."""
@@ -115,6 +122,9 @@ class StudyRows:
             ):
                 forms[column.form].append(name)
         candidates = declared or [self._columns[name] for names in forms.values() for name in names]
+        if self.earlier and (candidates or self.dictionary.eligibility):
+            once = [c.name for c in candidates if declared or c.form in decided]
+            self.earlier.match((r.values for r in self._convert() if r.person), [*self.key], once)
         people = PersonValues(candidates)
         for row in self._convert() if candidates and self.key else ():
             if row.person:
@@ -138,7 +148,7 @@ class StudyRows:
                     row.values[name] = value
                     if name in row.blank:
                         del row.mismatches[name]
-                elif value is None and self.is_import and row.values[name]:
+                elif value is None and self.is_import and row.line and row.values[name]:
                     problem = "differs from this person's other rows, but is recorded only once"
                     if not self.dictionary.once:
                         problem += f" (see --form {quote(f'{self._columns[name].form}=repeated')})"
@@ -154,6 +164,8 @@ class StudyRows:
             if row.mismatches.keys() & criteria.columns.keys() or criteria.admits(row.values):
                 yield row
             else:
+                if self.earlier:
+                    self.earlier.exclude(row.values)
                 self.report.ineligible += 1
                 incomplete += not all(row.values[name] for name in criteria.columns)
         self.report.eligibility = (

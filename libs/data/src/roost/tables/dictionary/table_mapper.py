@@ -17,7 +17,7 @@ from roost.tables.dictionary.report import ConformanceReport
 from roost.tables.dictionary.study_rows import StudyRows
 from roost.tables.dictionary.table_schema import columns_digest
 from roost.tables.dictionary.units import BRACKETS, find_conversion, unit_in_brackets
-from roost.tables.dictionary.visits import importable_columns, visit_columns
+from roost.tables.dictionary.visits import EarlierVisits, importable_columns, visit_columns
 from roost.tables.inference.reader import ReadOptions, TableFormat
 from roost.tables.mappings.stored_mapping import FORM_FREQUENCIES
 from roost.tables.parsing.categories import normalize_nfc
@@ -202,7 +202,7 @@ class TableMapper:
         for line, row in self._form.source.iter_numbered_rows(self._form.layout):
             yield line, [(m, normalize_nfc(row[at].strip())) for at, m in self.mappers.items()]
 
-    def write(self, path: Path) -> None:
+    def write(self, path: Path, earlier: EarlierVisits | None = None) -> None:
         """Write the converted rows as CSV with a header, and complete the report."""
         for _, cells in self._rows():
             for mapper, cell in cells:
@@ -223,6 +223,7 @@ class TableMapper:
             self.mapping,
             self.report,
             self._is_import,
+            earlier if self.key else None,
         )
         with path.open("w", newline="", encoding="utf-8") as file:
             writer = csv.writer(file)

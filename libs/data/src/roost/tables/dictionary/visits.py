@@ -2,9 +2,9 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, Protocol
 
 from roost.tables.public_columns import DataDictionary, PublicColumn
 
@@ -34,6 +34,24 @@ def expand_forms(dictionary: DataDictionary, names: Iterable[str]) -> tuple[str,
     """Replace each form's name in a list with the names of its columns."""
     groups = ([c.name for c in dictionary.columns if c.form == name] or [name] for name in names)
     return tuple(dict.fromkeys(name for group in groups for name in group))
+
+
+class EarlierVisits(Protocol):
+    """The stored rows of the table to which an export is appended.
+
+    Attributes:
+        omitted: After `match`, the stored rows of the export's people that the export lacks.
+    """
+
+    omitted: list[dict[str, str]]
+
+    def match(
+        self, rows: Iterable[Mapping[str, str]], key: Sequence[str], once: Sequence[str]
+    ) -> None:
+        """Receive the export's converted rows, its key and its once-only columns."""
+
+    def exclude(self, row: Mapping[str, str]) -> None:
+        """Receive a row that is not eligible."""
 
 
 class PersonValues:
