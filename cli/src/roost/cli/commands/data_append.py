@@ -43,11 +43,13 @@ options = combine_options(
         "--max-rows",
         type=click.IntRange(min=0),
         metavar="N",
+        show_default="the stored limit, if any",
         help="Keep only the newest N rows; 0 removes the limit.",
     ),
     click.option(
         "--max-age",
         metavar="DURATION",
+        show_default="the stored limit, if any",
         help="Remove rows older than this, such as 90d, by --time-column or else by the time of "
         "their import; 0 removes the limit.",
     ),
