@@ -44,14 +44,14 @@ options = combine_options(
         type=click.IntRange(min=0),
         metavar="N",
         show_default="the stored limit, if any",
-        help="Keep only the newest N rows; 0 removes the limit.",
+        help="Keep only the newest N rows. Use 0 to remove the limit.",
     ),
     click.option(
         "--max-age",
         metavar="DURATION",
         show_default="the stored limit, if any",
         help="Remove rows older than this, such as 90d, by --time-column or else by the time of "
-        "their import; 0 removes the limit.",
+        "their import. Use 0 to remove the limit.",
     ),
 )
 
