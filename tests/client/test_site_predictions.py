@@ -106,3 +106,11 @@ def test_dataset_is_selected_only_if_it_is_unambiguous(tmp_path):
 def test_a_column_without_a_range_is_named():
     with pytest.raises(TableError, match="no range for 'seen'"):
         columns_from_dictionary(STUDY, "died")
+
+
+def test_a_file_without_first_visits_gets_a_warning(run, tmp_path):
+    mapping = _import(tmp_path / "trial")
+    mapping.dictionary["fields"].append({"name": "id"})
+    mapping.dictionary |= {"primaryKey": ["id", "seen"], "roost:once": ["age"]}
+    [note] = run("id;seen;age;Geschlecht\n1;a;600;H\n1;b;;H\n2;b;;D\n", mapping)[1]
+    assert "rows without the once-only 'age': 1;" in note

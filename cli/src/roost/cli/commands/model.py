@@ -46,6 +46,7 @@ from roost.client.models import (
     publish_initial_version,
     publish_new_model,
     roll_back,
+    select_version,
 )
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.state.device_rows import Row
@@ -413,7 +414,7 @@ def predict(
     site = site_mapping.SiteSelection.pop(call, reading)
     options, mapping, notes = build_parse_options(reading), None, list[str]()
     with site.connect(call) as connection, convert_table_errors(*paths):
-        version = find_version(connection, name, which)
+        version = select_version(site.read_index(call, connection), name, which)
         model = open_for_inference(connection, version, call.timeout_s)
         is_table = paths and ("schema" in model.metadata or site.dataset)
         if is_table and (

@@ -12,6 +12,9 @@ from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.client.state.queries import model_index
+from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.topics import MODEL_INDEX
 from roost.site.device.local_proplets import (
     LocalProplet,
     get_local_proplet,
@@ -78,9 +81,18 @@ class SiteSelection:
 
     def connect(self, call: CommandContext) -> AbstractContextManager[BrokerConnection]:
         """Connect as the user, or as the enrolled device if the user has no broker settings."""
-        has_broker = call.broker or "ROOST_BROKER" in os.environ or call.state.read_instance()
-        login = self.device.broker_login() if self.device and not has_broker else {}
+        login = self._login(call)
         return BrokerConnection.connect_as(broker_settings(**login)) if login else call.connect()
+
+    def read_index(self, call: CommandContext, connection: BrokerConnection) -> ModelIndex | None:
+        """Return the model index. A device may wait for a topic, but may not list any."""
+        if self._login(call):
+            return ModelIndex.decode(connection.fetch(MODEL_INDEX.template, call.timeout_s))
+        return model_index(connection)
+
+    def _login(self, call: CommandContext) -> dict[str, str]:
+        has_broker = call.broker or "ROOST_BROKER" in os.environ or call.state.read_instance()
+        return self.device.broker_login() if self.device and not has_broker else {}
 
     def find(
         self, table: Path, schema: Schema, reading: ReadOptions, model: str, notes: list[str]

@@ -201,7 +201,11 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
         NotFound: If there is no such version. The message lists the newest ones.
         RoostError: If `best` is requested and no version has been evaluated yet.
     """
-    index = model_index(wire)
+    return select_version(model_index(wire), name, which)
+
+
+def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVersion:
+    """Look up a version in a given index. See `find_version`."""
     if index is None or not index.models:
         raise NotFound(
             "there is no model yet, or no model server is running; `roost doctor` shows which"

@@ -141,6 +141,7 @@ class StudyRows:
 
     def _apply_once_only(self) -> Iterator[_Row]:
         names, people = self._find_once_only()
+        gaps = Counter[str]()
         for row in self._convert():
             for name in names:
                 value = people.get(row.person, name)
@@ -153,7 +154,15 @@ class StudyRows:
                     if not self.dictionary.once:
                         problem += f" (see --form {quote(f'{self._columns[name].form}=repeated')})"
                     row.mismatches[name] = Mismatch(row.line, name, row.values[name], problem)
+            gaps.update(name for name in names if not (self.is_import or row.values[name]))
             yield row
+        self.report.notes += (
+            ImportNote(
+                f"warning: rows without the once-only {name!r}: {count:,}; include each person's "
+                "first visit, or the model treats it as missing"
+            )
+            for name, count in gaps.items()
+        )
 
     def _select_eligible(self, rows: Iterator[_Row]) -> Iterator[_Row]:
         criteria, total, incomplete = Eligibility(self.dictionary), 0, 0
