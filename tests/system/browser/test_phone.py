@@ -238,6 +238,12 @@ def test_csv_table_trains_by_column_name_and_the_model_predicts(
     for weight, kind in (("0,95", "pear"), ("0.2", "apple")):
         browser.run(_FILL, "weight", weight)
         browser.when(shown, "trial-answer", f"kind: {kind}, ")
+    browser.run(_FILL, "weight", "950")
+    browser.when(shown, "trial-notes", "is 950 kg, outside the range that the model knows")
+    phone.put_file("csv-file", "gaps.csv", FRUIT + "-9999;red;pear\n")
+    browser.click("csv-use")
+    browser.when(shown, "data-text", "is read as data, but may mark a missing value")
+    browser.when(shown, "data-text", "is -9999 kg in row 7")
 
 
 def test_revoked_phone_shows_removed_and_cannot_start(phone: Phone) -> None:

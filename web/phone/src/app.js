@@ -30,7 +30,7 @@ export class App {
     this.wake = new WakeLock(() => this.show());
     this.persistence = new Persistence(() => this.show());
     this.predictionPanel = new PredictionPanel(client);
-    this.datasetPicker = new DatasetPicker(client.datasets, client.media, () => client.model.graph?.input ?? null, () => client.invitation);
+    this.datasetPicker = new DatasetPicker(client.datasets, client.media, () => client.model, () => client.invitation);
     this.isBusy = false;
     this.wasRemoved = false;
     this.problem = "";

@@ -59,12 +59,14 @@ export function possibleSeparators(cell) {
 }
 
 const BOOLEAN_PAIRS = ["true false", "yes no", "ja nein", "oui non", "si no", "sí no", "wahr falsch", "vrai faux", "t f", "y n"];
-const YES = new Set(BOOLEAN_PAIRS.map((pair) => pair.split(" ")[0]));
+const YES = new Set(BOOLEAN_PAIRS.map((pair) => pair.split(" ")[0]).concat("1"));
+const BOOLEANS = new Set([...BOOLEAN_PAIRS.flatMap((pair) => pair.split(" ")), "0", "1"]);
 
-/** Check whether a column's values belong to one boolean pair, such as yes and no. @param {string[]} words */
+/** Check whether a column's values belong to one boolean pair, such as yes and no, or mix pairs with a full word. @param {string[]} words */
 export const isBoolean = (words) =>
   !["t", "f"].some((letter) => words.every((word) => word.toLowerCase() === letter)) && // more often a category
-  BOOLEAN_PAIRS.some((pair) => words.every((word) => pair.split(" ").includes(word.toLowerCase())));
+  words.every((word) => BOOLEANS.has(word.toLowerCase())) &&
+  (words.some((word) => word.length > 1) || BOOLEAN_PAIRS.some((pair) => words.every((word) => pair.split(" ").includes(word.toLowerCase()))));
 
 /** @param {string} cell */
 export const parseBoolean = (cell) => Number(YES.has(cell.toLowerCase()));
@@ -127,3 +129,7 @@ export function detectDateOrder(cells) {
   if (matches.some(([, one]) => Number(one) > 12)) return "day";
   return matches.some(([, , , other]) => Number(other) > 12) ? "month" : null;
 }
+
+/** Format a number, or days since 1970 as an ISO date. @param {number} value @param {string} kind @param {number} digits significant digits */
+export const formatValue = (value, kind, digits = 15) =>
+  kind === "date" ? new Date(Math.round(value * DAY_MS)).toISOString().slice(0, 10) : String(Number(value.toPrecision(digits)));

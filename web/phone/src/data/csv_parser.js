@@ -137,6 +137,7 @@ function scoreSeparator(text, separator) {
 /**
  * Return a note if a quoted cell spans lines that would all be complete rows without its quotes.
  * Prose can look like that by chance, so there is no note if most of the rows that span lines do not.
+ * Throw if the quotes are ditto marks.
  * @param {string} separator
  * @param {Row[]} rows
  */
@@ -148,6 +149,10 @@ export function joinedLineNotes(separator, rows) {
   });
   const [joined] = suspects;
   if (joined === undefined || 2 * suspects.length < multiline.length) return [];
+  const isBoundary = (/** @type {string} */ character) => `${separator}\r\n`.includes(character);
+  if (joined.rawCells?.some((cell) => cell.includes(separator) && LINE_END.test(cell) && isBoundary(cell[0]) && isBoundary(cell.slice(-1)))) {
+    throw new InvalidTableError(`lines ${joined.firstLine} and ${joined.line}: a cell holds only a quote; replace it with its value`);
+  }
   return [`Lines ${joined.firstLine} to ${joined.line} were read as one row, because a pair of quotes spans them. If they are separate rows, remove these quotes and check the file for others.`];
 }
 

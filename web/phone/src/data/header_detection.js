@@ -6,6 +6,7 @@ import { AmbiguousTableError, InvalidTableError } from "./import_errors.js";
 /** @import { Row } from "./csv_parser.js" */
 
 const SAMPLED_ROWS = 1000;
+const NO_UNIT = /^[-:=\u2013\u2014]+$/;
 
 export const fractionMatching = (/** @type {string[]} */ cells, /** @type {(cell: string) => boolean} */ predicate) => {
   const filled = cells.filter((cell) => !isMissing(cell));
@@ -57,7 +58,7 @@ export function findHeader(rows, width, hasHeader, isQuoted) {
   const [names, units = []] = rows.slice(at, from).map(({ cells }) => cells);
   const titles = rows.slice(0, at).map(({ cells }) => cells.filter((cell) => cell !== "").join(" "));
   const padded = (/** @type {string[]} */ cells) => none.map((_, n) => cells[n] ?? "");
-  return { names: completeNames(padded(names), names.length, rows.slice(from), isQuoted), units: padded(units), data: rows.slice(from), titles };
+  return { names: completeNames(padded(names), names.length, rows.slice(from), isQuoted), units: padded(units.map((unit) => (NO_UNIT.test(unit) || isMissing(unit) ? "" : unit))), data: rows.slice(from), titles };
 }
 
 /**

@@ -6,6 +6,7 @@
  * The user's answers to questions about a file.
  * @typedef {object} Answers
  * @property {DecimalSeparator} [decimal]
+ * @property {string} [encoding] the encoding of a file that is not Unicode
  * @property {boolean} [header]
  * @property {DateOrder} [dates]
  * @property {"classes" | "number"} [predict]

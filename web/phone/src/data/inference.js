@@ -1,8 +1,9 @@
 // Inference with tabular and digit models. Predictions match `roost model predict`.
 
 import { SIDE } from "./digits.js";
+import { isMissingCode, rangeWarnings, readSchema } from "./model_dictionary.js";
 import { readHeader } from "./safetensors.js";
-import { parseDate, parseTime, parseNumber, possibleSeparators } from "./cell_values.js";
+import { isMissing, parseDate, parseTime, parseNumber, possibleSeparators } from "./cell_values.js";
 
 /** @import { DecimalSeparator } from "./cell_values.js" */
 
@@ -12,7 +13,8 @@ const BIN_32 = 0xc6, BIN_HEAD = 5; // MessagePack bin 32: the type byte, and the
 const SIZES = { F16: 2, F32: 4, F64: 8 };
 
 /**
- * @typedef {{ name: string, kind: string, unit?: string, words?: string[], mean?: number, scale?: number }} Input
+ * @typedef {{ limits?: number[], codes?: Map<string, string>, missing?: string[] }} Definition an input's known range, and its codes in the model's dictionary
+ * @typedef {Definition & { name: string, kind: string, unit?: string, words?: string[], mean?: number, scale?: number }} Input
  * @typedef {{ name: string, unit?: string, classes?: string[], mean?: number, scale?: number }} Target
  * @typedef {{ v: number, inputs: Input[], output: Target }} Schema
  * @typedef {{ weight: Float64Array, bias: Float64Array }} Layer
@@ -100,7 +102,7 @@ function parseSafetensors(bytes) {
   for (let n = 0; tensors[`layers.${n}.weight`]; n++) {
     layers.push({ weight: read(`layers.${n}.weight`), bias: read(`layers.${n}.bias`) });
   }
-  return layers.length === 0 ? null : { layers, schema: metadata.schema === undefined ? null : JSON.parse(metadata.schema) };
+  return layers.length === 0 ? null : { layers, schema: readSchema(metadata) };
 }
 
 /** Check whether a model classifies drawn digits. @param {Network} network */
@@ -155,13 +157,17 @@ function parseUserNumber(text, localeSeparator) {
  * @param {Input} input
  * @param {string} text
  * @param {DecimalSeparator} localeSeparator
+ * @param {string[]} notes receives warnings
  * @returns {number[]} the network inputs for this column
  */
-function encodeInput({ name, kind, words, mean = 0, scale = 1 }, text, localeSeparator) {
+function encodeInput(input, text, localeSeparator, notes) {
+  const { name, kind, words, mean = 0, scale = 1 } = input;
   if (kind === "words") return (words ?? []).map((word) => Number(word === text));
-  if (text === "") return [0]; // the mean, as in training
+  if (isMissing(text) || input.missing?.includes(text)) return [0]; // the mean, as in training
   const value = kind === "yes/no" ? Number(text === "yes") : kind === "date" ? parseDate(text) : kind === "time" ? parseTime(text) : parseUserNumber(text, localeSeparator);
   if (value === null) throw new InvalidFieldError(`${name}: ‘${text}’ is not a ${kind}`);
+  if (kind === "number" && isMissingCode(input, String(value), ".")) return [0];
+  notes.push(...rangeWarnings(input, [value]));
   return [(value - mean) / scale];
 }
 
@@ -173,13 +179,15 @@ function encodeInput({ name, kind, words, mean = 0, scale = 1 }, text, localeSep
  * @returns {Prediction[]}
  */
 export function predict({ schema: { inputs, output }, layers }, row, localeSeparator) {
-  const scores = forward(layers, inputs.flatMap((input, n) => encodeInput(input, row[n].trim(), localeSeparator)));
-  if (output.classes) return rankClasses(scores, output.classes);
+  /** @type {string[]} */
+  const notes = [];
+  const scores = forward(layers, inputs.flatMap((input, n) => encodeInput(input, row[n].trim(), localeSeparator, notes)));
+  if (output.classes) return rankClasses(scores, output.classes).map((prediction) => ({ ...prediction, notes }));
   const value = scores[0] * (output.scale ?? 1) + (output.mean ?? 0);
   // Round to a thousandth of the target's scale.
   const digits = Math.min(20, Math.max(0, 3 - Math.floor(Math.log10(output.scale ?? 1))));
   const text = value.toLocaleString(undefined, { maximumFractionDigits: digits });
-  return [{ text: output.unit ? `${text} ${output.unit}` : text, confidence: null }];
+  return [{ text: output.unit ? `${text} ${output.unit}` : text, confidence: null, notes }];
 }
 
 /**

@@ -11,15 +11,16 @@ const INDEX = /^(__index_level_\d+__|Unnamed: 0(\.\d+)*|\.\.\.1)$/;
 export const isIndex = (name) => INDEX.test(name);
 
 /**
- * Check whether a column holds row numbers: integers that are mostly distinct or mostly increasing.
+ * Check whether a column holds row numbers: integers that are often distinct or mostly increasing.
  * @param {{ name: string, cells: string[] }} column
  */
 export function areRowNumbers({ name, cells }) {
   const present = cells.filter((cell) => !isMissing(cell));
   if (!present.every((cell) => /^\d+(\.0)?$/.test(cell))) return false;
+  if (2 * present.length <= cells.length) return false; // an index has no gaps
   const numbers = present.map(Number);
   const decreases = numbers.filter((number, n) => n > 0 && number <= numbers[n - 1]).length;
-  return name.startsWith("__") || new Set(numbers).size * 2 > numbers.length || decreases * 3 < numbers.length;
+  return name.startsWith("__") || new Set(numbers).size * 3 > numbers.length || decreases * 3 < numbers.length;
 }
 
 /**

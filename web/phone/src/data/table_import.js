@@ -1,19 +1,23 @@
 // Table import. Follows the rules of `roost data import`, but supports fewer formats. Ambiguous or unsupported content
 // is put to the user as a question, or rejected with a message that names it.
 
-import { joinedLineNotes, mostFrequent, splitRows, decodeText } from "./csv_parser.js";
+import { mergeSpellings } from "./categories.js";
+import { joinedLineNotes, mostFrequent, splitRows } from "./csv_parser.js";
 import { detectDecimalSeparator } from "./decimal_separator.js";
 import { findHeader, fractionMatching, isValue } from "./header_detection.js";
-import { InvalidTableError, AmbiguousTableError } from "./import_errors.js";
-import { askAboutIdentifiers, exposureNotes, leakageNotes } from "./identifiers.js";
+import { InvalidTableError, AmbiguousTableError, mergeAnswers } from "./import_errors.js";
+import { askAboutIdentifiers, exposureNotes, leakageNotes, privacyNotes } from "./identifiers.js";
 import { encodeTarget } from "./target_column.js";
+import { applyDictionary } from "./model_dictionary.js";
 import { needsFloat64 } from "./npy.js";
 import { areRowNumbers, endsWithTotals, isIndex } from "./row_filters.js";
-import { codeNotes, holdoutNotes, storedNotes } from "./table_notes.js";
+import { decodeTable } from "./table_encoding.js";
+import { categoryNotes, codeNotes, featureNotes, holdoutNotes, imputationNotes, sentinelNotes, singleClassNotes, storedNotes } from "./table_notes.js";
 import { firstDayOfMonth, parseDate, detectDateOrder, parseTime, isMissing, isNumber, isBoolean, parseNumber, parseBoolean } from "./cell_values.js";
 
 /** @import { Answers } from "./import_errors.js" */
 /** @import { DecimalSeparator } from "./cell_values.js" */
+/** @import { Schema } from "./inference.js" */
 /** @import { Column, Samples } from "../types.js" */
 
 const MAX_CATEGORIES = 1000;
@@ -21,7 +25,7 @@ const MAX_INVALID_FRACTION = 0.2; // up to this fraction of unparsable cells (a 
 const MAX_EXAMPLES = 3;
 const POSSIBLE_CATEGORY = /^(?:none|nil|na|n\/a|-)$/i; // missing-value markers that are also common categories
 
-/** @typedef {{ name: string, unit: string, cells: string[] }} RawColumn */
+/** @typedef {{ name: string, unit: string, cells: string[], categories?: string[] }} RawColumn `categories` are declared by a model */
 /** @typedef {{ separator: string, columns: RawColumn[], notes: string[] }} Table */
 
 const quoted = (/** @type {string[]} */ words) => words.slice(0, MAX_EXAMPLES).map((word) => `‘${word}’`).join(", ");
@@ -33,11 +37,9 @@ const quoted = (/** @type {string[]} */ words) => words.slice(0, MAX_EXAMPLES).m
  * @returns {Table}
  */
 export function openTable(bytes, answers = {}) {
-  const { text, isGuessed } = decodeText(bytes);
-  const { table, names, data } = parseTable(text, answers);
-  table.notes.push(...joinedLineNotes(table.separator, data));
-  const nonAscii = names.find((name) => /[^\0-\x7f]/.test(name));
-  if (isGuessed && nonAscii !== undefined) table.notes.push(`The file is not UTF-8: if ‘${nonAscii}’ looks wrong, save it as UTF-8.`);
+  const { text, notes } = decodeTable(bytes, answers);
+  const { table, data } = parseTable(text, answers);
+  table.notes.push(...joinedLineNotes(table.separator, data), ...notes);
   return table;
 }
 
@@ -80,7 +82,7 @@ function isIgnorable(column, names, at, notes) {
     notes.push(`Column ${at + 1} is a row counter and was excluded.`);
     return true;
   }
-  if ((at === 0 || column.name !== "") && areRowNumbers(column)) {
+  if ((names.slice(0, at).every((name) => name === "") || column.name !== "") && areRowNumbers(column)) {
     notes.push(`Column ${at + 1} contains row numbers and was excluded.`);
     return true;
   }
@@ -114,6 +116,10 @@ function askAboutMarkers({ name, cells }, answers) {
   ]);
 }
 
+/** Check whether cells may be numbers in a format that this page cannot parse. @param {string[]} distinct @param {string[]} cells */
+const mayBeNumbers = (distinct, cells) =>
+  distinct.filter((cell) => /\p{Nd}/u.test(cell)).length * 2 > distinct.length || fractionMatching(cells, (cell) => /^\p{Nd}/u.test(cell)) >= 1 - MAX_INVALID_FRACTION;
+
 /** @typedef {{ column: Column, values: number[] }} ParsedColumn a parsed column; NaN for missing values */
 
 /**
@@ -123,13 +129,14 @@ function askAboutMarkers({ name, cells }, answers) {
  * @param {Answers} answers
  * @returns {ParsedColumn | null}
  */
-function parseColumn({ name, unit, cells }, decimal, answers) {
+function parseColumn({ name, unit, cells, categories }, decimal, answers) {
   const present = cells.filter((cell) => !isMissingIn(name, cell, answers));
   if (present.length === 0) return null;
+  const withUnit = unit ? { unit } : {};
   const isCategorical = answers.words?.includes(name) || present.some(isMissing);
   if (!isCategorical) {
     const values = cells.map((cell) => (isMissing(cell) ? NaN : (parseNumber(cell, decimal) ?? Infinity)));
-    if (!values.includes(Infinity)) return { column: { name, kind: "number", ...(unit && { unit }) }, values };
+    if (!values.includes(Infinity)) return { column: { name, kind: "number", ...withUnit }, values };
   }
   const distinct = [...new Set(present)];
   const first = answers.dates ?? detectDateOrder(distinct);
@@ -156,13 +163,13 @@ function parseColumn({ name, unit, cells }, decimal, answers) {
       ]);
     }
     const values = cells.map((cell) => (isMissing(cell) ? NaN : (read(cell) ?? NaN)));
-    return { column: { name, kind, ...(unit && { unit }) }, values };
+    return { column: { name, kind, ...withUnit }, values };
   }
-  if (isBoolean(distinct)) {
+  if (!categories && isBoolean(distinct)) {
     const values = cells.map((cell) => (isMissing(cell) ? NaN : parseBoolean(cell)));
     return { column: { name, kind: "yes/no" }, values };
   }
-  if (!isCategorical && distinct.filter((cell) => /\d/.test(cell)).length * 2 > distinct.length) {
+  if (!isCategorical && mayBeNumbers(distinct, present)) {
     throw new AmbiguousTableError(`Column ‘${name}’ contains ${quoted(distinct)}, which this page cannot parse as numbers.`, [
       ["Use as categories", { words: [name] }],
       ["Exclude the column", { leaveOut: [name] }],
@@ -170,7 +177,7 @@ function parseColumn({ name, unit, cells }, decimal, answers) {
   }
   if (distinct.length > MAX_CATEGORIES) return null;
   const indexes = new Map(distinct.map((word, index) => [word, index]));
-  return { column: { name, kind: "words", words: distinct }, values: cells.map((cell) => indexes.get(cell) ?? NaN) };
+  return { column: { name, kind: "words", words: distinct, ...withUnit }, values: cells.map((cell) => indexes.get(cell) ?? NaN) };
 }
 
 /** Drop the excluded columns, and blank the cells that the user marked as missing. @param {Table} table @param {Answers} answers @param {string} [label] */
@@ -188,17 +195,39 @@ export function parseColumns(table, answers) {
   return columns.flatMap((column) => parseColumn(column, decimal, answers) ?? []);
 }
 
+/** @param {ParsedColumn[]} columns @param {number[]} rows ascending indexes */
+const takeRows = (columns, rows) => columns.map(({ column, values }) => ({ column, values: rows.length === values.length ? values : rows.map((row) => values[row]) }));
+
+/** Select the labeled rows, except a last one that sums them or all rows. @param {ParsedColumn[]} columns @param {ParsedColumn} target @param {string[]} notes */
+function selectRows(columns, { column, values }, notes) {
+  const isLabeled = (/** @type {number} */ row) => !Number.isNaN(values[row]);
+  const all = [...values.keys()];
+  if (endsWithTotals(columns) || endsWithTotals(takeRows(columns, all.filter((row) => isLabeled(row) || row === all.length - 1)))) {
+    all.pop();
+    notes.push("The last row contains totals and was excluded.");
+  }
+  const rows = all.filter(isLabeled);
+  const hasUnlabeled = rows.length < all.length;
+  if (hasUnlabeled) notes.push(`${all.length - rows.length} rows without ‘${column.name}’ were excluded.`);
+  return { rows, hasUnlabeled };
+}
+
 /**
  * Convert a table to training samples, with notes for the user.
  * @param {Table} table
  * @param {string} label the target column
- * @param {Answers} answers
+ * @param {Answers} given
+ * @param {Schema | null} schema the schema of this phone's model, whose dictionary applies to a table with its columns
  * @returns {{ samples: Samples, notes: string[] }}
  */
-export function samplesOf(table, label, answers = {}) {
-  const columns = applyAnswers(table, answers, label);
-  const decimal = detectDecimalSeparator({ ...table, columns }, answers);
+export function samplesOf(table, label, given = {}, schema = null) {
+  const kept = applyAnswers(table, given, label);
+  const decimal = detectDecimalSeparator({ ...table, columns: kept }, given);
   const notes = [...table.notes];
+  const columns = applyDictionary(kept, label, schema, decimal, notes);
+  const declared = columns.filter(({ categories }) => categories).map(({ name }) => name);
+  const notMissing = columns.flatMap(({ name, categories = [] }) => categories.filter(isMissing).map((marker) => `${name}=${marker}`));
+  const answers = mergeAnswers(given, { words: declared, notMissing });
   /** @type {string[]} */
   const empty = [];
   /** @type {ParsedColumn[]} */
@@ -220,22 +249,20 @@ export function samplesOf(table, label, answers = {}) {
   const at = parsedColumns.findIndex(({ column }) => column.name === label);
   if (at < 0) throw new InvalidTableError(`there is no column ‘${label}’`);
   if (parsedColumns.length === 1) throw new InvalidTableError(`the table has no feature columns besides ‘${label}’`);
-  const rows = [...parsedColumns[at].values.keys()];
-  if (endsWithTotals(parsedColumns)) {
-    rows.pop();
-    notes.push("The last row contains totals and was excluded.");
-  }
-  const labeledRows = rows.filter((row) => !Number.isNaN(parsedColumns[at].values[row]));
-  if (labeledRows.length < rows.length) notes.push(`${rows.length - labeledRows.length} rows without ‘${label}’ were excluded.`);
-  const [target] = parsedColumns.splice(at, 1);
-  const { output, y } = encodeTarget({ ...target, values: labeledRows.map((row) => target.values[row]) }, answers);
-  const isFloat64 = parsedColumns.some(({ column, values }) => column.kind !== "words" && needsFloat64(labeledRows.map((row) => values[row])));
-  const x = new (isFloat64 ? Float64Array : Float32Array)(labeledRows.length * parsedColumns.length);
-  parsedColumns.forEach(({ values }, index) => labeledRows.forEach((row, n) => (x[n * parsedColumns.length + index] = values[row])));
+  const { rows, hasUnlabeled } = selectRows(parsedColumns, parsedColumns[at], notes);
+  const features = takeRows(parsedColumns, rows).map((parsed) => mergeSpellings(parsed, notes));
+  const [target] = features.splice(at, 1);
+  const { output, y } = encodeTarget(target, answers);
+  const isFloat64 = features.some(({ column, values }) => column.kind !== "words" && needsFloat64(values));
+  const x = new (isFloat64 ? Float64Array : Float32Array)(rows.length * features.length);
+  features.forEach(({ values }, index) => values.forEach((value, row) => (x[row * features.length + index] = value)));
   if (empty.length > 0) notes.push(`Empty columns: ${quoted(empty)}.`);
-  notes.push(...storedNotes([...parsedColumns, target]), ...codeNotes(parsedColumns, columns), ...holdoutNotes(output, y));
-  notes.push(...exposureNotes(parsedColumns.map(({ column }) => column)));
-  notes.push(...leakageNotes(table.columns.filter(({ name }) => name !== label), labeledRows));
-  const samples = { x, y, features: parsedColumns.length, columns: parsedColumns.map(({ column }) => column), output };
+  if (hasUnlabeled) notes.push(...singleClassNotes(output));
+  const [stored, inputs] = [[...features, target], features.map(({ column }) => column)];
+  notes.push(...sentinelNotes(stored), ...storedNotes(stored), ...codeNotes(features, columns), ...holdoutNotes(output, y));
+  notes.push(...features.flatMap(featureNotes), ...imputationNotes(features), ...categoryNotes([...inputs, target.column]));
+  notes.push(...stored.filter(({ column }) => !declared.includes(column.name)).flatMap(privacyNotes), ...exposureNotes(inputs));
+  notes.push(...leakageNotes(table.columns.filter(({ name }) => name !== label), rows));
+  const samples = { x, y, features: features.length, columns: inputs, output };
   return { samples: empty.length > 0 ? { ...samples, empty } : samples, notes };
 }

@@ -83,6 +83,11 @@ test("encodings are detected, and binary formats are named in the error", () => 
   assert.throws(() => openTable(bytesOf("a\0b")), /not a text file/);
 });
 
+test("the user chooses the encoding of text that is not Western European", () => {
+  const polish = Uint8Array.from("D\xb3ugo\x9c\xe6;k\n1;0\n2;1\n", (sign) => sign.charCodeAt(0));
+  assert.throws(() => openTable(polish), ({ choices: [, [title, answers]] }) => title === "Długość (Central European)" && openTable(polish, answers).columns[0].name === "Długość");
+});
+
 test("excluded rows and columns are reported", () => {
   const rows = "0,1,2,0\n1,3,4,1\n2,5,6,\n3,7,8,1\n";
   const { notes } = take(`,a,b,k\n${rows}`);

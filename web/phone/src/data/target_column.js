@@ -18,9 +18,9 @@ const MAX_EXAMPLES = 3;
 export function encodeTarget({ column: { name, kind, unit, words = [] }, values }, { predict }) {
   const distinct = [...new Set(values)].sort((one, other) => one - other);
   if (kind === "words") {
-    const classes = [...words].filter((_, index) => distinct.includes(index)).sort();
+    const classes = [...new Set(distinct.map((index) => words[index]))].sort();
     const indexes = words.map((word) => classes.indexOf(word));
-    return { output: { name, kind: "classes", classes }, y: values.map((value) => indexes[value]) };
+    return { output: { name, kind: "classes", classes, ...(unit && { unit }) }, y: values.map((value) => indexes[value]) };
   }
   if (kind === "yes/no") {
     const classes = distinct.map((value) => (value ? "yes" : "no"));
@@ -35,6 +35,9 @@ export function encodeTarget({ column: { name, kind, unit, words = [] }, values 
       ["A number (regression)", { predict: "number" }],
       ["A class (classification)", { predict: "classes" }],
     ]);
+  }
+  if (distinct.some((value) => Math.abs(value) > Number.MAX_SAFE_INTEGER)) {
+    throw new AmbiguousTableError(`‘${name}’ has numbers of more than 15 digits, which cannot be stored exactly.`, [["Use as categories", { words: [name] }]]);
   }
   const classes = distinct.map(String);
   const isNumbered = areIntegers && distinct[0] >= 0 && distinct[distinct.length - 1] <= MAX_LABEL;

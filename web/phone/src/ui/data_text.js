@@ -103,7 +103,7 @@ export function importSummary(drawings, table, photos = 0, texts = 0) {
 export function tableText({ file, mount, samples: { y, features, columns, output }, notes = [] }) {
   if (columns === undefined || output === undefined) return `${file}: ${y.length} rows of ${features} features, as “${mount}”.`;
   const kinds = columns.map(({ name, kind, unit, words }) =>
-    `${name} (${kind === "words" ? `${words?.length} ${words?.length === 1 ? "category" : "categories"}` : (unit ?? kind)})`,
+    `${name} (${kind === "words" ? `${new Set(words).size} ${words?.length === 1 ? "category" : "categories"}` : (unit ?? kind)})`,
   );
   const classes = output.classes?.slice(0, MAX_NAMES).join(", ");
   const more = (output.classes?.length ?? 0) > MAX_NAMES ? ", …" : "";

@@ -2,6 +2,7 @@
 
 import { MOUNT_NAME } from "../data/export_format.js";
 import { InvalidTableError } from "../data/import_errors.js";
+import { checkTable } from "../data/schema_check.js";
 import { openTable, samplesOf } from "../data/table_import.js";
 import { ExportControls } from "./export_controls.js";
 import { byId, make, setText } from "./dom.js";
@@ -13,19 +14,20 @@ import { DARK, Pad, thumbnail } from "./pad.js";
 /** @import { Invitation } from "../../../client/index.js" */
 /** @import { Choice, Datasets } from "../data/datasets.js" */
 /** @import { MediaLibrary } from "../media/library.js" */
-/** @import { ModelInput } from "../media/model_input.js" */
+/** @import { LocalModel } from "../phone/local_model.js" */
 /** @import { Table } from "../data/table_import.js" */
 
 const THUMBS = 40;
 const MAX_BYTES = 20 * 2 ** 20;
 
 export class DatasetPicker {
-  /** @param {Datasets} datasets @param {MediaLibrary} media @param {() => ModelInput | null} lastModel @param {() => Invitation | null} invitation */
-  constructor(datasets, media, lastModel, invitation) {
+  /** @param {Datasets} datasets @param {MediaLibrary} media @param {() => LocalModel} model @param {() => Invitation | null} invitation */
+  constructor(datasets, media, model, invitation) {
     this.invitation = invitation;
     this.datasets = datasets;
     this.media = media;
-    this.lastModel = lastModel;
+    this.lastModel = () => model().graph?.input ?? null;
+    this.schema = () => model().network?.schema ?? null;
     this.mediaPicker = new MediaPicker(media);
     this.pad = new Pad(byId("pad"), () => this.showKeys());
     this.exportControls = new ExportControls(datasets, media);
@@ -103,7 +105,8 @@ export class DatasetPicker {
     if (choice === "demo") return `${count} sample handwritten digits, included with this page. They are the same on every device.`;
     if (choice === "csv") {
       if (csv === null) return `No file selected. The file is read on this device and is not uploaded.${neededColumns(this.invitation())}`;
-      return tableText({ ...csv, mount: this.datasets.mountNames[0] });
+      const notes = [...checkTable(csv.samples, this.schema()), ...(csv.notes ?? [])];
+      return tableText({ ...csv, notes, mount: this.datasets.mountNames[0] });
     }
     if (count === 0) return "No digits yet. Draw a few of each.";
     const missing = [..."0123456789"].filter((digit) => !chosen?.samples.y.includes(Number(digit)));
@@ -135,7 +138,7 @@ export class DatasetPicker {
     const label = /** @type {HTMLSelectElement} */ (byId("csv-label")).value;
     const mount = /** @type {HTMLInputElement} */ (byId("csv-name")).value.trim();
     if (!MOUNT_NAME.test(mount)) throw new InvalidTableError("the dataset name may contain only letters, digits, dots, underscores and hyphens");
-    const { samples, notes } = samplesOf(this.table, label, this.questions.answers);
+    const { samples, notes } = samplesOf(this.table, label, this.questions.answers, this.schema());
     await this.datasets.setCsv({ file: this.file, mount, label, samples, notes }).catch((error) => {
       throw new InvalidTableError(`cannot store the table: ${error?.message ?? error}`);
     });
