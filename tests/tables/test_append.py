@@ -75,6 +75,18 @@ def test_an_append_stores_what_one_import_would(tmp_path, rows, label, id_):
             assert contents(tmp_path)[name] == contents(whole)[name]
 
 
+@pytest.mark.parametrize("label", ["y", "at"])
+@pytest.mark.parametrize("batch", [1, 6])
+def test_training_arrays_widen_when_float32_would_merge_values(tmp_path, label, batch):
+    times = [1_700_000_000.5 + second for second in range(7)]
+    store(tmp_path, f"at,ward,y\n{times[0]},b,0.5\n,a,\n", label)
+    for start in range(1, len(times), batch):
+        rows = "".join(f"{at},a,0.5\n" for at in times[start : start + batch])
+        append(tmp_path, "at,ward,y\n" + rows)
+    stored = load(tmp_path, "features")[:, 0] if label == "y" else load(tmp_path, "label")
+    assert stored.tolist() == times
+
+
 def test_the_dictionary_mapping_and_its_tag_still_apply(tmp_path):
     store_export(tmp_path, IN_MONTHS)
     tags = read_tags(find_mounts(tmp_path))

@@ -194,6 +194,7 @@ class _Append:
         schema_growth.match_precision(stored, new, history, scratch)
         corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
         notes += schema_growth.add_features(stored, new, self._options, scratch)
+        schema_growth.widen_training_arrays(stored, new, scratch)
         plan = plan_rows(stored, new, history, corrections, settings=self.settings, now=time.time())
         notes += self._plan_notes(plan)
         writer = VersionWriter(stored, new, plan, scratch, exact=self._options.exact_words)

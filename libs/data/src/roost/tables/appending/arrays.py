@@ -46,6 +46,12 @@ class StoredArray:
             while block := file.read(_BLOCK_ROWS * self._row_bytes):
                 yield array(self.kind, block)
 
+    def last_block(self) -> array[Any]:
+        """Return the values of the last rows, in row-major order."""
+        with self.path.open("rb") as file:
+            file.seek(self._offset + max(self.rows - _BLOCK_ROWS, 0) * self._row_bytes)
+            return array(self.kind, file.read())
+
     def column(self, index: int = 0) -> array[Any]:
         """Return a column's values."""
         values = array(self.kind)
@@ -85,7 +91,7 @@ def write_matrix(
     return StoredArray(path, writer.rows, width)
 
 
-def write_vector(path: Path, values: array[int]) -> StoredArray:
+def write_vector(path: Path, values: array[Any]) -> StoredArray:
     """Write a one-dimensional array."""
     with closing(NpyWriter(path, values.typecode, 0)) as writer:
         writer.write(values)

@@ -1,11 +1,15 @@
 """Making room in a table for new categories, newly filled columns and more precise values."""
 
+from __future__ import annotations
+
 import math
+from array import array
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import chain, compress, islice
 from pathlib import Path
 
-from roost.tables.appending.arrays import shortest_decimals, write_matrix
+from roost.tables.appending.arrays import shortest_decimals, write_matrix, write_vector
 from roost.tables.appending.columns import Entry, decode, encode, is_present, load_statistics
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.stored_rows import StoredRows, copy_schema
@@ -15,7 +19,7 @@ from roost.tables.importing.analysis_table import describe_for_analysis, is_chan
 from roost.tables.importing.identifier_detection import is_identifier
 from roost.tables.inference.reader import ReadOptions
 from roost.tables.npy_writer import pack_array
-from roost.tables.parsing.columns import F32_MAX_INTEGER
+from roost.tables.parsing.columns import F32_MAX_INTEGER, Column
 from roost.tables.stored_checks import format_names
 
 
@@ -72,6 +76,42 @@ def match_precision(stored: StoredRows, new: NewRows, history: TableHistory, scr
     for name in history.rounded:
         values = new.values[name]
         new.values[name] = shortest_decimals(values) if stored.analysis else pack_array("f", values)
+
+
+def widen_training_arrays(stored: StoredRows, new: NewRows, scratch: Path) -> None:
+    """Rewrite the features or labels as float64 if float32 would merge recent and new values."""
+    if not (stored.label and stored.analysis):  # Without that copy, the new values fit.
+        return
+    recent, precise = stored.analysis.last_block(), set[str]()
+    for index, (name, entry) in enumerate(stored.columns.items()):
+        if entry["kind"] in ("number", "date", "time"):
+            column = Column(name, entry["kind"])
+            column.update_statistics((*recent[index :: len(stored.columns)], *new.values[name]))
+            if column.needs_float64:
+                precise.add(name)
+    if stored.labels.kind == "f" and stored.label in precise:
+        labels = array("d", filter(is_present, stored.column(stored.label)))
+        stored.labels = write_vector(scratch / "wide-labels", labels)
+    inputs, old = stored.description["inputs"], stored.features
+    if old.kind == "f" and any(entry["name"] in precise for entry in inputs):
+        blocks = _exact_features(stored)
+        stored.features = write_matrix(scratch / "wide-features", "d", old.width, blocks)
+
+
+def _exact_features(stored: StoredRows) -> Iterator[list[array[float]]]:
+    """Yield blocks of features by column, with their numbers taken from ``analysis.npy``."""
+    inputs = stored.description["inputs"]
+    numeric = {entry["name"] for entry in inputs if entry["kind"] != "words"}
+    rounded, width = chain.from_iterable(stored.features.blocks()), len(inputs)
+    for exact in stored.blocks({stored.label, *numeric}):
+        labeled = [*map(is_present, exact[stored.label])]
+        rows = array("d", islice(rounded, sum(labeled) * width))
+        yield [
+            array("d", compress(exact[entry["name"]], labeled))
+            if entry["name"] in numeric
+            else rows[index::width]
+            for index, entry in enumerate(inputs)
+        ]
 
 
 def _fits_float32(entry: Entry, new: NewRows) -> bool:
