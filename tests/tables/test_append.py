@@ -87,6 +87,13 @@ def test_training_arrays_widen_when_float32_would_merge_values(tmp_path, label, 
     assert stored.tolist() == times
 
 
+def test_the_advice_restores_a_row_that_was_mistaken_for_totals(tmp_path):
+    store(tmp_path, "a,y\n1,0\n2,1\n", "y")
+    [note] = append(tmp_path, "a,y\n1,0\n0,1\n1,0\n2,1\n").notes
+    assert "append that row separately" in note.text
+    assert append(tmp_path, "a,y\n2,1\n").rows == 6
+
+
 def test_the_dictionary_mapping_and_its_tag_still_apply(tmp_path):
     store_export(tmp_path, IN_MONTHS)
     tags = read_tags(find_mounts(tmp_path))

@@ -117,7 +117,9 @@ class NewRows:
         if len(pairs) > 1 and all(math.isclose(a, b, rel_tol=1e-6) for a, b in pairs):
             self.keep([True] * (len(self) - 1))
             text = "the last row is left out because it is the sum of the rows above"
-            self.notes.append(ImportNote(text, "--keep-totals"))
+            # Repeating this file with --keep-totals would skip it by its digest.
+            fix = "if it is data, append that row separately, and use --keep-totals for later files"
+            self.notes.append(ImportNote(f"warning: {text}; {fix}"))
 
     def identify_people(self) -> None:
         """Match the ids with the table's people, and add the new people to its history."""
