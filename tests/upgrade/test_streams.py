@@ -5,10 +5,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from roost.manager.core.bindings.topics import WorkloadTopics
 from roost.proplet.adapters.streams.local_broker_file import read_declaration
 from roost.proplet.adapters.streams.spool import Spool
 from roost.proplet.adapters.streams.spool_file import read_losses
 from roost.proplet.core.local_topics import LocalTopicRules
+from roost.site.paths import SitePaths
+from roost.site.service_topics import load_service_topics, with_service_topics
 
 from tests.proplet.adapters.test_spool import Link
 
@@ -31,3 +34,8 @@ def test_recorded_declaration_keeps_its_terms(recording):
     assert rules == LocalTopicRules(
         ("s/#",), ("v/#",), ("alarms/+",), reports=True, images=("program:alarm",)
     )
+
+
+def test_recorded_topics_of_an_earlier_version_stay_permitted(recording):
+    services = load_service_topics(SitePaths(recording))
+    assert with_service_topics(WorkloadTopics(), services).outputs == ("alarms/%u",)

@@ -48,3 +48,15 @@ def test_delay_times_out_without_a_broker() -> None:
     time = Time()
     StartupDelay(lambda: False, lambda: time.now, time.sleep).wait(Stopper())
     assert time.now == pytest.approx(100 + MAX_DELAY_S, abs=0.1)
+
+
+def test_a_rejected_device_resumes_tasks_only_after_a_login(tmp_path):
+    def wait_s():
+        clock = []  # One entry per second. The broker accepts the device after 99.
+        delay = StartupDelay(lambda: len(clock) >= 99, clock.__len__, clock.append, rejection=file)
+        delay.wait(Stopper())
+        return len(clock)
+
+    file = tmp_path / "login-rejected"
+    StartupDelay(bool, rejection=file).record_rejection()
+    assert [wait_s(), wait_s()] == [100, 10]

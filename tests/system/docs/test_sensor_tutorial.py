@@ -88,3 +88,21 @@ def test_fleet_converges_with_its_totals_and_spooled_lines(learner):
         hall.start("press")
         hall.wait_for("press", report=last)
         hall.wait_for("press", report=last + 1, wh=120)
+        _check_changed_topics(hall, learner)
+        learner.run("roost proplet revoke lathe")
+        assert any((hall.home / "lathe/state/login-rejected").exists() for _ in ticks())
+
+
+def _check_changed_topics(hall, learner):
+    """The earlier topics outlast a rollback, but not a completed update (BROKER-018)."""
+    edit, acl = (
+        "sed -i '{}' workloads/meter.toml; roost workload reload",
+        hall.home / ".roost/broker/acl",
+    )
+    learner.run(edit.format("s,/wh,/kwh,; s,totals/,totals/new/,; s,TARIFF,TYPO,"), code=1)
+    assert all(topic in acl.read_text() for topic in ("meters/+/wh", "totals/press"))
+    learner.run(edit.format("s,TYPO,TARIFF,"))
+    assert "meters/+/wh" not in acl.read_text()
+    assert "totals/press" in acl.read_text()
+    learner.run("roost workload reload")
+    assert "totals/press" not in acl.read_text()

@@ -331,9 +331,13 @@ def build(
             *sum_services,
             *upkeep.background,
             PeriodicTask(_PRUNE_S, "service-states", states.sweep),
-            ServiceShutdown(executor, lambda: context.session.fault is not None),  # stops first
+            ServiceShutdown(executor, partial(_is_login_rejected, context)),  # stops first
         ),
     )
+
+
+def _is_login_rejected(context: ServiceContext) -> bool:
+    return context.session.fault is not None and context.session.fault.is_login_rejected
 
 
 def _create_project_installer(
@@ -431,7 +435,9 @@ def _create_executor(
         output_log=OutputLog(settings.state_dir / "printed", context.clock, settings.log_mb * _MB),
         slots=threading.Semaphore(settings.slots),
         startup_delay=StartupDelay(
-            lambda: context.session.connected, is_paused=partial(is_paused_on_battery, settings)
+            lambda: context.session.connected,
+            is_paused=partial(is_paused_on_battery, settings),
+            rejection=settings.state_dir / "login-rejected",
         ),
         record_egress=egress_log.add,
         slowdown=SimulatedSlowdown(settings.slowdown),

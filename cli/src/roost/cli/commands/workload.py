@@ -1,6 +1,7 @@
 """`roost workload`: check, reload and list the manager's workload bindings."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
 
@@ -8,7 +9,7 @@ import click
 from roost.chassis.transfer.blobs import file_sha256
 from roost.cli.options import CommandContext, with_broker_options, with_local_options
 from roost.cli.tasks.service_results import format_service_result, has_failed
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import await_state, get_retained
 from roost.client.state.device_rows import Row
@@ -17,7 +18,7 @@ from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError, binding_files
 from roost.protocol.task.cron import find_misleading_steps
 from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
-from roost.protocol.task.workloads import ReloadWorkloads, ServiceResult, WorkloadsState
+from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
 from roost.site.workload_folders import (
     DEFAULT_FOLDER,
     active_workload_folders,
@@ -167,12 +168,16 @@ def reload(call: CommandContext, settle_s: int) -> int:
     Reports each service's result, and exits with 1 if one was refused, failed or was rolled back.
     """
     from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - not for `list`
+    from roost.site.service_topics import find_unused_kinds  # noqa: PLC0415 - as above
 
     broker = BrokerFolder(call.state.broker)
     if (member := broker.membership) is not None:
         from roost.site.standby.bindings import publish_and_wait  # noqa: PLC0415 - a driver
 
         publish_and_wait(broker, member)
+    if broker.exists:  # A new version needs its topics as soon as it starts.
+        with suppress(UsageError):  # The manager reports invalid bindings.
+            broker.update_service_topics({})
     request = ReloadWorkloads(reload_id=generate_id("reload"))
     with call.connect() as connection:
         connection.subscribe(WORKLOADS_STATE.template)
@@ -194,16 +199,16 @@ def reload(call: CommandContext, settle_s: int) -> int:
         broker.regenerate_acl()
     _show(call, _rows(state), empty=_NO_BINDINGS)
     _warn_of_unused(call, state.folders, _rows(state))
-    return _report_services(call, state.services, settle_s) if state.services else 0
-
-
-def _report_services(call: CommandContext, results: Sequence[ServiceResult], settle_s: int) -> int:
-    """Show each declared service's result, and return the command's exit code."""
+    if not state.services:
+        return 0
     with call.connect() as connection:
-        states = await_services(connection, results, settle_s, call.out.status)
-    for entry in results:
-        call.out.note(format_service_result(entry, states.get(entry.name)))
-    return int(any(has_failed(entry, states.get(entry.name)) for entry in results))
+        states = await_services(connection, state.services, settle_s, call.out.status)
+    results = [(entry, states.get(entry.name)) for entry in state.services]
+    if broker.exists:
+        broker.update_service_topics({r[0].name: find_unused_kinds(*r) for r in results})
+    for result in results:
+        call.out.note(format_service_result(*result))
+    return int(any(has_failed(*result) for result in results))
 
 
 def _show_folders(call: CommandContext, state: WorkloadsState) -> None:

@@ -108,10 +108,10 @@ class Component(Module):
     @property
     def unsupported_error(self) -> str | None:
         """The reason why proplets can neither run the component nor call its functions, or None."""
-        for item in (*self.exports, *self.imports):
+        for name in [item.name for item in self.exports] + [item.name for item in self.imports]:
             for feature, pattern in _UNSUPPORTED_FEATURES.items():
-                if re.match(pattern, item.name):
-                    return f"it uses {feature} ({item.name:.100}), which is not supported"
+                if re.match(pattern, name):
+                    return f"it uses {feature} ({name:.100}), which is not supported"
         if self._exports(_HTTP_HANDLER) and not self._exports(_RUN_INTERFACE):
             return "it is an HTTP handler, which is not supported: serve it with an allowed program"
         if not self.exports:

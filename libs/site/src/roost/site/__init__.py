@@ -4,6 +4,7 @@ Everything is stored in one directory, which only `roost broker setup` writes:
 
     site.json          source of the generated files: addresses, ports, prefix, workloads
     users.json         users, with their roles and password hashes
+    service-topics.json   the topics that stay permitted while services are updated
     user-changes.jsonl    when users and devices were added and revoked
     ca.pem             certificate of the site's own CA, or of an external one
     authority/ca-key.pem    the CA's private key, if the site has its own CA

@@ -14,7 +14,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime
@@ -25,7 +25,9 @@ from roost.chassis.network.route import TUNNEL_VARIABLE
 from roost.client.errors import RoostError, UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError
+from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
+from roost.site import service_topics
 from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, REDACTING_SERVICES
 from roost.site.auth_files import AuthFiles
 from roost.site.certificate_renewal import ensure_certificates, needs_renewal
@@ -225,7 +227,7 @@ class BrokerFolder:
         Raises:
             UsageError: If the workload bindings cannot be read.
         """
-        _topics_in(team.workloads, team.builtin_workloads)
+        _load_bindings(team.workloads, team.builtin_workloads)
         make_private_folder(self.paths.invites)
         write_private(self.paths.team, team.dump())
         with self.edit_users() as store:
@@ -259,6 +261,18 @@ class BrokerFolder:
         """
         with self.edit_users() as store:
             store(self.users())
+
+    def update_service_topics(self, released: Mapping[str, Collection[str]]) -> None:
+        """Permit the services' topics, and withdraw the `released` kinds of earlier ones."""
+        with self.locked():
+            if self._record_service_topics(self.site(), released):
+                self.regenerate_acl()
+
+    def _record_service_topics(
+        self, site: SiteSettings, released: Mapping[str, Collection[str]]
+    ) -> bool:
+        bindings = _load_bindings(site.workloads, site.builtin_workloads)
+        return service_topics.record_service_topics(self.paths, bindings, released)
 
     def refresh(self, now: datetime) -> bool:
         """Update the broker's addresses and expiring certificates; return whether any changed.
@@ -475,6 +489,7 @@ class BrokerFolder:
     def _write_auth_files(
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
     ) -> None:
+        self._record_service_topics(site, {})
         for file, text in self.auth_files(site, users, workloads).render().items():
             write_private(file, text, owner=site.run_as)
         if self.paths.is_team:
@@ -486,6 +501,8 @@ class BrokerFolder:
     ) -> AuthFiles:
         """Return the generator of this directory's password files and ACL."""
         teams, is_shared = [team.paths for team in self.teams()], self.membership is not None
+        services = service_topics.load_service_topics(self.paths)
+        workloads = service_topics.with_service_topics(workloads, services)
         return AuthFiles(self.paths, site, users, workloads, self.user_name(""), teams, is_shared)
 
 
@@ -495,12 +512,12 @@ def workload_topics(site: SiteSettings) -> WorkloadTopics:
     Raises:
         UsageError: If the bindings cannot be read.
     """
-    return _topics_in(site.workloads, site.builtin_workloads)
+    return topics_of(_load_bindings(site.workloads, site.builtin_workloads))
 
 
-def _topics_in(folder: str, builtin: str) -> WorkloadTopics:
+def _load_bindings(folder: str, builtin: str) -> Bindings:
     try:
-        return topics_of(BindingLayers(Path(folder), Path(builtin) if builtin else None).load())
+        return BindingLayers(Path(folder), Path(builtin) if builtin else None).load()
     except InvalidBindingsError as problem:
         raise UsageError(
             f"cannot generate the ACL, because the workload bindings are invalid:\n{problem}"

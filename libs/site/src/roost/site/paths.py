@@ -48,6 +48,11 @@ class SitePaths:
         return self.root / "user-changes.jsonl"
 
     @property
+    def service_topics(self) -> Path:
+        """The topics that the current and earlier versions of each service may use."""
+        return self.root / "service-topics.json"
+
+    @property
     def config(self) -> Path:
         """Mosquitto's configuration."""
         return self.site_root / "mosquitto.conf"

@@ -27,5 +27,7 @@ class ServiceShutdown(BackgroundComponent):
 
     def stop(self) -> None:
         """Give the services their grace period, unless the device was rejected."""
-        if not self.is_rejected():
+        if self.is_rejected():
+            self.executor.startup_delay.record_rejection()
+        else:
             self.executor.stop_services(SHUTDOWN_GRACE_S)

@@ -58,7 +58,9 @@ def _copy_contents(source: Path, target: Path) -> None:
 
 def transfer_ownership(folder: Path, uid: int, gid: int) -> None:
     """Give a user the files in a directory that belong to the directory's current owner."""
-    if sys.platform == "win32" or (previous := folder.stat().st_uid) == uid:
+    if sys.platform == "win32":
+        return
+    if (previous := folder.stat().st_uid) == uid:
         return
     for _, folders, files, descriptor in os.fwalk(folder):
         for name in (*folders, *files):

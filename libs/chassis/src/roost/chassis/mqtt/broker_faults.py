@@ -40,6 +40,7 @@ _FEATURE_PROPERTIES: Final = {
 """CONNACK properties that are 0 if a feature is unsupported, with the matching reason code."""
 # Transient errors: server unavailable, server busy, quota exceeded, connection rate exceeded.
 _TRANSIENT_CODES: Final = frozenset({136, 137, 151, 159, 3})
+_LOGIN_CODES: Final = (134, 135)
 _HINTS: Final = {
     133: "it does not accept this client id",
     134: "check ROOST_USERNAME and ROOST_PASSWORD",
@@ -66,11 +67,13 @@ class BrokerFault:
         why: A one-line description of the cause.
         lasts: Whether restarting is pointless until the broker or the settings are changed.
         cause: The reason code for the log, if there is one.
+        is_login_rejected: Whether the broker rejected the credentials, as after a revocation.
     """
 
     why: str
     lasts: bool = False
     cause: LogCause | None = None
+    is_login_rejected: bool = False
 
 
 class DuplicateClientDetector:
@@ -136,7 +139,8 @@ class BrokerFaultClassifier:
         hint = _HINTS.get(reason.value)
         description = format_reason(reason, properties)
         return BrokerFault(
-            f"the broker refused the connection: {description}{f'; {hint}' if hint else ''}"
+            f"the broker refused the connection: {description}{f'; {hint}' if hint else ''}",
+            is_login_rejected=reason.value in _LOGIN_CODES,
         )
 
     def on_accepted(self, now: float, properties: Properties | None) -> BrokerFault | None:

@@ -22,7 +22,7 @@ from roost.site.shared.membership import SERVER, WORKLOADS, Membership
 from roost.site.users import RESERVED_NAMES
 
 _PATTERNS: Final = (
-    *("site.json", "users.json", "user-changes.jsonl", "acl", "*.passwd"),
+    *("site.json", "users.json", "user-changes.jsonl", "service-topics.json", "acl", "*.passwd"),
     *("ca.pem", "ca-key.pem", "authority/ca-key.pem", "links.pem", "ancestors.pem"),
     *("server.pem", "server-key.pem", "invites/*.json", "invites/registrar", "invites/phone-*"),
     *(f"{WORKLOADS}/*.toml", f"people/{OPERATOR}.env"),
