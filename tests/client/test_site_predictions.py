@@ -10,6 +10,7 @@ from roost.tables import PublicColumns, ReadOptions, TableError, import_table, r
 from roost.tables.dictionary.importer import import_with_dictionary
 from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.table_schema import parse_table_schema
+from roost.tables.mapped_table import has_mapped_columns
 from roost.tables.mappings.stored_mapping import load_mapping
 from roost.tables.model_dictionary import columns_from_dictionary
 from roost.tables.prediction_input import find_dataset
@@ -114,3 +115,11 @@ def test_a_file_without_first_visits_gets_a_warning(run, tmp_path):
     mapping.dictionary |= {"primaryKey": ["id", "seen"], "roost:once": ["age"]}
     [note] = run("id;seen;age;Geschlecht\n1;a;600;H\n1;b;;H\n2;b;;D\n", mapping)[1]
     assert "rows without the once-only 'age': 1;" in note
+
+
+def test_one_renamed_heading_does_not_drop_the_stored_units(tmp_path):
+    mapping, file = _import(tmp_path / "trial"), tmp_path / "new.csv"
+    file.write_text("age;sex;seen;died\n600;male;2024-02-01;no\n")
+    assert has_mapped_columns(file, mapping, ReadOptions())  # `--replace` keeps the dictionary.
+    with pytest.raises(TableError, match=r"converts 'age', .* lacks its column 'Geschlecht'"):
+        find_dataset(tmp_path, file, COLUMNS.schema(), ReadOptions(), "risk", [])

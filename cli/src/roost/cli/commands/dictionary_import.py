@@ -158,7 +158,7 @@ class DictionaryImport:
 
     @classmethod
     def from_mapping(cls, folder: Path, path: Path, reading: ReadOptions) -> Self | None:
-        """Return the import under a dataset's dictionary, if the file has the mapped columns.
+        """Return the import under a dataset's dictionary, if the file has most mapped columns.
 
         Raises:
             UsageError: If that dictionary is neither stored nor published.
@@ -202,8 +202,12 @@ class DictionaryImport:
             )  # fmt: skip
         except NonconformingTableError as error:
             report = error.report
+            hint = (
+                f"\nThe dataset uses the dictionary {mapping.reference}. Name it with --dictionary "
+                "to answer, or use --reset-mapping to import another table without it"
+            )
             raise UsageError(
-                str(error),
+                f"{error}{'' if self.dictionary else hint}",
                 questions=report.questions,
                 proposals=report.proposals,
                 mismatches=[mismatch._asdict() for mismatch in report.mismatches],

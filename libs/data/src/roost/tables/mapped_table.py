@@ -133,10 +133,10 @@ def stored_dictionary(mapping: TableMapping) -> DataDictionary | None:
 
 
 def has_mapped_columns(table: TableInput, mapping: TableMapping, options: ReadOptions) -> bool:
-    """Return whether a table has all the columns that a mapping reads."""
+    """Return whether a table has most of the columns that a mapping reads."""
     with suppress(TableError), open_with_mapping(table, mapping, options) as source:
         names = detect_layout(source.path, source.options, mapping.headings).names
-        return mapping.headings <= set(names)
+        return 2 * len(mapping.headings & set(names)) > len(mapping.headings)
     return False
 
 

@@ -136,9 +136,10 @@ def find_dataset(
     A dataset with the model's name takes precedence.
 
     Raises:
-        TableError: If several datasets with different rules qualify.
+        TableError: If several datasets with different rules qualify, or one fits only in part.
     """
     inputs, rules = {column.name for column in schema.inputs}, dict[str, str]()
+    doubt = ""
     for folder in sorted(path for path in data.glob("[!.]*") if path.is_dir()):
         mapping = load_mapping(folder)
         if mapping.reference and inputs <= mapping.columns.keys():
@@ -147,17 +148,35 @@ def find_dataset(
             headings = inputs
         else:
             continue
-        if headings <= _read_headings(table, mapping, options):
+        present = _read_headings(table, mapping, options)
+        if headings <= present:
             values = [mapping.options.get(key) for key in ("missing", "dates", "century")]
             rules[folder.name] = repr((values, list(map(mapping.columns.get, sorted(inputs)))))
+        elif converted := sorted(_converted_headings(mapping) & headings & present):
+            doubt = (
+                f"the dataset {folder.name!r} converts {format_names(converted)}, but {table.name} "
+                f"lacks its column {format_names(sorted(headings - present))}; add --dataset "
+                f"{folder.name} for the site's own units and codes, or else --no-mapping"
+            )
         else:
             notes.append(f"the mapping of {folder.name!r} is not used: it has other headings")
+    if doubt and not rules:
+        raise TableError(doubt)
     if model not in rules and len(set(rules.values())) > 1:
         raise TableError(
             f"{table.name} fits the datasets {format_names(list(rules))}, which are read "
             "differently; select one with --dataset, or use --no-mapping"
         )
     return data / (model if model in rules else next(iter(rules))) if rules else None
+
+
+def _converted_headings(mapping: TableMapping) -> set[str]:
+    """Return the headings whose values the mapping changes."""
+    return {
+        rules.source
+        for rules in mapping.columns.values()
+        if rules.recodes or any(tuple(pair) != IDENTITY for pair in rules.conversions.values())
+    }
 
 
 def _read_headings(table: Path, mapping: TableMapping, options: ReadOptions) -> set[str]:
