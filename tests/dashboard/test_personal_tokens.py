@@ -149,6 +149,13 @@ def test_revocation_ends_an_open_event_stream(
     assert sent[2:] == [{"type": "http.response.body"}]
 
 
+def test_restarting_one_member_of_a_service_is_refused(dashboard: DashboardHarness) -> None:
+    member = {"task_id": "t:a", "group": "t", "state": "running", "service": {"restarts": 0}}
+    dashboard.tell(ReceivedMessage("tasks/t:a/state", json.dumps(member).encode()))
+    refused = dashboard.call("POST", "/api/v1/tasks/t:a/restart", headers=bearer("ada"), json={})
+    assert refused.status_code == 422
+
+
 def test_a_service_is_listed_for_everyone_but_protected_by_role(
     dashboard: DashboardHarness,
 ) -> None:
