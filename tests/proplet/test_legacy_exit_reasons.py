@@ -65,6 +65,7 @@ def crashing_service(file, message, restarts):
         (OLD_PREFIX + "exit_code: no camera", "exit_code: no python", True),
         (OLD_PREFIX + "input_unavailable: no broker", "internal: no broker", True),
         (restart_message(4, "internal: one fault"), "internal: another fault", True),
+        (restart_message(4, "data_refused: data_refused (209): no"), "data_refused: no", False),
     ],
 )
 def test_only_a_different_failure_rolls_back(tmp_path, before, after, rolls_back):

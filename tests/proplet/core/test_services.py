@@ -147,3 +147,8 @@ def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(board:
     board.handle(StartRequested(board.at, "s1", 2, 60.0, SERVICE))
     board.handle(StartRequested(board.at, "job", 1, 60.0, JOB))
     assert board.runs[-2:] == ["s1", "job"]
+
+
+def test_a_refusal_names_its_code_once(board: Board) -> None:
+    board.end("s", AttemptOutcome(FailureReason.DATA_REFUSED, "data_refused (209): no broker"))
+    assert board.get("task", "s").said.endswith("last exit: data_refused: no broker")

@@ -12,6 +12,7 @@ from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
 GUIDE = Path(__file__).parents[3] / "docs/guides/tasks/services.md"
+REFUSES = "proplet-2 still refuses the service: data_refused: "
 SCRIPT = 'case "$(cat "$ROOST_TASK")" in *broken*) exit 3;; esac; exec sleep 600'
 
 
@@ -39,10 +40,24 @@ def test_devices_follow_the_file_and_a_reload_reports_each_result(
         with BrokerConnection.connect(instance.broker) as connection:
             connection.subscribe("tasks/display/state")
             connection.await_message(lambda m: b'"running":2' in m.payload, 60, "not deployed")
+        member = roost("task", "restart", "display:proplet-1", *at)
+        assert (member.code, "`roost task restart display`" in member.err) == (1, True), member
+        assert "withholds" in roost("task", "logs", "display", *at).err
         assert "running on 2 of 2 devices" in roost("task", "show", "display", *at).out
         for _ in range(2):
             reload(table.replace("small", "broken"), 1, "the update failed")
         reload(table.replace('"all"', '["proplet-2"]'), 0, "updated: 1 of 1")
+        local = table.replace('name = "display"', 'name = "local"')
+        local += 'stream = { topics = ["$local/in"], to = "$local/out" }\n'
+        (folder / "local.toml").write_text(local)
+        roost("workload", "reload", *at)
+        with BrokerConnection.connect(instance.broker) as connection:
+            connection.subscribe("tasks/local/state")
+            connection.await_message(lambda m: b'"unhealthy":2' in m.payload, 60, "not refused")
+        (folder / "local.toml").write_text(local.replace("small", "big"))
+        refused = roost("workload", "reload", *at)
+        assert (refused.code, REFUSES in refused.err) == (1, True), refused
+        (folder / "local.toml").unlink()
         reload(table.replace('name = "display"', 'name = "other"'), 0, "stopped")
         single = table.replace('proplets = "all"', 'proplet = "proplet-1"')
         reload(single, 0, "started; running on 1 of 1")

@@ -35,10 +35,18 @@ def logs(call: CommandContext, task_id: str | None, places: tuple[str, ...], sin
         selected = [known[name] for name in places or known]
         queried = [device.name for device in selected if device.online and LOGS in device.runtimes]
         lines = read_task_logs(connection, queried, call.timeout_s, since_s=ago_s, task_id=task_id)
+        has_output = False
         for line in lines:
+            has_output |= line.task_id is not None
             when = f"{datetime.fromtimestamp(line.at).astimezone():%Y-%m-%d %H:%M:%S}"
             call.out.result(
                 asdict(line), f"{when} {line.proplet} {line.task_id or '…'}: {line.text}"
             )
+    if queried and not has_output:
+        call.out.note(
+            "no log lines in this period (--since). A device withholds the logs of secure sums, "
+            "and of tasks that read local topics or protected data unless its owner allows "
+            "reports, as with `roost data local-broker --reports`"
+        )
     if skipped := [device.name for device in selected if device.name not in queried]:
         call.out.note(f"skipped {', '.join(skipped)} (offline, or without stored logs)")

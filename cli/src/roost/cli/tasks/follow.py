@@ -9,6 +9,7 @@ from roost.cli.task_formatting import (
     format_task_progress_values,
     format_update_status,
 )
+from roost.cli.tasks.service_results import has_update_failed
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.formatting.text_table import MAX_MESSAGE_LENGTH
@@ -265,7 +266,7 @@ def follow_rolling_update(
                 call.out.status(text)
                 continue
             call.out.result(state, text)
-            return 1 if status.state is UpdateState.ROLLED_BACK else 0
+            return int(has_update_failed(status))
     call.out.result({"task_id": name}, f"{name} ended before it was updated")
     return 1
 

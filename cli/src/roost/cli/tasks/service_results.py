@@ -1,9 +1,16 @@
 """The result of each declared service after a reload of the bindings."""
 
 from roost.cli.task_formatting import format_deployment, format_update_status
-from roost.protocol.task.rolling_update import UpdateState
+from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.workloads import ServiceResult
+
+
+def has_update_failed(status: UpdateStatus) -> bool:
+    """Return whether an update was rolled back, or completed although no device runs it."""
+    if status.state is UpdateState.COMPLETED:
+        return not status.updated and status.message is not None
+    return status.state is UpdateState.ROLLED_BACK
 
 
 def has_failed(entry: ServiceResult, state: TaskState | None) -> bool:
@@ -13,7 +20,7 @@ def has_failed(entry: ServiceResult, state: TaskState | None) -> bool:
     counts = state.deployment
     if entry.result == "started" and counts is not None:
         return 0 < counts.desired == counts.failed + counts.unhealthy
-    return state.state.final or bool(state.update and state.update.state is UpdateState.ROLLED_BACK)
+    return state.state.final or bool(state.update and has_update_failed(state.update))
 
 
 def format_service_result(entry: ServiceResult, state: TaskState | None) -> str:
@@ -22,7 +29,7 @@ def format_service_result(entry: ServiceResult, state: TaskState | None) -> str:
     if state is not None and state.state.final:
         parts = [state.state, state.message]
     elif state is not None and state.update and entry.result in ("updating", "rolled_back"):
-        parts = [format_update_status(state.update)]
+        parts = [format_update_status(state.update), state.message]
     elif state is not None:
         parts += [format_deployment(state.deployment) if state.deployment else None, state.message]
     return f"service {entry.name}: {'; '.join(filter(None, [*parts, entry.message]))}"

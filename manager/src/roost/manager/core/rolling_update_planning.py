@@ -30,8 +30,9 @@ class DeviceProgress:
         restarts: Its restart count at that time; nonzero only if it already ran this version.
         well_since: Since when it has been healthy; None if it is not.
         proven: Whether it has been healthy for the whole monitoring period.
-        failed: The reason that this device alone was rolled back.
+        failed: The reason that this device alone was rolled back or, with `was_refused`, skipped.
         away: Whether it went silent after other devices had proven the version.
+        was_refused: Whether its owner was already refusing the previous version.
     """
 
     at: float
@@ -40,6 +41,7 @@ class DeviceProgress:
     proven: bool = False
     failed: str | None = None
     away: bool = False
+    was_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +91,7 @@ class DeviceStatus:
         is_healthy: Whether its current version was healthy at the last report.
         heard_at: When its last live message arrived.
         problem: Why the new version failed or cannot run there; None if nothing is known.
+        is_refused: Whether that problem is a refusal by the device's owner.
     """
 
     task: str
@@ -98,6 +101,7 @@ class DeviceStatus:
     is_healthy: bool = False
     heard_at: float = 0.0
     problem: str | None = None
+    is_refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +180,7 @@ def _max_concurrent(policy: UpdatePolicy, given: Mapping[str, DeviceProgress]) -
 def _is_over(given: DeviceProgress | None, update: RollingUpdate) -> bool:
     """Return whether a rolling update is finished with a device.
 
-    It is if the device was rolled back, or has proven healthy in a completed update.
+    It is if the device was rolled back or skipped, or has proven healthy in a completed update.
     """
     return given is not None and (given.failed is not None or (update.awaits and given.proven))
 
@@ -193,7 +197,10 @@ def _current_progress(
     may_fall_silent = update.policy.then_at_once is not None and update.updated > 0
     for device in devices:
         given = update.given.get(device.task)
-        if given is not None and may_fall_silent and not given.proven and device.is_unavailable:
+        if given is not None and given.was_refused and (device.is_refused or given.failed):
+            refusal = given.failed or device.problem
+            statuses[device.task] = replace(given, failed=refusal, proven=False, away=False)
+        elif given is not None and may_fall_silent and not given.proven and device.is_unavailable:
             statuses[device.task] = replace(given, well_since=None, away=True)
         elif given is not None:
             if given.away:  # it has returned, so monitoring starts over

@@ -60,7 +60,7 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest, RuntimeRegistry
 from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.wasm import Guest
-from roost.protocol.task.health import Health, HealthCheck
+from roost.protocol.task.health import LOCAL_BROKER_CHANGED, Health, HealthCheck
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.report import FailureReason
@@ -518,7 +518,7 @@ class Executor:
                 outcome = self._run_prepared(effect, ready, stopper)
                 if not changed.is_set():
                     return outcome
-        raise DataRefusedError("the device's owner changed the local broker's declaration", hint="")
+        raise DataRefusedError(LOCAL_BROKER_CHANGED, hint="")
 
     def _run_prepared(
         self, effect: Execute, ready: "_Ready", stopper: Stopper

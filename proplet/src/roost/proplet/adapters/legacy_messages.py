@@ -13,6 +13,7 @@ The phrases on the left are those of released devices. Never reword them.
 import re
 from typing import Final
 
+from roost.proplet.core.service_restarts import drop_repeated_code
 from roost.protocol.task.health import strip_restart_prefix
 from roost.protocol.task.report import FailureReason
 
@@ -135,4 +136,4 @@ def in_current_wording(reason: str) -> str:
     """Return a stored exit reason in the wording of this release."""
     for pattern, replacement in _REWORDED:
         reason = re.sub(pattern, replacement, reason)
-    return reason
+    return drop_repeated_code(reason)

@@ -1,5 +1,6 @@
 """Long-running tasks (services), which are restarted with exponential backoff when they exit."""
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
@@ -35,13 +36,20 @@ def with_service_restart(
     return ended
 
 
+def drop_repeated_code(reason: str) -> str:
+    """Shorten an exit reason of the form `code: code (209): text` to `code: text`."""
+    return re.sub(r"^(\w+): \1 \(\d+\): ", r"\1: ", reason)
+
+
 def _back_off(held: HeldTask, event: GuestEnded, me: AgentIdentity) -> TransitionResult:
     outcome = event.outcome
     ran_s = (outcome.usage.wall_s if outcome.usage is not None else None) or 0.0
     tries = 1 if ran_s >= STEADY_S else held.tries + 1
     pause_s = backoff(tries, INITIAL_BACKOFF_S, MAX_BACKOFF_S)
     reason = (
-        f"{outcome.reason}: {outcome.message}" if outcome.reason else "it ended with exit code 0"
+        drop_repeated_code(f"{outcome.reason}: {outcome.message}")
+        if outcome.reason
+        else "it ended with exit code 0"
     )
     restarts = 1 + (held.service.restarts if held.service is not None else 0)
     backing_off = replace(

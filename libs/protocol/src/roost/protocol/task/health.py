@@ -46,6 +46,8 @@ class Health(StrEnum):
 CRASH_LOOP_WINDOW_S: Final = 3600.0
 """Exits of a service that are less than this many seconds apart count as one incident."""
 
+LOCAL_BROKER_CHANGED: Final = "the device's owner changed the local broker's declaration"
+"""A `data_refused` exit that only restarts a service, so that it is authorized again."""
 
 _RESTARTED: Final = re.compile(
     r"restarted \S+ s after its last exit: "

@@ -26,6 +26,7 @@ from roost.manager.core.fleet import eviction, offline_task_status, pacing, prop
 from roost.manager.core.legacy_messages import is_component_refusal
 from roost.manager.core.placement import capacity, task_queues, wait_reasons
 from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
+from roost.manager.core.placement.outdated_devices import NO_GUEST_OPTIONS
 from roost.manager.core.placement.proplet import BrokerLink, Proplet, quiet_since
 from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
 from roost.manager.core.states import (
@@ -195,7 +196,7 @@ def _missing_capabilities(request: TaskRequest, presence: Presence) -> Iterator[
     if request.is_summed and not presence.supports_secure_sums:
         yield f"does not support secure sums: {update}; on a phone, open the page over HTTPS"
     if request.has_guest_options and GUEST_OPTIONS not in presence.runtimes:
-        yield f"cannot run it: {wait_reasons.NO_GUEST_OPTIONS}"
+        yield f"cannot run it: {NO_GUEST_OPTIONS}"
     if request.gpu and not presence.has_gpu:
         yield f"reports no GPU: {wait_reasons.GPU_HINT}"
     if presence.cores < (request.cores or 0):

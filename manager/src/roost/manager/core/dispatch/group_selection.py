@@ -79,7 +79,8 @@ def choose_proplets(
                 text = (
                     f"{wanted} proplets were requested, but only {len(online)} match and are online"
                 )
-                return TooFewPropletsMatched(at, text)
+                hints = changes.all_proplets(at).outdated_hints(request)
+                return TooFewPropletsMatched(at, "; ".join([text, *hints]))
     if not chosen and not (wanted == "all" and is_reconciled(request)):
         return TooFewPropletsMatched(at, changes.all_proplets(at).explain_no_match(request))
     if (reason := too_few_devices_reason(changes, request, chosen)) is not None:

@@ -10,7 +10,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.events import BindingsRead, RequestReceived
 from roost.manager.core.handlers.requests import cancel, has_task_ended, launch
 from roost.manager.core.handlers.workloads_state import current_workloads_state, record_rejection
-from roost.manager.core.services.selection import placement_of
+from roost.manager.core.services.selection import is_same_version, placement_of
 from roost.manager.core.states import (
     DECLARATION,
     LAUNCH,
@@ -59,7 +59,7 @@ def _apply(changes: ManagerChanges, rule: ServiceRule, event: BindingsRead) -> S
     is_same = before is not None and before.sha256 == digest
     service = None if has_task_ended(changes, rule.name) else changes.task(rule.name)
     if is_same and service is not None:
-        return _unchanged_result(service, digest)
+        return _unchanged_result(service, rule, digest)
     if event.reload_id is None:
         if is_same:
             return result(result="stopped")
@@ -80,7 +80,7 @@ def _was_refused_before_upgrade(changes: ManagerChanges, service: Task, rule: Se
     return moves and not service.pinned and changes.get(DECLARATION, service.id) is None
 
 
-def _unchanged_result(service: Task, digest: str) -> ServiceResult:
+def _unchanged_result(service: Task, rule: ServiceRule, digest: str) -> ServiceResult:
     """Describe a service whose table is unchanged, but which may run another version."""
     result = partial(ServiceResult, name=service.id)
     state = service.update.state if service.update else None
@@ -89,7 +89,10 @@ def _unchanged_result(service: Task, digest: str) -> ServiceResult:
     if service.launch is not None and service.launch.sha256 != digest:
         if service.launch.topic == _TOPIC or state is UpdateState.ROLLED_BACK:
             return result(result="rolled_back", message=_NEEDS_EDIT)
-        return result(result="unchanged", message=_OVERRIDDEN)
+        # Earlier releases recorded a mere restart as the service's launch.
+        moved = placement_of(rule.request) != placement_of(service.request)
+        if moved or not is_same_version(rule.request, service.request):
+            return result(result="unchanged", message=_OVERRIDDEN)
     return result(result="unchanged")
 
 

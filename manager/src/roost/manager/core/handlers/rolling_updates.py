@@ -30,7 +30,13 @@ from roost.manager.core.rolling_update_planning import (
     plan_next_step,
 )
 from roost.manager.core.services import membership
-from roost.manager.core.services.selection import may_join, placement_of, select_for_update
+from roost.manager.core.services.refusals import current_refusal, last_refusal
+from roost.manager.core.services.selection import (
+    is_same_version,
+    may_join,
+    placement_of,
+    select_for_update,
+)
 from roost.manager.core.states import (
     DECLARATION,
     INACTIVE_MEMBER,
@@ -43,6 +49,7 @@ from roost.manager.core.task.effects import state_message
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.health import Health, strip_restart_prefix
+from roost.protocol.task.outcome import MAX_TEXT_CHARS
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.release import UPDATE as ROLLOUT
 from roost.protocol.task.request import TaskRequest
@@ -85,7 +92,7 @@ def start_update(
         reason = changes.all_proplets(at).explain_no_match(request)
         _roll_back(changes, update, f"no device could run the new version: {reason}", at)
         return
-    if moves and _is_same_version(update.before, request):
+    if moves and is_same_version(update.before, request):
         update = replace(update, given=_already_proven(members, update, at))
     changes.put(UPDATE, service.id, update)
     changes.emit(note("update.begun", task_id=service.id, devices=len(update.tasks)))
@@ -117,15 +124,17 @@ def _already_proven(
     """Return the progress of the members that a mere change of devices does not affect."""
     kept = set(update.tasks).difference(update.added)
     return {
-        task.id: DeviceProgress(at, task.service.restarts if task.service else 0, proven=True)
+        task.id: _unchanged_progress(task, at, proven=True)
         for task in members
-        if task.id in kept and _is_same_version(task.request, update.request)
+        if task.id in kept and is_same_version(task.request, update.request)
     }
 
 
-def _is_same_version(first: TaskRequest, second: TaskRequest) -> bool:
-    second = second.model_copy(update={"task_id": first.task_id})
-    return (first.image, first.spec()) == (second.image, second.spec())
+def _unchanged_progress(task: Task, at: float, *, proven: bool = False) -> DeviceProgress:
+    """Return the initial progress of a device that already has an update's version."""
+    if refusal := current_refusal(task, at):
+        return DeviceProgress(at, failed=refusal, was_refused=True)
+    return DeviceProgress(at, task.service.restarts if task.service else 0, proven=proven)
 
 
 def _with_selected_devices(
@@ -288,6 +297,7 @@ def _device(changes: ManagerChanges, update: RollingUpdate, task: Task, at: floa
             is_healthy=is_well,
             heard_at=heard_at,
             problem=problem,
+            is_refused=ended and last_refusal(task) is not None,
         )
     if proplet is None or not proplet.takes_tasks or not proplet.online(at):
         is_unavailable = proplet is None or not proplet.takes_tasks
@@ -332,12 +342,13 @@ def _update_devices(
     given = dict(step.given)
     for id_ in step.to_update:
         task: Task | None = changes.get(TASK, id_)
-        restarts = 0
         if task is None:
             membership.add_member(changes, _new_version(changes, update), _device_name(id_), at)
-        elif not _replace(changes, task, update.request, update.launch, at) and task.service:
-            restarts = task.service.restarts
-        given[id_] = DeviceProgress(at, restarts)
+            given[id_] = DeviceProgress(at)
+        elif _replace(changes, task, update.request, update.launch, at):
+            given[id_] = DeviceProgress(at, was_refused=current_refusal(task, at) is not None)
+        else:
+            given[id_] = _unchanged_progress(task, at)
     return given
 
 
@@ -347,7 +358,7 @@ def _replace(
     """Switch a service's task to another version; return False if it already runs that version."""
     identity = {name: getattr(task.request, name) for name in ("task_id", "proplet", "proplets")}
     request = request.model_copy(update=identity)
-    if _is_same_version(request, task.request):
+    if is_same_version(request, task.request):
         return False
     dispatch_or_report_waiting(
         changes, changes.advance_task(task, ServiceVersionReplaced(at, request, launch)), at
@@ -412,9 +423,12 @@ def _describe_pending(changes: ManagerChanges, update: RollingUpdate, at: float)
     """Describe the first few devices that a rolling update has not reached and why, if any."""
     tasks = {id_: changes.get(TASK, id_) for id_ in update.tasks if id_ not in update.given}
     pending = [task.request.proplet or "" for task in tasks.values() if task is not None]
-    failed = [status.failed for status in update.given.values() if status.failed is not None]
+    failed = [(id_, status) for id_, status in update.given.items() if status.failed is not None]
     lines = [
-        f"{reason}: rolled back to the previous version" for reason in failed[:_MAX_NAMES_SHOWN]
+        f"{_device_name(id_)} still refuses the service: {status.failed}"
+        if status.was_refused
+        else f"{status.failed}: rolled back to the previous version"
+        for id_, status in failed[:_MAX_NAMES_SHOWN]
     ]
     lines += [
         _late_device_obstacle(changes, update, name, at)
@@ -452,7 +466,7 @@ def _publish_status(
         id=update.policy.id,
         devices=len(update.tasks),
         updated=update.updated,
-        message=why,
+        message=why and why[:MAX_TEXT_CHARS],
         since=last.since if last is not None and same_phase else format_time(at, "UTC"),
     )
     if status != last:

@@ -4,8 +4,9 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Final, TypeAlias
 
+from roost.manager.core.placement.outdated_devices import describe_outdated
 from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
+from roost.manager.core.placement.stream_support import stream_runtime
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -16,7 +17,6 @@ _IMAGE_CHARS: Final = 80
 NO_COMPONENTS: Final = (
     "the image is a WebAssembly component, which phones and devices with an older Roost cannot run"
 )
-NO_GUEST_OPTIONS: Final = "invoke and writable_root need a proplet of Roost 0.4.0 or later"
 _NEW_DATA: Final = "a new folder is detected within 20 s"
 """Proplets scan for data whenever they send telemetry, which is at least this often."""
 _ALLOW_PROGRAM_HINT: Final = ": a device's owner can allow a program with `roost program allow`"
@@ -64,6 +64,10 @@ class FleetSnapshot:
             return MessageCode.UNKNOWN_PROGRAM
         return MessageCode.NO_MATCHING_PROPLET
 
+    def outdated_hints(self, request: TaskRequest) -> list[str]:
+        """Name the online proplets with a task's labels that lack a feature which it uses."""
+        return describe_outdated(request, (p.presence for p in self._proplets if p.presence))
+
     def _are_busy(self, request: TaskRequest) -> bool:
         return any(
             candidate.is_selectable(self._at)
@@ -90,10 +94,9 @@ class FleetSnapshot:
         ):
             subject += f" with the data {', '.join(request.mounts)}"
             hints.append(_known_data(capable))
-        if request.stream is not None and not self.matching(request):
-            hints.append(describe_missing_support(request.stream))
-        if request.has_guest_options and not self.matching(request):
-            hints.append(NO_GUEST_OPTIONS)
+        if outdated := self.outdated_hints(request):
+            subject += " that can run it" if len(capable) == len(serving) else ""
+            hints.extend(outdated)
         if labels and not serving:
             hints.append(self._known_values(request))
         details = "".join(f"; {text}" for text in hints)

@@ -28,6 +28,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import derive_id
 
 _DESELECTED: Final = "the device no longer matches the service's declaration"
+_REVOKED: Final = "the device was revoked or removed from the fleet"
 
 
 def reconcile_changed_proplets(changes: ManagerChanges, at: float) -> None:
@@ -39,6 +40,7 @@ def reconcile_changed_proplets(changes: ManagerChanges, at: float) -> None:
             service: Task = changes.get(TASK, service_id)
             _reconcile_device(changes, service, name, at)
             before, after = changes.previous(KNOWN_PROPLET, name), changes.get(KNOWN_PROPLET, name)
+            status.track_outdated_device(changes, service, before, after, at)
             if before and after and before.card != after.card:
                 _retry(changes, service, name, at)
 
@@ -140,7 +142,10 @@ def add_member(changes: ManagerChanges, service: Task, name: str, at: float) -> 
 def remove_member(changes: ManagerChanges, member_id: str, at: float) -> None:
     """Stop a service on a device that its declaration no longer selects."""
     if (task := changes.get(TASK, member_id)) is not None:
-        changes.advance_task(task, CancelRequested(at, _DESELECTED, MessageCode.DESELECTED))
+        name = task.request.proplet or ""
+        is_revoked = changes.previous(KNOWN_PROPLET, name) and not changes.get(KNOWN_PROPLET, name)
+        reason = _REVOKED if is_revoked else _DESELECTED
+        changes.advance_task(task, CancelRequested(at, reason, MessageCode.DESELECTED))
     changes.put(INACTIVE_MEMBER, member_id, None)
     status.count_member(changes, member_id, at)
 

@@ -16,6 +16,12 @@ def placement_of(request: TaskRequest) -> tuple[object, ...]:
     return request.proplet, request.proplets, request.selector
 
 
+def is_same_version(first: TaskRequest, second: TaskRequest) -> bool:
+    """Return whether two requests run the same image with the same settings."""
+    second = second.model_copy(update={"task_id": first.task_id})
+    return (first.image, first.spec()) == (second.image, second.spec())
+
+
 def enrolled_proplet(changes: ManagerChanges, name: str) -> Proplet | None:
     """Return a proplet with its latest presence, or None if it is unknown or revoked."""
     known: KnownProplet | None = changes.get(KNOWN_PROPLET, name)

@@ -6,6 +6,7 @@ from typing import Final
 
 from roost.chassis.effects import SetTimer
 from roost.manager.core.changes import ManagerChanges
+from roost.manager.core.placement.outdated_devices import describe_outdated, missing_feature
 from roost.manager.core.states import (
     DECLARATION,
     INACTIVE_MEMBER,
@@ -97,6 +98,19 @@ def count_member(changes: ManagerChanges, task_id: str, at: float) -> None:
         changes.emit(SetTimer(STEADY_TIMER + task_id, _steady_at(task), durable=False))
 
 
+def track_outdated_device(
+    changes: ManagerChanges,
+    service: Task,
+    before: KnownProplet | None,
+    after: KnownProplet | None,
+    at: float,
+) -> None:
+    """Republish a service's state if a device starts or ceases to lack a feature that it uses."""
+    old, new = (known and missing_feature(service.request, known.card) for known in (before, after))
+    if old != new:
+        _schedule_publish(changes, service.id, at)
+
+
 def _steady_at(task: Task) -> float:
     """Return when a restarted program counts as running again, or 0 if it has not exited."""
     if task.service is None or task.service.pause_s is None or task.ends is None:
@@ -167,5 +181,10 @@ def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int],
         failed = [m for m in inactive_members(changes, service.id) if not m.is_stopped]
         names = ", ".join(f"{m.proplet} ({m.reason})" for m in failed[:MAX_NAMES_SHOWN])
         message = f"failed on {names}{', …' if len(failed) > MAX_NAMES_SHOWN else ''}"
+    wanted = request.proplets
+    if members and (isinstance(wanted, str) or (isinstance(wanted, int) and members < wanted)):
+        cards = (known.card for known in changes.all(KNOWN_PROPLET).values())
+        outdated = describe_outdated(request, (card for card in cards if card.supports_services))
+        message = "; ".join(filter(None, [message, *outdated])) or None
     tally = Tally(proplets=members, failed=deployment.failed + deployment.stopped)
     return replace(service, deployment=deployment, tally=tally, message=message, reason=None)
