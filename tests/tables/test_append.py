@@ -87,11 +87,34 @@ def test_training_arrays_widen_when_float32_would_merge_values(tmp_path, label, 
     assert stored.tolist() == times
 
 
-def test_the_advice_restores_a_row_that_was_mistaken_for_totals(tmp_path):
+def test_an_unexpected_totals_row_is_asked_about_before_anything_is_stored(tmp_path):
     store(tmp_path, "a,y\n1,0\n2,1\n", "y")
+    with pytest.raises(TableError, match="--keep-totals"):
+        append(tmp_path, "a,y\n1,0\n0,1\n1,0\n2,1\n")
+    assert append_table(tmp_path / "new.csv", tmp_path / "data", keep_totals=True).rows == 6
+
+
+def test_a_totals_row_is_dropped_if_the_import_had_one(tmp_path):
+    store(tmp_path, "a,y\n1,0\n5,1\n2,1\n8,2\n", "y")
     [note] = append(tmp_path, "a,y\n1,0\n0,1\n1,0\n2,1\n").notes
     assert "append that row separately" in note.text
-    assert append(tmp_path, "a,y\n2,1\n").rows == 6
+    assert append(tmp_path, "a,y\n2,1\n").rows == 7
+
+
+@pytest.mark.parametrize("label", [None, "age"])
+@pytest.mark.parametrize(("age", "warning"), [(-99, "may mark"), (600, "far outside"), (80, "")])
+def test_appended_values_are_checked(tmp_path, label, age, warning):
+    store(tmp_path, "n,age\n5,50.5\n7,61\n9,44\n", label)
+    rows = "".join(f"{n},{age}\n" for n in range(900, 960))
+    notes = append(tmp_path, f"n,age\n{rows}", key=["n"]).notes
+    assert warning in str(notes) if warning else not notes
+
+
+def test_a_file_that_starts_with_any_earlier_one_is_refused(tmp_path):
+    store(tmp_path, FIRST, "y", id="id")
+    append(tmp_path, HEADER + "5,1,a,,2\n")
+    with pytest.raises(TableError, match="starts with the whole file"):
+        append(tmp_path, FIRST + "5,1,a,,2\n6,1,a,,2\n")
 
 
 def test_the_dictionary_mapping_and_its_tag_still_apply(tmp_path):
@@ -141,6 +164,7 @@ def test_a_key_skips_repeats_and_applies_corrections(tmp_path, id_):
         (HEADER + "5,1,a,,2\n", {"key": ["id"], "max_rows": 2}, "needs --time-column"),
         (HEADER + "5,1,a,,\n", {"max_rows": 1}, "no labeled row would remain"),
         (HEADER + "5,1,a,,2\n", {"options": ReadOptions(label="ward")}, "role of 'ward'"),
+        (FIRST, {"key": ["id"]}, "repeats in 1 of the stored rows.*--replace"),
         (FIRST + "5,1,a,,2\n", {}, "starts with the whole file"),
     ],
 )

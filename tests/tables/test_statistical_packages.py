@@ -2,13 +2,19 @@
 
 import datetime as dt
 import sys
+from types import SimpleNamespace
 
 import pandas as pd
 import pyreadstat
 import pytest
-from roost.tables import TableError, import_table
+from roost.tables import ReadOptions, TableError, append_table, import_table
 from roost.tables.files import statistical_packages
 from roost.tables.files.csv_conversion import open_as_text
+from roost.tables.mappings.stored_mapping import TableMapping
+from roost.tables.prediction_input import open_prediction_input
+from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
+
+from tests.tables.test_analysis import analysis_columns
 
 pytestmark = pytest.mark.extra
 FRAME = pd.DataFrame(
@@ -49,3 +55,40 @@ def test_a_truncated_file_and_an_absent_reader_are_explained(tmp_path, monkeypat
     monkeypatch.setitem(sys.modules, "pyreadstat", None)
     with pytest.raises(TableError, match="pip install pyreadstat"):
         read(file)
+
+
+def write_arms(file, codes):
+    frame = pd.DataFrame({"ARM": codes, "AGE": [50.5, 61, 58]})
+    pyreadstat.write_dta(frame, file, variable_value_labels=LABELS)
+    return file
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "missing", "expected"),
+    [
+        ([1, 2, 1], [1, 2, 9], [], ["Placebo", "Drug", "9"]),
+        ([1, 2, 1], [1, 2, 9], ["ARM=9"], ["Placebo", "Drug", None]),
+        ([1, 2, 9], [1, 2, 1], [], [1, 2, 1]),
+    ],
+)
+def test_the_first_import_chooses_labels_or_codes(tmp_path, first, second, missing, expected):
+    file, folder = tmp_path / "export.dta", tmp_path / "data"
+    import_table(write_arms(file, first), folder)
+    append_table(write_arms(file, second), folder, ReadOptions(missing=frozenset(missing)))
+    assert analysis_columns(folder)["ARM"][3:] == expected
+
+
+def test_the_models_type_chooses_labels_without_a_mapping(tmp_path):
+    file = write_arms(tmp_path / "export.dta", [1, 2, 9])
+    schema = Schema((InputColumn("ARM", "words", words=("Drug", "Placebo")),), OutputColumn("y"))
+    with open_prediction_input(file, schema, {}, ReadOptions(), TableMapping(), {}) as table:
+        assert [*table.blocks] == [[[0, 1, 0], [1, 0, 0]]]
+
+
+@pytest.mark.parametrize("name", ["$A", "$A."])
+def test_a_sas_catalog_supplies_the_labels(tmp_path, monkeypatch, name):
+    file, catalog = tmp_path / "export.xpt", SimpleNamespace(value_labels={name: {"1": "Male"}})
+    pyreadstat.write_xport(pd.DataFrame({"SEX": ["1"]}), file, variable_format={"SEX": "$A8."})
+    file.with_suffix(".sas7bcat").touch()  # pyreadstat cannot write a catalog.
+    monkeypatch.setattr(pyreadstat, "read_sas7bcat", lambda *_, **__: ({}, catalog))
+    assert read(file) == ["Male"]

@@ -93,5 +93,25 @@ def test_once_only_columns_and_eligibility_span_stored_visits(append, tmp_path):
     assert "recorded only once" in append(f"{header}|1,d,612,110").err
     assert "3 updated" in append(f"{header}|1,a,612,140").out
     assert analysis_columns(tmp_path / "data/cohort")["age"] == [51, 51, 51, 60]
-    assert "no longer eligible: 3" in append(f"{header}|1,a,1100,140").err
+    notes = append(f"{header}|1,a,1100,140").err
+    assert "no longer eligible: 3" in notes
+    assert "excludes 1 of 1 rows" in notes
     assert analysis_columns(tmp_path / "data/cohort")["age"] == [60]
+
+
+def test_a_redcap_export_is_proposed_its_own_units(append, tmp_path):
+    (tmp_path / "trial.csv").write_text(REDCAP.replace("Pressure,,", "Pressure,,mmHg"))
+    study = ("--dictionary", tmp_path / "trial.csv")
+    assert append(VISITS, *study).code != 0
+    assert "sbp: read as mmHg" in append(VISITS, *study, "--yes").err
+    assert append(VISITS + "|3,baseline_arm_1,1,160").code == 0
+
+
+def test_a_unit_that_differs_from_redcaps_field_note_is_asked(append, tmp_path):
+    header = REDCAP.partition("arm,")[0]
+    (tmp_path / "trial.csv").write_text(header + "alt,entry,text,ALT,,U/L,number,,,\n")
+    command = ("id,ALT (µkat/L)|1,0.5|2,1", "--dictionary", tmp_path / "trial.csv", "--yes")
+    assert "cannot convert µkat/L to U/L" in append(*command).err
+    assert "no known unit" not in append(*command, "--factor", "alt=60").err
+    append("id,ALT (µkat/L)|3,0.75")
+    assert analysis_columns(tmp_path / "data/cohort")["alt"] == [30, 60, 45]

@@ -37,6 +37,7 @@ class TableHistory:
         people: The hash of each person's id, by the person's number; 0 if there is no id.
         sides: Each person's side of the split; empty before the first append.
         arrivals: The import time of each row in microseconds; empty before the first append.
+        has_totals: Whether the imported file ended with a totals row.
     """
 
     salt: str = field(default_factory=lambda: secrets.token_hex(16))
@@ -45,6 +46,7 @@ class TableHistory:
     people: array[int] = field(default_factory=lambda: array("Q"))
     sides: array[int] = field(default_factory=lambda: array("B"))
     arrivals: array[int] = field(default_factory=lambda: array("q"))
+    has_totals: bool = False
 
     def hash_ids(self, numbers: Mapping[str, int], count: int) -> array[int]:
         """Return the hashes of `count` people, given the number of each normalized id."""
@@ -64,6 +66,7 @@ class TableHistory:
                 if header["v"] != 1:
                     raise TableError(f"a newer Roost wrote {path}; upgrade this one")
                 history = cls(header["salt"], header["digests"], header["rounded"])
+                history.has_totals = header.get("has_totals", False)
                 for name in _ARRAYS:
                     getattr(history, name).fromfile(file, header[name])
         except FileNotFoundError:

@@ -58,7 +58,10 @@ def open_prediction_input(
     ranges = RangeCheck(schema, metadata, dictionary)
     with ExitStack() as stack:
         if dictionary is None and not mapping.reference:
-            source = stack.enter_context(open_with_mapping(table, mapping, options))
+            types = {column.name: column.kind for column in schema.inputs}
+            source = stack.enter_context(
+                open_with_mapping(table, mapping, options, model_types=types)
+            )
             form, encoded = encode_table(source.path, schema, source.options, unknown)
             notes = list(map(str, source.notes(form)))
         else:

@@ -51,6 +51,7 @@ class PublicColumn:
         integer: Whether numbers that need no unit conversion must be integers.
         form: The REDCap form (instrument) that collects the column.
         heading: Its heading in REDCap's labeled export, if that is not its title.
+        note: REDCap's field note for a number without `unit`, which may be an uncommon unit.
     """
 
     name: str
@@ -67,6 +68,7 @@ class PublicColumn:
     integer: bool = False
     form: str = ""
     heading: str = ""
+    note: str = ""
 
 
 @dataclass(frozen=True, slots=True)

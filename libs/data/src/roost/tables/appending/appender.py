@@ -4,18 +4,20 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from hashlib import sha256
+from math import isfinite
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
 from roost.tables import folder as files
 from roost.tables.appending import reading, schema_growth, versions
-from roost.tables.appending.keys import drop_repeats
+from roost.tables.appending.keys import check_key, drop_repeats
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.row_plan import RowPlan, plan_rows
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.appending.stored_visits import StoredVisits
+from roost.tables.appending.value_checks import check_values
 from roost.tables.appending.version_writer import VersionWriter
 from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError, ImportNote, TableError
 from roost.tables.dictionary.mapping import MappingAnswers
@@ -96,8 +98,8 @@ def append_table(
             append.read(table, options or ReadOptions(), answers, confirm, keep_totals=keep_totals)
             if batch_id is None and isinstance(table, str | Path) and not append.settings.key:
                 _refuse_grown_file(Path(table), append.history)
-            digests = [*append.history.digests, *filter(None, [digest])]
-            append.history.digests = digests[-_MAX_DIGESTS:]
+            if digest and append.has_rows:  # Every later file starts with a bare header.
+                append.history.digests = [*append.history.digests, digest][-_MAX_DIGESTS:]
         with TemporaryDirectory(dir=files.history_directory(folder)) as scratch:
             return append.store(Path(scratch), is_repeat=is_repeat)
 
@@ -125,12 +127,17 @@ class _Append:
                 "nothing about their ids. Import the original file once more with --replace and "
                 "the same --id, which keeps the split and the budget, and then append"
             )
+        self._is_new_key = [*(settings.key or ())] not in ([], mapping.append.get("key"))
         reading.check_dictionary(stored, dictionary)
         mapping.append = mapping.append | settings.declared()
         self.settings = AppendSettings(**mapping.append).resolve(stored, mapping.id)
         self._options = ReadOptions()
         self._new = NewRows(stored, self.history, self._options)
         self._notes: list[ImportNote] = []
+
+    @property
+    def has_rows(self) -> bool:
+        return bool(self._new or self._new.ineligible)
 
     def read(
         self,
@@ -176,6 +183,12 @@ class _Append:
                     ". To accept them, repeat the command with --yes"
                 )
             self._notes += [*reading.file_notes(mapped, stored), *new.notes]
+            exempt = {*(self.settings.key or ()), self.settings.time_column or ""}
+            if dictionary:  # Its ranges have been checked.
+                exempt |= {
+                    c.name for c in dictionary.columns if c.bounds and all(map(isfinite, c.bounds))
+                }
+            self._notes += check_values(stored, new, exempt)
             self._mapping = reading.updated_mapping(mapped, dictionary)
 
     def _ask_for_key(self, file: str) -> None:
@@ -193,6 +206,8 @@ class _Append:
         notes += schema_growth.add_categories(stored, new, self._options)
         schema_growth.match_precision(stored, new, history, scratch)
         corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
+        if key and self._is_new_key:
+            check_key(stored, key, self._mapping.id)
         notes += schema_growth.add_features(stored, new, self._options, scratch)
         schema_growth.widen_training_arrays(stored, new, scratch)
         plan = plan_rows(stored, new, history, corrections, settings=self.settings, now=time.time())
@@ -241,16 +256,16 @@ class _Append:
 
 
 def _refuse_grown_file(path: Path, history: TableHistory) -> None:
-    """Reject a file that starts with the previous one, whose rows would be stored twice."""
-    length, _, expected = "".join(history.digests[-1:]).partition(":")
-    if not length.isdigit() or (size := int(length)) >= path.stat().st_size:
-        return
-    digest = sha256()
+    """Reject a file that starts with an earlier one, whose rows would be stored twice."""
+    known, digest, limit = set(history.digests), sha256(), path.stat().st_size
+    lengths = (entry.partition(":")[0] for entry in known)
     with path.open("rb") as file:
-        for start in range(0, size, _BLOCK_BYTES):
-            digest.update(file.read(min(_BLOCK_BYTES, size - start)))
-    if digest.hexdigest() == expected:
-        raise TableError(
-            f"{path.name} starts with the whole file that was imported last; declare the columns "
-            "that identify a row with --key, or append only the new rows"
-        )
+        for size in sorted({int(n) for n in lengths if n.isdigit() and int(n) < limit}):
+            while block := file.read(min(_BLOCK_BYTES, size - file.tell())):
+                digest.update(block)
+            if f"{size}:{digest.hexdigest()}" in known:
+                raise TableError(
+                    f"{path.name} starts with the whole file of an earlier import; declare the "
+                    "columns that identify a row with --key, append only the new rows, or import "
+                    "all rows with --replace"
+                )

@@ -1,13 +1,35 @@
 """Recognizing repeated and corrected rows by a declared key (rule TABLE-032)."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import compress
+from typing import Final
 
 from roost.tables.appending.columns import Values, is_present
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.diagnostics import TableError
 from roost.tables.stored_checks import format_names
+
+_KEY_ADVICE: Final = "declare all columns that identify a row, each with --key"
+_STORED_ADVICE: Final = (
+    f"if they are duplicates, import all rows with --replace; otherwise {_KEY_ADVICE}"
+)
+
+
+def check_key(stored: StoredRows, key: Sequence[str], id_column: str) -> None:
+    """Raise `TableError` if several stored rows have the same key."""
+    counts, start = Counter[tuple[object, ...]](), 0
+    for block in stored.blocks(stored.columns):
+        stop = start + len(next(iter(block.values())))
+        counts.update(_keys(block | {id_column: stored.people[start:stop]}, key))
+        start = stop
+    del counts[(None,) * len(key)]
+    if repeats := counts.total() - len(counts):
+        raise TableError(
+            f"cannot use the key {format_names(key)}: it repeats in {repeats:,} of the stored "
+            f"rows; {_STORED_ADVICE}"
+        )
 
 
 def drop_repeats(
@@ -21,7 +43,6 @@ def drop_repeats(
         TableError: If the key is missing in a new row, or is not unique.
     """
     values = new.values | ({id_column: new.people} if id_column else {})
-    advice = "declare all columns that identify a row, each with --key"
     names = format_names(key)
     rows: dict[tuple[object, ...], int] = {}
     is_kept = []
@@ -31,7 +52,8 @@ def drop_repeats(
         first = rows.setdefault(cells, row)
         if first != row and not _is_equal(values, first, values, row):
             raise TableError(
-                f"data rows {first + 1} and {row + 1} differ, but have the same {names}; {advice}"
+                f"data rows {first + 1} and {row + 1} differ, but have the same {names}; "
+                f"{_KEY_ADVICE}"
             )
         is_kept.append(first == row)
     matches: dict[int, int] = {}
@@ -44,7 +66,8 @@ def drop_repeats(
                 continue
             if match in matches:
                 raise TableError(
-                    f"several stored rows have the {names} of data row {match + 1}; {advice}"
+                    f"several stored rows have the {names} of data row {match + 1}; "
+                    f"{_STORED_ADVICE}"
                 )
             matches[match] = start + offset
             is_kept[match] = not _is_equal(values, match, block, offset)

@@ -105,7 +105,11 @@ class NewRows:
             self.values[name] = decode(entry, self._parsed.pop(name))
 
     def drop_totals_row(self) -> None:
-        """Drop a last row that sums the others, in at least two columns."""
+        """Drop a last row that sums the others, in at least two columns.
+
+        Raises:
+            TableError: If there is one, but the imported file had none.
+        """
         if len(self) <= _MIN_ROWS_FOR_TOTALS:
             return
         pairs = [
@@ -115,6 +119,11 @@ class NewRows:
             if is_present(last := self.values[name][-1]) and (last or column.total)
         ]
         if len(pairs) > 1 and all(math.isclose(a, b, rel_tol=1e-6) for a, b in pairs):
+            if not self._history.has_totals:
+                raise TableError(
+                    f"{self._file}: the last row is the sum of the rows above, so nothing was "
+                    "appended. If it is data, use --keep-totals; otherwise delete it"
+                )
             self.keep([True] * (len(self) - 1))
             text = "the last row is left out because it is the sum of the rows above"
             # Repeating this file with --keep-totals would skip it by its digest.

@@ -14,7 +14,7 @@ from roost.tables.mappings.stored_options import record_options
 from roost.tables.public_columns import DataDictionary
 from roost.tables.stored_checks import format_names
 
-_FILE_ANSWERS = ("decimal", "century", "missing_ids", "footnotes")
+_FILE_ANSWERS = ("decimal", "century", "missing_ids", "footnotes", "value_labels")
 _CELL_ANSWERS = (
     "missing",
     "not_missing",

@@ -52,6 +52,7 @@ class ColumnMapper:
         answers: The owner's answers, which override those rules.
         decimal: The file's decimal separator.
         unit: The unit in a line below the header; empty if there is none.
+        propose_unit: Whether to propose the study's unit for a column that has the study's name.
 
     Attributes:
         proposals: The added rules that the owner has yet to confirm.
@@ -66,6 +67,8 @@ class ColumnMapper:
         answers: MappingAnswers,
         decimal: str,
         unit: str,
+        *,
+        propose_unit: bool = False,
     ) -> None:
         self.column, self.rules, self._answers, self._decimal = column, rules, answers, decimal
         self.proposals: list[str] = []
@@ -83,6 +86,7 @@ class ColumnMapper:
             column.name.casefold(),
             column.heading.casefold(),
         )
+        self._propose_unit = propose_unit and not self._is_renamed
         self._header_unit, self._target_unit = self._find_units(unit)
         self._century: int | None = None
         self._short_years: set[str] = set()
@@ -95,10 +99,11 @@ class ColumnMapper:
         """Return the unit that the file's header states, and the study's; empty if unknown."""
         column, source = self.column, self.rules.source
         stated = below_header or unit_in_brackets(source)
-        if not column.unit:  # A REDCap dictionary has uncommon units only in its titles.
-            titled = unit_in_brackets(column.title)
+        if not column.unit:  # A REDCap dictionary has uncommon units only in its titles and notes.
+            is_noted = column.note and find_conversion(stated, column.note) == IDENTITY
+            target = column.note if is_noted else unit_in_brackets(column.title) or column.note
             is_answered = column.name in (*self._answers.units, *self._answers.factors)
-            return (stated, titled) if titled and (stated or is_answered) else ("", "")
+            return (stated, target) if target and (stated or is_answered) else ("", "")
         suffix = re.split(r"[_. ]", source)[-1]
         conversion = find_conversion(suffix, column.unit)
         # The end of the study's own name, such as l for left, is not another unit.
@@ -131,6 +136,7 @@ class ColumnMapper:
         """Complete the rules from the observed cells and the owner's date order and century."""
         self._resolve_codes()
         self._resolve_decimal()
+        self._propose_study_unit()
         self._resolve_units()
         self._note_unchecked_unit()
         if self.column.kind == "date" and self._dates:
@@ -223,6 +229,15 @@ class ColumnMapper:
             self._decimal = other
             self._units.add(self._header_unit)
             self.proposals.append(f"{self.column.name}: read {other!r} as the decimal separator")
+
+    def _propose_study_unit(self) -> None:
+        name, unit = self.column.name, self.column.unit
+        is_answered = name in self._answers.units or name in self._answers.factors
+        if self._propose_unit and unit and self._units == {""} and not is_answered:
+            self.rules.conversions[""] = IDENTITY
+            self.proposals.append(
+                f"{name}: read as {unit} (otherwise use --unit {quote(f'{name}=UNIT')})"
+            )
 
     def _resolve_units(self) -> None:
         name, target, conversions = self.column.name, self._target_unit, self.rules.conversions

@@ -9,6 +9,7 @@ from roost.tables.diagnostics import TableError
 from roost.tables.dictionary.table_schema import (
     FORM_KEY,
     HEADING_KEY,
+    NOTE_KEY,
     REDCAP_KEY,
     parse_table_schema,
 )
@@ -131,7 +132,7 @@ def _convert_field(row: Mapping[str, str], warn: Callable[[str], None]) -> list[
     units = (row["note"], unit_in_brackets(row["label"]))
     field["unit"] = next(filter(is_known_unit, units), "")
     if field["type"] in ("number", "integer") and not field["unit"]:
-        warn(f"{name} has no known unit in its field note, so sites are not asked for theirs")
+        field[NOTE_KEY] = row["note"]
     field["constraints"] = {}
     for key in ("minimum", "maximum"):
         if not row[key]:

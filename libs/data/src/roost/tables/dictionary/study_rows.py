@@ -169,14 +169,15 @@ class StudyRows:
         if absent := criteria.columns.keys() - self._columns.keys():
             raise TableError(f"the study's eligibility criteria need the column {min(absent)!r}")
         for row in rows:
-            total += 1
+            total += bool(row.line)
             if row.mismatches.keys() & criteria.columns.keys() or criteria.admits(row.values):
                 yield row
             else:
                 if self.earlier:
                     self.earlier.exclude(row.values)
-                self.report.ineligible += 1
-                incomplete += not all(row.values[name] for name in criteria.columns)
+                if row.line:
+                    self.report.ineligible += 1
+                    incomplete += not all(row.values[name] for name in criteria.columns)
         self.report.eligibility = (
             f"eligibility: {self.dictionary.eligibility} excludes {self.report.ineligible:,} of "
             f"{total:,} rows" + (f" ({incomplete:,} with a missing value)" if incomplete else "")

@@ -118,7 +118,9 @@ class TableMapper:
             if name not in columns:
                 raise TableError(f"the dictionary has no column {name!r}: {', '.join(columns)}")
         for name in (*answers.units, *answers.factors):
-            if not (columns[name].unit or unit_in_brackets(columns[name].title)):
+            if not (
+                columns[name].unit or columns[name].note or unit_in_brackets(columns[name].title)
+            ):
                 raise TableError(f"cannot convert {name!r}: the dictionary gives it no unit")
         for name in answers.sources.values():
             if name not in self._names:
@@ -196,7 +198,10 @@ class TableMapper:
                 rules.recodes[value] = ""
         self.mapping.columns[name] = rules
         decimal, unit = self._form.decimal or ".", self._form.layout.units[position]
-        self.mappers[position] = ColumnMapper(column, rules, self._answers, decimal, unit)
+        propose_unit = self._dictionary.is_redcap and not earlier
+        self.mappers[position] = ColumnMapper(
+            column, rules, self._answers, decimal, unit, propose_unit=propose_unit
+        )
 
     def _rows(self) -> Iterator[tuple[int, list[tuple[ColumnMapper, str]]]]:
         for line, row in self._form.source.iter_numbered_rows(self._form.layout):

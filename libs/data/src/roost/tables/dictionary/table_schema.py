@@ -20,6 +20,7 @@ POLICY_KEY: Final = "roost:policy"
 REDCAP_KEY: Final = "roost:redcap"
 FORM_KEY: Final = "roost:form"
 HEADING_KEY: Final = "roost:heading"
+NOTE_KEY: Final = "roost:note"
 _ONCE_KEY: Final = "roost:once"
 ELIGIBILITY_KEY: Final = "roost:eligibility"
 _LABELS_KEY: Final = "roost:labelResults"
@@ -42,7 +43,7 @@ _BOOLEAN_KEYS: Final = {"trueValues": "yes", "falseValues": "no"}
 _BOUND_KEYS: Final = ("minimum", "maximum")
 _FIELD_KEYS: Final = frozenset({
     "name", "title", "description", "example", "type", "unit", "categories", "constraints",
-    "missingValues", *_BOOLEAN_KEYS, FORM_KEY, HEADING_KEY,
+    "missingValues", *_BOOLEAN_KEYS, FORM_KEY, HEADING_KEY, NOTE_KEY,
 })  # fmt: skip
 _SCHEMA_KEYS: Final[FieldTree] = {
     **flat_fields(("missingValues", "primaryKey", *_EXTENSIONS)),
@@ -163,6 +164,7 @@ def _parse_field(field: Mapping[str, Any], warn: Callable[[str], None]) -> Publi
         integer=kind == "number" and type_name != "number",
         form=_text(field.get(FORM_KEY) or ""),
         heading=_text(field.get(HEADING_KEY) or ""),
+        note=_text(field.get(NOTE_KEY) or ""),
     )
 
 
@@ -198,6 +200,7 @@ def format_field(column: PublicColumn) -> dict[str, Any]:
         "missingValues": column.missing and ["", *column.missing],
         FORM_KEY: column.form,
         HEADING_KEY: column.heading,
+        NOTE_KEY: column.note,
     }
     if column.kind == "words":
         constraints["enum"] = [code for code, _ in column.codes]
@@ -225,7 +228,9 @@ def format_table_schema(dictionary: DataDictionary) -> dict[str, Any]:
 
 def columns_digest(*columns: PublicColumn) -> str:
     """Return 12 hexadecimal digits that identify the definitions of columns."""
-    return _digest([format_field(replace(column, form="", heading="")) for column in columns])
+    return _digest(
+        [format_field(replace(column, form="", heading="", note="")) for column in columns]
+    )
 
 
 def dictionary_digest(dictionary: DataDictionary) -> str:

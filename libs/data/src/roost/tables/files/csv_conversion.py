@@ -5,6 +5,7 @@ import datetime as dt
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -16,6 +17,7 @@ from roost.tables.files.footnotes import FootnoteFilter
 from roost.tables.files.json_rows import json_rows
 from roost.tables.files.spreadsheets import sheet_rows
 from roost.tables.files.unsupported_formats import SIGNATURE_BYTES
+from roost.tables.files.value_labels import ValueLabels
 from roost.tables.folder import naming_full_disk
 
 _READERS: Final = (
@@ -37,6 +39,7 @@ def open_as_text(
     *,
     format_nested: Callable[[str, Any], str] | None = None,
     footnotes: FootnoteFilter | None = None,
+    labels: ValueLabels | None = None,
 ) -> Iterator[Path]:
     """Provide a table as a text file: the file itself, or a temporary CSV with the same name.
 
@@ -46,6 +49,7 @@ def open_as_text(
         notes: Receives findings about the file.
         format_nested: Converts a list or an object to text, given its column's name.
         footnotes: Removes a sheet's footnotes; None keeps them.
+        labels: Chooses between codes and value labels.
 
     Raises:
         TableError: If the required reader is not installed, or the file is corrupt.
@@ -55,6 +59,8 @@ def open_as_text(
     with path.open("rb") as file:
         start = file.read(SIGNATURE_BYTES)
     read_rows = next((read for pattern, read in _READERS if re.match(pattern, start)), None)
+    if read_rows is statistical_packages.labeled_rows:
+        read_rows = partial(statistical_packages.labeled_rows, choices=labels)
     try:
         if read_rows is None:
             yield path

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.files.value_labels import ValueLabels
 
 _FORMATS: Final = (
     (rb"\$FL[23]", "an SPSS file", "read_sav"),
@@ -19,11 +20,12 @@ _FORMATS: Final = (
 SIGNATURE: Final = b"|".join(pattern for pattern, *_ in _FORMATS)
 """The pattern of these formats' leading bytes."""
 _CHUNK_CELLS: Final = 4_000_000
+_MAX_UNLABELED: Final = 1000
 _Reader = Callable[..., tuple[dict[str, list[Any]], Any]]
 
 
 def labeled_rows(
-    path: Path, _sheet: str | None, notes: list[ImportNote]
+    path: Path, _sheet: str | None, notes: list[ImportNote], choices: ValueLabels | None = None
 ) -> Iterator[Iterable[Any]]:
     """Yield the variable names, then each row. User-defined missing values are missing.
 
@@ -47,11 +49,16 @@ def labeled_rows(
         catalogs = (path.with_suffix(".sas7bcat"), path.with_name("formats.sas7bcat"))
         if "SAS" in kind and (catalog := next(filter(Path.is_file, catalogs), None)):
             formats = pyreadstat.read_sas7bcat(str(catalog), output_format="dict")[1].value_labels
+            formats = {_format_name(name): codes for name, codes in formats.items()}
             labels = {
-                name: formats.get((used or "").rstrip("0123456789."), {})
+                name: formats.get(_format_name(used or ""), {})
                 for name, used in metadata.original_variable_types.items()
             }
-        labels = _complete_labels(read, {n: codes for n, codes in labels.items() if codes}, notes)
+        choices = choices or ValueLabels()
+        labels = {n: labels.get(n, {}) for n in names if labels.get(n) or choices.applied.get(n)}
+        for name, values in _distinct_values(read, labels).items():
+            if not choices.decide(name, labels[name], values, notes):
+                del labels[name]
         yield names
         for chunk in _read_chunks(read, names):
             for name, codes in labels.items():
@@ -79,22 +86,17 @@ def _read_chunks(read: _Reader, names: list[str]) -> Iterator[dict[str, list[Any
             return
 
 
-def _complete_labels(
-    read: _Reader, labels: Mapping[str, Mapping[Any, str]], notes: list[ImportNote]
-) -> dict[str, Mapping[Any, str]]:
-    """Return the labels of the variables whose every value has one, and warn of the others."""
-    complete, used = dict(labels), {name: set[Any]() for name in labels}
+def _format_name(text: str) -> str:
+    """Return the name of a SAS format without its width, such as `$SEX` for `$sex8.`."""
+    return text.rstrip("0123456789.").upper()
+
+
+def _distinct_values(read: _Reader, labels: Mapping[str, Mapping[Any, str]]) -> dict[str, set[Any]]:
+    """Return each variable's labeled values, and a limited number of its other values."""
+    distinct = {name: set[Any]() for name in labels}
     for chunk in _read_chunks(read, list(labels)):
         for name, codes in labels.items():
-            values = set(chunk[name]) - {None, ""}
-            used[name] |= values & codes.keys()
-            if not values <= codes.keys():
-                complete.pop(name, None)
-    for name, codes in labels.items():
-        if used[name] and name not in complete:
-            shown = ", ".join(
-                f"{str(c).removesuffix('.0')} = {codes[c]}" for c in sorted(used[name])
-            )
-            text = f"warning: {name} keeps its codes, because only some have labels ({shown:.200})"
-            notes.append(ImportNote(f"{text}; declare any missing-value code with --missing"))
-    return complete
+            values = distinct[name].union(chunk[name]) - {None, ""}
+            unlabeled = itertools.islice(values - codes.keys(), _MAX_UNLABELED)
+            distinct[name] = (values & codes.keys()).union(unlabeled)
+    return distinct

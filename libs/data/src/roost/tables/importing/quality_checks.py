@@ -63,7 +63,7 @@ def quality_notes(
                 f"the file is not UTF-8; its encoding was guessed as {page.name}: {example!r}",
                 "--encoding NAME",
             )
-    yield from _stored_notes(columns)
+    yield from stored_notes(columns)
     for column in columns:
         yield from _spelling_notes(column)
         if column is not label or column.kind != "number":
@@ -83,14 +83,15 @@ def quality_notes(
     yield from sentinel_notes(columns)
 
 
-def _stored_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
+def stored_notes(columns: Sequence[Column], ignored: Collection[str] = ()) -> Iterator[ImportNote]:
+    """Return the warnings of implausible numbers and garbled text, except the `ignored` codes."""
     summary = StoredSummary(
         [ValueRange(c.name, c.minimum, c.maximum, c.count) for c in columns if c.kind == "number"]
     )
     for column in columns:
         for text in (column.name, *column.words):
             summary.add_text(text)
-    return (ImportNote(str(finding)) for finding in summary.check())
+    return (ImportNote(str(finding)) for finding in summary.check() if finding.code not in ignored)
 
 
 def _ambiguous_type_notes(column: Column) -> Iterator[ImportNote]:

@@ -59,6 +59,7 @@ class TableWriter:
     def start_history(self, source: object) -> TableHistory:
         """Return the history of the finished table, given the file or DataFrame that was read."""
         history = TableHistory(digests=[*filter(None, [digest_file(source)])])
+        history.has_totals = self._has_totals
         history.people = self._ids.hash_with(history)
         return history
 
@@ -161,7 +162,8 @@ class TableWriter:
 
     def end(self) -> None:
         """Write the held-back last row, and restart reading if the dropped columns changed."""
-        if not self._keep_totals and self._is_totals_row(self._held):
+        self._has_totals = not self._keep_totals and self._is_totals_row(self._held)
+        if self._has_totals:
             row = ", ".join(f"{self._held[at]:g}" for at in self._trained)
             message = f"the last row ({row}) is left out because it is the sum of the rows above"
             self._notes.append(ImportNote(message, "--keep-totals"))

@@ -12,6 +12,7 @@ from roost.tables.diagnostics import ImportNote
 from roost.tables.files.csv_conversion import format_cell, open_as_text
 from roost.tables.files.footnotes import FootnoteFilter
 from roost.tables.files.row_source import LineAccount
+from roost.tables.files.value_labels import ValueLabels
 from roost.tables.inference.reader import ReadOptions, TableFormat
 
 
@@ -36,6 +37,7 @@ class TableSource:
         is_converted: Whether the source has another format, such as a workbook.
         file_notes: The findings of that conversion.
         footnotes: The number of rows that it skipped as footnotes.
+        value_labels: Whether it replaced the codes of each labeled variable with their labels.
     """
 
     path: Path
@@ -43,6 +45,7 @@ class TableSource:
     is_converted: bool
     file_notes: list[ImportNote] = field(default_factory=list)
     footnotes: int = 0
+    value_labels: dict[str, bool] = field(default_factory=dict)
 
     def notes(self, form: TableFormat) -> list[ImportNote]:
         """Return the notes on hidden, joined and skipped rows."""
@@ -73,6 +76,7 @@ def open_table(
     options: ReadOptions | None = None,
     *,
     format_nested: Callable[[str, Any], str] | None = None,
+    labels: ValueLabels | None = None,
 ) -> Iterator[TableSource]:
     """Open a file in any supported format, or a DataFrame, whose layout needs no detection.
 
@@ -80,6 +84,7 @@ def open_table(
         table: The file or DataFrame.
         options: The user's options for reading it.
         format_nested: Converts a list or an object to text, given its column's name.
+        labels: Chooses between codes and value labels.
 
     Raises:
         TableError: If the file is corrupt or ambiguous, or its reader is not installed.
@@ -96,10 +101,16 @@ def open_table(
     else:
         path, notes = Path(table), list[ImportNote]()
         footnotes = FootnoteFilter(path.name, options.footnotes, notes)
+        labels = labels or ValueLabels(missing=options.missing)
         with open_as_text(
-            path, options.sheet, notes, format_nested=format_nested, footnotes=footnotes
+            path,
+            options.sheet,
+            notes,
+            format_nested=format_nested,
+            footnotes=footnotes,
+            labels=labels,
         ) as text:
-            yield TableSource(text, options, text != path, notes, footnotes.skipped)
+            yield TableSource(text, options, text != path, notes, footnotes.skipped, labels.applied)
 
 
 def verbatim_options(options: ReadOptions) -> ReadOptions:

@@ -38,6 +38,7 @@ OPTIONS: Final[dict[str, Any]] = {
     "leave_out": list,
     "missing_ids": MISSING_ID_POLICIES,
     "keep_totals": bool,
+    "value_labels": dict,
     "time_column": str,
     "source_column": str,
     "text": str,

@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.tables.diagnostics import TableError
 from roost.tables.files.layout_detection import SEPARATORS
 from roost.tables.files.text_encoding import find_encoding
+from roost.tables.files.value_labels import ValueLabels
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
 from roost.tables.inference.table_source import TableInput, TableSource, open_table
 from roost.tables.mappings.stored_mapping import OPTIONS, TableMapping
@@ -23,12 +24,20 @@ def open_with_mapping(
     given: ReadOptions,
     *,
     format_nested: Callable[[str, Any], str] | None = None,
+    model_types: Mapping[str, str] | None = None,
 ) -> Iterator[TableSource]:
     """Open a table like `open_table`, with the stored options that apply to its columns."""
+    missing = {*given.missing, *(stored.options.get("missing") or ())}
+    for rules in stored.columns.values():
+        missing |= {f"{rules.source}={code}" for code, value in rules.recodes.items() if not value}
+    types = {**(model_types or {}), **stored.types, **given.types}
+    labels = ValueLabels(dict(stored.options.get("value_labels") or {}), types, missing)
     with ExitStack() as stack:
 
         def enter(options: ReadOptions) -> TableSource:
-            return stack.enter_context(open_table(table, options, format_nested=format_nested))
+            return stack.enter_context(
+                open_table(table, options, format_nested=format_nested, labels=labels)
+            )
 
         preferred = _fill(given, stored.options, "sheet", "footnotes")
         try:
@@ -182,6 +191,8 @@ def record_options(source: TableSource, form: TableFormat, **others: Any) -> dic
         values["encoding"] = None if encoding.startswith("utf") else encoding
         values["separator"] = {v: name for name, v in SEPARATORS.items()}.get(layout.separator)
         values["decimal"] = form.decimal or None
+    if source.value_labels:
+        values["value_labels"] = source.value_labels
     values["words"] -= {options.id}
     values["leave_out"] -= {options.id}
     return {
