@@ -67,7 +67,7 @@ def test_the_guide_runs_and_warns_of_differencing_once(roost, tmp_path, monkeypa
     (tmp_path / "march.csv").write_text(JANUARY + "1,2,136\n2,2,148\n")
     lines = Page("../guides/privacy/data-owners.md").commands["append"].splitlines()
     results = [roost(*line.split()[1:], "--data-dir", "data") for line in lines]
-    assert results[-1].out == "1 row added, 1 updated, 2 already stored; 'cohort' has 4 rows\n"
+    assert results[-1].out == "1 row added, 1 replaced, 2 already stored; 'cohort' has 4 rows\n"
     assert ["two analyses" in result.err for result in results] == [False, not budget, False]
     assert (tmp_path / "data/mounts.toml").read_bytes() == terms
 
@@ -91,7 +91,7 @@ def test_once_only_columns_and_eligibility_span_stored_visits(append, tmp_path):
     header = AGES.partition("|")[0]
     assert "2 rows added;" in append(f"{header}|1,c,,110|3,a,720,150").out
     assert "recorded only once" in append(f"{header}|1,d,612,110").err
-    assert "3 updated" in append(f"{header}|1,a,612,140").out
+    assert "3 replaced" in append(f"{header}|1,a,612,140").out
     assert analysis_columns(tmp_path / "data/cohort")["age"] == [51, 51, 51, 60]
     notes = append(f"{header}|1,a,1100,140").err
     assert "no longer eligible: 3" in notes

@@ -144,7 +144,7 @@ def _warn_of_differencing(call: CommandContext, folder: Path) -> None:
 def report(call: CommandContext, result: AppendResult, location: Mapping[str, object]) -> None:
     """Print the counts of an append."""
     counts = {
-        "updated": result.updated,
+        "replaced": result.updated,
         "already stored": result.repeated,
         "removed": result.removed,
     }

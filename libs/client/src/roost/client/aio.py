@@ -196,6 +196,7 @@ class Models(_AsyncWrapper[model_api.Models]):
     init_from_pretrained = _wrap_method(model_api.Models.init_from_pretrained)
     init_from_torch = _wrap_method(model_api.Models.init_from_torch)
     init_from_devices = _wrap_method(model_api.Models.init_from_devices)
+    init_from_dictionary = _wrap_method(model_api.Models.init_from_dictionary)
     push = _wrap_method(model_api.Models.push)
     download = _wrap_method(model_api.Models.download)
     pull = _wrap_method(model_api.Models.pull)

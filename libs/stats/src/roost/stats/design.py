@@ -154,7 +154,7 @@ def binary_term(study: Study, factor: Factor) -> Term:
             )
         return Term(factor.label, ({"column": column.name, "op": "==", "value": "yes"},))
     if factor.is_plain and column.kind == WORDS and levels != {"0", "1"}:
-        example = f"{column.name} == {(column.levels or ('A',))[-1]!r}"
+        example = f"{column.name} == {max(column.levels or ('A',))!r}"
         raise UsageError(
             f"{column.name!r} is categorical ({', '.join(column.levels or ())}), so name the "
             f'outcome: I({example}) in a formula, or --event "{example}"'

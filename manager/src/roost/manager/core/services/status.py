@@ -187,4 +187,6 @@ def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int],
         outdated = describe_outdated(request, (card for card in cards if card.supports_services))
         message = "; ".join(filter(None, [message, *outdated])) or None
     tally = Tally(proplets=members, failed=deployment.failed + deployment.stopped)
-    return replace(service, deployment=deployment, tally=tally, message=message, reason=None)
+    return replace(
+        service, deployment=deployment, tally=tally, message=message, message_code=None, reason=None
+    )
