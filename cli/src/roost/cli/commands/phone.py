@@ -335,4 +335,4 @@ def simulate(
 def _mounts(folder: Path) -> Mapping[str, Path]:
     if not folder.is_dir():
         return {}
-    return {path.name: path for path in sorted(folder.iterdir()) if path.is_dir()}
+    return {path.name: path for path in sorted(folder.glob("[!.]*")) if path.is_dir()}

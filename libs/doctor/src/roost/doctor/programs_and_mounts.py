@@ -123,7 +123,9 @@ def check_mounts(proplet: str, data: Path) -> Iterator[Finding]:
     """Report empty mounts, which may be unmounted disks, and truncated NumPy files."""
     try:
         empty = [
-            mount for mount in sorted(data.iterdir()) if mount.is_dir() and not any(mount.iterdir())
+            mount
+            for mount in sorted(data.glob("[!.]*"))
+            if mount.is_dir() and not any(mount.iterdir())
         ]
     except OSError:
         return
