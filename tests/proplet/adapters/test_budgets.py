@@ -236,10 +236,10 @@ def test_streams_services_and_health_checks_are_denied_budgeted_mounts(
     assert "streams and services are not allowed" in device.run(**spec).message
     device.run(allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
-    said = device.executor._run_health_check(
+    error = device.executor._run_health_check(
         check, Mock(), programs.order(device.folder), Stopper()
     )
-    assert "has a privacy budget" in (said or "")
+    assert "has a privacy budget" in (error or "")
 
 
 def test_outputs_created_before_the_budget_are_not_resent(device: Budgeted) -> None:

@@ -323,11 +323,11 @@ def test_health_check_cannot_read_sum_only_data(device: Device) -> None:
     """Repeated health results would be a covert channel (SUM-031)."""
     device.run("print(1)", allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
-    said = device.executor._run_health_check(
+    error = device.executor._run_health_check(
         check, Mock(), programs.order(device.folder), Stopper()
     )
-    assert said is not None
-    assert "only in a secure sum" in said
+    assert error is not None
+    assert "only in a secure sum" in error
 
 
 def test_plaintext_is_deleted_after_masking_and_resend_is_identical(device: Device) -> None:
