@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from roost.client import connect
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model import parse_model
 
@@ -74,3 +75,33 @@ def test_killed_model_server_republishes_its_models_from_disk(stage: SystemHarne
     stage.launch("model_server")
     stage.wait("fl/models/global_model_v0", lambda each: each.payload == MODEL)
     stage.index(lambda index: "global_model" in index.models)
+
+
+def test_the_production_topic_mirrors_its_version(stage: SystemHarness, broker: Any) -> None:
+    """It survives the loss of the broker's data and a restart, and is deleted with the model."""
+    stage.send("fl/models/publish", MODEL)
+    stage.offer_model(LARGE)
+    stage.index(lambda index: len(index.models) == 2)
+    models = connect(broker.url).models
+
+    def check() -> None:
+        for name in ("global_model", "large"):
+            alias, version = (
+                stage.retained(f"fl/models/{name}{x}") for x in ("@production", "_v0")
+            )
+            assert (alias.payload, alias.content_type) == (version.payload, version.content_type)
+        assert stage.model("fl/models/large@production").tensors["w"][-1] == 399_999
+
+    models.promote(0)
+    models.promote("latest", "large")
+    check()
+    stage.kill("model_server")
+    broker.kill()
+    stage.received.clear()
+    broker.start()
+    stage.launch("model_server")
+    stage.index(lambda index: len(index.models) == 2)
+    check()
+    assert models.fetch("production")[1] == MODEL
+    models.delete("large")
+    stage.wait("fl/models/large@production", lambda message: not message.payload)

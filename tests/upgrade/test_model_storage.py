@@ -21,13 +21,24 @@ RECORDED = sorted((Path(__file__).parent / "model_storage").glob("*.json"))
 MANIFESTS = "blobs/model-server/+/manifest"
 
 
+def without_new_fields(stored: Any, recorded: Any) -> Any:
+    """Drop the fields, at any depth, that were added since the recording."""
+    if isinstance(recorded, dict):
+        return {name: without_new_fields(stored[name], value) for name, value in recorded.items()}
+    if isinstance(recorded, list):
+        return [without_new_fields(*pair) for pair in zip(stored, recorded, strict=True)]
+    return stored
+
+
 @pytest.mark.parametrize("recorded", RECORDED, ids=lambda path: path.stem)
 def test_recorded_states_are_read_without_loss(recorded: Path) -> None:
     """Every field that was stored is still stored (WIRE-045)."""
     serializer = Serializer(ModelServerCore.kinds, ())
     for kind, body in json.loads(recorded.read_text(encoding="utf-8")).items():
         state = serializer.load_state(kind, json.dumps(body).encode())
-        assert body.items() <= json.loads(serializer.dump_state((kind, ""), state)).items()
+        assert (
+            without_new_fields(json.loads(serializer.dump_state((kind, ""), state)), body) == body
+        )
 
 
 def publish(stage: SystemHarness, number: int) -> ModelIndex:

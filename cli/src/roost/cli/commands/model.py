@@ -6,7 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.commands import model_dictionary, model_graph_predict, model_storage, model_torch
+from roost.cli.commands import (
+    model_dictionary,
+    model_graph_predict,
+    model_promotion,
+    model_storage,
+    model_torch,
+)
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
@@ -75,6 +81,8 @@ def group() -> None:
     """Create, publish, export and roll back model versions."""
 
 
+group.add_command(model_promotion.promote)
+group.add_command(model_promotion.promotions)
 group.add_command(model_storage.delete)
 group.add_command(model_storage.retain)
 
@@ -292,8 +300,9 @@ def list_(call: CommandContext) -> None:
     tested = ["test set"] if any(row["test"] for row in rows) else []
     private = ["epsilon"] if any("epsilon" in row for row in rows) else []
     code = ["code"] if any("code" in row for row in rows) else []
+    promoted = ["production"] if any("production" in row for row in rows) else []
     call.out.table(
-        (*_COLUMNS, *code, "measured", *tested, "while training", *private),
+        (*_COLUMNS, *promoted, *code, "measured", *tested, "while training", *private),
         rows if call.out.as_json else [_format_row(row) for row in rows],
         empty="no models yet; create one with `roost model init --arch mlp --layers 64,32,10`",
     )
@@ -315,7 +324,7 @@ def list_(call: CommandContext) -> None:
 def pull(call: CommandContext, which: str, output: str | None, name: str) -> None:
     """Download a model version to a file or directory.
 
-    WHICH is a version number, a topic, `latest` or `best`. A Hugging Face model is saved as a
+    WHICH is a number, a topic, `latest`, `best` or `production`. A Hugging Face model is saved as a
     directory that `from_pretrained` loads, unless --output ends with `.safetensors`. To resume an
     interrupted download, run the command again.
     """
@@ -345,9 +354,9 @@ def pull(call: CommandContext, which: str, output: str | None, name: str) -> Non
 def export(call: CommandContext, which: str, output: Path | None, name: str) -> None:
     """Export a model version as an ONNX file.
 
-    WHICH is a version number, a topic, `latest` or `best`. A tabular model takes one named input
-    per column and does its own scaling. A converted model takes prepared samples. A script's model
-    must be exported by the script, since only the script knows its architecture.
+    WHICH is a number, a topic, `latest`, `best` or `production`. A tabular model takes one named
+    input per column and does its own scaling. A converted model takes prepared samples. A script's
+    model must be exported by the script, since only the script knows its architecture.
     """
     with call.connect() as connection:
         version = find_version(connection, name, which)
@@ -383,7 +392,7 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
     "--model",
     "which",
     default="latest",
-    help="Version to use: a version number, a topic, or `latest` for the model in --name.",
+    help="Version to use: a number, a topic, or `latest`, `best` or `production` of --name.",
 )
 @output_option()
 @_name_option
@@ -531,6 +540,7 @@ def _rows(index: ModelIndex) -> list[Row]:
             "version": v.version,
             "latest": v.version == line.latest,
             "best": v is best,
+            **({"production": v is line.production} if line.promotions else {}),
             "form": v.form,
             "size": v.size,
             "parent": v.parent,
@@ -562,6 +572,7 @@ def _format_row(row: Row) -> Row:
         "code": row.get("code", ""),
         "latest": "*" if row["latest"] else "",
         "best": "*" if row["best"] else "",
+        "production": "*" if row.get("production") else "",
         "measured": format_evaluation(evaluation) + (NOISY if row.get("noisy") else ""),
         "test set": format_evaluation(test),
         "while training": format_metrics(metrics),

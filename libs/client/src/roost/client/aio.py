@@ -202,6 +202,8 @@ class Models(_AsyncWrapper[model_api.Models]):
     pull = _wrap_method(model_api.Models.pull)
     fetch = _wrap_method(model_api.Models.fetch)
     roll_back = _wrap_method(model_api.Models.roll_back)
+    promote = _wrap_method(model_api.Models.promote)
+    promotions = _wrap_method(model_api.Models.promotions)
     delete = _wrap_method(model_api.Models.delete)
     retain = _wrap_method(model_api.Models.retain)
     predict = _wrap_method(model_api.Models.predict)

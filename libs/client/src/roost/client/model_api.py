@@ -15,7 +15,7 @@ from roost.client.errors import UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.model_download import resumable_download, save_model
-from roost.client.model_storage import delete_model, retain_version
+from roost.client.model_storage import delete_model, promote_version, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.example_input import InputOptions
 from roost.client.modeling.inference import Prediction, predict
@@ -24,6 +24,7 @@ from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import (
     check_model_name,
     find_version,
+    promotion_history,
     publish_new_model,
     push_checkpoint,
     roll_back,
@@ -42,6 +43,7 @@ from roost.client.tabular.model_builder import (
 )
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.model import Model, parse_model
+from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.tensorfile import Array
 from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table, read_sample
 from roost.tables.dictionary.reading import read_dictionary
@@ -375,7 +377,7 @@ class Models:
         Use `download` for a large model. One above 4 GiB is rejected here.
 
         Args:
-            which: `latest`, `best`, a version number, or a version's topic.
+            which: `latest`, `best`, `production`, a version number, or a version's topic.
             name: The model's name.
 
         Raises:
@@ -408,6 +410,29 @@ class Models:
                 if newest.digest == old.digest
                 else roll_back(wire, old, name, RESPONSE_TIMEOUT_S)
             )
+
+    def promote(
+        self, which: str | int, name: str = DEFAULT_MODEL_NAME, *, reason: str | None = None
+    ) -> ModelVersion:
+        """Move a model's `production` alias to a newer or older version, and return that version.
+
+        Args:
+            which: The version, as for `pull`.
+            name: The model's name.
+            reason: An explanation for the audit log and the promotion history.
+
+        Raises:
+            NotFound: If there is no such version.
+        """
+        with self._connect() as connection:
+            version = find_version(connection, name, str(which))
+            promote_version(connection, version, reason, RESPONSE_TIMEOUT_S)
+        return version
+
+    def promotions(self, name: str = DEFAULT_MODEL_NAME) -> tuple[Promotion, ...]:
+        """Return a model's last 20 promotions with their evidence, oldest first."""
+        with self._connect() as connection:
+            return promotion_history(connection, name)
 
     def delete(self, name: str, versions: Sequence[int] | None = None) -> int:
         """Permanently delete a model or some of its versions, and return how many were deleted.

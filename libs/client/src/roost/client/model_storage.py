@@ -1,4 +1,4 @@
-"""Deleting models, and retaining a version in the broker for clients that cannot request it."""
+"""Requests to the model server: deleting, retaining and promoting versions."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -20,7 +20,7 @@ from roost.protocol.round.messages import (
     ModelVersion,
 )
 from roost.protocol.round.refusals import UNKNOWN_VERSION
-from roost.protocol.round.topics import MODEL, MODEL_INDEX, MODEL_PUBLISH
+from roost.protocol.round.topics import MODEL, MODEL_INDEX, MODEL_PUBLISH, model_name
 from roost.wire.message import summarize_validation_error
 
 
@@ -79,6 +79,26 @@ def retain_version(
     )
 
 
+def promote_version(
+    connection: BrokerConnection, version: ModelVersion, reason: str | None, timeout_s: float
+) -> None:
+    """Move a model's production alias to a version. See `delete_model` for errors."""
+    index = model_index(connection)
+    if index is not None and index.promotion_requests is None:
+        raise RoostError(
+            f"cannot promote {version.topic}: the model server runs an earlier release; upgrade "
+            "Roost on the server"
+        )
+    _request(
+        connection,
+        timeout_s,
+        action=ModelAction.PROMOTE,
+        name=model_name(version.topic),
+        versions=(version.version,),
+        reason=reason,
+    )
+
+
 def _request(
     connection: BrokerConnection, timeout_s: float, **fields: object
 ) -> ModelRequestOutcome:
@@ -111,7 +131,7 @@ def _await_outcome(
     def outcomes(received: ReceivedMessage) -> list[ModelRequestOutcome]:
         faults.record(received)
         index = decode_received(MODEL_INDEX, received, ModelIndex) or ModelIndex()
-        return [entry for entry in index.requests or () if entry.request_id == request.request_id]
+        return [outcome] if (outcome := index.find_outcome(request.request_id)) else []
 
     silence = "the model server has not responded; is it running?"
     try:

@@ -23,6 +23,7 @@ from roost.protocol.round.messages import (
     Adopt,
     CoordinatorState,
     ModelIndex,
+    ModelLine,
     ModelVersion,
     RefusedPublish,
     Rollback,
@@ -31,6 +32,7 @@ from roost.protocol.round.model import Model, ModelFormat, digest
 from roost.protocol.round.model_label import ModelLabel, read_label, rollback_publish_id
 from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.privacy import Spent
+from roost.protocol.round.promotion import PRODUCTION, Promotion
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.tensorfile import Array
 from roost.protocol.round.topics import (
@@ -39,6 +41,7 @@ from roost.protocol.round.topics import (
     MODEL_ADOPT,
     MODEL_INDEX,
     MODEL_ROLLBACK,
+    PRODUCTION_MODEL,
     model_name,
 )
 from roost.wire.blob import INLINE_LIMIT
@@ -195,7 +198,7 @@ def publish_next_version(
 
 
 def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
-    """Look up a version of a model in the model index by number, topic, `latest` or `best`.
+    """Look up a version of a model by number, topic, `latest`, `best` or `production`.
 
     Raises:
         NotFound: If there is no such version. The message lists the newest ones.
@@ -217,25 +220,46 @@ def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVers
             f"{which} does not exist, or has been deleted by `roost model delete` or by the limits "
             f"ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; {_describe_stored(index, topic['name'])}"
         )
+    if (alias := PRODUCTION_MODEL.match(which)) is not None:
+        name, which = alias["name"], PRODUCTION
     versions = model_versions(index, name)
-    if which == "best" and versions:
-        if (best := index.models[name].best) is not None:
-            return best
-        if any(version.test or version.evaluation for version in versions):
-            raise RoostError(
-                f"{name} has no best version, because its metrics match no objective. Choose a "
-                f"version from `roost model list`; to rank new ones, {objective_hint()}"
-            )
-        raise RoostError(
-            f"no version of {name} has been evaluated yet: a version is evaluated by the first "
-            "round that starts from it, on devices with at least 200 samples"
-        )
+    if which in ("best", PRODUCTION) and versions:
+        return _resolve_alias(index.models[name], name, which)
     wanted = str(index.models[name].latest) if which == "latest" and versions else which
     for version in versions:
         if str(version.version) == wanted.removeprefix("v"):
             return version
     missing = f"version {which} of {name}" if versions else f"model {name!r}"
     raise NotFound(f"there is no {missing}; {_describe_stored(index, name)}")
+
+
+def _resolve_alias(line: ModelLine, name: str, which: str) -> ModelVersion:
+    """Return a model's `production` or `best` version, or explain why it has none."""
+    if which == PRODUCTION:
+        if (production := line.production) is not None:
+            return production
+        raise NotFound(
+            f"no version of {name} is in production; run `roost model promote VERSION --name "
+            f"{name}`, or train it with `roost experiment start --promote`"
+        )
+    if (best := line.best) is not None:
+        return best
+    if any(version.test or version.evaluation for version in line.versions):
+        raise RoostError(
+            f"{name} has no best version, because its metrics match no objective. Choose a "
+            f"version from `roost model list`; to rank new ones, {objective_hint()}"
+        )
+    raise RoostError(
+        f"no version of {name} has been evaluated yet: a version is evaluated by the first "
+        "round that starts from it, on devices with at least 200 samples"
+    )
+
+
+def promotion_history(connection: BrokerConnection, name: str) -> tuple[Promotion, ...]:
+    """Return a model's recent promotions, oldest first. Raise `NotFound` for an unknown model."""
+    index = model_index(connection) or ModelIndex()
+    select_version(index, name, "latest")
+    return index.models[name].promotions or ()
 
 
 def _describe_stored(index: ModelIndex, name: str) -> str:

@@ -1,4 +1,4 @@
-"""The model server's audit records: requests to publish, delete and retain model versions."""
+"""The model server's audit records: requests to publish, delete, retain and promote versions."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -16,6 +16,7 @@ from roost.chassis.audit import (
 )
 from roost.chassis.core import Decision, StateView
 from roost.chassis.received_message import ReceivedMessage
+from roost.model_server.core import production
 from roost.model_server.core.events import (
     InvalidModelSubmitted,
     ModelManifestArrived,
@@ -43,8 +44,14 @@ def audit(
         yield replace(entry, key=event.manifest.digest)
     elif isinstance(event, OperatorRequestReceived):
         entry = request_entry(received, f"{event.request.action} model", event.request.name)
+        entry = credit_coordinator(entry, received)
         if (reason := find_rejection(decision, "request.refused", "model.refused")) is not None:
             yield entry.rejected(reason)
+        elif alias := decision.puts.get((production.KIND, event.request.name)):
+            move = alias.promotions[-1]
+            replaced = "" if move.previous is None else f" replaces version {move.previous}"
+            detail = sanitize_text(f"version {move.version}{replaced}; {move.describe()}")
+            yield replace(entry, outcome=_SUCCEEDED, detail=detail)
         elif has_note(decision, "request.performed"):
             yield replace(entry, outcome=_SUCCEEDED)
 

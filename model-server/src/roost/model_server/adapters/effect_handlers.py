@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -29,6 +30,7 @@ from roost.model_server.core.effects import (
     DropIncoming,
     FetchSubmission,
     OfferBlob,
+    PublishAlias,
     PublishCopy,
     PublishIndex,
     PublishManifest,
@@ -52,7 +54,7 @@ from roost.model_server.core.events import (
 )
 from roost.model_server.core.states import Version
 from roost.model_server.ports import RetainedContentFetcher
-from roost.protocol.round.topics import MODEL_INDEX, quantized_topic
+from roost.protocol.round.topics import MODEL_INDEX, PRODUCTION_MODEL, quantized_topic
 from roost.wire.blob import INLINE_LIMIT, Manifest, PayloadManifest, StablePart
 from roost.wire.refusal import RejectedError
 
@@ -91,6 +93,7 @@ class EffectHandlers:
             Verify: self.verify,
             Quantize: self.quantize,
             PublishCopy: self.publish_copy,
+            PublishAlias: self.publish_alias,
             PublishIndex: self.publish_index,
             Clear: self.clear,
             Refresh: self.refresh,
@@ -181,6 +184,18 @@ class EffectHandlers:
 
         return self._try_publish(perform)
 
+    def publish_alias(self, effect: PublishAlias) -> Iterable[Any]:
+        """Publish the content of a version's topic on its model's production topic."""
+        version = effect.version
+
+        def perform() -> Iterable[Any]:
+            self._verify_or_restore(version, is_on_broker=version.size <= INLINE_LIMIT)
+            messages = self._serve_version(version, retained=effect.retained)
+            self._send(_as_alias(m, version) for m in messages if m.topic == version.topic)
+            return ()
+
+        return self._try_with_file(version, perform)
+
     def publish_index(self, effect: PublishIndex) -> Iterable[Any]:
         """Publish the model index as a retained message."""
 
@@ -197,6 +212,8 @@ class EffectHandlers:
             for version in effect.versions:
                 topics = (version.topic, quantized_topic(version.topic))
                 self._send(Publish(topic, retain=True) for topic in topics)
+                if version.version == 0:
+                    self._send([Publish(PRODUCTION_MODEL.format(name=version.name), retain=True)])
                 if version.is_legacy and version.size > INLINE_LIMIT:
                     # An earlier release may have been stopped after clearing only the manifest.
                     self._send(clear_messages(version.manifest))
@@ -225,9 +242,7 @@ class EffectHandlers:
                     is_newest = version is newest[version.name]
                     try:
                         events.extend(
-                            self._refresh_version(
-                                version, effect.retained, deferred, is_newest=is_newest
-                            )
+                            self._refresh_version(version, effect, deferred, is_newest=is_newest)
                         )
                     except FileDamagedError as error:
                         events.append(self._report_damage(version, error))
@@ -242,7 +257,7 @@ class EffectHandlers:
     def _refresh_version(
         self,
         version: Version,
-        retained: Collection[str],
+        effect: Refresh,
         deferred: list[tuple[Manifest, Path]],
         *,
         is_newest: bool,
@@ -252,13 +267,15 @@ class EffectHandlers:
         A large file that is only in the object store is announced and added to `deferred`, so that
         a takeover does not wait until all versions are downloaded.
         """
+        retained = effect.retained
+        with_alias = partial(_with_alias, version=version, promoted=effect.promoted)
 
         def defer(topic: str, manifest: Manifest, path: Path) -> bool:
             is_on_demand = manifest.size > INLINE_LIMIT and manifest.digest not in retained
             if not (is_on_demand and self._files.needs_fetch(path)):
                 return False
             manifest = self._fit(with_retained(manifest, retained=False))
-            self._send([manifest_message(topic, manifest, retain=True)])
+            self._send(with_alias([manifest_message(topic, manifest, retain=True)]))
             deferred.append((manifest, path))
             return True
 
@@ -268,7 +285,7 @@ class EffectHandlers:
             self._verify_or_restore(version, is_on_broker=is_on_broker)
             if is_newest:  # A connect must not read all versions.
                 self._locate_frozen_part(version.manifest, self._files.path(version))
-            self._send(self._serve_version(version, retained=is_retained))
+            self._send(with_alias(self._serve_version(version, retained=is_retained)))
         copy, path = version.quantized, self._files.quantized_path(version)
         if copy is not None and defer(quantized_topic(version.topic), copy, path):
             return
@@ -399,6 +416,20 @@ class EffectHandlers:
         """Delete the incoming files that an earlier process left behind."""
         self._files.clean_up(effect.keep, effect.before)
         return ()
+
+
+def _with_alias(
+    messages: Iterable[Publish], version: Version, promoted: Collection[str]
+) -> Iterator[Publish]:
+    """Yield a version's messages and, if it is in production, the copy for its alias."""
+    for message in messages:
+        yield message
+        if message.topic == version.topic and version.id in promoted:
+            yield _as_alias(message, version)
+
+
+def _as_alias(message: Publish, version: Version) -> Publish:
+    return replace(message, topic=PRODUCTION_MODEL.format(name=version.name))
 
 
 def _index_message(text: str) -> Publish:

@@ -11,8 +11,16 @@ from typing import Any, Final
 from roost.chassis.core import Connected, Disconnected, Started, StateView, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import chunk_retention
-from roost.model_server.core.effects import Clear, PublishIndex, Refresh, Refuse, Release, Tidy
+from roost.model_server.core import chunk_retention, production
+from roost.model_server.core.effects import (
+    Clear,
+    PublishAlias,
+    PublishIndex,
+    Refresh,
+    Refuse,
+    Release,
+    Tidy,
+)
 from roost.model_server.core.events import (
     BrokerRepublished,
     ChunksFailed,
@@ -23,7 +31,8 @@ from roost.model_server.core.events import (
 )
 from roost.model_server.core.model_index import (
     current_index_json,
-    parse_versions,
+    listed_versions,
+    parse_index,
     refusals,
     released_versions,
     unreleased_versions,
@@ -53,6 +62,13 @@ def publish_index(changes: PendingChanges) -> None:
     """Publish the model index, unless a pending republish of all models will send it anyway."""
     if is_in_sync(changes):
         changes.emit(PublishIndex(current_index_json(changes)))
+
+
+def publish_alias(changes: PendingChanges, version: Version) -> None:
+    """Publish a version on its model's production topic, unless a pending republish will do so."""
+    if is_in_sync(changes):
+        retained = version.sha256 in chunk_retention.wanted_digests(changes)
+        changes.emit(PublishAlias(version, retained))
 
 
 def refuse(changes: PendingChanges, problem: Problem, **identity: Any) -> None:
@@ -134,7 +150,8 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
     latest = {entry.name: entry.version for entry in sorted(versions, key=_number)}
     evicted: list[Version] = []
     stale: tuple[str, ...] = ()
-    entries = parse_versions(event.text)
+    index = parse_index(event.text)
+    entries = listed_versions(index)
     deleted = {
         entry.name: model.latest
         for entry in entries
@@ -153,7 +170,10 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
             stale += (quantized_topic(entry.topic),)
     for entry in evicted:
         changes.put("clearing", entry.id, entry)
-    if changes.get(*_LINK) is BrokerSyncState.READING or stale:
+    aliases = dict(changes.all(production.KIND))
+    stale += tuple(production.reconcile(changes, index, deleted))
+    has_moved = aliases != changes.all(production.KIND)
+    if changes.get(*_LINK) is BrokerSyncState.READING or stale or has_moved:
         differs = event.text != current_index_json(changes)
         _refresh(changes, event.at, broker_lost_data=differs, stale=stale)
     elif evicted:
@@ -197,7 +217,8 @@ def _refresh(
         changes.put(*_OWED, PendingBlobRepublish(at))
     changes.emit(ClearTimer(_READ_BACK), ClearTimer(_RETRY_TIMER))
     versions, retained = tuple(released_versions(changes)), chunk_retention.wanted_digests(changes)
-    changes.emit(Refresh(versions, current_index_json(changes), blobs, retained, stale))
+    promoted = tuple(v.id for v in versions if production.is_current(v, changes))
+    changes.emit(Refresh(versions, current_index_json(changes), blobs, retained, stale, promoted))
     clear(changes, list(changes.all("clearing").values()))
     release(changes, unreleased_versions(changes))
     update_chunks(changes)

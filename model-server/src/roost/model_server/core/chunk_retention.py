@@ -13,12 +13,13 @@ from typing import Final
 
 from roost.chassis.core import StateView
 from roost.chassis.pending_changes import PendingChanges
+from roost.model_server.core import production
 from roost.model_server.core.effects import OfferBlob, PublishManifest, WithdrawBlob
 from roost.model_server.core.limits import RETAIN_ALL_MAX_BYTES
 from roost.model_server.core.model_index import released_versions, retains_all
 from roost.model_server.core.retention import held_topics
 from roost.model_server.core.states import RetainedChunks, Version
-from roost.protocol.round.topics import quantized_topic
+from roost.protocol.round.topics import PRODUCTION_MODEL, quantized_topic
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
 MAX_RETAINED_BYTES: Final = 4 * 1024**3
@@ -106,6 +107,9 @@ def _withdraw(changes: PendingChanges, manifests: list[Manifest]) -> None:
         changes.put(KIND, manifest.digest, None)
         if (blob := listed.get(manifest.digest)) is not None:
             changes.emit(PublishManifest(blob.topic, blob.manifest))
+            if not blob.quantized and production.is_current(blob.version, changes):
+                alias = PRODUCTION_MODEL.format(name=blob.version.name)
+                changes.emit(PublishManifest(alias, blob.manifest))
         changes.emit(WithdrawBlob(manifest))
 
 

@@ -116,6 +116,16 @@ class PublishCopy:
 
 
 @dataclass(frozen=True, slots=True)
+class PublishAlias:
+    """Publish a version on its model's production topic. The attributes are those of `Release`."""
+
+    version: Version
+    retained: bool
+
+    lane = LANE
+
+
+@dataclass(frozen=True, slots=True)
 class PublishIndex:
     """Publish the model index. Every version that it lists has already been published."""
 
@@ -128,7 +138,7 @@ class PublishIndex:
 class Clear:
     """Delete the topics and files of model versions that the model index no longer lists.
 
-    Results in `VersionsCleared`.
+    Version 0 is only deleted with its model, and clears the alias. Results in `VersionsCleared`.
     """
 
     versions: tuple[Version, ...]
@@ -145,7 +155,8 @@ class Refresh:
         text: The index.
         blobs: Whether the broker lost data.
         retained: The digests of the blobs whose manifests announce retained chunks.
-        stale: The topics to clear first, because they may hold a deleted model's quantized copies.
+        stale: The topics to clear first, because they may hold a deleted model's copies.
+        promoted: The ids of the versions in production.
     """
 
     versions: tuple[Version, ...]
@@ -153,6 +164,7 @@ class Refresh:
     blobs: bool
     retained: tuple[str, ...] = ()
     stale: tuple[str, ...] = ()
+    promoted: tuple[str, ...] = ()
 
     lane = LANE
 
@@ -203,6 +215,7 @@ SERVICE_EFFECTS = (
     Verify,
     Quantize,
     PublishCopy,
+    PublishAlias,
     PublishIndex,
     Clear,
     Refresh,

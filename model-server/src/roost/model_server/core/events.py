@@ -195,7 +195,7 @@ class ChunksFailed(Event):
 
 @dataclass(frozen=True, slots=True)
 class OperatorRequestReceived(Event):
-    """An operator requested that versions be deleted, or retained in the broker."""
+    """An operator requested that versions be deleted, retained in the broker or promoted."""
 
     request: ModelRequest
     requester: Requester | None = None

@@ -24,6 +24,7 @@ from roost.model_server.core import (
     broker_reconciliation,
     chunk_retention,
     operator_requests,
+    production,
     retention,
 )
 from roost.model_server.core.effects import (
@@ -66,6 +67,7 @@ from roost.model_server.core.states import (
     DeletedModel,
     PendingBlobRepublish,
     PinnedVersions,
+    ProductionAlias,
     RejectedPublishRequests,
     RetainedChunks,
     RetentionHold,
@@ -103,6 +105,7 @@ class ModelServerCore:
         "mode": RetentionMode,
         "requests": AnsweredRequests,
         "deleted": DeletedModel,
+        production.KIND: ProductionAlias,
     }
     volatile = frozenset({"link", "fetching", "budget"})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS

@@ -3,6 +3,7 @@
 from typing import Final
 
 from roost.chassis.core import StateView
+from roost.model_server.core import production
 from roost.model_server.core.states import (
     AnsweredRequest,
     AnsweredRequests,
@@ -10,7 +11,13 @@ from roost.model_server.core.states import (
     RetentionMode,
     Version,
 )
-from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion, RefusedPublish
+from roost.protocol.round.messages import (
+    ModelAction,
+    ModelIndex,
+    ModelLine,
+    ModelVersion,
+    RefusedPublish,
+)
 from roost.wire.refusal import RejectedError
 
 _OUTCOMES_SHOWN: Final = 20
@@ -62,25 +69,38 @@ def current_index_json(view: StateView) -> str:
     lines: dict[str, list[Version]] = {}
     for version in sorted(released_versions(view), key=lambda v: (v.name, v.version)):
         lines.setdefault(version.name, []).append(version)
+    # Earlier releases cannot parse an index whose `requests` has an unknown action.
+    outcomes = [entry.outcome for entry in answered_requests(view)]
+    promotions = tuple(o for o in outcomes if o.action is ModelAction.PROMOTE)
+    others = tuple(o for o in outcomes if o.action is not ModelAction.PROMOTE)
     index = ModelIndex(
         models={
-            name: ModelLine(latest=line[-1].version, versions=tuple(map(_entry, line)))
+            name: ModelLine(
+                latest=line[-1].version,
+                versions=tuple(map(_entry, line)),
+                promotions=production.history(name, view) or None,
+            )
             for name, line in lines.items()
         },
         refusals=refusals(view),
         on_demand=True,
         retains_all=retains_all(view) or None,
-        requests=tuple(e.outcome for e in answered_requests(view)[-_OUTCOMES_SHOWN:]) or None,
+        requests=others[-_OUTCOMES_SHOWN:] or None,
+        promotion_requests=promotions[-_OUTCOMES_SHOWN:],
     )
     return index.encode().decode()
 
 
-def parse_versions(text: str) -> list[Version]:
-    """Return the versions that an index lists, or none if the text is not a valid index."""
+def parse_index(text: str) -> ModelIndex:
+    """Parse a model index. Invalid text yields an empty one."""
     try:
-        index = ModelIndex.decode(text.encode())
+        return ModelIndex.decode(text.encode())
     except RejectedError:
-        return []
+        return ModelIndex()
+
+
+def listed_versions(index: ModelIndex) -> list[Version]:
+    """Return the versions that an index lists."""
     return [
         _version_from_entry(name, entry)
         for name, line in index.models.items()

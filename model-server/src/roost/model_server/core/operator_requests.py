@@ -1,11 +1,11 @@
-"""Operators' requests to delete models and to retain a version's chunks (MODEL-070 ff.)."""
+"""Operators' requests to delete, retain and promote model versions (MODEL-070 ff.)."""
 
 from typing import Final
 
 from roost.chassis.core import StateView, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import broker_reconciliation, chunk_retention, retention
+from roost.model_server.core import broker_reconciliation, chunk_retention, production, retention
 from roost.model_server.core.events import OperatorRequestReceived
 from roost.model_server.core.model_index import answered_requests, versions_of
 from roost.model_server.core.publish_validation import Problem
@@ -60,6 +60,9 @@ def _perform(changes: PendingChanges, event: OperatorRequestReceived) -> ModelRe
     problem = _forbidden(event) or _missing(request, chosen)
     if problem is None and request.action is ModelAction.DELETE:
         problem = _delete(changes, request, chosen, stored[-1])
+    elif problem is None and request.action is ModelAction.PROMOTE:
+        if (problem := production.promote(changes, event, chosen)) is None:
+            broker_reconciliation.publish_alias(changes, chosen[0])
     elif problem is None:
         problem = _retain(changes, chosen, at, request.seconds)
     outcome = ModelRequestOutcome(
@@ -104,6 +107,12 @@ def _delete(
                     f"version {number} is the {role} version of {request.name} and can only be "
                     "deleted together with the whole model, by specifying no versions"
                 )
+        for version in chosen:
+            if production.is_protected(version, changes):
+                return BAD_MODEL_REQUEST, (
+                    f"version {version.version} is the current or previous production version of "
+                    f"{request.name}; promote other versions first, or delete the whole model"
+                )
     if problem := _in_use(chosen, changes):
         return problem
     for version in chosen:
@@ -111,6 +120,7 @@ def _delete(
         changes.put("clearing", version.id, version)
         _set_hold(changes, version, None)
     if request.versions is None:
+        changes.put(production.KIND, request.name, None)
         _remember_deleted(changes, chosen[0], latest.version)
     return None
 

@@ -5,6 +5,7 @@ These versions are retained:
 * The newest versions, the best version, the last experiment's best version and version 0.
 * The base model of each unfinished round, and the version that the round produced.
 * The base model of an experiment's next round, and the models that its stragglers are training.
+* The version in production, and the one that it replaced.
 * For a while, each version created by a rollback.
 
 The newest versions are limited in number and in bytes (MODEL-038).
@@ -18,6 +19,7 @@ from typing import Final
 
 from roost.chassis.core import StateView
 from roost.chassis.pending_changes import PendingChanges
+from roost.model_server.core import production
 from roost.model_server.core.events import ExperimentStateReceived, RoundStateReceived
 from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import best_version
@@ -126,6 +128,7 @@ def versions_to_evict(
     awaited = [version for version in versions if version.publish_id in in_use]
     kept = [*newest[: min(limits.versions, MIN_NEWEST_VERSIONS)], best_version(versions)]
     kept += [version for version in newest if version.rank and version.rank.is_best][:1]
+    kept += [version for version in versions if production.is_protected(version, view)]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]
     evictable = [

@@ -13,6 +13,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.objective import VersionRank
 from roost.protocol.round.privacy import Spent
+from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.provenance import ModelCode
 from roost.wire.blob import Manifest
 
@@ -175,6 +176,13 @@ class AnsweredRequests:
     """The most recent requests from operators, oldest first."""
 
     last: tuple[AnsweredRequest, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ProductionAlias:
+    """The most recent promotions of one model, oldest first. The last one is in effect."""
+
+    promotions: tuple[Promotion, ...]
 
 
 @dataclass(frozen=True, slots=True)

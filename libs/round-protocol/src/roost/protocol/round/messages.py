@@ -18,6 +18,12 @@ from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
 from roost.protocol.round.preparation import Waiting
 from roost.protocol.round.privacy import Mechanisms, Spent
+from roost.protocol.round.promotion import (
+    MAX_HISTORY,
+    MAX_REASON_CHARS,
+    Promotion,
+    PromotionEvidence,
+)
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, DerivedId, Id, Sha256
@@ -555,6 +561,20 @@ class ModelLine(MessagePart):
 
     latest: int = Field(ge=0, le=MAX_VERSION)
     versions: tuple[ModelVersion, ...]
+    promotions: tuple[Promotion, ...] | None = Field(
+        default=None,
+        description=f"last {MAX_HISTORY} moves of the production alias; the final one is in effect",
+    )
+
+    @property
+    def production(self) -> ModelVersion | None:
+        """The version in production, or None if none has been promoted."""
+        number = self.promotions[-1].version if self.promotions else None
+        return next((version for version in self.versions if version.version == number), None)
+
+    def find_promotion(self, sha256: str) -> Promotion | None:
+        """Return the latest promotion of the file with this digest, even if it has been deleted."""
+        return next((p for p in reversed(self.promotions or ()) if p.sha256 == sha256), None)
 
     def has_noisy_evaluation(self, version: ModelVersion) -> bool:
         """Return whether a version's held-out metrics are presumed to have DP noise (DP-018).
@@ -609,10 +629,11 @@ class ModelAction(StrEnum):
 
     DELETE = "delete"
     RETAIN = "retain"
+    PROMOTE = "promote"
 
 
 class ModelRequest(Message):
-    """Request to delete versions, or to retain them in the broker (``fl/models/publish``)."""
+    """Request to delete, retain or promote versions (``fl/models/publish``)."""
 
     action: ModelAction = Field(strict=False)
     request_id: Id
@@ -624,20 +645,30 @@ class ModelRequest(Message):
         ]
         | None
     ) = Field(
-        default=None, description="default: delete the whole model, retain its latest version"
+        default=None, description="default: delete the whole model; otherwise its latest version"
     )
     seconds: Seconds = Field(
         default=600.0, description="how long to retain the chunks; 0 ends an earlier request"
     )
+    reason: Annotated[str, StringConstraints(max_length=MAX_REASON_CHARS)] | None = Field(
+        default=None, description="why the version is promoted"
+    )
+    evidence: PromotionEvidence | None = Field(
+        default=None, description="set by the coordinator for an automatic promotion"
+    )
+    if_sequence: Count | None = Field(
+        default=None,
+        description="promote only if the model's last promotion has this sequence; 0 for none",
+    )
 
 
 class ModelRequestOutcome(MessagePart):
-    """The model server's response to a request to delete or retain versions."""
+    """The model server's response to a request to delete, retain or promote versions."""
 
     request_id: Id
     action: ModelAction = Field(strict=False)
     name: ModelName
-    versions: Count = Field(default=0, description="number of versions deleted or retained")
+    versions: Count = Field(default=0, description="number of versions affected")
     size: Count = Field(default=0, description="their total size in bytes")
     code: Count | None = Field(default=None, description="reason code, if it was rejected")
     reason: str | None = None
@@ -661,6 +692,15 @@ class ModelIndex(Message):
     requests: tuple[ModelRequestOutcome, ...] | None = Field(
         default=None, description="outcomes of the latest requests to delete or retain versions"
     )
+    promotion_requests: tuple[ModelRequestOutcome, ...] | None = Field(
+        default=None,
+        description="outcomes of the latest requests to promote; omitted by earlier releases",
+    )
+
+    def find_outcome(self, request_id: str) -> ModelRequestOutcome | None:
+        """Return the outcome of a recent request, or None if it has not been answered."""
+        outcomes = (*(self.requests or ()), *(self.promotion_requests or ()))
+        return next((outcome for outcome in outcomes if outcome.request_id == request_id), None)
 
     def find(self, model_uri: str) -> ModelVersion | None:
         """Return the version published on the topic ``model_uri``, or None if there is none."""

@@ -95,5 +95,8 @@ NO_DISK_SPACE: Final = Refusal(
     347, "no_disk_space", "Free up space on the server, for example with `roost model delete`."
 )
 BAD_MODEL_REQUEST: Final = Refusal(348, "bad_model_request", "Change the request.")
+STALE_EVIDENCE: Final = Refusal(
+    349, "stale_evidence", "Compare the version with the one that is in production now."
+)
 
 ROUND_REFUSALS: Final = collect_refusals(globals())

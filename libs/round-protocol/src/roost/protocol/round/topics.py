@@ -104,6 +104,15 @@ QUANTIZED_MODEL: Final = Topic(
     about="Quantized (I8) copy of a model, published when a round requests it.",
     patterns=MODEL.patterns,
 )
+PRODUCTION_MODEL: Final = Topic(
+    "fl/models/{name}@production",
+    None,
+    (MODEL_SERVER,),
+    (ANYONE,),
+    retained=True,
+    about="The model version in production, or its manifest.",
+    patterns=(("name", MODEL_NAME_PATTERN),),
+)
 MODEL_INDEX: Final = Topic(
     "fl/models/index",
     ModelIndex,
@@ -229,7 +238,7 @@ TOPICS: Final = (
     ROUND_START, ROUND_EVALUATE, ROUND_UPDATE, ROUND_TOTAL, FORWARDED_UPDATE, ROUND_STATE,
     ROUND_COMPLETE, MODEL_PUBLISH, MODEL, QUANTIZED_MODEL, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT,
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
-    EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE,
+    EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE, PRODUCTION_MODEL,
     INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR,
 )  # fmt: skip
 

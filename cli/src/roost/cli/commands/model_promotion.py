@@ -1,0 +1,40 @@
+"""`roost model promote` and `roost model promotions`: the production alias and its history."""
+
+import click
+from roost.cli.options import CommandContext, with_broker_options
+from roost.client.model_storage import promote_version
+from roost.client.models import find_version, promotion_history
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME
+
+_name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
+
+
+@click.command("promote")
+@click.argument("version")
+@_name_option
+@click.option("--reason", help="Explanation for the audit log and the promotion history.")
+@with_broker_options
+def promote(call: CommandContext, version: str, name: str, reason: str | None) -> None:
+    """Put a model version in production.
+
+    Moves the model's `production` alias to VERSION: a number, a topic, `latest` or `best`. To undo
+    a promotion, promote the earlier version. No version is created, and `latest` does not change.
+    """
+    with call.connect() as connection:
+        chosen = find_version(connection, name, version)
+        promote_version(connection, chosen, reason, call.timeout_s)
+    call.out.result(chosen.model_dump(mode="json"), f"{chosen.topic} is in production")
+
+
+@click.command("promotions")
+@_name_option
+@with_broker_options
+def promotions(call: CommandContext, name: str) -> None:
+    """List a model's recent promotions and their evidence."""
+    with call.connect() as connection:
+        history = promotion_history(connection, name)
+    call.out.table(
+        ("time", "version", "previous", "why"),
+        [{**move.model_dump(mode="json"), "why": move.describe()} for move in history],
+        empty=f"no version of {name} is in production; see `roost model promote --help`",
+    )

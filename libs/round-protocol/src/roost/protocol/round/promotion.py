@@ -1,0 +1,64 @@
+"""A model's ``production`` alias, and the evidence behind each of its moves (MODEL-100 ff.)."""
+
+from typing import Final
+
+from pydantic import Field
+from roost.protocol.round.objective import Population, Split, metric_of
+from roost.wire.ids import DerivedId, Id, Sha256
+from roost.wire.message import Count, MessagePart
+
+PRODUCTION: Final = "production"
+MAX_HISTORY: Final = 20
+MAX_REASON_CHARS: Final = 500
+
+
+class VersionScore(MessagePart):
+    """A version's score in one evaluation round."""
+
+    version: Count
+    value: float = Field(description="value of the objective's metric")
+    samples: Count
+    round_id: DerivedId
+
+
+class PromotionEvidence(MessagePart):
+    """The scores of a candidate and of the incumbent, which is the version in production."""
+
+    experiment_id: Id
+    objective: str = Field(max_length=132, description="max:METRIC or min:METRIC")
+    population: Population
+    candidate: VersionScore
+    incumbent: VersionScore | None = Field(default=None, description="omitted if there was none")
+
+    def describe(self) -> str:
+        """Summarize the comparison in one line."""
+        new, old = self.candidate, self.incumbent
+        split = "test" if self.population.split is Split.TEST else "held-out"
+        digits = 8 if old and f"{old.value:.4g}" == f"{new.value:.4g}" else 4
+        against = f" against {old.value:.{digits}g} for version {old.version}" if old else ""
+        return (
+            f"{metric_of(self.objective)} {new.value:.{digits}g}{against} "
+            f"on {new.samples} {split} samples"
+        )
+
+
+class Promotion(MessagePart):
+    """One move of a model's production alias."""
+
+    sequence: Count = Field(description="1 for the model's first promotion, then 2, and so on")
+    version: Count
+    sha256: Sha256 = Field(description="digest of the version's file")
+    previous: Count | None = Field(default=None, description="version that it replaced")
+    time: str = Field(description="in ISO 8601")
+    requested_by: Id | None = Field(default=None, description="absent if the request named nobody")
+    reason: str | None = Field(default=None, description="the user's explanation")
+    evidence: PromotionEvidence | None = Field(
+        default=None, description="omitted for a manual promotion"
+    )
+
+    def describe(self) -> str:
+        """Explain in one line why the version was promoted."""
+        if self.evidence is not None:
+            return f"experiment {self.evidence.experiment_id}: {self.evidence.describe()}"
+        user = f" by {self.requested_by}" if self.requested_by else ""
+        return f"promoted manually{user}" + (f": {self.reason}" if self.reason else "")
