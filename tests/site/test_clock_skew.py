@@ -9,7 +9,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -96,9 +96,9 @@ def test_least_time_overrides_a_clock_that_is_behind(late: SecuredBroker) -> Non
     """BROKER-050."""
     show(late.folder, create_ca("elsewhere", NOW), FUTURE - YEAR, FUTURE)
     await_shown(late)
-    said = why(late, None)
+    before, said, after = datetime.now(UTC), why(late, None), datetime.now(UTC)
     assert "not yet valid" in said
-    assert f"clock shows {NOW:%Y-}" in said
+    assert any(f"clock shows {moment:%Y-%m-%d}" in said for moment in (before, after))
     assert "ROOST_LEAST_TIME" in said
     assert why(late, FUTURE) == "trusted"
     log_in(settings(late, FUTURE))
