@@ -11,15 +11,18 @@ from pydantic import TypeAdapter
 from roost.manager.core.events import BindingsRead
 from roost.manager.core.handle import ManagerCore
 
+from tests.manager.core.test_followed_inputs import contents, publish
 from tests.manager.core.test_service_membership import FILE, announce, counts, members, settle
 from tests.manager.world import World, bindings_of, make_world, starts, stops
 
 FOLDER = Path(__file__).parent / "services"
+FOLLOWING = FILE + 'inputs = [{ name = "c", topic = "config", follow = true }]\n'
 
 
 def record(file: Path) -> None:
     """Record a service that runs on a and b, and that a user cancelled on x."""
-    world = make_world(FILE)
+    world = make_world(FOLLOWING)
+    publish(world, "1")
     for name in "abx":
         announce(world, name)
     settle(world, "abx", 10)
@@ -73,6 +76,14 @@ def test_a_recorded_declaration_is_reconciled() -> None:
     assert members(world) == {"a": "1", "c": "1"}
     announce(world, "b")
     assert counts(world) == {"desired": 4, "running": 2, "pending": 1, "stopped": 1}
+
+
+def test_a_recorded_service_keeps_following_its_input() -> None:
+    world = resume("2", FOLLOWING)
+    assert contents(world) == "11"
+    publish(world, "2")
+    settle(world, "abcx")
+    assert contents(world) == "22"
 
 
 if __name__ == "__main__":

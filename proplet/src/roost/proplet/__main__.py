@@ -45,6 +45,7 @@ with gc_paused_for_imports():
         runtimes,
     )
     from roost.proplet.adapters.executor import Executor
+    from roost.proplet.adapters.followed_inputs import Handover
     from roost.proplet.adapters.images.store import create_image_store
     from roost.proplet.adapters.input_cache import MAX_UNUSED_S, InputCache
     from roost.proplet.adapters.input_fetching import InputFetcher
@@ -232,7 +233,12 @@ def build(
     )
     failed = FailedTasks(settings.state_dir / FAILED_DIR)
     states = ServiceStates(programs.folder, folders.root, context.clock, settings.keep_mb)
-    states.sweep()
+
+    def sweep_services() -> None:
+        states.sweep()
+        executor.followed_inputs.sweep()
+
+    sweep_services()
     executor = replace(
         executor,
         states=states,
@@ -301,7 +307,7 @@ def build(
         request_filters=request_filters,
         performers={
             Execute: executor.execute,
-            StopGuest: executor.stop,
+            StopGuest: Handover(executor.followed_inputs, executor.stop).stop,
             PutOff: executor.defer,
             SendOutputs: outputs.send,
             Discard: outputs.discard,
@@ -330,7 +336,7 @@ def build(
             egress_log,
             *sum_services,
             *upkeep.background,
-            PeriodicTask(_PRUNE_S, "service-states", states.sweep),
+            PeriodicTask(_PRUNE_S, "service-states", sweep_services),
             ServiceShutdown(executor, partial(_is_login_rejected, context)),  # stops first
         ),
     )

@@ -215,7 +215,7 @@ def _topic_lines(rights: Permissions, prefix: str, keyword: str = "topic") -> It
 
 def _service_permissions(workloads: WorkloadTopics) -> dict[str, Permissions]:
     manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, ANYONE).for_user(MANAGER)
-    manager.read += workloads.launches
+    manager.read += (*workloads.launches, *workloads.followed)
     return {
         MANAGER: _with_attributed(manager, workloads),
         FORWARDER: Permissions(list(workloads.sources), list(workloads.destinations)),
@@ -273,13 +273,18 @@ def _requester_permissions(
 def _with_workloads(rights: Permissions, workloads: WorkloadTopics) -> Permissions:
     """Extend a user's permissions to launch workloads and read their outputs.
 
-    Read access is added only for outputs that no topic table covers.
+    They may also publish followed inputs. No access is added to the topics of a topic table.
     """
     written = (RESULTS, *workloads.outputs, *workloads.totals, *workloads.destinations)
     results = (pattern.replace(USER, ANY) for pattern in written)
     tables = [topic.filter for topic in _ALL_TOPICS]
     readable = [pattern for pattern in results if not any(overlaps(pattern, t) for t in tables)]
-    return Permissions([*rights.read, *readable], [*rights.write, *workloads.launches])
+    followed = [
+        topic for topic in workloads.followed if not any(overlaps(topic, t) for t in tables)
+    ]
+    return Permissions(
+        [*rights.read, *readable, *followed], [*rights.write, *workloads.launches, *followed]
+    )
 
 
 def _viewer_permissions(name: str) -> Permissions:

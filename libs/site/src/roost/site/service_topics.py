@@ -13,7 +13,7 @@ from roost.protocol.task.workloads import ServiceResult
 from roost.site.paths import SitePaths
 from roost.site.secret_files import write_private
 
-READ_KINDS: Final = ("inputs", "readings")
+READ_KINDS: Final = ("inputs", "readings", "followed")
 ALL_KINDS: Final = (*READ_KINDS, "outputs")
 
 ServiceTopics = dict[str, dict[str, list[str]]]

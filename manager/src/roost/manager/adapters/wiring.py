@@ -15,6 +15,7 @@ from roost.manager.adapters.fleet_directory import DirectoryService
 from roost.manager.adapters.forwarder import CLIENT_ID, Forwarder
 from roost.manager.adapters.image_cache import ImageCache
 from roost.manager.adapters.image_inspector import ImageInspector
+from roost.manager.adapters.input_copies import InputCopies
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
 from roost.manager.adapters.proplet_metrics import GAUGES, LABEL, read_proplet_gauges
@@ -24,12 +25,15 @@ from roost.manager.bindings import Bindings, InvalidBindingsError
 from roost.manager.core.effects import (
     Alert,
     ApplyBindings,
+    CopyInput,
     InspectImage,
     OfferImage,
     ReadBindings,
     ReadClock,
     ResolveImage,
+    WatchInput,
     WithdrawImage,
+    WithdrawInputs,
 )
 from roost.manager.core.events import BindingsRead, ForwardDropped
 from roost.manager.core.fleet.eviction import MAX_KNOWN_PROPLETS
@@ -128,6 +132,7 @@ def build(
     )
     images.remove_partial_downloads()
     inspector = ImageInspector(images.registry, context.session, context.fetcher, context.clock)
+    inputs = InputCopies(context, settings.state_dir / "inputs")
     alerts = AlertSender(
         settings.alert_command, settings.alert_url, context.clock, context.stopping.wait
     )
@@ -163,6 +168,9 @@ def build(
             InspectImage: inspector.inspect,
             OfferImage: images.offer,
             WithdrawImage: images.withdraw,
+            WatchInput: inputs.watch,
+            CopyInput: inputs.copy,
+            WithdrawInputs: inputs.withdraw,
             ReadClock: WallClock(context.clock).read,
             Alert: alerts.send,
         },

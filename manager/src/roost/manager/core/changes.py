@@ -142,6 +142,10 @@ class ManagerChanges(pending_changes.PendingChanges):
         """Return how many entities of a kind there were before this event."""
         return len(self._view.all(kind))
 
+    def written(self, kind: str) -> list[tuple[str, Any]]:
+        """Return the ids and new states of the entities of a kind that this event changed."""
+        return list(self._puts[kind].items())
+
     def removed(self, kind: str) -> list[str]:
         """Return the ids of the entities of a kind that this event has deleted so far."""
         return [id_ for id_, state in self._puts.get(kind, {}).items() if state is None]

@@ -1,5 +1,6 @@
 """Roost's control topics, which tasks may not read or write and forwards may not target."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from roost.protocol.task.refusals import LAUNCH_TASK
@@ -34,6 +35,7 @@ def check_no_control_topics(request: TaskRequest) -> None:
     Raises:
         RejectedError: If an output or stream uses a control topic (``launch_task``).
     """
+    check_followed_topics(request)
     for output in request.outputs:
         _refuse_control(request, f"its output '{output.file}'", output.topic)
     if request.stream is not None:
@@ -44,6 +46,20 @@ def check_no_control_topics(request: TaskRequest) -> None:
                 text = f"task '{request.task_id}': it may not read '{topic[:200]}', which covers"
                 raise RejectedError(LAUNCH_TASK, f"{text} topics that are reserved for Roost")
             _check_placeholders(request.task_id, topic, request.stream.to)
+
+
+def check_followed_topics(request: TaskRequest, launch_filters: Iterable[str] = ()) -> None:
+    """Reject a service that would follow a topic on which the manager receives requests.
+
+    Raises:
+        RejectedError: If an input follows a control or launch topic (``launch_task``).
+    """
+    launches = list(launch_filters)
+    for topic in (str(item.topic) for item in request.followed_inputs):
+        reserved = (*_UNREADABLE, *launches, *attributed_filters(launches))
+        if topic.startswith("$") or any(overlaps(topic, own) for own in reserved):
+            text = f"task '{request.task_id}': it may not follow '{topic[:200]}'"
+            raise RejectedError(LAUNCH_TASK, f"{text}, which is reserved for Roost")
 
 
 def _check_placeholders(task_id: str, topic: str, to: str) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 # Images share blobs, so a single lane keeps a withdrawal from overlapping with an offer.
 _OFFERS: Final = "image offers"
+_INPUTS: Final = "followed inputs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,32 @@ class WithdrawImage:
 
 
 @dataclass(frozen=True, slots=True)
+class WatchInput:
+    """Subscribe to a followed topic, and publish the `stored` copies of its content."""
+
+    topic: str
+    stored: tuple[str, ...] = ()
+    lane: str = _INPUTS
+
+
+@dataclass(frozen=True, slots=True)
+class CopyInput:
+    """Store the latest message of a followed topic, and publish it as a blob."""
+
+    topic: str
+    lane: str = _INPUTS
+
+
+@dataclass(frozen=True, slots=True)
+class WithdrawInputs:
+    """Unsubscribe from followed topics, and delete the copies with the given digests."""
+
+    topics: tuple[str, ...]
+    copies: tuple[str, ...]
+    lane: str = _INPUTS
+
+
+@dataclass(frozen=True, slots=True)
 class ReadClock:
     """Read the wall clock."""
 
@@ -100,5 +127,5 @@ class Alert:
 
 SERVICE_EFFECTS = (
     ReadBindings, ApplyBindings, ResolveImage, OfferImage, WithdrawImage, ReadClock, Alert,
-    InspectImage,
+    InspectImage, WatchInput, CopyInput, WithdrawInputs,
 )  # fmt: skip

@@ -179,6 +179,24 @@ class ImageNotOffered:
 
 
 @dataclass(frozen=True, slots=True)
+class InputChanged:
+    """A message arrived on a topic that a service follows."""
+
+    at: float
+    topic: str
+
+
+@dataclass(frozen=True, slots=True)
+class InputCopied:
+    """A followed topic's message was copied, unless `problem` is set. No digest means cleared."""
+
+    at: float
+    topic: str
+    sha256: str | None = None
+    problem: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ClockRead:
     """The wall clock was read.
 

@@ -23,7 +23,7 @@ from roost.manager.core.dispatch import (
     images,
     start_requests,
 )
-from roost.manager.core.effects import SERVICE_EFFECTS
+from roost.manager.core.effects import SERVICE_EFFECTS, CopyInput
 from roost.manager.core.events import (
     BindingsApplied,
     BindingsRead,
@@ -38,6 +38,8 @@ from roost.manager.core.events import (
     ImageOffered,
     ImageResolved,
     ImageUnresolved,
+    InputChanged,
+    InputCopied,
     LaunchDecided,
     PresenceArrived,
     PresenceCleared,
@@ -47,6 +49,7 @@ from roost.manager.core.events import (
 from roost.manager.core.fleet import alerts, eviction, pacing, pages, proplet_records
 from roost.manager.core.handlers import (
     declared_services,
+    followed_inputs,
     held_launches,
     image_results,
     requests,
@@ -124,6 +127,7 @@ class ManagerCore:
         dispatcher.fill_free_slots(changes)
         membership.reconcile_changed_proplets(changes, event.at)
         rolling_updates.advance_affected_updates(changes, event.at)
+        followed_inputs.reconcile_changed_services(changes, event.at)
         _notify_ended(changes, event.at)
         dispatcher.fill_free_slots(changes)
         status.count_changes(changes, event.at)
@@ -141,6 +145,7 @@ def _notify_ended(changes: ManagerChanges, at: float) -> None:
             notified.add(task.id)
             schedules.on_task_ended(changes, task)
             dependencies.on_task_ended(changes, task, at)
+        followed_inputs.reconcile_changed_services(changes, at)  # A dependent may be a service.
 
 
 def _on_started(changes: ManagerChanges, event: Started) -> None:
@@ -158,6 +163,7 @@ def _on_connected(changes: ManagerChanges, event: Connected) -> None:
     dispatcher.on_connection_change(changes, up=True, at=event.at)
     start_requests.resend_pending_starts(changes, event.at)
     images.republish_images(changes)
+    followed_inputs.watch_all(changes)
     rolling_updates.on_connected(changes, event.at)
     proplet_records.schedule_silence_check(changes, event.at)
 
@@ -194,7 +200,7 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
 
 
 def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float) -> None:
-    """Handle a timer whose key ends with the id of an update, a held launch or a task."""
+    """Handle a timer whose key ends with a topic, or the id of an update, a launch or a task."""
     if event.key.startswith((rolling_updates.TIMER, rolling_updates.AWAITS_TIMER)):
         rolling_updates.advance_update(changes, event.key.partition(" ")[2], event.at)
     elif event.key.startswith((status.PUBLISH_TIMER, status.RETRY_TIMER)):
@@ -203,6 +209,8 @@ def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float
         status.count_member(changes, event.key.removeprefix(status.STEADY_TIMER), event.at)
     elif event.key.startswith(held_launches.TIMER):
         held_launches.on_timeout(changes, event.key.removeprefix(held_launches.TIMER), event.at)
+    elif event.key.startswith(followed_inputs.RETRY_TIMER):
+        changes.emit(CopyInput(event.key.removeprefix(followed_inputs.RETRY_TIMER)))
     elif event.key.startswith(START_TIMER):
         start_requests.on_resend_timer(changes, event.key.removeprefix(START_TIMER), event.at)
     else:
@@ -224,6 +232,7 @@ def _prune(changes: ManagerChanges, at: float) -> None:
         changes.emit(note("task.forgotten", "debug", task_id=task.id))
     eviction.evict_silent(changes, at)
     images.withdraw_unused_images(changes, at)
+    followed_inputs.withdraw_unused(changes)
     image_inspection.forget_unused(changes)
     changes.emit(SetTimer(_PRUNE, at + PRUNE_EVERY_S))
 
@@ -247,6 +256,8 @@ _HANDLERS: Final[Mapping[type[Any], Any]] = {
     ImageInspected: image_results.on_image_inspected,
     ImageOffered: image_results.on_image_published,
     ImageNotOffered: image_results.on_image_publish_failed,
+    InputChanged: followed_inputs.on_input_changed,
+    InputCopied: followed_inputs.on_input_copied,
     BindingsRead: _on_bindings,
     BindingsRefused: workloads_state.on_bindings_rejected,
     BindingsApplied: workloads_state.on_bindings_applied,

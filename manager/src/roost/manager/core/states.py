@@ -47,6 +47,10 @@ DECLARATION: Final = "declaration"
 """The services whose devices the manager reconciles."""
 INACTIVE_MEMBER: Final = "inactive_member"
 """The members of those services whose task has ended, by task id."""
+FOLLOWED: Final = "followed"
+"""The retained topics that services follow."""
+FOLLOWER: Final = "follower"
+"""The services that follow a topic."""
 
 # Volatile state, rebuilt after each start:
 
@@ -125,6 +129,28 @@ class InactiveMember:
     proplet: str
     reason: str | None
     is_stopped: bool
+
+
+@dataclass(frozen=True, slots=True)
+class FollowedTopic:
+    """A retained topic that services follow.
+
+    Attributes:
+        latest: The SHA-256 of its content, or None if it is empty or has not been read yet.
+        stored: The digests of its contents of which the manager has a copy.
+        problem: Why its latest message could not be copied, if it could not.
+    """
+
+    latest: str | None = None
+    stored: tuple[str, ...] = ()
+    problem: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Follower:
+    """A service with followed inputs. It does not retry the digests in `tried` after a rollback."""
+
+    tried: tuple[str | None, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,6 +310,8 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     HELD_LAUNCH: HeldLaunch,
     DECLARATION: Declaration,
     INACTIVE_MEMBER: InactiveMember,
+    FOLLOWED: FollowedTopic,
+    FOLLOWER: Follower,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})

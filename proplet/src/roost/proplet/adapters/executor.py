@@ -29,6 +29,7 @@ from roost.proplet.adapters.data.mounts import Mounts, select_mounts
 from roost.proplet.adapters.data.program_policy import compute_task_digest, raise_if_refused
 from roost.proplet.adapters.disk_space import DiskSpace
 from roost.proplet.adapters.energy import TaskEnergyMeter
+from roost.proplet.adapters.followed_inputs import FollowedInputs
 from roost.proplet.adapters.health import ServiceHealthMonitor, run_check_program
 from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
 from roost.proplet.adapters.logs.egress_log import (
@@ -48,6 +49,7 @@ from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import DataGuard
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
 from roost.proplet.core.events import GuestCompiling, HealthChecked, TaskPreparationDeferred
+from roost.proplet.core.followed_inputs import followed_digests
 from roost.proplet.errors import (
     DataRefusedError,
     DeadlineExceededError,
@@ -169,6 +171,11 @@ class Executor:
         """The number of attempts in progress."""
         return len(self._running)
 
+    @property
+    def followed_inputs(self) -> FollowedInputs:
+        """The stored inputs that services follow."""
+        return FollowedInputs(self.folders.root, self.transport, self.timeout_s)
+
     def is_busy(self) -> bool:
         """Return whether any task other than a long-running one is in progress."""
         return len(self._running) > len(self._services)
@@ -176,6 +183,8 @@ class Executor:
     def stop(self, effect: StopGuest) -> None:
         """Stop a run, or prevent it from starting. Services and streams get a grace period."""
         key = (effect.task_id, effect.attempt)
+        if not effect.next_inputs:
+            self.streams.held.release(effect.task_id)
         with self._lock:
             stopper = self._running.get(key)
             if stopper is None:
@@ -409,15 +418,20 @@ class Executor:
         runnable = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
         if interrupt.is_cancelled:  # its directory may have been removed; do not recreate it
             raise TaskStoppedError("stopped while fetching its image")
+        followed = followed_digests(spec)
         request = InputRequest(
             effect.task_id,
-            spec.inputs,
+            tuple(item for item in spec.inputs if item.name not in followed),
             folder.inputs,
             timeout_s=partial(self._fetch_timeout_s, effect.until),
             is_cancelled=lambda: interrupt.is_cancelled,
             link=not (isinstance(runnable, Program) and runnable.ignores_file_permissions),
         )
         self.inputs.fetch(request, self.transport)
+        if spec.is_service:
+            self.followed_inputs.provide(
+                effect.task_id, followed, folder.inputs, request.is_cancelled
+            )
         mounts, guard, access = self._authorize(spec, runnable)
         if spec.stream is not None and spec.stream.uses_local_broker:
             self.streams.local.connect()
@@ -544,12 +558,9 @@ class Executor:
                 run = replace(run, on_output=on_output)
             if stream is not None:
                 self._record_stream(effect, ready, stream.to)
-                run = replace(
-                    run,
-                    piped=stack.enter_context(
-                        self.streams.open(effect.task_id, stream, on_progress)
-                    ),
-                )
+                is_held = bool(followed_digests(effect.spec))
+                pipes = self.streams.open(effect.task_id, stream, on_progress, is_held=is_held)
+                run = replace(run, piped=stack.enter_context(pipes))
                 on_progress = None
             elif effect.spec.is_service:  # a service's unbounded output cannot go to a file
                 run = replace(run, piped=StdioPipes())

@@ -23,10 +23,17 @@ class Execute(TaskEffect):
 
 @dataclass(frozen=True, slots=True)
 class StopGuest:
-    """An effect that kills an attempt's guest, or prevents it from starting."""
+    """An effect that kills an attempt's guest, or prevents it from starting.
+
+    Attributes:
+        task_id: The task's id.
+        attempt: The attempt number.
+        next_inputs: The digests of the next version's followed inputs, to download first.
+    """
 
     task_id: str
     attempt: int
+    next_inputs: tuple[str, ...] = ()
 
     lane = "stop"  # must not queue behind the run that it stops
 

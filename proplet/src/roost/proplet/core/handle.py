@@ -40,6 +40,7 @@ from roost.proplet.core.events import (
     SharedStreamsChanged,
     UnreadOutputsChanged,
 )
+from roost.proplet.core.followed_inputs import stop_attempt
 from roost.proplet.core.lifecycle import LIFE, is_awaiting_files, report_preparing
 from roost.proplet.core.migrations import MIGRATIONS, TASK
 from roost.proplet.core.service_restarts import is_service
@@ -166,7 +167,7 @@ class PropletCore:
         before = changes.task(event.task_id)
         if isinstance(event, GuestStarted) and before and event.attempt < before.attempt:
             # A restart resumed a replaced run. A service's would block its successors forever.
-            changes.emit(StopGuest(event.task_id, event.attempt))
+            changes.emit(stop_attempt(event.task_id, event.attempt, before))
         if isinstance(event, StartRequested) and changes.is_starting(event.task_id, event.attempt):
             # The owner's policy may still refuse the image. After a `running` report, the manager
             # would not try another one (TASK-113).
@@ -328,4 +329,4 @@ def _stop_again(held: HeldTask) -> Iterator[StopGuest]:
     """
     ended_attempt = held.attempt if held.phase is Phase.STOPPED else held.attempt - 1
     if ended_attempt > 0:
-        yield StopGuest(held.task_id, ended_attempt)
+        yield stop_attempt(held.task_id, ended_attempt, held)

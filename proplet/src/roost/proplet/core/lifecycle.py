@@ -16,8 +16,9 @@ from roost.agent.lifecycle import (
 from roost.agent.reports import build_report, task_log_fields
 from roost.agent.task import AgentIdentity, HeldTask, Phase
 from roost.chassis.effects import ClearTimer, SetTimer, note
-from roost.proplet.core.effects import Execute, StopGuest
+from roost.proplet.core.effects import Execute
 from roost.proplet.core.events import PropletTaskTrigger, TaskPreparationDeferred
+from roost.proplet.core.followed_inputs import stop_attempt
 from roost.proplet.core.service_restarts import (
     end_backoff,
     is_service,
@@ -96,7 +97,8 @@ def _kill_before(action: Action) -> Action:
         step = action(held, event, me)
         if step.held == held:
             return step
-        return replace(step, effects=(StopGuest(held.task_id, held.attempt), *step.effects))
+        stop = stop_attempt(held.task_id, held.attempt, step.held)
+        return replace(step, effects=(stop, *step.effects))
 
     return kill
 

@@ -15,6 +15,8 @@ class MessageCode(StrEnum):
     """The task depends on tasks that have not finished."""
     AWAITING_IMAGE = "awaiting_image"
     """The manager is resolving or inspecting the image, or copying it to the broker."""
+    AWAITING_INPUT = "awaiting_input"
+    """A topic that the service follows has no retained message, or the manager cannot copy it."""
     DESELECTED = "deselected"
     """A service was stopped on a device that its declaration no longer selects."""
     AWAITING_RETRY = "awaiting_retry"

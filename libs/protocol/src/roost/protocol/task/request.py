@@ -31,7 +31,7 @@ from roost.protocol.task.stream_topics import (
     may_overlap,
 )
 from roost.protocol.task.sums import PrivateSum
-from roost.wire.ids import MAX_DERIVED_LENGTH, DerivedId, Id
+from roost.wire.ids import MAX_DERIVED_LENGTH, DerivedId, Id, Sha256
 from roost.wire.message import Count, Message, MessagePart
 from roost.wire.topic import matches, overlaps
 
@@ -62,12 +62,22 @@ class TaskInput(MessagePart):
     blob: BlobRef | None = Field(default=None, description="owner/sha256 of a blob")
     text: Text | None = Field(default=None, description="the content as text")
     base64: Text | None = Field(default=None, description="the content in base64")
+    follow: bool | None = Field(
+        default=None,
+        strict=False,  # bindings substitute strings
+        description="true: update the service whenever the retained message of `topic` changes",
+    )
+    followed_sha256: Sha256 | None = Field(
+        default=None, description="digest of the followed content in use; the manager sets it"
+    )
 
     @model_validator(mode="after")
     def _one_source(self) -> Self:
         given = [name for name in _SOURCES if getattr(self, name) is not None]
         if len(given) != 1:
             raise ValueError(f"input '{self.name}' needs exactly one of {', '.join(_SOURCES)}")
+        if self.follow and (self.topic is None or PROPLET_FIELD in self.topic):
+            raise ValueError(f"input '{self.name}' can follow only a topic without {PROPLET_FIELD}")
         return self
 
     def inline_content(self) -> bytes | None:
@@ -301,6 +311,17 @@ class TaskSpec(MessagePart):
         if self.stream is not None and self.stream.uses_local_broker and not self.is_service:
             raise ValueError("only a task with restart 'always' can use local topics")
         return self
+
+    @model_validator(mode="after")
+    def _only_services_follow_inputs(self) -> Self:
+        if self.followed_inputs and not self.is_service:
+            raise ValueError("only a task with restart 'always' can follow an input")
+        return self
+
+    @property
+    def followed_inputs(self) -> tuple[TaskInput, ...]:
+        """The inputs whose changes cause a rolling update."""
+        return tuple(item for item in self.inputs if item.follow)
 
     @property
     def is_service(self) -> bool:

@@ -9,7 +9,7 @@ from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.field_types import Attempt, Images, ShortText, TopicName
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Usage
-from roost.protocol.task.request import TaskOutput, TaskStream
+from roost.protocol.task.request import TaskInput, TaskOutput, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import AnyJson, Count, Message, MessagePart, SafeInt, Seconds
@@ -137,6 +137,9 @@ class TaskState(Message):
     stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")
     extended_stream: TaskStream | None = Field(
         default=None, description="replaces `stream` if older clients cannot parse it (STREAM-011)"
+    )
+    followed_inputs: tuple[TaskInput, ...] | None = Field(
+        default=None, description="inputs that a service follows, with the digests of its version"
     )
 
 

@@ -134,7 +134,7 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
     match parts:
         case ("data",) | ("proplets", _, "data"):
             return not with_data
-        case ("proplets", _, "state", "images" | "derived" | "printed" | "failed") | (
+        case ("proplets", _, "state", "images" | "derived" | "printed" | "failed" | "followed") | (
             "proplets",
             _,
             "state",

@@ -11,6 +11,7 @@ Table = dict[str, Any]
 IDENTIFYING_KEYS: Final[Mapping[str, tuple[tuple[str, ...], ...]]] = {
     "launch": (("topic",),),
     "forward": (("from", "to"), ("from",)),
+    "follow": (("topic",),),
     "schedule": (("name",),),
     "service": (("name",),),
     "inputs": (("name",), ("topic",)),

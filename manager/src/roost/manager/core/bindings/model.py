@@ -125,17 +125,20 @@ def output_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
 
 def secure_sum_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
     """Yield the output topics that receive only a secure sum, never one device's output."""
-    outputs = task.get("outputs")
-    for item in outputs.items if isinstance(outputs, TemplateList) else ():
-        topic = item.get("topic") if isinstance(item, TemplateObject) and item.get("sum") else None
-        if isinstance(topic, TemplateScalar):
-            yield topic
+    return _topics_of_files(task, "outputs", "sum")
 
 
-def _topics_of_files(task: TemplateObject, name: str) -> Iterator[TemplateScalar]:
+def followed_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
+    """Yield the input topics that a task template may follow."""
+    return _topics_of_files(task, "inputs", "follow")
+
+
+def _topics_of_files(
+    task: TemplateObject, name: str, having: str = "topic"
+) -> Iterator[TemplateScalar]:
     files = task.get(name)
     for item in files.items if isinstance(files, TemplateList) else ():
-        topic = item.get("topic") if isinstance(item, TemplateObject) else None
+        topic = item.get("topic") if isinstance(item, TemplateObject) and item.get(having) else None
         if isinstance(topic, TemplateScalar):
             yield topic
 
@@ -245,6 +248,7 @@ class Binding:
         services: Its long-running tasks.
         typos: Its misspelled defaults. Earlier releases accepted them, so they may not prevent
             startup.
+        follows: The topic filters that services launched by request may follow.
     """
 
     file: str
@@ -254,6 +258,7 @@ class Binding:
     schedules: tuple[ScheduleRule, ...] = ()
     services: tuple[ServiceRule, ...] = ()
     typos: tuple[BindingProblem, ...] = ()
+    follows: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

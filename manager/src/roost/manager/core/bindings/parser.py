@@ -30,14 +30,16 @@ from roost.manager.core.bindings.string_templates import (
     is_valid_field_name,
     parse,
 )
+from roost.manager.core.control_topics import is_control_topic
 from roost.manager.core.schedule_planning import read_schedule
+from roost.protocol.task.field_types import check_filter
 from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import spelling_hint
 
-_FILE_KEYS: Final = ("launch", "forward", "schedule", "service", "extends")
+_FILE_KEYS: Final = ("launch", "forward", "follow", "schedule", "service", "extends")
 _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
 _LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject", "confirm_charges")
 _FORWARD_KEYS: Final = ("from", "to")
@@ -68,7 +70,9 @@ TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "invoke": TEXT,
     "writable_root": FLAG,
     "env": {"*": TEXT},
-    "inputs": [{"name": TEXT, "topic": TEXT, "blob": TEXT, "text": TEXT, "base64": TEXT}],
+    "inputs": [
+        {"name": TEXT, "topic": TEXT, "blob": TEXT, "text": TEXT, "base64": TEXT, "follow": FLAG}
+    ],
     "outputs": [_OUTPUT],
     "mounts": [TEXT],
     "stream": {"topics": [TEXT], "to": TEXT, "lines": TEXT, "readers": TEXT},
@@ -124,6 +128,7 @@ def parse_binding(source: BindingSource) -> Binding:
     forwards = tuple(reader.forward(*entry) for entry in reader.tables(document, "forward"))
     schedules = [reader.schedule(*entry) for entry in reader.tables(document, "schedule")]
     services = [reader.service(*entry) for entry in reader.tables(document, "service")]
+    follows = tuple(reader.follow(*entry) for entry in reader.tables(document, "follow"))
     reader.unknown_keys(document, _FILE_KEYS, ())
     if reader.problems:
         raise InvalidBindingsError(reader.problems)
@@ -135,6 +140,7 @@ def parse_binding(source: BindingSource) -> Binding:
         tuple(filter(None, schedules)),
         tuple(filter(None, services)),
         tuple(_typos(source, launches)),
+        follows,
     )
 
 
@@ -254,6 +260,17 @@ class _Reader:
                 self.add_problem(
                     (*path, index, "when"), 'write it as when = { field = ["pattern"] }'
                 )
+
+    def follow(self, path: Path, table: Mapping[str, Any]) -> str:
+        self.unknown_keys(table, ("topic",), path)
+        topic = self.text(table, "topic", path)
+        try:
+            check_filter(topic)
+        except ValueError as error:
+            self.add_problem((*path, "topic"), str(error))
+        if topic.startswith(("+", "#", "$")) or is_control_topic(topic):
+            self.add_problem((*path, "topic"), f"{topic!r:.80} covers topics reserved for Roost")
+        return topic
 
     def forward(self, path: Path, table: Mapping[str, Any]) -> ForwardRule:
         self.unknown_keys(table, _FORWARD_KEYS, path)

@@ -8,6 +8,7 @@ from roost.manager.core.bindings.model import (
     Bindings,
     LaunchRule,
     TemplateScalar,
+    followed_topics,
     input_topics,
     output_topics,
     secure_sum_topics,
@@ -37,6 +38,7 @@ class WorkloadTopics:
         outputs: Topics that tasks write.
         totals: Topics for the sums of task outputs, which tasks do not write themselves.
         readings: Topics that streams read, for sensors to write. Here ``%u`` is the sensor.
+        followed: Topics that services follow, which the manager reads for them.
     """
 
     launches: tuple[str, ...] = ()
@@ -46,6 +48,7 @@ class WorkloadTopics:
     outputs: tuple[str, ...] = ()
     totals: tuple[str, ...] = ()
     readings: tuple[str, ...] = ()
+    followed: tuple[str, ...] = ()
 
 
 def topics_of(bindings: Bindings) -> WorkloadTopics:
@@ -70,7 +73,13 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
         *(topic for rule in launches for topic in _filters(rule, stream_sources(rule.task))),
         *(_with_user(topic) for task in planned if task.stream for topic in task.stream.topics),
     ]
+    followed = [
+        *(topic for binding in bindings.files for topic in binding.follows),
+        *(topic for rule in launches for topic in _filters(rule, followed_topics(rule.task))),
+        *(str(item.topic) for task in planned for item in task.followed_inputs),
+    ]
     return WorkloadTopics(
+        followed=_unique(_replace_levels(topic, {USER: _ANY}) for topic in followed),
         launches=_unique(rule.topic for rule in launches),
         sources=_unique(rule.source for rule in forwards),
         destinations=_unique(rule.to for rule in forwards),

@@ -21,6 +21,7 @@ from roost.manager.core.dispatch.images import (
     is_mutable_tag,
     mark_image_for_republish,
 )
+from roost.manager.core.dispatch.input_pinning import input_wait_reason
 from roost.manager.core.events import Heartbeat, PresenceArrived, ReportArrived
 from roost.manager.core.fleet import eviction, offline_task_status, pacing, proplet_records
 from roost.manager.core.legacy_messages import is_component_refusal
@@ -124,7 +125,8 @@ def _wait(changes: ManagerChanges, task: Task, at: float) -> Task:
 
 def try_dispatch(changes: ManagerChanges, task: Task, at: float) -> Task:
     """Dispatch a queued task if a proplet can take it; return the resulting task."""
-    if task.status is not TaskStatus.QUEUED or at < (task.again_at or 0.0):
+    is_due = task.status is TaskStatus.QUEUED and at >= (task.again_at or 0.0)
+    if not is_due or input_wait_reason(changes, task.request):
         return task
     if task.request.proplets is not None:
         return _expand_group(changes, task, at)
@@ -268,6 +270,8 @@ def _why_waiting(changes: ManagerChanges, task: Task, at: float) -> tuple[Messag
     if _awaits_confirmation(changes, task):
         reason = "the device has a privacy budget, and the launch is not confirmed yet"
         return MessageCode.AWAITING_CONFIRMATION, reason
+    if input_reason := input_wait_reason(changes, task.request):
+        return MessageCode.AWAITING_INPUT, input_reason
     image_reason = image_wait_reason(changes, task)
     if image_reason is not None:
         return MessageCode.AWAITING_IMAGE, image_reason

@@ -7,6 +7,7 @@ from hashlib import sha256
 
 from roost.manager.core.bindings.model import ServiceRule
 from roost.manager.core.changes import ManagerChanges
+from roost.manager.core.dispatch.input_pinning import unpinned
 from roost.manager.core.events import BindingsRead, RequestReceived
 from roost.manager.core.handlers.requests import cancel, has_task_ended, launch
 from roost.manager.core.handlers.workloads_state import current_workloads_state, record_rejection
@@ -91,7 +92,7 @@ def _unchanged_result(service: Task, rule: ServiceRule, digest: str) -> ServiceR
             return result(result="rolled_back", message=_NEEDS_EDIT)
         # Earlier releases recorded a mere restart as the service's launch.
         moved = placement_of(rule.request) != placement_of(service.request)
-        if moved or not is_same_version(rule.request, service.request):
+        if moved or not is_same_version(rule.request, unpinned(service.request)):
             return result(result="unchanged", message=_OVERRIDDEN)
     return result(result="unchanged")
 

@@ -10,7 +10,7 @@ from roost.manager.core.bindings.launch_expansion import expand_launch_message, 
 from roost.manager.core.bindings.message_fields import fields_read_by
 from roost.manager.core.bindings.model import LaunchRule
 from roost.manager.core.changes import ManagerChanges
-from roost.manager.core.control_topics import check_no_control_topics
+from roost.manager.core.control_topics import check_followed_topics, check_no_control_topics
 from roost.manager.core.dispatch import secure_sums
 from roost.manager.core.dispatch.dependencies import admit_tasks, check_dependencies
 from roost.manager.core.dispatch.dispatcher import dispatch_or_report_waiting
@@ -338,7 +338,7 @@ def launch(
         request = next(iter(requests := tuple(requests)))
         if request.task_id == key and request.update is not None:
             check_may_manage(order.requester, service, "update")
-            check_may_run(order.requester, (request,))
+            _check_allowed(changes, order, (request,))
             rolling_updates.start_update(changes, service, request, cause, order.at)
             changes.put(LAUNCH_KIND, record, LaunchRecord(digest, order.at, 1, stays_up=True))
             clear_rejected_launch(changes, digest, order.at)
@@ -347,8 +347,16 @@ def launch(
         _launched_before(changes, order, key, same=is_same)
         clear_rejected_launch(changes, digest, order.at)
         return
-    check_may_run(order.requester, requests := tuple(requests))
+    _check_allowed(changes, order, requests := tuple(requests))
     _launch_new(changes, record, requests, cause, order.at)
+
+
+def _check_allowed(
+    changes: ManagerChanges, order: RequestReceived, requests: tuple[TaskRequest, ...]
+) -> None:
+    check_may_run(order.requester, requests)
+    for request in requests:
+        check_followed_topics(request, (rule.topic for rule in changes.bindings.launches))
 
 
 def _with_declaring_file(changes: ManagerChanges, cause: Launch) -> Launch:

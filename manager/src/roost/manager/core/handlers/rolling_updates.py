@@ -21,6 +21,7 @@ from roost.manager.core.dispatch.images import (
     is_mutable_tag,
     request_digest,
 )
+from roost.manager.core.dispatch.input_pinning import input_wait_reason, pin_latest
 from roost.manager.core.placement.proplet import ONLINE_S, Proplet, is_offline, quiet_since
 from roost.manager.core.rolling_update_planning import (
     DeviceProgress,
@@ -76,6 +77,7 @@ def start_update(
     """
     if service.request.proplets is not None and request.proplet is not None:
         request = request.model_copy(update={"proplet": None, "proplets": (request.proplet,)})
+    request = pin_latest(changes, request)
     moves = placement_of(request) != placement_of(service.request)
     ongoing: RollingUpdate | None = changes.get(UPDATE, service.id)
     if moves:
@@ -211,6 +213,9 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
         return
     if not changes.link.up or any(map(is_mutable_tag, update.request.images)):
         return  # resumes after reconnecting or resolving the image
+    if reason := input_wait_reason(changes, update.request):
+        _publish_status(changes, id_, update, UpdateState.UPDATING, at, reason)
+        return
     before, next_step = update, _step(changes, update, at)
     if not update.awaits and _has_run_out(next_step):
         update = _with_selected_devices(changes, update, at)  # Devices may have come or gone.

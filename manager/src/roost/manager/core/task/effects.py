@@ -203,6 +203,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         outputs=(task.outputs or None) if task.status is TaskStatus.SUCCEEDED else None,
         stream=_stream(task, extended=False),
         extended_stream=_stream(task, extended=True),
+        followed_inputs=task.request.followed_inputs or None,
     )
 
 

@@ -20,6 +20,7 @@ from roost.manager.core.task.group import (
 )
 from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.health import ServiceStatus
+from roost.protocol.task.presence import IMAGE_OWNER
 from roost.protocol.task.report import FailureReason, Report, Usage
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskRequest, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
@@ -221,13 +222,8 @@ class Task:
 
     @property
     def inputs(self) -> tuple[TaskInput, ...]:
-        """The task's inputs, with the current proplet's id substituted into their topics."""
-        return tuple(
-            item.model_copy(update={"topic": item.topic.replace(PROPLET_FIELD, self.proplet)})
-            if item.topic and self.proplet
-            else item
-            for item in self.request.inputs
-        )
+        """The task's inputs, as the current proplet fetches them."""
+        return tuple(_input_for(item, self.proplet) for item in self.request.inputs)
 
     @property
     def outputs(self) -> tuple[TaskOutput, ...]:
@@ -388,6 +384,14 @@ TaskEvent = (
     | TooFewPropletsMatched
     | MemberEnded
 )
+
+
+def _input_for(item: TaskInput, proplet: str | None) -> TaskInput:
+    if item.follow:
+        return TaskInput(name=item.name, blob=f"{IMAGE_OWNER}/{item.followed_sha256}")
+    if item.topic and proplet:
+        return item.model_copy(update={"topic": item.topic.replace(PROPLET_FIELD, proplet)})
+    return item
 
 
 def new_task(

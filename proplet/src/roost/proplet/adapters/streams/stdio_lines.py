@@ -23,8 +23,10 @@ from roost.protocol.task.request import LineFormat
 MAX_WAITING_BYTES: Final = 4 * 1024 * 1024
 MAX_LINE_BYTES: Final = 262_144
 _PIPE_BYTES: Final = 65_536
+_MAX_PIPE_BYTES: Final = 17 * _PIPE_BYTES
+"""More than a pipe holds, which is 16 pages of up to 64 KiB."""
 _POLL_S: Final = 0.01
-_UNREAD: Final = "the program stopped before it read all messages"
+UNREAD: Final = "the program stopped before it read all messages"
 
 
 @dataclass(slots=True)
@@ -104,6 +106,7 @@ class StdinWriter:
         self._counts = counts
         self._lines: deque[bytes] = deque()
         self._size = 0
+        self._written = bytearray()
         self._changed = threading.Condition()
         self._ended = False
         self._thread = threading.Thread(target=self._write, name="stream", daemon=True)
@@ -112,9 +115,6 @@ class StdinWriter:
     def put(self, line: bytes) -> None:
         """Queue a line for the program's stdin, dropping the oldest lines if the queue is full."""
         with self._changed:
-            if self._ended:
-                self._counts.drop(_UNREAD)
-                return
             self._lines.append(line)
             self._size += len(line)
             while self._size > MAX_WAITING_BYTES:
@@ -128,27 +128,33 @@ class StdinWriter:
             self._ended = True
             self._changed.notify()
 
-    def close(self) -> None:
-        """Close the pipe after the program has exited, and count the lines that it left unread."""
+    def close(self) -> list[bytes]:
+        """Close the pipe after the program has exited, and return the lines that it left unread."""
         with self._changed:
-            queued = len(self._lines)
+            queued = list(self._lines)
             self._lines.clear()
             self.end_input()
         if sys.platform != "win32":  # Windows has no streams.
             os.set_blocking(self.read_end, False)
-        in_pipe, is_writing = 0, True
+        in_pipe, is_writing = b"", True
         while is_writing:
             self._thread.join(_POLL_S)
             is_writing = self._thread.is_alive()
             with contextlib.suppress(BlockingIOError):
                 while chunk := os.read(self.read_end, _PIPE_BYTES):
-                    in_pipe += chunk.count(b"\n")
+                    in_pipe += chunk
         os.close(self.read_end)
-        self._counts.read -= in_pipe
-        self._counts.drop(self._counts.trouble or _UNREAD, queued + in_pipe)
+        unread = [line + b"\n" for line in in_pipe.split(b"\n")[:-1]]
+        self._counts.read -= len(unread)
+        if unread and self._written[-len(in_pipe) - 1 : -len(in_pipe)].strip(b"\n"):
+            del unread[0]
+            self._counts.drop(self._counts.trouble or UNREAD)
+        return unread + queued
 
     def _write(self) -> None:
         while rest := memoryview(self._next_chunk()):
+            del self._written[:-_MAX_PIPE_BYTES]  # It shows where the first unread line begins.
+            self._written += rest
             while rest:
                 rest = rest[os.write(self._write_end, rest) :]
         os.close(self._write_end)

@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,12 +15,8 @@ from roost.proplet.adapters.streams.load_balancing import PRESENCES, StreamLoadB
 from roost.proplet.adapters.streams.local_broker import LocalBroker
 from roost.proplet.adapters.streams.spool import DEFAULT_MAX_BYTES, Spool
 from roost.proplet.adapters.streams.spool_file import SPOOL_DIR
-from roost.proplet.adapters.streams.stdio_lines import (
-    StdinWriter,
-    StdoutSplitter,
-    StreamStats,
-    format_line,
-)
+from roost.proplet.adapters.streams.stdio_lines import StdoutSplitter, StreamStats, format_line
+from roost.proplet.adapters.streams.stream_input import HeldInputs, StreamInput
 from roost.proplet.guest.output_capture import OnProgress, StdioPipes
 from roost.protocol.task.request import Readers, TaskStream
 from roost.protocol.task.stream_topics import LOCAL_PREFIX, is_local
@@ -54,6 +50,7 @@ class TaskStreamManager:
         spool = Spool(spools / "site.db", session, spool_bytes)
         self._site = BrokerLink(session, spool, self._record_filters)
         self.local = LocalBroker(local_broker_file, spools / "local.db", spool_bytes)
+        self.held = HeldInputs()
         self._recorded: frozenset[str] = frozenset()
         self._shared_streams = 0
         self._lock = threading.RLock()
@@ -74,7 +71,12 @@ class TaskStreamManager:
 
     @contextmanager
     def open(
-        self, task_id: str, stream: TaskStream, on_progress: OnProgress | None
+        self,
+        task_id: str,
+        stream: TaskStream,
+        on_progress: OnProgress | None,
+        *,
+        is_held: bool = False,
     ) -> Iterator[StdioPipes]:
         """Connect a task's stdin and stdout to its topics for the duration of the context.
 
@@ -87,6 +89,7 @@ class TaskStreamManager:
             stream: The topics to read and the topic to publish to.
             on_progress: Called every ten seconds with the stream's statistics, if they changed.
                 None if they must stay on the device.
+            is_held: Whether the messages that this run does not read wait for the task's next run.
         """
         site_topics = tuple(topic for topic in stream.topics if not is_local(topic))
         groups = filter(None, (site_topics, stream.local_topics))
@@ -95,13 +98,16 @@ class TaskStreamManager:
         # An unrestricted version of the task must not report the counts of a restricted one.
         name = task_id if on_progress else f"{task_id} (private)"
         is_shared = stream.readers is Readers.ONE
+        identity = (name, stream.lines, is_shared, [(link.session, f) for link, f in sources])
+        held = self.held.take(task_id, identity) if is_held else None
+        stdin = held or StreamInput(identity)
 
         def receive(message: ReceivedMessage) -> None:
             if not is_shared or self.sharing.is_assigned_here(task_id, message):
                 try:
                     stdin.put(format_line(message, stream.lines))
                 except ValueError as error:
-                    stats.drop(str(error))
+                    stdin.drop(str(error))
 
         def publish(payloads: Sequence[bytes]) -> None:
             spool.append(name, stream.to.removeprefix(LOCAL_PREFIX), payloads)
@@ -116,17 +122,19 @@ class TaskStreamManager:
             stats = stack.enter_context(spool.attach(name))
             stack.enter_context(_reporting(report, on_progress))
             stack.callback(spool.wait_for_broker, name)
-            stdin = stack.enter_context(closing(StdinWriter(stats)))
+            if is_held:
+                stack.callback(self.held.hold, task_id, stdin)
+            read_end = stack.enter_context(stdin.attach(stats, is_held=is_held))
             stdout = StdoutSplitter(publish, stream.lines, stats)
             if is_shared:
                 stack.enter_context(self._following_presences())
-            for link, filters in sources:
-                stack.enter_context(link.read(filters, receive))
+            for link, filters in () if held else sources:
+                stdin.subscriptions.enter_context(link.read(filters, receive))
                 _wait_subscribed(link.session, task_id)
             if is_shared:  # Only now may other devices leave a share of the messages to this one.
                 self.sharing.begin(task_id)
                 stack.callback(self.sharing.end, task_id)
-            yield StdioPipes(stdin.read_end, stdout.take, stdin.end_input)
+            yield StdioPipes(read_end, stdout.take, stdin.end_input)
             stdout.flush()
 
     def _link_for(self, topic: str) -> BrokerLink:
