@@ -48,7 +48,7 @@ def test_task_schema_covers_every_request_field() -> None:
     assert TASK_SCHEMA["limits"].keys() == Limits.model_fields.keys()
     assert TASK_SCHEMA["health"].keys() == HealthCheck.model_fields.keys()
     assert TASK_SCHEMA["update"].keys() == UpdatePolicy.model_fields.keys()
-    assert TASK_SCHEMA["inputs"][0].keys() == TaskInput.model_fields.keys()
+    assert TASK_SCHEMA["inputs"][0].keys() == TaskInput.model_fields.keys() - {"followed_sha256"}
     assert TASK_SCHEMA["outputs"][0].keys() == TaskOutput.model_fields.keys()
 
 
@@ -322,7 +322,7 @@ def test_check_reports_errors_from_every_file(tmp_path: Path) -> None:
     (tmp_path / "d.toml").write_text(MINIMAL)
     found = [str(problem) for problem in check(tmp_path)]
     assert found == [
-        "a.toml:1: unknown key 'x'; known: launch, forward, schedule, service, extends",
+        "a.toml:1: unknown key 'x'; known: launch, forward, follow, schedule, service, extends",
         "b.toml:1: this forward creates a loop: a/+ -> a/b",
         "c.toml:1: cannot be read: Is a directory",
     ]
