@@ -94,6 +94,7 @@ def test_devices_with_different_classes_train_one_model(roost, running, files, t
     write_images(tmp_path / "b", "cat/1.png")
     succeed("data", "import", "a", "--mount", "pets", "--proplet", "proplet-1")
     succeed("data", "import", "b", "--mount", "pets", "--proplet", "proplet-2", "--model", "pets")
+    assert all("pets" in row["mounts"] for row in succeed("proplet", "list", "--json").json)
     assert "3 images of 3 × 32 × 32" in succeed("data", "list").out
     succeed(
         "data",
@@ -107,7 +108,8 @@ def test_devices_with_different_classes_train_one_model(roost, running, files, t
         "1,2,2",
         "--replace",
     )
-    succeed("experiment", "start", "--data", "pets", "--rounds", 1)
+    answer = succeed("experiment", "start", "--data", "pets", "--rounds", 1)
+    assert "from 2 updates" in answer.out, answer
     succeed("data", "import", "b", "--mount", "new", "--proplet", "proplet-2", "--model", "pets")
     answer = succeed("experiment", "start", "--data", "new", "--model", "pets", "--rounds", 1)
     assert "proplet-1 is left out: it has no data in 'new'" in answer.err

@@ -18,7 +18,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.device import allowed_programs
-from roost.site.device.program_availability import is_program_advertised
+from roost.site.device.program_availability import is_advertised
 from roost.site.device_enrollment import DeviceFolder, render_systemd_unit
 from roost.site.state_dir import StateDir
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
@@ -209,9 +209,9 @@ def test_allow_waits_until_online_proplets_advertise_the_program(broker: BrokerL
         say(wire, "gone", status="offline")
         say(wire, "another")
         asked = ("quick", "slow", "gone", "new")
-        assert not is_program_advertised(wire, "x", asked, 0.1)
+        assert not is_advertised(wire, "x", asked, 0.1)
         say(wire, "slow", "y", "x")
-        assert is_program_advertised(wire, "x", asked, 60)
+        assert is_advertised(wire, "x", asked, 60)
 
 
 @pytest.mark.system

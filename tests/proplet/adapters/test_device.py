@@ -331,9 +331,11 @@ def test_a_changed_rule_is_announced_before_the_next_telemetry(sampled):
 
 def test_a_new_mount_is_announced_before_the_next_telemetry(sampled):
     """Otherwise an experiment would leave out a device whose data was just imported."""
-    os.utime(sampled.folder, (0, 0))  # The file system's clock may not tick during the test.
+    (sampled.folder / ".staged").mkdir()
+    os.utime(sampled.folder, (0, 0))
     sampled.sampler.poll_mounts()
-    (sampled.folder / "photos").mkdir()
+    (sampled.folder / ".staged").rename(sampled.folder / "photos")
+    os.utime(sampled.folder, (0, 0))  # The file system's clock need not tick.
     sampled.sampler.poll_rules()
     assert "photos" in sampled.posted[-1].mounts
 

@@ -22,7 +22,7 @@ from roost.client.tasks import parse_task
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import LAUNCH
 from roost.simulation.digits_data import partition_digits
-from roost.site.device.program_availability import is_program_advertised
+from roost.site.device.program_availability import is_advertised
 from roost.site.device_enrollment import DeviceFolder, enroll
 from roost.site.invitations import InvitationUrl
 from roost.site.mosquitto import find_mosquitto
@@ -89,7 +89,7 @@ class House:
     def await_program(self, name: str) -> None:
         """Wait until the PC may run a program."""
         with self.roost.wire() as wire:
-            assert is_program_advertised(wire, name, ["pc"], DEADLINE_S)
+            assert is_advertised(wire, name, ["pc"], DEADLINE_S)
 
 
 @pytest.fixture(scope="module")

@@ -244,6 +244,15 @@ def import_(  # noqa: PLR0913 - an option each
         if append and append.declared() and (removed := run_append(append, study=None).removed):
             call.out.note(f"rows removed by the limit: {removed}")
     _warn_if_unused(call, proplet, data)
+    _wait_until_advertised(call, mount, proplet)
+
+
+def _wait_until_advertised(call: CommandContext, mount: str, proplet: str | None) -> None:
+    """Wait until a running local proplet advertises a dataset, or training would leave it out."""
+    if proplet and call.state.running_pid() and (instance := call.state.read_instance()):
+        from roost.site.device.program_availability import wait_until_advertised  # noqa: PLC0415 - only where a Roost runs
+
+        wait_until_advertised(instance.broker, mount, [proplet], "mounts")
 
 
 def _check_destination(

@@ -42,13 +42,13 @@ class Mounts:
         """Return the current mounts. A new directory is picked up without a restart."""
         return find_mounts(self.data_dir)
 
-    def stamp(self) -> tuple[int, ...]:
+    def stamp(self) -> tuple[object, ...]:
         """Return a value that changes with the rules file and with the data directory's entries."""
-        try:
-            status = None if self.data_dir is None else self.data_dir.stat()
-        except OSError:
-            status = None
-        entries = () if status is None else (status.st_ino, status.st_mtime_ns, status.st_nlink)
+        entries: tuple[object, ...] = ()
+        if self.data_dir is not None:
+            with suppress(OSError):  # The names reveal a rename within one tick of the clock.
+                status = self.data_dir.stat()
+                entries = (status.st_ino, status.st_mtime_ns, *sorted(self.data_dir.iterdir()))
         return (*self.rules.stamp(), *entries)
 
     def guarded(self) -> tuple[str, ...]:
