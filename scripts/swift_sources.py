@@ -20,7 +20,7 @@ FUNCTION = re.compile(r"^(?!static|typedef|enum|INLINE)\w[\w *]*?\b(\w+)\(", re.
 
 def wanted() -> dict[str, str]:
     """Return the expected contents of the generated files, by file name."""
-    sources = sorted(GUEST.rglob("*.c"))
+    sources = sorted(path for path in GUEST.rglob("*.c") if path.parent.name != "serving")
     functions = {name for path in sources for name in FUNCTION.findall(path.read_text())} - {"main"}
     renamed = "".join(f"#define {name} roost_training_{name}\n" for name in sorted(functions))
     digest = RECORD.read_text().split()[0]

@@ -16,6 +16,7 @@
 #include "data/preparation.h"
 #include "base/random.h"
 #include "privacy/sum_input.h"
+#include "serving/serve.h"
 #include "tables/table.h"
 #include "tables/table_summary.h"
 #include "formats/text.h"
@@ -234,7 +235,7 @@ static bool report_privacy_cost(const char *mode, const char *subset) {
     const char *wanted = getenv("ROOST_COST");
     if (wanted == NULL) return false;
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    if (strcmp(mode, "predict") == 0) {
+    if (strcmp(mode, "predict") == 0 || strcmp(mode, "serve") == 0) {
         fail(EXIT_BAD_INPUT, "predictions have no noise, so they cannot use data with a privacy "
                              "budget; put the samples in another mount");
     }
@@ -254,7 +255,8 @@ int main(int argc, char **argv) {
     const char *mode = argc > 1 ? argv[1] : "train";
     bool is_evaluation = strcmp(mode, "evaluate") == 0;
     bool is_prediction = strcmp(mode, "predict") == 0;
-    if (argc > (is_evaluation || is_prediction ? 3 : 2)) {
+    bool is_serving = strcmp(mode, "serve") == 0;
+    if (argc > (is_evaluation || is_prediction || is_serving ? 3 : 2)) {
         fail(EXIT_BAD_INPUT, "one argument at most: train, evaluate, predict or describe; evaluate "
                              "may be followed by all or held_out, and predict by a count or raw");
     }
@@ -262,6 +264,9 @@ int main(int argc, char **argv) {
     if (strcmp(mode, "train") == 0) run_training();
     else if (is_evaluation) run_evaluation(argc > 2 ? argv[2] : NULL);
     else if (is_prediction) run_prediction(argc > 2 ? argv[2] : NULL);
+#ifndef ROOST_MAIN /* An app that embeds the guest has no streams. */
+    else if (is_serving) run_serving(argc > 2 ? argv[2] : NULL);
+#endif
     else if (strcmp(mode, "memory") == 0) report_memory();
     else report_on_table(mode);
     return 0;

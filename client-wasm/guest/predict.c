@@ -29,11 +29,8 @@ static size_t parse_top(const char *argument) {
     return (size_t)top;
 }
 
-/* Describes an MLP in a graph's terms. */
-static graph_info describe_mlp(const model *m) {
-    if (m->schema != NULL) {
-        fail(EXIT_BAD_INPUT, "this model takes the columns of a table; use `roost model predict`");
-    }
+graph_info describe_model(const model *m) {
+    if (m->graph != NULL) return *graph_describe(m->graph);
     return (graph_info){.input_size = m->net.layers[0].inputs,
                         .output_size = m->net.layers[m->net.depth - 1].outputs,
                         .target_size = 1,
@@ -55,8 +52,7 @@ static void put_float(FILE *out, const char *before, double value) {
     fprintf(out, "%s%s", before, text);
 }
 
-/* Returns the best class that ranks after `previous`, or the best of all if that is `count`. */
-static size_t next_best(const float *z, size_t count, size_t previous) {
+size_t next_best(const float *z, size_t count, size_t previous) {
     size_t best = count;
     for (size_t k = 0; k < count; k++) {
         bool is_after =
@@ -83,6 +79,14 @@ static void put_top(FILE *out, const float *z, size_t count, size_t top) {
     fputc(']', out);
 }
 
+void put_position_classes(FILE *out, const float *z, size_t count, size_t positions) {
+    for (size_t i = 0; i < positions; i++) {
+        fprintf(out, "%s%zu", i == 0 ? "\"classes\":[" : ",",
+                next_best(z + i * count, count, count));
+    }
+    fputc(']', out);
+}
+
 static void put_classes(FILE *out, const graph_info *info, const dataset *data, const float *z,
                         size_t top) {
     size_t count = info->classes;
@@ -94,11 +98,7 @@ static void put_classes(FILE *out, const graph_info *info, const dataset *data, 
         return;
     }
     size_t positions = data->features < info->input_size ? data->features : info->target_size;
-    for (size_t i = 0; i < positions; i++) {
-        fprintf(out, "%s%zu", i == 0 ? "\"classes\":[" : ",",
-                next_best(z + i * count, count, count));
-    }
-    fputc(']', out);
+    put_position_classes(out, z, count, positions);
     if (info->has_token_input) put_top(out, z + (positions - 1) * count, count, top);
 }
 
@@ -106,7 +106,7 @@ static double output_value(const graph_info *info, float z) {
     return info->loss == GRAPH_BCE_WITH_LOGITS ? portable_sigmoid(z) : (double)z;
 }
 
-static void put_values(FILE *out, const graph_info *info, const float *z) {
+void put_values(FILE *out, const graph_info *info, const float *z) {
     for (size_t i = 0; i < info->output_size; i++) {
         put_float(out, i == 0 ? "\"values\":[" : ",", output_value(info, z[i]));
     }
@@ -119,8 +119,7 @@ static void require_finite(float value, size_t sample) {
          sample);
 }
 
-/* The anomaly score is the mean squared error of the reconstruction. */
-static double anomaly_score(const graph_info *info, const float *input, const float *z) {
+double anomaly_score(const graph_info *info, const float *input, const float *z) {
     double squares = 0;
     for (size_t i = 0; i < info->output_size; i++) {
         double error = output_value(info, z[i]) - (double)input[i];
@@ -145,14 +144,9 @@ static void put_prediction(FILE *out, const graph_info *info, const dataset *dat
     fputs("}\n", out);
 }
 
-void run_prediction(const char *argument) {
-    size_t top = parse_top(argument);
-    hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    if (h.is_private) fail(EXIT_BAD_INPUT, "predictions have no noise; remove \"dp_sgd\"");
-    model *m = read_model(IN_DIR "/model");
-    graph_info info = m->graph == NULL ? describe_mlp(m) : *graph_describe(m->graph);
-    dataset data = load_samples(m, &info, &h);
-    runner r = open_runner(m, &data, evaluation_batch_size(m, &h, data.count), GRAPH_EVALUATION);
+static void write_predictions(model *m, dataset data, const hyperparams *h, size_t top) {
+    graph_info info = describe_model(m);
+    runner r = open_runner(m, &data, evaluation_batch_size(m, h, data.count), GRAPH_EVALUATION);
     sample_set batch = new_sample_set(r.batch_size);
     FILE *out = open_output(path);
     enable_block_buffering(out);
@@ -169,5 +163,46 @@ void run_prediction(const char *argument) {
     }
     close_output(out, path);
     close_runner(&r);
+    free(batch.order);
+}
+
+static model *loaded_model;
+
+void run_prediction(const char *argument) {
+    size_t top = parse_top(argument);
+    hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
+    if (h.is_private) fail(EXIT_BAD_INPUT, "predictions have no noise; remove \"dp_sgd\"");
+    model *m = loaded_model = read_model(IN_DIR "/model");
+    if (m->schema != NULL) {
+        fail(EXIT_BAD_INPUT, "this model takes the columns of a table; use `roost model predict`");
+    }
+    graph_info info = describe_model(m);
+    dataset data = load_samples(m, &info, &h);
+    write_predictions(m, data, &h, top);
     printf("{\"event\":\"predicted\",\"num_samples\":%zu}\n", data.count);
 }
+
+#ifdef __wasm__
+#define EXPORT __attribute__((export_name("predict_again")))
+
+/* Repeats a finished `predict` of a graph on a new predict.npy, without loading the model again. */
+EXPORT void predict_again(size_t top) {
+    if (loaded_model == NULL || loaded_model->graph == NULL || top > MAX_TOP) {
+        fail(EXIT_BAD_INPUT, "predict_again needs an earlier predict with a graph model");
+    }
+    hyperparams h = parse_hyperparams(NULL);
+    npy_file x = npy_open(DATA_DIR "/train/predict.npy", "save the samples there");
+    size_t count = x.array.rows * x.array.columns;
+    unsigned char *items = reallocate(NULL, count, x.array.item_size, "the samples");
+    fseek(x.stream, x.start, SEEK_SET);
+    if (fread(items, x.array.item_size, count, x.stream) != count) {
+        fail(EXIT_BAD_INPUT, "cannot read %s", x.array.path);
+    }
+    fclose(x.stream);
+    x.array.data = items;
+    dataset data = graph_samples(graph_describe(loaded_model->graph), x.array, &h);
+    write_predictions(loaded_model, data, &h, top);
+    free(data.table);
+    free(items);
+}
+#endif

@@ -5,8 +5,23 @@
 #ifndef ROOST_PREDICT_H
 #define ROOST_PREDICT_H
 
+#include "model/model.h"
+
 /* `argument` is the number of most probable classes to list, "raw" for the model's outputs as
  * float32, or NULL. */
 void run_prediction(const char *argument);
+
+/* Describes any model in a graph's terms. */
+graph_info describe_model(const model *m);
+
+/* Returns the best class that ranks after `previous`, or the best of all if that is `count`. */
+size_t next_best(const float *z, size_t count, size_t previous);
+
+/* Returns the mean squared error of an autoencoder's reconstruction. */
+double anomaly_score(const graph_info *info, const float *input, const float *z);
+
+/* Write the JSON members "values" and "classes". */
+void put_values(FILE *out, const graph_info *info, const float *z);
+void put_position_classes(FILE *out, const float *z, size_t count, size_t positions);
 
 #endif

@@ -74,6 +74,7 @@ class Job:
     """What the model is called below /in."""
     cache: Path | None = None
     """The folder that becomes `/cache`, if there is one."""
+    stdin: bytes = b""
 
 
 @functools.cache
@@ -113,6 +114,8 @@ def _start(root: Path, job: Job, random_get: Callable[[int, int], int] | None) -
         given = job.hyperparams
         env["HYPERPARAMS"] = given if isinstance(given, str) else json.dumps(given)
     wasi.env = list(env.items())
+    (root / "stdin").write_bytes(job.stdin)
+    wasi.stdin_file = str(root / "stdin")
     wasi.stdout_file = str(root / "stdout")
     wasi.stderr_file = str(root / "stderr")
     wasi.preopen_dir(str(root / "in"), "/in", False)  # noqa: FBT003 - positional only

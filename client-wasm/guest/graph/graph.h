@@ -104,6 +104,9 @@ void graph_close(graph_session *s);
 const float *graph_forward(graph_session *s, const float *inputs, size_t rows,
                            uint64_t dropout_seed);
 
+/* Makes an invalid lookup index set `*flag` instead of failing. NULL restores the default. */
+void graph_catch_bad_indices(bool *flag);
+
 /* Scores the last forward pass against rows * target_size targets. Unless `sample_losses` is NULL,
  * it receives each sample's summed loss. */
 graph_score graph_loss(graph_session *s, const float *targets, double *sample_losses);

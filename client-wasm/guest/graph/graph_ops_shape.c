@@ -110,9 +110,17 @@ static void lookup_plan(graph_value *v, size_t batch_size) {
     graph_set_shape(v, shape);
 }
 
+static bool *bad_index_flag;
+
+void graph_catch_bad_indices(bool *flag) { bad_index_flag = flag; }
+
 /* Indices are data, so both passes check them. */
 static size_t checked_index(const graph_value *v, float index, size_t length) {
     if (!(index >= 0 && index < (float)length) || index != (float)(size_t)index) {
+        if (bad_index_flag != NULL) {
+            *bad_index_flag = true;
+            return 0;
+        }
         fail_unless_private("token id or index %g is out of range: node %zu of the model accepts "
                             "integers from 0 to %zu",
                             (double)index, v->node->index, length - 1);

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "9aa9446cc2b197d6de0a0215ab558a1ecac1e17b3a0339979af17c9d837aa3b8";
+    return "53a08cc825d68846e09fe968dde902f536cb0f68cebce3fc0fabb966dd7c73bd";
 }

@@ -16,6 +16,7 @@
 #define all_finite roost_training_all_finite
 #define allocate roost_training_allocate
 #define allocate_gradients roost_training_allocate_gradients
+#define anomaly_score roost_training_anomaly_score
 #define append_bytes roost_training_append_bytes
 #define append_text roost_training_append_text
 #define apply_gradient roost_training_apply_gradient
@@ -49,6 +50,7 @@
 #define dense_backward roost_training_dense_backward
 #define dense_forward roost_training_dense_forward
 #define derived_seed roost_training_derived_seed
+#define describe_model roost_training_describe_model
 #define enable_block_buffering roost_training_enable_block_buffering
 #define encode_topk roost_training_encode_topk
 #define evaluate roost_training_evaluate
@@ -75,6 +77,7 @@
 #define graph_add_rows roost_training_graph_add_rows
 #define graph_arithmetic_operators roost_training_graph_arithmetic_operators
 #define graph_backward roost_training_graph_backward
+#define graph_catch_bad_indices roost_training_graph_catch_bad_indices
 #define graph_close roost_training_graph_close
 #define graph_convolution_operators roost_training_graph_convolution_operators
 #define graph_describe roost_training_graph_describe
@@ -146,6 +149,7 @@
 #define new_sample_set roost_training_new_sample_set
 #define new_table roost_training_new_table
 #define new_tensor roost_training_new_tensor
+#define next_best roost_training_next_best
 #define next_held_out roost_training_next_held_out
 #define next_random roost_training_next_random
 #define npy_integer roost_training_npy_integer
@@ -164,11 +168,14 @@
 #define parse_steps roost_training_parse_steps
 #define parse_tensor_file roost_training_parse_tensor_file
 #define power_of_two roost_training_power_of_two
+#define predict_again roost_training_predict_again
 #define predict_batch roost_training_predict_batch
 #define prepare_optimizer roost_training_prepare_optimizer
 #define put_cached roost_training_put_cached
 #define put_json_string roost_training_put_json_string
 #define put_metrics roost_training_put_metrics
+#define put_position_classes roost_training_put_position_classes
+#define put_values roost_training_put_values
 #define random_below roost_training_random_below
 #define read_column roost_training_read_column
 #define read_features roost_training_read_features

@@ -1,0 +1,10 @@
+/* Prints a prediction in the model's names and units, like `roost model answer`. */
+#ifndef ROOST_ANSWER_H
+#define ROOST_ANSWER_H
+
+#include "signature.h"
+
+/* Prints the members of a JSON object for the finite outputs `z`. */
+void print_prediction(const signature *s, const float *sample, const float *z);
+
+#endif

@@ -1,0 +1,37 @@
+/* A model's signature: the names, units and scaling of its inputs and outputs. */
+#ifndef ROOST_SIGNATURE_H
+#define ROOST_SIGNATURE_H
+
+#include "../model/model.h"
+#include "../tables/table_schema.h"
+
+typedef struct {
+    column column;
+    double low, high; /* the expected range, after scaling */
+    string_list missing, codes, levels; /* from a data dictionary; each code stands for a level */
+} input_column;
+
+/* The arrangement of rows in a sample (DATASET-030). */
+typedef struct {
+    size_t rows;
+    bool is_time_last;
+} window_layout;
+
+typedef struct {
+    graph_info info; /* also for an MLP */
+    bool is_table;
+    input_column *inputs;
+    size_t count; /* of `inputs`; 0 if the model takes an unnamed vector */
+    column output; /* for a graph, only its classes */
+    window_layout window, forecast;
+    string_list names, targets; /* of the inputs, and of those that the model forecasts */
+} signature;
+
+/* Reads the signature from a model's file. Fails if the guest cannot serve the model. */
+signature read_signature(const model *m, file_bytes file);
+
+static inline size_t window_index(window_layout w, size_t columns, size_t row, size_t at) {
+    return w.is_time_last ? at * w.rows + row : row * columns + at;
+}
+
+#endif
