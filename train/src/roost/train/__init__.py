@@ -30,6 +30,7 @@ from roost.train.model_loading import load
 from roost.train.people import split_by_person
 from roost.train.progress_output import ProgressStdout
 from roost.train.project_sources import PROJECT_SOURCES
+from roost.train.serving import serve
 from roost.train.table_split import split_table
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
@@ -57,6 +58,7 @@ __all__ = [
     "round_number",
     "rounds",
     "seed",
+    "serve",
     "settings",
     "shard",
     "split_by_person",

@@ -1,7 +1,7 @@
 """`roost model`: create, publish, export and roll back model versions, and run inference."""
 
 import sys
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +10,7 @@ from roost.cli.commands import (
     model_dictionary,
     model_graph_predict,
     model_promotion,
+    model_serve,
     model_storage,
     model_torch,
 )
@@ -83,6 +84,7 @@ def group() -> None:
 
 group.add_command(model_promotion.promote)
 group.add_command(model_promotion.promotions)
+group.add_command(model_serve.serve)
 group.add_command(model_storage.delete)
 group.add_command(model_storage.retain)
 
@@ -459,8 +461,10 @@ def answer(call: CommandContext, name: str) -> None:
     version as soon as it is published, and exits at the end of the input. For a converted model,
     the object has "text", "image" (a file in base64), "readings" (a list of rows) or "numbers".
     """
-    with call.connect() as connection:
-        newest = LatestModelPredictor(connection, name, call.timeout_s)
+    with (
+        call.connect() as connection,
+        closing(LatestModelPredictor(connection, name, call.timeout_s)) as newest,
+    ):
         for line in sys.stdin:
             if line.strip():
                 print(to_json_line(newest.predict_line(line)), flush=True)

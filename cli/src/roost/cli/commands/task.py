@@ -14,17 +14,14 @@ from roost.cli.project_options import PROJECT_SECTION, pop_project, project_opti
 from roost.cli.table_rows import format_for_display, newest_tasks, task_rows, warn_if_truncated
 from roost.cli.tasks.follow import (
     first_long_error_in_full,
-    follow_rolling_update,
     follow_task,
-    follow_task_group,
     format_task,
     report_task_outcome,
     show_retained_output,
     stream_group_output,
 )
+from roost.cli.tasks.launch import launch_task
 from roost.cli.tasks.request import build_task_request, request_options
-from roost.cli.tasks.secure_sums import follow_sum_task
-from roost.cli.wait_with_progress import wait_for_task
 from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
@@ -34,21 +31,9 @@ from roost.client.services import restart_service
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import load_snapshot
 from roost.client.state.read_model import EntityKind
-from roost.client.state.watch import (
-    stream_output,
-    subscribe_task,
-    subscribe_task_group,
-    task_changes,
-)
-from roost.client.tasks import (
-    cancel_task,
-    fetch_task_output,
-    get_task_state,
-    prepare_task,
-    rerun_task,
-)
+from roost.client.state.watch import stream_output, subscribe_task, task_changes
+from roost.client.tasks import cancel_task, fetch_task_output, get_task_state, rerun_task
 from roost.protocol.task.state import TaskStatus
-from roost.protocol.task.topics import LAUNCH
 from roost.site.output_file import open_output_file
 
 _MAX_LISTED = 20
@@ -102,34 +87,7 @@ def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -
     )
     options |= {} if project is None else {"image": UNPACKED_IMAGE}
     request = build_task_request(file, options, call.state.broker)
-    name, several = request.task_id, request.proplets is not None
-    with call.connect() as connection:
-        request, is_update = prepare_task(
-            connection, request, call.out.note, prefer_sum=True, project=project
-        )
-        if is_update:
-            return follow_rolling_update(call, connection, request, detach=detach)
-        detach = detach or request.is_service
-        if several:
-            subscribe_task_group(connection, retained=False)
-        else:
-            subscribe_task(connection, name, retained=False)
-        connection.publish(LAUNCH.template, request)
-        if request.is_summed and not detach:
-            return follow_sum_task(call, connection, request)
-        with call.hint_on_interrupt(f"task watch {name}", f"task cancel {name}"):
-            if several:
-                code = follow_task_group(
-                    call, connection, name, call.timeout_s, accepted_only=detach
-                )
-            else:
-                code = report_task_outcome(
-                    call,
-                    wait_for_task(connection, call.out, name, call.timeout_s, accepted_only=detach),
-                )
-    if request.is_service and code == 0:
-        call.out.note(f"check its health with `roost task show {name}{call.target_flags}`")
-    return code
+    return launch_task(call, request, project, detach=detach)
 
 
 launch = copy(run)

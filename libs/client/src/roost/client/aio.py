@@ -207,6 +207,7 @@ class Models(_AsyncWrapper[model_api.Models]):
     delete = _wrap_method(model_api.Models.delete)
     retain = _wrap_method(model_api.Models.retain)
     predict = _wrap_method(model_api.Models.predict)
+    serve = _wrap_method(model_api.Models.serve)
 
 
 class Stats(_AsyncWrapper[stats_api.Stats]):

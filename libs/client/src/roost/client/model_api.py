@@ -15,6 +15,7 @@ from roost.client.errors import UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.model_download import resumable_download, save_model
+from roost.client.model_serving import serving_request
 from roost.client.model_storage import delete_model, promote_version, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.example_input import InputOptions
@@ -30,6 +31,7 @@ from roost.client.models import (
     roll_back,
 )
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.projects.packing import Project
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
@@ -41,10 +43,12 @@ from roost.client.tabular.model_builder import (
     model_from_sample,
     publish_tabular_model,
 )
+from roost.client.tasks import Tasks
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.tensorfile import Array
+from roost.protocol.task.state import TaskState
 from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table, read_sample
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.model_dictionary import columns_from_dictionary
@@ -462,6 +466,31 @@ class Models:
             version = find_version(wire, name, str(which))
             retain_version(wire, version, seconds, RESPONSE_TIMEOUT_S)
         return version
+
+    def serve(
+        self,
+        name: str,
+        program: str | Path | Project | None = None,
+        *,
+        read: str | Sequence[str] = (),
+        publish: str | None = None,
+        **request: object,
+    ) -> TaskState:
+        """Serve a model's production version on devices, and return the service's first state.
+
+        Args:
+            name: The model's name.
+            program: A project folder or `program:NAME` that calls `fl.serve`; None for the guest.
+            read: The topic filters of the inputs; by default, `$local/NAME/readings`.
+            publish: The topic of the answers; by default, `$local/NAME/predictions`.
+            **request: Other fields of the task request, such as `selector` and `proplets`. By
+                default, all devices serve. A second call updates the service.
+        """
+        with self._connect() as wire:
+            fields = serving_request(
+                wire, name, program, read=read, publish=publish, fields=request, note=log_notice
+            )
+        return Tasks(self._connect).submit(fields)
 
     def predict(
         self,

@@ -3,6 +3,7 @@
 from roost.client.errors import UsageError
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.inference import predict_record, require_schema
+from roost.client.modeling.loaded_graph import LoadedGraph
 from roost.client.modeling.sample_inference import predict_sample
 from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import find_version
@@ -25,14 +26,22 @@ class LatestModelPredictor:
         """
         self._wire, self._timeout_s = wire, timeout_s
         self._name = name
+        self._graph: LoadedGraph | None = None
         self._fetch()
         wire.subscribe(MODEL_INDEX.template)
 
+    def close(self) -> None:
+        """Unload the model."""
+        if self._graph is not None:
+            self._graph.close()
+
     def _fetch(self) -> None:
+        self.close()
         self._version = find_version(self._wire, self._name, "latest")
         self._model = open_for_inference(self._wire, self._version, self._timeout_s)
-        self._is_graph = self._model.metadata.get("architecture") == GRAPH
-        if not self._is_graph:
+        is_graph = self._model.metadata.get("architecture") == GRAPH
+        self._graph = LoadedGraph(self._model) if is_graph else None
+        if not is_graph:
             require_schema(self._model)
 
     def predict_line(self, line: str) -> dict[str, object]:
@@ -52,10 +61,11 @@ class LatestModelPredictor:
                 "error": "expected a JSON object with a value for each column",
                 "line": line[:200],
             }
-        echo = {key: value for key, value in row.items() if key != "image" or not self._is_graph}
+        echo = {key: value for key, value in row.items() if key != "image" or not self._graph}
         try:
-            if self._is_graph:
-                prediction = predict_sample(self._model, row)
+            if self._graph:
+                with self._graph.in_use():
+                    prediction = predict_sample(self._model, row)
                 return {**echo, "prediction": prediction, "model": self._version.topic}
             return {**predict_record(self._model, row), "model": self._version.topic}
         except (TableError, UsageError) as error:

@@ -20,7 +20,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 from roost.client.errors import UsageError
-from roost.client.modeling.local_guest import run_local_guest
+from roost.client.modeling.loaded_graph import input_of, run_prediction
 from roost.datasets import DatasetError, ModelInput, SeriesOptions, prepare_text
 from roost.datasets.images import convert_image
 from roost.datasets.pixel_depth import DepthConverter
@@ -59,13 +59,13 @@ def predict_samples(model: Model, x: NDArray[Any], top: int = DEFAULT_TOP) -> li
         UsageError: If the samples do not fit the model.
         DatasetError: If the model is not a graph model.
     """
-    spec = ModelInput.from_metadata(model.metadata)
+    spec = input_of(model)
     return [_describe(spec, line, top) for line in _run(model, x, top)]
 
 
 def predict_numbers(model: Model, numbers: Sequence[float]) -> GraphPrediction:
     """Run inference on one flattened sample of floats. See `predict_samples`."""
-    size = math.prod(ModelInput.from_metadata(model.metadata).shape)
+    size = math.prod(input_of(model).shape)
     if len(numbers) != size:
         raise UsageError(f"the model takes {size} numbers, got {len(numbers)}")
     return predict_samples(model, np.array([numbers], np.float32))[0]
@@ -83,7 +83,7 @@ def predict_images(
         DatasetError: If the model does not take images, or a file is not an image.
         OSError: If a file cannot be read.
     """
-    spec = ModelInput.from_metadata(model.metadata)
+    spec = input_of(model)
     spec.require_kind("image")
     files = (Path(image).expanduser() if isinstance(image, str) else image for image in images)
     predictions, depth = [], DepthConverter(spec.pixel_range)
@@ -108,7 +108,7 @@ def predict_texts(
     Raises:
         DatasetError: If the model does not take text, or a text is empty.
     """
-    spec = ModelInput.from_metadata(model.metadata)
+    spec = input_of(model)
     predictions, losses = [], None
     if spec.tokenizer:
         window = math.prod(spec.shape)
@@ -154,7 +154,7 @@ def predict_series(
         TableError: If the file is not a table, or does not fit the model.
         OSError: If the file cannot be read.
     """
-    spec, options = ModelInput.from_metadata(model.metadata), options or SeriesOptions()
+    spec, options = input_of(model), options or SeriesOptions()
     file = Path(path).expanduser()
     if math.prod(spec.shape) == len(spec.columns):  # A window of one row cannot mix sources.
         options = replace(options, source=options.source or NO_SOURCE)
@@ -190,15 +190,14 @@ def _batches(items: Iterable[T], spec: ModelInput) -> Iterator[list[T]]:
 def _run(model: Model, x: NDArray[Any], top: int) -> list[GraphPrediction]:
     if not 1 <= top <= MAX_TOP:
         raise UsageError(f"the number of classes to list must be from 1 to {MAX_TOP}, got {top}")
-    files = run_local_guest(model, {"predict": x}, ["predict", str(top + 2)], {})
-    return [json.loads(line) for line in files["predictions"].splitlines()]
+    return [json.loads(line) for line in run_prediction(model, x, top + 2).splitlines()]
 
 
 def _forecast(
     model: Model, spec: ModelInput, x: NDArray[Any], layout: WindowLayout
 ) -> list[GraphPrediction]:
     """Read raw outputs, since the guest would score a forecast as long as its input."""
-    raw = run_local_guest(model, {"predict": x}, ["predict", "raw"], {})["predictions"]
+    raw = run_prediction(model, x, 0)
     values, count = np.frombuffer(raw, "<f4").astype(np.float64), len(layout.columns)
     if not np.isfinite(values).all():
         raise UsageError("the input values are too large for the model")

@@ -6,7 +6,7 @@ import json
 import re
 import tempfile
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -21,6 +21,10 @@ from roost.protocol.round.model import Model, encode_model
 
 _IDS: Final = {"ROUND_ID": "check", "MODEL_URI": "fl/models/check_v0", "PROPLET_ID": "local"}
 _HYPERPARAMS_ERROR: Final = re.compile(r"HYPERPARAMS: (.*?)(?: \(at byte \d+\))?\.?$")
+
+_Arrays = Mapping[str, NDArray[Any]]
+GuestCall = Callable[[_Arrays, str, Sequence[int]], dict[str, bytes]]
+"""Stores a dataset, calls an export with arguments, and returns the files in /out."""
 
 
 @dataclass(frozen=True)
@@ -74,6 +78,15 @@ def run_local_guest(
         UsageError: If Wasmtime is not installed, or the guest fails.
         WaitTimeoutError: If the guest exceeds the timeout of `limit_local_guests`.
     """
+    with open_local_guest(model, args, hyperparams) as call:
+        return call(arrays, "_start", ())
+
+
+@contextmanager
+def open_local_guest(
+    model: Model | None, args: Sequence[str], hyperparams: Mapping[str, Any]
+) -> Iterator[GuestCall]:
+    """Yield a function that calls the exports of one guest instance. See `run_local_guest`."""
     try:
         import wasmtime  # noqa: PLC0415 - optional, and slow to load
     except ImportError as error:
@@ -87,8 +100,6 @@ def run_local_guest(
             wasi.preopen_dir(str(root / name), f"/{name}")
         if model is not None:
             (root / "in/model").write_bytes(encode_model(model))
-        for name, array in arrays.items():
-            np.save(root / "data/train" / name, np.ascontiguousarray(array))
         wasi.argv = ["fl-client", *args]
         wasi.env = [*_IDS.items(), ("HYPERPARAMS", json.dumps(hyperparams))]
         wasi.stderr_file = str(root / "stderr")
@@ -106,18 +117,27 @@ def run_local_guest(
         linker.define_wasi()
         with _limited_store(engine, limits) as store:
             store.set_wasi(wasi)
-            try:
-                start: Any = linker.instantiate(store, module).exports(store)["_start"]
-                start(store)
-            except (wasmtime.Trap, wasmtime.WasmtimeError) as error:
-                if limits and getattr(error, "trap_code", None) == wasmtime.TrapCode.INTERRUPT:
-                    raise WaitTimeoutError(
-                        f"the model timed out after {limits.timeout_s:g} s; run it without a "
-                        "limit with `roost model predict`"
+            instantiate = functools.cache(lambda: linker.instantiate(store, module))
+
+            def call(arrays: _Arrays, function: str, arguments: Sequence[int]) -> dict[str, bytes]:
+                for name, array in arrays.items():
+                    np.save(root / "data/train" / name, np.ascontiguousarray(array))
+                try:
+                    export: Any = instantiate().exports(store)[function]
+                    export(store, *arguments)
+                except (wasmtime.Trap, wasmtime.WasmtimeError) as error:
+                    if limits and getattr(error, "trap_code", None) == wasmtime.TrapCode.INTERRUPT:
+                        raise WaitTimeoutError(
+                            f"the model timed out after {limits.timeout_s:g} s; run it without a "
+                            "limit with `roost model predict`"
+                        ) from error
+                    reason = (root / "stderr").read_text().strip().removeprefix("error: ") or error
+                    raise UsageError(
+                        f"the training guest cannot run this model: {reason}"
                     ) from error
-                reason = (root / "stderr").read_text().strip().removeprefix("error: ") or error
-                raise UsageError(f"the training guest cannot run this model: {reason}") from error
-        return {path.name: path.read_bytes() for path in (root / "out").iterdir()}
+                return {path.name: path.read_bytes() for path in (root / "out").iterdir()}
+
+            yield call
 
 
 @contextmanager

@@ -13,7 +13,8 @@ from typing import Any, Final
 from pydantic import BaseModel, ValidationError
 from roost.client.errors import UsageError
 from roost.client.modeling import graph_inference
-from roost.datasets import ModelInput, SeriesOptions
+from roost.client.modeling.loaded_graph import input_of
+from roost.datasets import SeriesOptions
 from roost.datasets.images import has_high_bit_depth
 from roost.datasets.series_table import NO_TIME
 from roost.protocol.round.model import Model
@@ -42,7 +43,7 @@ def predict_sample(model: Model, fields: Mapping[str, Any]) -> graph_inference.G
     except ValidationError as error:
         problem = error.errors()[0]
         raise UsageError(f"invalid `{problem['loc'][0]}`: {problem['msg']}") from error
-    spec = ModelInput.from_metadata(model.metadata)
+    spec = input_of(model)
     if body.numbers is not None and spec.kind != "text":
         return graph_inference.predict_numbers(model, body.numbers)
     if body.text is not None and spec.kind == "text":

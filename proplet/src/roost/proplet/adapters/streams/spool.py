@@ -291,6 +291,6 @@ class Spool:
             if (problem := self._responses.pop(line.id)) is not None:
                 self._stats_of(line.stream).drop(str(problem))
             elif line.id > self._attached.get(line.stream, line.id):
-                self._stats_of(line.stream).count_stdout_line()
+                self._stats_of(line.stream).count_stdout_line(line.payload)
             self._release(line)
             self._delivered_id = line.id

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from base64 import b64decode, b64encode
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -27,6 +27,7 @@ _MAX_PIPE_BYTES: Final = 17 * _PIPE_BYTES
 """More than a pipe holds, which is 16 pages of up to 64 KiB."""
 _POLL_S: Final = 0.01
 UNREAD: Final = "the program stopped before it read all messages"
+_MARKERS: Final = {b'{"error":': "error_lines", b'{"warnings":': "warning_lines"}
 
 
 @dataclass(slots=True)
@@ -47,6 +48,7 @@ class StreamStats:
     trouble: str | None = None
     clock: Callable[[], float] = time.monotonic
     _lock: threading.Lock = field(default_factory=threading.Lock)
+    _marked: Counter[str] = field(default_factory=Counter)
     _waited_s: float = 0.0
     _answered: int = 0
     _answer_ms: float | None = None
@@ -71,7 +73,7 @@ class StreamStats:
                 progress["answer_ms"] = self._answer_ms
             if self.dropped:
                 progress |= {"dropped": self.dropped, "trouble": self.trouble}
-            return progress
+            return progress | self._marked
 
     def count_stdin_line(self) -> None:
         """Count a line delivered to the program."""
@@ -79,9 +81,12 @@ class StreamStats:
             self.read += 1
             self._waited_s -= self.clock()
 
-    def count_stdout_line(self) -> None:
-        """Count a line that was published."""
+    def count_stdout_line(self, payload: bytes = b"") -> None:
+        """Count a line that was published, and whether it reports an error or warnings."""
         with self._lock:
+            for prefix, name in _MARKERS.items():
+                if payload.startswith(prefix):
+                    self._marked[name] += 1
             self.printed += 1
             self._waited_s += self.clock()
 

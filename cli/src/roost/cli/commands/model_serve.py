@@ -1,0 +1,105 @@
+"""`roost model serve`: run a model's production version on devices."""
+
+from typing import Any
+
+import click
+from roost.cli.help_sections import SectionedCommand
+from roost.cli.options import CommandContext, parse_key_values, with_broker_options
+from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
+from roost.cli.spellings import split_devices
+from roost.cli.tasks.launch import launch_task
+from roost.client.errors import UsageError
+from roost.client.model_serving import serving_request
+from roost.client.projects.packing import names_folder
+from roost.client.projects.requests import UNPACKED_IMAGE
+from roost.client.tasks import parse_task
+
+
+@click.command(
+    "serve",
+    cls=SectionedCommand,
+    example="pumps --on site=north",
+    common="--read --publish",
+    sections={
+        "Service": "--on --read --publish --id",
+        "Rolling updates": "--at-once --monitor --detach",
+        **PROJECT_SECTION,
+    },
+)
+@click.argument("name")
+@click.argument("program", required=False)
+@click.option(
+    "--on",
+    "devices",
+    multiple=True,
+    metavar="A,B,…|K=V",
+    show_default="all devices",
+    help="Devices that serve the model, by name or label. A label includes later devices.",
+)
+@click.option(
+    "--read",
+    multiple=True,
+    metavar="FILTER",
+    show_default="$local/NAME/readings",
+    help="Topics of the inputs. Can be repeated.",
+)
+@click.option(
+    "--publish",
+    metavar="TOPIC",
+    show_default="$local/NAME/predictions",
+    help="Topic of the answers.",
+)
+@click.option("--id", "task_id", show_default="serve-NAME", help="Task id of the service.")
+@click.option(
+    "--at-once",
+    type=click.IntRange(min=1),
+    default=1,
+    metavar="N",
+    help="Number of devices that switch versions concurrently.",
+)
+@click.option(
+    "--monitor",
+    "monitor_s",
+    type=click.FloatRange(min=0),
+    default=30.0,
+    metavar="SECONDS",
+    help="Time that a version must run on a device before the next device switches.",
+)
+@click.option("--detach", is_flag=True, help="Do not wait for the update of a running service.")
+@project_options
+@with_broker_options
+def serve(call: CommandContext, name: str, program: str | None, **options: Any) -> int:
+    """Serve a model's production version on devices.
+
+    The service answers each JSON message with a prediction, and follows `roost model promote`. By
+    default, it uses each device's local broker. Models for tables and time series need no PROGRAM.
+    For others, give a project folder or program:NAME that calls `fl.serve`. Repeat the command to
+    change the service, and stop it with `roost task cancel serve-NAME`.
+    """
+    names, labels = split_devices(options["devices"])
+    if names and labels:
+        raise UsageError("--on takes either names or labels, not both")
+    project = pop_project(call, program if names_folder(program) else None, options)
+    fields = {
+        "proplets": names or "all",
+        "selector": parse_key_values("--on", labels),
+        "update": {key: options[key] for key in ("at_once", "monitor_s")},
+        **({"task_id": options["task_id"]} if options["task_id"] else {}),
+    }
+    with call.connect() as connection:
+        fields = serving_request(
+            connection,
+            name,
+            UNPACKED_IMAGE if project else program,
+            read=options["read"],
+            publish=options["publish"],
+            fields=fields,
+            note=call.out.note,
+        )
+    request = parse_task(fields)
+    code = launch_task(call, request, project, detach=options["detach"])
+    if code == 0 and (stream := request.stream):
+        call.out.note(f"it reads {', '.join(stream.topics)}, and answers on {stream.to}")
+        if stream.uses_local_broker:
+            call.out.note("device owners allow local topics with `roost data local-broker`")
+    return code

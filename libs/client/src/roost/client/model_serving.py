@@ -1,0 +1,101 @@
+"""Model serving: the request for a service that follows a model's production alias."""
+
+from collections.abc import Mapping, Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Final
+
+from roost.client.errors import UsageError
+from roost.client.model_download import fetch_header
+from roost.client.modeling.graph_models import GRAPH
+from roost.client.models import check_model_name, find_version
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.projects.packing import Project, names_folder
+from roost.client.requests.defaults import default_image
+from roost.client.rounds import RESPONSE_TIMEOUT_S
+from roost.client.state.queries import model_index
+from roost.client.state.service_faults import Notify
+from roost.datasets import ModelInput
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.topics import PRODUCTION_MODEL
+from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Restart
+from roost.protocol.task.stream_topics import LOCAL_PREFIX
+
+_MAX_ID_LENGTH: Final = 64
+_LINES: Final = LineFormat.JSON_BASE64.value
+"""The only format that keeps a message's topic and drops no payload."""
+
+
+def serving_request(
+    wire: BrokerConnection,
+    name: str,
+    program: str | Path | Project | None,
+    *,
+    read: str | Sequence[str],
+    publish: str | None,
+    fields: Mapping[str, Any],
+    note: Notify,
+) -> dict[str, Any]:
+    """Return the fields of the task request that starts or updates a model's service.
+
+    See `Models.serve` for the arguments.
+
+    Raises:
+        NotFound: If there is no such model.
+        UsageError: If the model needs a program, but none is given.
+    """
+    check_model_name(name)
+    latest, index = find_version(wire, name, "latest"), model_index(wire)
+    production = index.models[name].production if index else None
+    if program is None:
+        _check_guest_can_serve(wire, name, production or latest, note)
+    elif not isinstance(program, Project) and (isinstance(program, Path) or names_folder(program)):
+        program = Project(program)
+    if production is None:
+        note(
+            f"{name} has no version in production yet; the service starts after the first "
+            "promotion, such as by `roost model promote`"
+        )
+    topics = [read] if isinstance(read, str) else [*read]
+    model = {"name": "model", "topic": PRODUCTION_MODEL.format(name=name), "follow": True}
+    return {
+        "task_id": _service_id(name),
+        "args": ["serve", _LINES] if program is None else [],
+        "proplets": None if fields.get("proplet") else "all",
+        "deadline_s": MAX_DEADLINE_S,
+        "limits": {"auto": True},
+        "update": {},
+        **fields,
+        "image": program or default_image(),
+        "restart": Restart.ALWAYS.value,
+        "env": {**fields.get("env", {}), "MODEL_NAME": name},
+        "inputs": [model, *fields.get("inputs", ())],
+        "stream": {
+            "topics": topics or [f"{LOCAL_PREFIX}{name}/readings"],
+            "to": publish or f"{LOCAL_PREFIX}{name}/predictions",
+            "lines": _LINES,
+            **fields.get("stream", {}),
+        },
+    }
+
+
+def _service_id(name: str) -> str:
+    task_id, suffix = f"serve-{name}", sha256(name.encode()).hexdigest()[:8]
+    fits = len(task_id) <= _MAX_ID_LENGTH
+    return task_id if fits else task_id[: _MAX_ID_LENGTH - len(suffix)] + suffix
+
+
+def _check_guest_can_serve(
+    wire: BrokerConnection, name: str, version: ModelVersion, note: Notify
+) -> None:
+    if version.form == "json":
+        return
+    metadata = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata
+    fix = f"a project that calls `fl.serve`: `roost model serve {name} FOLDER`"
+    if metadata.get("architecture") not in ("mlp", GRAPH):
+        raise UsageError(f"only its script defines the network of {name}; serve it with {fix}")
+    kind = ModelInput.from_metadata(metadata).kind if GRAPH in metadata else None
+    if kind == "text":
+        raise UsageError(f"the built-in guest cannot tokenize text; serve {name} with {fix}")
+    if kind == "image":
+        note(f"the service takes pixels from 0 to 1 as `numbers`. For image files, use {fix}")
