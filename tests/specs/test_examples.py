@@ -137,7 +137,8 @@ def test_training_task_has_the_documented_env_inputs_and_outputs(
                 k: text
                 for k, text in tasks[0].env.items()
                 if text and k not in ("UPDATE_FORMAT", "SUM_ENCODING")
-            },
+            }
+            | {"ROOST_BRANCH": ""},
             "outputs": (output.model_copy(update={"file": "metrics.json", "on_demand": None}),),
         }
     )

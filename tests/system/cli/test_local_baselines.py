@@ -130,9 +130,7 @@ def test_guest_alone_equals_a_federation_of_one(state, command):
 
 
 @pytest.mark.parametrize("is_simulated", [False, True])
-def test_state_in_a_scripts_own_file_gives_no_verdict_unless_it_is_reset(
-    state, command, is_simulated
-):
+def test_baseline_does_not_see_the_files_of_federated_training(state, command, is_simulated):
     """EXP-056."""
     Path("saved.py").write_text(f"""
 from pathlib import Path
@@ -140,8 +138,7 @@ import numpy as np
 import roost.train as fl
 
 model, file = {{"w": np.zeros(1)}}, Path.{"cwd" if is_simulated else "home"}() / "step.npy"
-resets = fl.partition()[0] == 0 and fl.round_number() == 1
-step = np.load(file) + 1 if file.exists() and not resets else 1
+step = np.load(file) + 1 if file.exists() else 1
 fl.evaluate(lambda: {{"accuracy": model["w"][0] / 10}}, samples=9)
 with fl.round(model, samples=9):
     model["w"] += step
@@ -158,5 +155,5 @@ np.save(file, step)
             "--on proplet-1,proplet-2"
         )
         record = connect(state=state).experiments("saved").results()
-    assert [site.alone for site in record.sites] == [{"accuracy": 0.3}, {}]
-    assert "step.npy was read and then changed" in record.state.device_failures[0].text
+    assert [site.alone for site in record.sites] == [{"accuracy": 0.3}] * 2
+    assert "cannot hide" not in str(record.state.notices)

@@ -125,6 +125,11 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
     assert [version["digest"][:12] in history for version in versions] == [True, True]
     assert client.models.pull(name="study")["weight"].item() == 32
 
+    north = ("--dir", site / "north")
+    experiment = roost("program", "files", "--json", *north).json[0]["experiment"]
+    assert roost("program", "files", experiment, "--output", "saved", *north).code == 0
+    assert Path("saved/north/project/last.pt").exists()
+
     python = str(site / "north/state/projects")
     warm = [
         p

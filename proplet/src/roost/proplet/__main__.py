@@ -95,6 +95,7 @@ with gc_paused_for_imports():
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
     from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
     from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTasks
+    from roost.proplet.runtimes.program.layers import LAYERS_DIR, LayerStore
     from roost.proplet.runtimes.program.project_store import ProjectStore
     from roost.proplet.runtimes.program.runtime import ProgramRuntime
     from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_FOLDERS
@@ -207,6 +208,7 @@ def create_program_runtime(
         refresh_ca=refresh_ca,
         guarded=guarded,
         inbox=ProjectInbox(projects, lambda: site_keys(settings)),
+        layers=LayerStore(state / "programs" / LAYERS_DIR, settings.layers_mb),
     )
     programs.sweep()
     return programs

@@ -117,6 +117,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     telemetry_s: float = Field(
         default=10.0, gt=0, le=20, description="telemetry interval in seconds"
     )
+    layers_mb: int = Field(
+        default=51_200,
+        ge=1,
+        description="total size limit in MiB for the checkpoints, logs and caches of projects",
+    )
     keep_mb: int = Field(
         default=1024,
         ge=0,

@@ -19,7 +19,6 @@ from types import ModuleType
 from roost.train import _trainer
 from roost.train.debugging import ignore_breakpoints
 from roost.train.exit_cleanup import finalize_objects_since_fork, skip_operator_deregistration
-from roost.train.inherited_files import INHERITED_FILES
 from roost.train.loaded_fork import TEMPLATE_VARIABLE, fork_after_loading, record_load_time
 from roost.train.module_changes import ModuleChangeDetector
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
@@ -135,7 +134,6 @@ def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shard
             start = ProcessStart.capture(is_launched=True)
             environ = {**start.environ, _FORK_SERVER_VARIABLE: ""}
             PROJECT_SOURCES.allow_restart(replace(start, environ=environ))
-        INHERITED_FILES.watch(os.environ)
         record_load_time(lambda: _trainer.has_joined, is_common=shards)
     _run_as_main(script, source, shards=shards)
 

@@ -1,13 +1,14 @@
 """Training a local baseline, a model that never leaves its device (EXP-054)."""
 
 import json
+import os
 from dataclasses import replace
 from pathlib import Path
 
 from roost.train.errors import TrainError
-from roost.train.inherited_files import INHERITED_FILES
 from roost.train.model_files import open_model, write_model
 from roost.train.participation import Participation
+from roost.train.progress_output import warn
 from roost.train.tasks import LOCAL_BASELINE, LocalStep
 from roost.train.tensors import Views
 
@@ -32,14 +33,16 @@ class LocalParticipation(Participation):
 
     def submit_evaluation(self) -> dict[str, float]:
         """Submit and return the metrics of the local model as it was before this step."""
-        inherited = self._file(0).with_suffix(".json")
-        inherited.parent.mkdir(parents=True, exist_ok=True)
-        INHERITED_FILES.check(inherited, is_first_step=not self._step.previous)
+        if not (self._step.previous or os.environ.get("ROOST_SEPARATE_FILES")):
+            warn(
+                "this device cannot hide the files of federated training from the local baseline; "
+                "the comparison is invalid if the script loads saved state in round 1"
+            )
         metrics = {LOCAL_BASELINE: self._samples, **(self._evaluation or {"num_samples": 0})}
         (self._task.outputs / "metrics.json").write_text(json.dumps(metrics), encoding="utf-8")
         # The previous model stays, so that this task can be repeated.
-        needed = inherited, self._file(self._step.previous), self._file(self._step.round)
-        for file in set(inherited.parent.glob("*")).difference(needed):
+        needed = self._file(self._step.previous), self._file(self._step.round)
+        for file in set(needed[0].parent.glob("*")).difference(needed):
             file.unlink()
         return self._evaluation
 

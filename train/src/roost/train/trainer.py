@@ -22,7 +22,6 @@ from roost.train.checkpoint_state import StateAccessors, state_of, state_of_esti
 from roost.train.client_access import notify_access
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
-from roost.train.inherited_files import INHERITED_FILES
 from roost.train.initial_model import InitialModel
 from roost.train.local_baseline import LocalParticipation
 from roost.train.local_tensors import local_tensors_folder
@@ -189,8 +188,7 @@ class Trainer:
         self.settings.forget_reads()
 
     def watch_setup_files(self) -> None:
-        """Record the files that the script reads, if it stays loaded or begins to train alone."""
-        INHERITED_FILES.watch(self._environ)
+        """Record the files that the script reads, if it stays loaded."""
         if self._tasks.has_tasks and self._tasks.stays_loaded:
             names = ("ROOST_TASK", "ROOST_IN", "ROOST_OUT", "ROOST_CHECKPOINT")
             ignored = filter(None, map(self._environ.get, names))

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from roost.client.state.participant_failures import abbreviate_names
+from roost.proplet.runtimes.program.layers import BRANCH_VARIABLE
 from roost.proplet.runtimes.program.overlay_filesystem import (
     overlay_upper_directory,
     unsupported_overlays,
@@ -59,9 +60,14 @@ def writable_root_folders() -> list[Path]:
     ]
 
 
-def device_changes_folder(site: StateDir, device: str) -> Path:
-    """Return the folder that stores a device's changes to the user's files."""
-    return site.root / "changes" / device
+def layer_name(device: str, env: Mapping[str, str]) -> str:
+    """Return the name of the writable layer for a device's task with these variables."""
+    return f"{device}.{branch}" if (branch := env.get(BRANCH_VARIABLE)) else device
+
+
+def device_changes_folder(site: StateDir, layer: str) -> Path:
+    """Return the folder of a writable layer, which holds a device's changes to the user's files."""
+    return site.root / "changes" / layer
 
 
 def report_written_files(

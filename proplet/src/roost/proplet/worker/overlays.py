@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 _CLONE_NEWNS = 0x0002_0000
 _CLONE_NEWUSER = 0x1000_0000
+_MS_REMOUNT = 0x20
 _MS_BIND = 0x1000
 _MS_REC = 0x4000
 _MS_PRIVATE = 0x4_0000
@@ -25,13 +26,14 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mount_overlays(
-    overlays: Iterable[tuple[str, str, str]], real: Iterable[str], *, volatile: bool = False
+    overlays: Iterable[tuple[str, ...]], real: Iterable[str], *, volatile: bool = False
 ) -> None:
     """Mount the overlay file systems that redirect a program's writes to private directories.
 
     Args:
         overlays: For each overlay, the directory, the upper directory that receives the changes,
-            and an empty work directory on the same file system.
+            and an empty work directory on the same file system. Any further directories are
+            stacked, topmost first, and shown instead of the first.
         real: Paths inside those directories that the program writes directly.
         volatile: Whether to skip syncing the whole disk when the program exits, on Linux 5.10 and
             later. The work directories cannot be used again.
@@ -45,16 +47,15 @@ def mount_overlays(
     # Use file descriptors, since paths may contain the separators of mount options.
     passthrough = [
         (path, os.open(path, os.O_PATH))
-        for path in _outermost([*real, *_mounted_in([folder for folder, _, _ in overlays])])
+        for path in _outermost([*real, *mounted_in([dirs[0] for dirs in overlays])])
         if os.access(path, os.F_OK)
     ]
     # Open everything first, because one overlay may hide what the next one needs.
     opened = [(dirs[0], [os.open(path, os.O_PATH) for path in dirs]) for dirs in overlays]
     for folder, fds in opened:
-        options = ",".join(
-            f"{name}dir=/proc/self/fd/{fd}"
-            for name, fd in zip(("lower", "upper", "work"), fds, strict=True)
-        )
+        original, upper, work, *lower = (f"/proc/self/fd/{fd}" for fd in fds)
+        options = f"lowerdir={':'.join(lower) or original},upperdir={upper},workdir={work}"
+        options += ",index=off"  # With an index, two processes could not share an upper directory.
         options += "" if is_root else ",userxattr"
         try:
             _mount("overlay", folder, "overlay", 0, options + (",volatile" if volatile else ""))
@@ -67,6 +68,20 @@ def mount_overlays(
     for path, fd in passthrough:
         _mount(f"/proc/self/fd/{fd}", path, None, _MS_BIND | _MS_REC, None)
         os.close(fd)
+
+
+def refresh_each() -> None:
+    """Make a running process's overlays forget the files that they have looked up.
+
+    ``argv`` ends with the process's id and its mount points.
+    """
+    process, *folders = sys.argv[-int(sys.argv[2]) :]
+    kinds = ("user", "mnt") if os.geteuid() else ("mnt",)
+    for namespace in [os.open(f"/proc/{process}/ns/{kind}", os.O_RDONLY) for kind in kinds]:
+        if _libc.setns(namespace, 0):
+            raise _error("setns")
+    for folder in folders:
+        _mount(None, folder, None, _MS_REMOUNT, None)
 
 
 def try_each() -> None:
@@ -90,7 +105,7 @@ def try_each() -> None:
             os.write(1, pipe.read() + b"\n")
 
 
-def _mounted_in(folders: list[str]) -> list[str]:
+def mounted_in(folders: list[str]) -> list[str]:
     """Return the mount points inside ``folders``, which an overlay would hide."""
     with open("/proc/self/mountinfo", "rb") as mounts:  # noqa: PTH123 - loads nothing more
         mount_points = [line.split()[4].decode("unicode_escape") for line in mounts]

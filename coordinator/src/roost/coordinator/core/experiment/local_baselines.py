@@ -193,7 +193,8 @@ def _build_step(
     model = unquantized_topic(order.model_uri) if state.step else state.topic
     round_id = evaluation_round_id(repeated, kind)
     payload = build_request(order, round_id, model, kind, tuple(sites), quorum=(1, 1))
-    return EvaluationStart.decode(payload).model_copy(update={"local_hyperparams": own or None})
+    local = {"local_hyperparams": own, "branch": "alone"} if own else {}
+    return EvaluationStart.decode(payload).model_copy(update=local)
 
 
 def _finish(changes: StateChanges, experiment: Experiment) -> lifecycle.ExperimentChange:

@@ -292,6 +292,11 @@ class EvaluationStart(RoundStart):
         description="hyperparameters by participant, which replace `hyperparams`. Set by the "
         "coordinator for a step of local baselines",
     )
+    branch: Id | None = Field(
+        default=None,
+        description="name of a separate writable layer for the programs' files. Set by the "
+        "coordinator for a step of local baselines",
+    )
     restart_accounting: bool | None = Field(
         default=None,
         description="set on the row count that starts a fresh private run from version 0, so that "

@@ -18,7 +18,7 @@ from roost.proplet.runtimes.interface import RunRequest
 from roost.protocol.round.privacy import DP_SGD
 from roost.simulation.config import SimulationConfig
 from roost.simulation.runs.record import RunJournal
-from roost.simulation.script_output_files import device_changes_folder
+from roost.simulation.script_output_files import device_changes_folder, layer_name
 from roost.simulation.workers.device_files import MAX_UNDO_BYTES, changed_paths, rewind_or_save
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
 from roost.simulation.workers.script_workers import ScriptWorkers
@@ -94,7 +94,7 @@ class LocalWorkers:
             self._reused.close()
             return run(self._execute_isolated)
         changes, seed = (
-            device_changes_folder(self._site, task.device),
+            device_changes_folder(self._site, layer_name(task.device, task.env)),
             _hyperparams(task).get("seed"),
         )
         is_blank = not any(changed_paths(changes))  # Otherwise it may load its own files.
@@ -218,7 +218,7 @@ class LocalWorkers:
         may_fork: bool = False,
     ) -> GuestOutcome:
         """Run a task in the device's own process, again if it is killed after a checkpoint."""
-        changes = device_changes_folder(self._site, device)
+        changes = device_changes_folder(self._site, layer_name(device, run.env))
         if not rewind_or_save(changes, self._site.root / "undo" / device / run.task_id):
             reason = f"a device has written more than {MAX_UNDO_BYTES // 10**6} MB of files"
             self._journal.set_once(restart_reason=reason)

@@ -17,7 +17,7 @@ from roost.simulation.file_sets import in_memory
 from roost.simulation.python_interpreter import ScriptInterpreter
 from roost.simulation.runs.locks import is_running, lock_run
 from roost.simulation.runs.record import RunJournal, RunRecord
-from roost.simulation.script_output_files import device_changes_folder
+from roost.simulation.script_output_files import device_changes_folder, layer_name
 from roost.simulation.workers.device_files import changed_paths
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
 from roost.simulation.workers.local_workers import LocalWorkers
@@ -102,7 +102,7 @@ class RemoteWorker:
                 outputs, state = in_memory(result.outputs), in_memory(result.state)
             finally:
                 remove_tree(folder)
-                self._discard_files(task.device)
+                self._discard_files(layer_name(task.device, task.env))
         notes, self._notes[:] = tuple(self._notes), []
         result = replace(result, outputs=outputs, state=state)
         return RemoteResult(result, notes, self._journal.record.isolation_reason)
@@ -122,9 +122,9 @@ class RemoteWorker:
     def _report(self, progress: dict[str, Any]) -> None:
         self._progress = progress
 
-    def _discard_files(self, device: str) -> None:
+    def _discard_files(self, layer: str) -> None:
         """Delete what the script wrote, or results would depend on where earlier tasks ran."""
-        changes = device_changes_folder(self._site, device)
+        changes = device_changes_folder(self._site, layer)
         if file := next(changed_paths(changes), None):
             self._notes.append(
                 f"warning: the script writes files, such as {file.name}, which are deleted after "

@@ -20,6 +20,7 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
+from roost.proplet.runtimes.program.layers import SEPARATE_VARIABLE
 from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, prepare_overlays
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.workspace import describe_task
@@ -29,6 +30,7 @@ from roost.simulation.file_sets import write_files
 from roost.simulation.runs.record import SOURCES_FOLDER, RunJournal
 from roost.simulation.script_output_files import (
     device_changes_folder,
+    layer_name,
     shared_cache_folders,
     writable_root_folders,
 )
@@ -49,11 +51,12 @@ _PER_ROUND: Final = rb"\b(round_number|version|seed)\(\)"
 
 @dataclass(frozen=True)
 class ScriptWorker:
-    """A script's process, its overlays and their work directory."""
+    """A script's process, its overlays, their work directory and the name of its layer."""
 
     process: ScriptProcess
     work: Path
     overlays: OverlayMounts
+    layer: str | None = None
 
     def stop(self) -> None:
         """Kill the process, and delete its work directory."""
@@ -129,13 +132,13 @@ class ScriptWorkers:
             f"ROOST_{name.upper()}": text for name, text in (paths | self.variables(device)).items()
         }
 
-    def create_overlays(self, device: str | None) -> tuple[OverlayMounts, Path]:
+    def create_overlays(self, layer: str | None) -> tuple[OverlayMounts, Path]:
         """Return the mounts that give a process its device's files, and their work directory.
 
-        Without a device, the changes go to `changes` in that directory.
+        Without a layer, the changes go to `changes` in that directory.
         """
         work = Path(mkdtemp(dir=self._site.root / "work"))
-        changes = device_changes_folder(self._site, device) if device else work / "changes"
+        changes = device_changes_folder(self._site, layer) if layer else work / "changes"
         return prepare_overlays(self.entry, changes, work, ()), work
 
     def run(
@@ -151,13 +154,13 @@ class ScriptWorkers:
         Raises:
             OSError: If the task's files cannot be written.
         """
-        paths = stage_task(run)
+        paths, layer = stage_task(run), layer_name(device, run.env)
         worker = self._waiting.pop(device, None)
-        if worker is not None and not worker.process.assign_task(paths):
+        if worker is not None and not (worker.layer == layer and worker.process.assign_task(paths)):
             worker.stop()
             worker = None
         env = self.device_environment(device, paths)
-        worker = worker or self.start(env, device, request_fork, stay=self.stays)
+        worker = worker or self.start(env, layer, request_fork, stay=self.stays)
         outcome = self.supervise(worker, run, limits, on_progress)
         needed_mb = self._simulation.devices * ((outcome.usage.memory_mb or 0) + _PROPLET_MB)
         if self._journal.record.is_small is None:
@@ -215,7 +218,7 @@ class ScriptWorkers:
     def start(
         self,
         env: dict[str, str],
-        device: str | None = None,
+        layer: str | None = None,
         request_fork: RequestFork | None = None,
         *,
         stay: bool,
@@ -224,13 +227,15 @@ class ScriptWorkers:
 
         Args:
             env: Its task's variables.
-            device: The device whose files it sees, or None to discard its changes.
+            layer: The name of its writable layer, or None to discard its changes.
             request_fork: Its source, or None for the server that has only imported libraries.
             stay: Whether it may request further tasks.
         """
-        overlays, work = self.create_overlays(device)
+        overlays, work = self.create_overlays(layer)
         if TEMPLATE_VARIABLE in env:
             env = {**env, TEMPLATE_VARIABLE: json.dumps([mount[0] for mount in overlays.mounts])}
+        if any(Path(self.entry.folder).is_relative_to(mount[0]) for mount in overlays.mounts):
+            env = {**env, SEPARATE_VARIABLE: "1"}
         job = {
             "env": env,
             "overlays": overlays.mounts,
@@ -238,7 +243,7 @@ class ScriptWorkers:
             "mount_module": self._mount_module,
         }
         process = ScriptProcess(request_fork or self._server.request, job, stay=stay)
-        return ScriptWorker(process, work, overlays)
+        return ScriptWorker(process, work, overlays, layer)
 
     def _record_process_state(self, run: RunRequest) -> None:
         """Record that a waiting process has variables which a resumed run could not restore."""

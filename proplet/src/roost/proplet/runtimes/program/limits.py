@@ -59,11 +59,12 @@ class OutputLimit:
 
 
 class StateLimit:
-    """The size limit of a service's home directory."""
+    """The size limit of a service's home directory, or else of the task's writable layer."""
 
-    def __init__(self, run: RunRequest) -> None:
-        self._folder = None if run.state_mb is None else run.state
-        self._max_mb = max(run.state_mb or 0, run.limits.out_mb)
+    def __init__(self, run: RunRequest, layer: Path | None = None, layer_mb: int = 0) -> None:
+        self._is_layer = layer is not None
+        self._folder = layer or (None if run.state_mb is None else run.state)
+        self._max_mb = layer_mb if layer else max(run.state_mb or 0, run.limits.out_mb)
         self._measure_at = 0.0
 
     def is_exceeded(self) -> bool:
@@ -75,7 +76,12 @@ class StateLimit:
         return size > self._max_mb * _MB
 
     def describe_excess(self) -> str:
-        """Return the error message for a service that exceeded this limit."""
+        """Return the error message for a task that exceeded this limit."""
+        if self._is_layer:
+            return (
+                f"the files that it wrote exceed {self._max_mb} MiB; keep fewer checkpoints, or "
+                "raise the device's ROOST_LAYERS_MB"
+            )
         return (
             f"its HOME holds more than {self._max_mb} MiB; raise the task's out_mb or the device's "
             f"ROOST_KEEP_MB, or delete files in {self._folder}"

@@ -19,9 +19,9 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.config import ProgramEntry
 
 _PACKAGES: Final = str(Path(__file__).resolve().parents[4])
-_PROBE: Final = (
+_HELPER: Final = (
     "import sys; sys.path[1:1] = sys.argv[1:2]; "
-    "from roost.proplet.worker.overlays import try_each; try_each()"
+    "from roost.proplet.worker.overlays import {0}; {0}()"
 )
 _PROBE_S: Final = 20.0
 _MAX_SCANNED_ENTRIES: Final = 2000
@@ -33,12 +33,12 @@ class OverlayMounts:
 
     Attributes:
         mounts: For each overlay, the directory, its upper directory and the kernel's work
-            directory.
+            directory. See `mount_overlays`.
         passthrough: Paths inside those directories that are written directly, bypassing the
             overlay.
     """
 
-    mounts: Sequence[tuple[str, str, str]] = ()
+    mounts: Sequence[tuple[str, ...]] = ()
     passthrough: Sequence[str] = ()
 
 
@@ -109,6 +109,32 @@ def unsupported_overlays(folders: Iterable[Path], disk: Path) -> dict[Path, str]
     return {folder: reason for folder, reason in reasons.items() if reason}
 
 
+def can_mount_over(folder: Path, disk: Path) -> bool:
+    """Return whether an overlay can show all of a folder. See ``unsupported_overlays``."""
+    if sys.platform != "linux":
+        return False
+    from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
+
+    return not (mounted_in([str(folder.resolve())]) or _probe((folder,), disk))
+
+
+def refresh_overlays(pid: int, folders: Sequence[Path]) -> bool:
+    """Let a process's overlays show files that were replaced below them. Return False on error."""
+    try:
+        _run_helper("refresh_each", [str(pid), *map(str, folders)])
+    except (OSError, subprocess.SubprocessError):
+        return False
+    return True
+
+
+def _run_helper(function: str, args: Sequence[str]) -> str:
+    """Run a function of `worker.overlays` in a new process, and return its output."""
+    code = _HELPER.format(function)
+    command = [sys.executable, "-I", "-S", "-c", code, _PACKAGES, str(len(args)), *args]
+    result = subprocess.run(command, capture_output=True, timeout=_PROBE_S, check=True)  # noqa: S603 - runs the current interpreter
+    return result.stdout.decode(errors="replace")
+
+
 def _unsupported_reason(folder: Path) -> str | None:
     if sys.platform != "linux":
         return "overlays are supported only on Linux"
@@ -133,10 +159,8 @@ def _probe(folders: tuple[Path, ...], disk: Path) -> dict[Path, str]:
         for directory in directories:
             directory.mkdir()
         args = [*map(str, directories), *map(str, folders)]
-        command = [sys.executable, "-I", "-S", "-c", _PROBE, _PACKAGES, str(len(args)), *args]
         try:
-            result = subprocess.run(command, capture_output=True, timeout=_PROBE_S, check=True)  # noqa: S603 - runs the current interpreter
-            reasons = result.stdout.decode(errors="replace").splitlines()
+            reasons = _run_helper("try_each", args).splitlines()
         except (OSError, subprocess.SubprocessError) as error:
             reasons = [str(error)] * len(folders)
         finally:

@@ -11,7 +11,7 @@ import shlex
 from pathlib import Path
 from typing import Final
 
-from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.config import ProgramEntry, ProjectEntry
 
 _ROOT: Final = "/"
 _NO_NETWORK: Final = (
@@ -41,6 +41,14 @@ def permission_hint(
         sandboxed: Whether it runs in a sandbox.
         own_user: Whether it runs as an automatically assigned user.
     """
+    if isinstance(entry, ProjectEntry):
+        return _project_hint(error_line, entry, sandboxed=sandboxed)
+    return _program_hint(error_line, entry, sandboxed=sandboxed, own_user=own_user)
+
+
+def _program_hint(
+    error_line: str, entry: ProgramEntry, *, sandboxed: bool, own_user: bool
+) -> str | None:
     if own_user and _may_be_unreadable(error_line, entry):
         return (
             "if the file exists, the program's dedicated user cannot read it; run `chmod a+r` on "
@@ -62,6 +70,19 @@ def permission_hint(
     return (
         _denied_hint(entry, own_user=own_user) if os.strerror(errno.EACCES) in error_line else None
     )
+
+
+def _project_hint(error_line: str, entry: ProjectEntry, *, sandboxed: bool) -> str | None:
+    """Return a hint for a project, to which the options of `roost program allow` do not apply."""
+    if _is_write_error(error_line):
+        return "a project can always write to its working directory, HOME and /tmp"
+    if os.strerror(errno.EACCES) in error_line:
+        return "the project's user must be able to read the data, and cannot overwrite its files"
+    if sandboxed and not entry.network and any(phrase in error_line for phrase in _NO_NETWORK):
+        return "to request network access, set `network = true` under [tool.roost]"
+    if sandboxed and os.strerror(errno.ENOENT) in error_line:
+        return "a project sees only its packed files and its datasets"
+    return None
 
 
 def _may_be_unreadable(error_line: str, entry: ProgramEntry) -> bool:

@@ -22,9 +22,13 @@ from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProces
 from roost.proplet.guest.fork_server_client import START_LIMIT_S
 from roost.proplet.guest.process import POLL_S, READ_BYTES, WorkerLimits, WorkerResult
 from roost.proplet.guest.wasmtime_discovery import bytecode_flags
-from roost.proplet.runtimes.program.overlay_filesystem import NO_OVERLAYS, OverlayMounts
+from roost.proplet.runtimes.program.overlay_filesystem import (
+    NO_OVERLAYS,
+    OverlayMounts,
+    refresh_overlays,
+)
 from roost.proplet.runtimes.program.run_as_user import User
-from roost.proplet.worker.process_tree import ProcessTree
+from roost.proplet.worker.process_tree import ProcessTree, descendant_pids
 from roost.wire.json import InvalidJsonError, read_json
 
 _CODE: Final = (
@@ -190,6 +194,11 @@ class ProgramProcess:
         self._reported_done = False
         self._has_stdin = command.stdin >= 0
         self._stop_at = inf
+
+    def refresh_overlays(self, folders: Sequence[Path]) -> bool:
+        """Let the idle program see changes below its overlays. Return False if that fails."""
+        processes = descendant_pids(self._subreaper.process.pid)
+        return bool(processes) and refresh_overlays(processes[0], folders)
 
     def assign_task(self, task: Mapping[str, str]) -> bool:
         """Send the program another task. Return False if it has exited or is not listening."""

@@ -1,15 +1,31 @@
-"""Unpacking an approved project for one process, so that no process can change the next's code."""
+"""Unpacking an approved project into its layer, or for one process if it has none."""
 
 import os
 import shutil
+import threading
 from collections.abc import Sequence
 from importlib.util import find_spec
 from pathlib import Path
+from typing import Final
 
+from roost.chassis.files import sync
 from roost.projects.errors import ProjectError
 from roost.proplet.errors import ImageUnavailableError
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.workspace import Workspace
+
+LIBRARY_DIR: Final = "library"
+_UNPACKING: Final = threading.Lock()
+
+
+def import_path(folder: Path) -> tuple[str, str]:
+    """Return the folders of an unpacked project that are on Python's import path."""
+    return str(folder), str(folder / "src")
+
+
+def has_launcher(workspace: Workspace) -> bool:
+    """Return whether a workspace holds a staged project that runs under a launcher."""
+    return any(workspace.root.glob(f"{LIBRARY_DIR}/*"))
 
 
 def stage_project(
@@ -26,8 +42,15 @@ def stage_project(
         bundle = read_bundle(Path(entry.bundle), digest)
     except (ProjectError, FileNotFoundError) as error:
         raise ImageUnavailableError(f"project {entry.project}: {error}") from None
-    folder, library = workspace.root / "project", workspace.root / "library"
-    bundle.extract(folder)
+    folder, library = workspace.files / "project", workspace.root / LIBRARY_DIR
+    with _UNPACKING:
+        if not folder.exists():
+            bundle.extract(unpacked := workspace.root / "unpacked")
+            for path in (*unpacked.rglob("*"), unpacked):
+                workspace.chown(path)
+                if workspace.layer is not None:
+                    sync(path)
+            unpacked.rename(folder)
     library.mkdir()
     if launcher := bundle.manifest.launcher:
         spec = find_spec(launcher)
@@ -37,9 +60,9 @@ def stage_project(
                 "`pip install ./deploy/board` in a clone of Roost"
             )
         shutil.copytree(spec.submodule_search_locations[0], library.joinpath(*launcher.split(".")))
-    for path in (folder, library, *folder.rglob("*"), *library.rglob("*")):
+    for path in (library, *library.rglob("*")):
         workspace.chown(path)
-    search_path = os.pathsep.join(map(str, (library, folder, folder / "src")))
+    search_path = os.pathsep.join((str(library), *import_path(folder)))
     changes = {
         "command": entry.command if launcher else (*entry.command, *args),
         "folder": str(folder),

@@ -27,8 +27,15 @@ from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
+from roost.proplet.runtimes.program.data_overlays import prepare_data_overlays
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
+from roost.proplet.runtimes.program.layers import (
+    BRANCH_VARIABLE,
+    SEPARATE_VARIABLE,
+    Layer,
+    LayerStore,
+)
 from roost.proplet.runtimes.program.limits import OutputLimit, StateLimit, memory_limit_mb
 from roost.proplet.runtimes.program.overlay_filesystem import (
     files_fingerprint,
@@ -36,7 +43,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     prepare_overlays,
 )
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
-from roost.proplet.runtimes.program.project_staging import stage_project
+from roost.proplet.runtimes.program.project_staging import has_launcher, stage_project
 from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
 from roost.proplet.runtimes.program.sandbox_mounts import SandboxDirectories
@@ -80,6 +87,7 @@ class ProgramRuntime:
         builtins: Roost's built-in programs by name, which the owner's settings enable.
         guarded: Returns the mounts whose rules a task-supplied script must not bypass.
         inbox: The built-in program that receives projects, or None.
+        layers: The writable layers, or None to discard a project's files with its process.
     """
 
     files: ProgramFiles
@@ -94,6 +102,7 @@ class ProgramRuntime:
     builtins: dict[str, RunnableImage] = field(default_factory=dict)
     guarded: Callable[[], Sequence[str]] = tuple
     inbox: RunnableImage | None = None
+    layers: LayerStore | None = None
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the program names and runtimes to advertise in the proplet's presence."""
@@ -276,10 +285,28 @@ class Program:
                 lambda: require_script(run.inputs, self.programs.site_keys()),
                 self.programs.refresh_ca,
             )
+        entry, layers = self.entry, self.programs.layers
+        project = entry.project if isinstance(entry, ProjectEntry) else None
+        if layers is None or not (project or run.env.get(BRANCH_VARIABLE)):
+            return self._run_in(None, StateLimit(run), run, stopper, on_progress)
+        with layers.use(self.identity, project or self.name, run) as layer:
+            limit = StateLimit(run, layer.folder if layer else None, layers.max_mb)
+            outcome = self._run_in(layer, limit, run, stopper, on_progress)
+            if layer and not (layer.record.first_task or outcome.reason or outcome.stopped):
+                layer.record.first_task = run.task_id
+            return outcome
+
+    def _run_in(
+        self,
+        layer: Layer | None,
+        state_limit: StateLimit,
+        run: RunRequest,
+        stopper: Stopper,
+        on_progress: OnProgress | None,
+    ) -> GuestOutcome:
         limit_s = min(run.wall_s, self.entry.wall_s or run.wall_s)
         disk_mb = disk_available_mb(run.inputs)
         out_limit = OutputLimit.for_task(run.limits, disk_mb)
-        state_limit = StateLimit(run)
 
         def find_violation(_subreaper: int) -> str | None:
             if self.is_withdrawn:
@@ -288,7 +315,7 @@ class Program:
                 return "state"
             return out_limit.find_excess(task.out) and "output"
 
-        worker, task = self._assign_worker(run)
+        worker, task = self._assign_worker(run, layer)
         ended = WorkerResult()
         try:
             with OutputCapture(
@@ -331,17 +358,20 @@ class Program:
                 inodes.add((name, status.st_dev, status.st_ino))
         return hash((files_fingerprint(self.entry), frozenset(inodes)))
 
-    def _assign_worker(self, run: RunRequest) -> tuple[ProgramWorker, TaskPaths]:
+    def _assign_worker(
+        self, run: RunRequest, layer: Layer | None
+    ) -> tuple[ProgramWorker, TaskPaths]:
         """Assign an attempt to an idle process, or start a new one."""
         loaded, fingerprint = self.programs.warm_pool, self._fingerprint(run)
-        policy = run.env.get(POLICY_VARIABLE)
+        policy, instance = run.env.get(POLICY_VARIABLE), layer.record.instance if layer else None
         while (
             # An idle process cannot take piped input: its stdin is already set to empty.
             run.piped is None
             and run.state is None
-            and (worker := loaded.acquire(self.name, self.entry, run.mounts)) is not None
+            and (worker := loaded.acquire(self.name, self.entry, run.mounts, instance)) is not None
         ):
-            if (worker.fingerprint, worker.policy) != (fingerprint, policy):
+            started_with = worker.fingerprint, worker.policy, worker.layer
+            if started_with != (fingerprint, policy, instance) or not worker.refresh_data():
                 worker.stop(immediately=False)
                 continue
             worker.tasks += 1
@@ -352,7 +382,9 @@ class Program:
             move_checkpoint_to_attempt(worker.workspace.root)
             worker.stop()
         user = resolve_user(self.account, self.entry)
-        place = Workspace.create(self.programs.folder, self.account, user, run.mounts, run.state)
+        place = Workspace.create(
+            self.programs.folder, self.account, user, run.mounts, run.state, layer
+        )
         try:
             task, fingerprint = place.stage_task(run, 1), self._fingerprint(run)
             command = self.command(place, run, task)
@@ -365,7 +397,14 @@ class Program:
             place.remove()
             raise
         worker = ProgramWorker(
-            self.name, self.entry, run.mounts, place, process, fingerprint, policy=policy
+            self.name,
+            self.entry,
+            run.mounts,
+            place,
+            process,
+            fingerprint,
+            policy=policy,
+            layer=instance,
         )
         return worker, task
 
@@ -380,10 +419,20 @@ class Program:
         binds = place.expose_mounts(mounts, linked=sandbox is None)
         direct_paths = (self.programs.folder, *mounts.values())
         overlays = prepare_overlays(entry, place.changes, place.root, direct_paths)
+        home, views = place.prepare_home(), list[Path]()
+        if sandbox and has_launcher(place) and not (run.state or run.piped):
+            overlays = prepare_data_overlays(place, mounts)
+            views = [Path(mount[0]) for mount in overlays.mounts]
+            binds = [(source, target) for source, target in binds if target not in views]
+        is_separate = place.is_branch and (
+            isinstance(entry, ProjectEntry)
+            or (sandbox and not has_shared_writes(entry, self.programs.folder))
+        )
         name = login_name() if place.user is None else place.user.name
         env = {
             **_platform_env(Path(entry.command[0]).parent),
-            "HOME": str(place.home),
+            "HOME": str(home),
+            **({SEPARATE_VARIABLE: "1"} if is_separate else {}),
             "USER": name,
             "LOGNAME": name,
             "PYTHONUNBUFFERED": "1",  # otherwise progress reports are delayed
@@ -405,8 +454,9 @@ class Program:
         else:
             if problem := find_driver_problem(entry):
                 get_logger().warning("gpu.unavailable", program=self.name, why=problem)
+            writable = list(dict.fromkeys((place.out, place.home, home, *views)))
             view = SandboxDirectories(
-                self.programs.hidden, place.root, (place.out, place.home), place.temporary, binds
+                self.programs.hidden, place.root, writable, place.temporary, binds
             )
             argv, cwd, user = sandbox.wrap(entry, place.user, view), "/", None
         memory_mb = memory_limit_mb(entry)

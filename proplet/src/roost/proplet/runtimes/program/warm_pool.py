@@ -10,6 +10,7 @@ from typing import Final
 from roost.chassis.logs import get_logger
 from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProcess
 from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.data_overlays import follow_owner_changes
 from roost.proplet.runtimes.program.process import ProgramProcess
 from roost.proplet.runtimes.program.workspace import Workspace
 
@@ -30,6 +31,8 @@ class ProgramWorker:
         tasks: The number of tasks it has been given.
         idle_since: The time at which its last task finished.
         policy: The owner's settings in its environment. Other settings need another process.
+        layer: The instance of its writable layer, or None. Another layer needs another process.
+        refreshed_at: The Unix time at which its views of the data were last updated.
     """
 
     name: str
@@ -41,6 +44,20 @@ class ProgramWorker:
     tasks: int = 1
     idle_since: float = 0.0
     policy: str | None = None
+    layer: str | None = None
+    refreshed_at: float = field(default_factory=time.time)
+
+    def refresh_data(self) -> bool:
+        """Show the idle process the owner's current data. Return False if that fails."""
+        since, self.refreshed_at = self.refreshed_at, time.time()
+        try:
+            views = follow_owner_changes(self.workspace, self.mounts, since)
+        except OSError:
+            return False
+        process = self.process
+        return not views or (
+            isinstance(process, ProgramProcess) and process.refresh_overlays(views)
+        )
 
     def stop(self, *, immediately: bool = True) -> None:
         """Stop the process and remove its directories.
@@ -78,11 +95,12 @@ class WarmPool:
         return len(self._idle)
 
     def acquire(
-        self, name: str, entry: ProgramEntry, mounts: Mapping[str, Path]
+        self, name: str, entry: ProgramEntry, mounts: Mapping[str, Path], layer: str | None = None
     ) -> ProgramWorker | None:
-        """Take the most recently used matching idle process from the warm pool, or return None."""
+        """Take the most recently used matching idle process, preferably of `layer`, or None."""
         with self._lock:
-            for worker in reversed(self._idle):
+            newest_first = self._idle[::-1]
+            for worker in sorted(newest_first, key=lambda idle: idle.layer != layer):
                 if (worker.name, worker.entry, worker.mounts) == (name, entry, mounts):
                     self._idle.remove(worker)
                     return worker

@@ -18,6 +18,7 @@ from roost.proplet.errors import PropletError
 from roost.proplet.guest.state_files import transfer_ownership
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
+from roost.proplet.runtimes.program.layers import Layer
 from roost.proplet.runtimes.program.run_as_user import User
 
 RUN_PREFIX: Final = "run-"
@@ -75,11 +76,13 @@ class Workspace:
         root: The process's directory.
         home: The program's persistent home directory.
         user: The user that the program runs as, or None for this process's user.
+        layer: The files of the task's series, or None if it belongs to none.
     """
 
     root: Path
     home: Path
     user: User | None
+    layer: Layer | None = None
 
     @classmethod
     def create(
@@ -89,6 +92,7 @@ class Workspace:
         user: User | None,
         mounts: Iterable[str],
         state: Path | None = None,
+        layer: Layer | None = None,
     ) -> "Workspace":
         """Create the directories for a new process.
 
@@ -98,12 +102,13 @@ class Workspace:
             user: The user that it runs as.
             mounts: The data that it reads. Each set of mounts has a separate home directory.
             state: A service's state directory, which replaces the home directory.
+            layer: The files of the task's series.
         """
         home = state or program_home(folder, name, mounts)
         home.mkdir(parents=True, exist_ok=True)
         if state is not None and user is not None:  # An earlier version may have had another user.
             transfer_ownership(home, user.uid, user.gid)
-        place = cls(Path(mkdtemp(prefix=RUN_PREFIX, dir=folder)), home, user)
+        place = cls(Path(mkdtemp(prefix=RUN_PREFIX, dir=folder)), home, user, layer)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
             path.mkdir()
         unlisted = (folder, folder / HOMES_DIR, home.parent, place.root, *place.root.iterdir())
@@ -117,8 +122,33 @@ class Workspace:
         return place
 
     @property
+    def files(self) -> Path:
+        """The directory for a project's copy and its changes to datasets."""
+        return self.root if self.layer is None else self.layer.folder
+
+    @property
+    def is_branch(self) -> bool:
+        """Whether the process must not see the files that the program's other tasks wrote."""
+        return self.layer is not None and bool(self.layer.record.branch)
+
+    def prepare_home(self) -> Path:
+        """Return the process's `HOME`. A branch shares only hidden folders, which hold caches."""
+        if not self.is_branch:
+            return self.home
+        home = self.files / "home"
+        with _RENAMING:
+            if not home.exists():
+                home.mkdir(_MODE_PRIVATE)
+                for shared in filter(Path.is_dir, self.home.glob(".*")):
+                    _link(home / shared.name, shared)
+        self.chown(home)
+        return home
+
+    @property
     def changes(self) -> Path:
         """The directory for the program's overlay changes, which persists like its home."""
+        if self.is_branch:
+            return self.files / CHANGES_DIR
         program = self.home.parent
         return program.parents[1] / CHANGES_DIR / program.name / self.home.name
 

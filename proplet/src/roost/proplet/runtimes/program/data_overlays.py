@@ -1,0 +1,90 @@
+"""Writable views of a project's datasets, which leave the owner's files unchanged (PROJ-041).
+
+A view stacks the project's changes, a skeleton and the data. The skeleton repeats the data's
+folders with the program's user as their owner, which lets that user create files in them.
+"""
+
+import os
+import stat
+import sys
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, can_mount_over
+from roost.proplet.runtimes.program.workspace import Workspace
+
+DATASETS_DIR: Final = "datasets"
+_MAX_SKELETON_FOLDERS: Final = 2000
+_MAX_SCANNED_ENTRIES: Final = 200_000
+_PUBLIC: Final = stat.S_IROTH | stat.S_IXOTH
+
+
+def prepare_data_overlays(place: Workspace, mounts: Mapping[str, Path]) -> OverlayMounts:
+    """Prepare the views for a new process. Datasets that cannot have one are left out."""
+    overlays = []
+    for name, source in mounts.items():
+        if not (_is_readable(place, source) and can_mount_over(source, place.root.parent)):
+            continue
+        upper, skeleton = place.files / DATASETS_DIR / name, _skeleton(place, name)
+        work = skeleton.with_name("work")
+        for folder in (upper.parent, upper, skeleton.parent, skeleton, work):
+            folder.mkdir(stat.S_IRWXU, exist_ok=True)
+        place.chown(upper)
+        overlays.append(tuple(map(str, (place.data / name, upper, work, skeleton, source))))
+    follow_owner_changes(place, mounts, place.layer.record.used_at if place.layer else 0.0)
+    return OverlayMounts(overlays)
+
+
+def follow_owner_changes(place: Workspace, mounts: Mapping[str, Path], since: float) -> list[Path]:
+    """Make the views show what the owner has changed since a Unix time, and return their paths."""
+    names = [name for name in mounts if _skeleton(place, name).exists()]
+    for name in names:
+        _update_skeleton(place, mounts[name], _skeleton(place, name))
+        _drop_outdated_copies(mounts[name], place.files / DATASETS_DIR / name, since)
+    return [place.data / name for name in names]
+
+
+def _skeleton(place: Workspace, name: str) -> Path:
+    return place.root / f"view-{name}" / "skeleton"
+
+
+def _is_readable(place: Workspace, folder: Path) -> bool:
+    """Return whether the program may read a folder anyway, so that owning it reveals nothing."""
+    if place.user is None:
+        return os.access(folder, os.R_OK | os.X_OK)
+    return folder.stat().st_mode & _PUBLIC == _PUBLIC
+
+
+def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> None:
+    """Mirror the readable folders of a dataset, or the outermost ones of a very large dataset."""
+    wanted, pending, remaining = set[Path](), deque([Path()]), _MAX_SCANNED_ENTRIES
+    while pending and remaining > 0 and len(wanted) < _MAX_SKELETON_FOLDERS:
+        parent = pending.popleft()
+        with suppress(OSError), os.scandir(source / parent) as entries:
+            for entry in entries:
+                remaining -= 1
+                if remaining < 0 or len(wanted) >= _MAX_SKELETON_FOLDERS:
+                    break
+                if entry.is_dir(follow_symlinks=False) and _is_readable(place, Path(entry)):
+                    pending.append(parent / entry.name)
+                    wanted.add(skeleton / parent / entry.name)
+    existing = set(skeleton.rglob("*"))
+    for folder in sorted(existing - wanted, reverse=True):
+        folder.rmdir()
+    for folder in sorted(wanted - existing):
+        folder.mkdir()
+        place.chown(folder)
+
+
+def _drop_outdated_copies(source: Path, upper: Path, since: float) -> None:
+    """Delete the copies that hide a newer file. Merely opening a database makes such a copy."""
+    if sys.platform != "win32":
+        for folder, _, files, descriptor in os.fwalk(upper):  # It follows no links.
+            original = source / Path(folder).relative_to(upper)
+            for name in files:
+                with suppress(OSError):
+                    if (original / name).lstat().st_ctime > since:
+                        os.unlink(name, dir_fd=descriptor)

@@ -1,0 +1,110 @@
+"""A project's writable layers, with real processes."""
+
+import json
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from roost.proplet.errors import PropletError
+from roost.proplet.guest import Stopper
+from roost.proplet.runtimes.program.allowlist import ProgramFiles
+from roost.proplet.runtimes.program.layers import LayerStore
+
+from tests.proplet.programs import order, runtime, sandboxed
+from tests.support.package_index import write_files
+
+pytestmark = [pytest.mark.system, sandboxed]
+# Evaluates each task's argument. The unused import gives the project a launcher.
+MAIN = """\
+import json, os
+from pathlib import Path
+def unused():
+    import roost.train as fl
+    fl.round()
+def count(file):
+    with open(file, "a") as stream:
+        return stream.write("x") and stream.tell()
+data = Path(os.environ["ROOST_DATA"], "scans")
+code = json.loads(Path(os.environ["ROOST_TASK"]).read_text())["args"][0]
+Path(os.environ["ROOST_OUT"], "result").write_text(json.dumps(eval(code)))
+"""
+COUNT = "[count('log'), count(data / 'sub/cache')]"
+
+
+class Site:
+    """A device with an approved project and a dataset."""
+
+    def __init__(self, device, digest):
+        self.root, self.digest = device.root / "device", digest
+        self.data = write_files(self.root / "data/scans", {"sub/rows": "1", "old/rows": ""})
+        self.programs = replace(runtime(self.root), files=ProgramFiles((), device.store))
+        self.restart()
+
+    def restart(self, max_mb=100):
+        """Stop the loaded processes, and open the layers again."""
+        self.programs.warm_pool.evict_stale({})
+        layers = LayerStore(self.programs.folder / "layers", max_mb)
+        self.programs = replace(self.programs, layers=layers)
+
+    def run(self, task_id, code=COUNT, **fields):
+        """Return the value of an expression in a task, or the task's error."""
+        fields = {"mounts": {"scans": self.data}, "attempt": 1, **fields}
+        run = order(self.root, task_id=f"{task_id}:clinic", args=(code,), **fields)
+        outcome = self.programs.find(f"program:{self.digest}", 1).run(run, Stopper(), None)
+        return outcome.message or json.loads((run.out / "result").read_text())
+
+
+@pytest.fixture
+def site(device, index, roost):
+    for name in ("numpy", "msgpack", "safetensors"):
+        index.add(name, "99.0")
+    digest = device.send({"main.py": MAIN})
+    approved = roost("program", "approve", digest, "--python", sys.prefix)
+    assert approved.code == 0, approved
+    yield (created := Site(device, digest))
+    created.restart()
+
+
+def test_files_last_for_one_series_and_reach_only_the_owner(site, roost):
+    """PROJ-040, PROJ-041, PROJ-042, PROJ-044."""
+    assert site.run("a:0001") == [1, 1]
+    assert site.run("b:0001") == [1, 1]
+    site.restart()
+    assert site.run("a:0001.evaluation") == [2, 2]
+    assert site.run("a:0001.local", env={"ROOST_BRANCH": "alone"}) == [1, 1]
+    assert site.run("b:0002", "count('log')", mounts={}) == 1
+    assert site.run("b:0002", env={"ROOST_COST": "report"}) == [1, 1]
+    assert site.run("b:0001") == [1, 1]  # The id was reused.
+    assert not (site.data / "sub/cache").exists()
+
+    assert roost("program", "files", "a", "--output", "saved", "--delete").code == 0
+    assert Path("saved/clinic/project/log").read_text() == "xx"
+    assert Path("saved/clinic.alone/datasets/scans/sub/cache").read_text() == "x"
+    assert {row["experiment"] for row in roost("program", "files", "--json").json} == {"b"}
+
+
+def test_loaded_process_sees_the_owners_current_data(site):
+    """PROJ-041."""
+    read = "[(data / 'sub/rows').read_text(), sorted(os.listdir(data)), count('/tmp/tasks')]"
+    assert site.run("one", read) == ["1", ["old", "sub"], 1]
+    (write_files(site.data, {"next": "2"}) / "next").replace(site.data / "sub/rows")
+    (site.data / "old").rename(site.data / "new")
+    assert site.run("two", read) == ["2", ["new", "sub"], 2]
+    assert site.run("three", "os.remove(data / 'sub/rows')") is None
+    assert (site.data / "sub/rows").read_text() == "2"
+    (site.data / "sub/rows").write_text("3")
+    assert site.run("four", read)[0] == "3"
+    (site.data / "new").chmod(0)
+    assert "Permission denied" in site.run("five", "(data / 'new/rows').read_text()")
+    (site.data / "new").chmod(0o700)
+
+
+def test_layers_are_bounded_and_a_loss_is_reported(site):
+    """PROJ-043."""
+    site.restart(max_mb=1)
+    fill = "open('big', 'ab', 0).write(bytes(700_000))"
+    assert site.run("a:0001", fill) == site.run("b:0001", fill) == 700_000
+    assert "exceed 1 MiB" in site.run("b:0002", f"{fill}, __import__('signal').pause()")
+    with pytest.raises(PropletError, match="earlier tasks of 'a' wrote were deleted"):
+        site.run("a:0002")
