@@ -84,6 +84,7 @@ nav:
           - guides/training/ray.md
           - guides/training/tabular-data.md
           - guides/training/evaluation.md
+          - guides/training/promotion.md
           - guides/training/reports.md
           - guides/training/notices.md
           - guides/training/client-sampling.md

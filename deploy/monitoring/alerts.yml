@@ -81,6 +81,12 @@ groups:
         annotations:
           summary: "An experiment failed"
           description: "`roost experiment list` shows which one, and why"
+      - alert: RoostCandidateRejected
+        expr: 'increase(roost_events_total{event="promotion.rejected"}[10m]) > 0 or (roost_events_total{event="promotion.rejected"} unless roost_events_total{event="promotion.rejected"} offset 10m) > 0'
+        labels: {severity: warning}
+        annotations:
+          summary: "A new model version was not promoted"
+          description: "`roost experiment watch ID` shows why"
       # Ignoring the instance preserves the history across a failover.
       - alert: RoostAccuracyFalling
         expr: 'max without (instance, pod) (max_over_time(roost_model_accuracy[1h])) - max without (instance, pod) (roost_model_accuracy) > 0.05'

@@ -28,7 +28,7 @@ ALLOWED = {
     "site/gateway/streams.py": {"asyncio.open_connection"},
     # Registries and webhooks are not part of a site, and httpx honours HTTPS_PROXY itself.
     "images/registry_client.py": {"httpx.Client"},
-    "manager/adapters/alerts.py": {"httpx.post"},
+    "chassis/alerts.py": {"httpx.post"},
     # It imitates a phone's browser.
     "ios_bridge/simulator/client.py": {"httpx.request", "paho.mqtt.client.Client"},
 }

@@ -246,6 +246,7 @@ def test_training_request_has_the_same_outcome_everywhere(
         ("--per-round 150%", {"per_round": "150%"}, 2, "must be a count"),
         ("--at noon", {"at": "noon"}, 2, "invalid time"),
         ("--late 2", {"late": 2}, 2, "need a quorum"),
+        ("--promote", {"promote": True}, 0, ""),
         ("--test-on nobody", {"test_on": "nobody"}, 2, "unknown proplet"),
     ],
 )

@@ -45,6 +45,21 @@ tests:
               description: Check the learning curve; `roost model rollback` restores an earlier version
       - {eval_time: 75m, alertname: RoostAccuracyFalling}
 
+  - name: a rejected candidate
+    interval: 1m
+    input_series:
+      - series: roost_events_total{event="promotion.rejected"}
+        values: _x20 1x30
+    alert_rule_test:
+      - eval_time: 22m
+        alertname: RoostCandidateRejected
+        exp_alerts:
+          - exp_labels: {event: promotion.rejected, severity: warning}
+            exp_annotations:
+              summary: A new model version was not promoted
+              description: "`roost experiment watch ID` shows why"
+      - {eval_time: 45m, alertname: RoostCandidateRejected}
+
   - name: a standby that takes over, but no ordinary start
     interval: 1m
     input_series:

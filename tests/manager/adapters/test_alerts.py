@@ -11,8 +11,9 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from roost.chassis.alerts import RETRY_PERIOD_S
 from roost.chassis.core import Connected, Started
-from roost.manager.adapters.alerts import RETRY_PERIOD_S, AlertSender, format_alert
+from roost.manager.adapters.alerts import AlertSender, format_alert
 from roost.manager.core.effects import Alert
 from roost.manager.core.handle import ManagerCore
 from structlog.testing import CapturingLogger
@@ -238,7 +239,7 @@ def webhook() -> Iterator[tuple[str, list[str | None]]]:
 def post_once(url: str) -> dict[str, Any]:
     """Make one delivery attempt and return its log entry."""
     log = CapturingLogger()
-    with patch("roost.manager.adapters.alerts.get_logger", lambda: log), suppress(InterruptedError):
+    with patch("roost.chassis.alerts.get_logger", lambda: log), suppress(InterruptedError):
         AlertSender(None, url, lambda: 0.0, lambda _s: True).send(AWAY)
     (call,) = log.calls
     entry = {"event": call.args[0], **call.kwargs}

@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.alerts import AlertChannels
     from roost.chassis.machine_limits import known_proplet_limit
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
@@ -16,6 +17,7 @@ with server_imports():
     from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.coordinator.adapters.model_cache import ModelCache
     from roost.coordinator.adapters.update_spool import UpdateSpool
+    from roost.coordinator.core.effects import SendAlert
     from roost.coordinator.core.external_state import RetentionLimits
     from roost.coordinator.core.handle import CoordinatorCore
     from roost.coordinator.core.strategy_loader import add_strategy_directory
@@ -53,6 +55,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         max_bytes,
         context.blob_server,
     )
+    alerts = AlertChannels(settings.alert_command, settings.alert_url, clock, context.stopping.wait)
     return ServiceComponents(
         core=CoordinatorCore(keep),
         decode=FleetPageDecoder(
@@ -62,7 +65,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],
         auditor=audit,
-        performers=performers.table(),
+        performers={**performers.table(), SendAlert: lambda alert: alerts.deliver(alert.text)},
         workers=_WORKERS,
         before_commit=spool.unsynced.sync_all,
         topics=TOPICS,

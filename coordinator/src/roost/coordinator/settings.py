@@ -38,6 +38,16 @@ class CoordinatorSettings(StatefulServiceSettings):
         description="makes custom strategies' random numbers repeatable, and so unfit for privacy; "
         "`simulation` gives those of a simulation. Default: a new secret per round",
     )
+    alert_command: str | None = Field(
+        default=None,
+        description="shell command that sends an alert when a candidate is not promoted; it "
+        "receives the text on stdin and in ROOST_ALERT",
+    )
+    alert_url: str | None = Field(
+        default=None,
+        pattern="^https?://",
+        description="webhook URL that receives each alert by POST",
+    )
     outcome_expiry_s: float = Field(
         default=604_800.0,
         ge=1,

@@ -392,6 +392,8 @@ def _report_outcome(
             )
     if state.result and state.result.note:
         lines.append(state.result.note)
+    if state.promotion is not None:
+        lines.append(state.promotion.text)
     if line is not None and (state.order or {}).get("local_baselines"):
         record = Experiment(state.experiment_id, lambda: nullcontext(connection)).results()
         summary["sites"] = [site.model_dump(mode="json") for site in record.sites]

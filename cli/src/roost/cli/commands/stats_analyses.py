@@ -326,7 +326,9 @@ def cox(stats: Stats, **options: Any) -> Result:
 
 @_analysis
 @click.option("--model", metavar="NAME", show_default="the table's name", help="Model to evaluate.")
-@click.option("--version", default="latest", help="Model version: a number, latest or best.")
+@click.option(
+    "--version", default="latest", help="Model version: a number, latest, best or production."
+)
 @click.option(
     "--positive", metavar="CLASS", show_default="the model's last", help="Class that is positive."
 )

@@ -108,6 +108,10 @@ def tune(
     settings = expand_grid(vary or DEFAULT_GRID, seeds)
     simulated = {name: options.pop(name) for name in ("script", "args", *_SIMULATION_OPTIONS)}
     fields = merge_request_fields(file, options)
+    if fields.get("promote"):
+        raise UsageError(
+            "cannot promote trials; omit --promote, and run `roost model promote` afterwards"
+        )
     with ExitStack() as stack:
         if simulated["script"] is not None:
             call, fields = stack.enter_context(_simulate(call, fields, **simulated))

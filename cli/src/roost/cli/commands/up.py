@@ -124,8 +124,9 @@ from roost.supervisor.public_port import parse_public_options
 @click.option(
     "--alert-command",
     metavar="COMMAND",
-    help="Command to run when a device has been offline for long or has a fault, and when it "
-    "recovers. It receives the message on standard input and in $ROOST_ALERT.",
+    help="Command to run when a device has been offline for long or has a fault, when it "
+    "recovers, and when a model is not promoted. It receives the message "
+    "on standard input and in $ROOST_ALERT.",
 )
 @click.option("--alert-url", metavar="URL", help="Webhook that receives the same message by POST.")
 @click.option(
@@ -177,7 +178,7 @@ def _reject_site_options(options: Mapping[str, Any]) -> None:
 
 
 def _alert_settings(**options: object) -> dict[str, str]:
-    """Return the manager's alert settings as environment variables.
+    """Return the alert settings as environment variables.
 
     Raises:
         UsageError: If the URL is not an HTTP or HTTPS URL.

@@ -39,6 +39,11 @@ def epsilon_breakdown(newest: ModelVersion, end: ExperimentState) -> str | None:
     if not (rounds := steps // dp_sgd.steps):
         return None
     is_test_free = order.get("test_on") not in order.get("participants", ())
+    if order.get("promote"):  # The incumbent's evaluations are not listed with this version.
+        return (
+            f"epsilon spent: {format_epsilon(newest.privacy.epsilon)} up to {newest.topic}, "
+            f"{format_epsilon(end.privacy.epsilon)} with {format_count(rounds, 'later round')}"
+        )
     evaluations = [
         round_id
         for round_id in newest.measured_by

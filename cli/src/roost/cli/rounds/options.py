@@ -111,7 +111,7 @@ work_option = click.option(
 _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
     "model_uri": OptionSpec(
         "--model NAME|TOPIC",
-        "Base model: a name (its latest version) or the topic of a specific version.",
+        "Base model: a name (its latest version), NAME@production, or the topic of a version.",
         DEFAULT_MODEL_NAME,
     ),
     "data": renamed_option(
@@ -263,6 +263,13 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         "Use all of this proplet's data as a test set, and evaluate the new version on it after "
         "each round, or as often as --evaluate-every specifies.",
     ),
+    "promote": click.option(
+        "--promote",
+        is_flag=True,
+        default=None,
+        help="Put the final version in production, or with --at each new one, if it scores no "
+        "worse than the version in production. The --test-on device decides, if there is one.",
+    ),
     "local_baselines": local_baselines_option,
     "idle": click.option(
         "--idle",
@@ -320,7 +327,7 @@ TRAINING_SECTIONS = {
     ),
     "Compression and privacy": "--update-type --model-type --sum-of --sum-encoding --epsilon",
     "Evaluation and early stopping": "--evaluate-every --test-on --objective --until "
-    "--local-baselines",
+    "--local-baselines --promote",
     "Scheduling": "--at --zone --within",
     "Other round settings": " ".join(
         default_flag(name) for name in RoundPolicy.model_fields if name not in _LISTED_FIELDS

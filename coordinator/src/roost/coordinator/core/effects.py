@@ -207,7 +207,17 @@ class ReadClock:
     lane = "clock"
 
 
+@dataclass(frozen=True, slots=True)
+class SendAlert:
+    """Send a line of text to the alert command and webhook, if any are configured."""
+
+    text: str
+
+    lane = "alerts"
+
+
 SERVICE_EFFECTS = (
+    SendAlert,
     FetchModel,
     FetchInitialModel,
     FetchUpdate,

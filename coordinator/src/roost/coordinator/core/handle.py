@@ -234,6 +234,7 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
     retention.on_index_read(changes, event.index)
     ownership.claim_local_models(changes, event.index)
     rollbacks.advance_rollbacks(changes, event.at)
+    event_handlers.on_index_read(changes, event.at)
     round_dispatch.dispatch_to_running_rounds(changes, event)
 
 

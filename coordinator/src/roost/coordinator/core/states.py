@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.planning.schedule import ScheduleState
+from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.round_plan import Client
 from roost.coordinator.core.scores import Results
 from roost.coordinator.core.submission_state import Submission
@@ -462,6 +463,8 @@ class Experiment:
         restored_uri: The version that a user's rollback created, from which the next round starts.
             None if there was no rollback since the last round was requested.
         results: Its objective and scores.
+        comparison: The running comparison with the version in production, or None.
+        promotion: The progress of its automatic promotions.
     """
 
     experiment_id: str
@@ -511,6 +514,8 @@ class Experiment:
     fingerprint: str | None = None
     restored_uri: str | None = None
     results: Results = field(default_factory=Results)
+    comparison: Comparison | None = None
+    promotion: PromotionProgress = field(default_factory=PromotionProgress)
 
     @property
     def is_preparing(self) -> bool:

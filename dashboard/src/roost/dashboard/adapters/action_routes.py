@@ -27,6 +27,7 @@ from roost.dashboard.core.request_bodies import (
 )
 from roost.dashboard.core.response_models import ExperimentItem, RoundDetail, ScheduleItem, TaskItem
 from roost.protocol.round.messages import ModelName, ModelVersion
+from roost.protocol.round.promotion import MAX_REASON_CHARS
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.wire.ids import Id
 
@@ -46,6 +47,13 @@ class RollbackTarget(BaseModel):
     """The version to roll back to."""
 
     version: Integer = Field(ge=0)
+
+
+class PromotionTarget(BaseModel):
+    """The version to put in production, and the reason for the audit log."""
+
+    version: Integer = Field(ge=0)
+    reason: str | None = Field(default=None, max_length=MAX_REASON_CHARS)
 
 
 class NewModel(BaseModel):
@@ -310,4 +318,12 @@ def _roll_back(watch: LiveModelDep, name: str, to: RollbackTarget) -> Response:
     """
     with limit_concurrency_and_map_errors():
         version = watch.sharing.roost().models.roll_back(to.version, name)
+    return Response(version.model_dump_json(), media_type=JSON)
+
+
+@router.post("/models/{name}/promote", response_model=ModelVersion, summary="Promote a version")
+def _promote(watch: LiveModelDep, name: str, to: PromotionTarget) -> Response:
+    """Move the model's `production` alias to a newer or older version."""
+    with limit_concurrency_and_map_errors():
+        version = watch.sharing.roost().models.promote(to.version, name, reason=to.reason)
     return Response(version.model_dump_json(), media_type=JSON)

@@ -34,7 +34,10 @@ _BINARY_RESPONSE: Final[dict[str, Any]] = {"content": {OCTET_STREAM: {}}}
 
 VersionSelector = Annotated[
     str,
-    Path(pattern=r"^([0-9]{1,18}|latest|best)$", description="a version number, latest or best"),
+    Path(
+        pattern=r"^([0-9]{1,18}|latest|best|production)$",
+        description="a version number, latest, best or production",
+    ),
 ]
 
 router = APIRouter(tags=["Downloads and inference"])

@@ -23,7 +23,7 @@ _PATTERN_MESSAGES: Final = {
     ),
     f"^{MODEL_NAME_PATTERN}$": "must be 1 to 32 letters, digits and dashes, with _ between words",
     MODEL_URI: "must be a model name or the topic of a version",
-    "^([0-9]{1,18}|latest|best)$": "must be a version number, latest or best",
+    "^([0-9]{1,18}|latest|best|production)$": ("must be a number, latest, best or production"),
 }
 """A readable message for each validation pattern that a field can fail."""
 

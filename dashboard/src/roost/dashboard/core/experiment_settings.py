@@ -56,6 +56,7 @@ _UNSET: Final = "not set"
 _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
     ("update_type", "sum"): "secure aggregation",
     ("local_baselines", True): "yes",
+    ("promote", True): "yes",
     ("idle", True): "yes",
     ("on_power", True): "yes",
 }

@@ -35,7 +35,7 @@ def build_failure_alerts(site: ReadModel) -> list[FailureAlert]:
     experiments = list(islice(_experiment_alerts(site), MAX_ALERTS))
     rounds = islice(_round_alerts(site, {alert.id for alert in experiments}), MAX_ALERTS)
     return sorted(
-        (*experiments, *rounds),
+        (*islice(_promotion_alerts(site), MAX_ALERTS), *experiments, *rounds),
         key=lambda alert: -site.summaries(EntityKind(alert.kind))[alert.id].ended_at,
     )
 
@@ -49,6 +49,24 @@ def _experiment_alerts(site: ReadModel) -> Iterator[FailureAlert]:
         )
         why = failure_text.explain_failures(failures) or state.message or ""
         yield _build_alert(site, EntityKind.EXPERIMENT, line, failures, why)
+
+
+def _promotion_alerts(site: ReadModel) -> Iterator[FailureAlert]:
+    """Yield an alert for each experiment whose latest candidate was not promoted."""
+    for line in site.summaries(EntityKind.EXPERIMENT).descending():
+        message = site.retained.get(format_topic(EXPERIMENT_STATE, line.id))
+        if message is None or b'"promotion":{' not in message.payload:
+            continue
+        decision = site.require_message(EXPERIMENT_STATE, ExperimentState, line.id).promotion
+        if decision is not None and decision.needs_attention:
+            yield FailureAlert(
+                key=hashlib.sha256(f"{line.id} {decision.candidate}".encode()).hexdigest()[:16],
+                kind=EntityKind.EXPERIMENT,
+                id=line.id,
+                what=f"Experiment {line.id} did not promote its candidate",
+                why=decision.text,
+                task_id=None,
+            )
 
 
 def _round_alerts(site: ReadModel, reported: Container[str | None]) -> Iterator[FailureAlert]:

@@ -10,7 +10,7 @@ from roost.protocol.task.schedule import SetSchedule
 from roost.wire.message import Message
 
 _REF: Final = "#/components/schemas/{model}"
-MODEL_URI: Final = f"^{MODEL_NAME_PATTERN}$|/"
+MODEL_URI: Final = f"^{MODEL_NAME_PATTERN}(@production)?$|/"
 
 
 def _reject_bool(value: object) -> object:

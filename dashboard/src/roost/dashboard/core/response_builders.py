@@ -126,7 +126,13 @@ def _model(site: ReadModel, line: EntitySummary) -> Fields:
     """Return a model's fields from the model index."""
     listed = site.index.models[line.id]
     best = listed.best and listed.best.version
-    return {**vars(listed), "name": line.id, "best": best, "objective": listed.objective}
+    return {
+        **vars(listed),
+        "name": line.id,
+        "best": best,
+        "production": listed.production and listed.production.version,
+        "objective": listed.objective,
+    }
 
 
 def _schedule(site: ReadModel, line: EntitySummary) -> Fields:

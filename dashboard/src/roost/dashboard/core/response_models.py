@@ -9,6 +9,7 @@ from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult
 from roost.protocol.round.preparation import Waiting
+from roost.protocol.round.promotion import Promotion, PromotionDecision
 from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import Usage
@@ -328,6 +329,9 @@ class ExperimentItem(ResponseModel):
         default=None, description="what it was waiting for, if it failed before its first round"
     )
     next_round_at: str | None = Field(default=None, description="when the next round is due")
+    promotion: PromotionDecision | None = Field(
+        default=None, description="with promote, the decision on its latest candidate"
+    )
     model_topic: str | None = None
     continues: str | None = Field(
         default=None,
@@ -403,5 +407,9 @@ class ModelItem(ResponseModel):
     objective: str | None = Field(default=None, description="such as max:val/dice")
     best: int | None = Field(
         default=None, description="the version with the best evaluation, if any has one"
+    )
+    production: int | None = Field(default=None, description="the version in production, if any")
+    promotions: tuple[Promotion, ...] | None = Field(
+        default=None, description="the last moves of the production alias, oldest first"
     )
     versions: tuple[ModelVersion, ...]

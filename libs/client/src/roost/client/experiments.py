@@ -375,6 +375,7 @@ class Experiments:
         evaluate_every: int | None = None,
         test_on: str | None = None,
         local_baselines: bool = False,
+        promote: bool = False,
         fresh: bool = False,
         idle: bool = False,
         on_power: bool = False,
@@ -409,6 +410,8 @@ class Experiments:
             test_on: A device that evaluates those versions on all its data, as a test set.
             local_baselines: Afterwards, train each device alone with the same initial model and
                 work. `results().sites` compares both models on each device's held-out samples.
+            promote: Put the final version in production, or with `at` each new one, if it scores no
+                worse than the version in production. See `state().promotion`.
             fresh: Restart from the model's first version, so that learning curves are comparable.
             idle: Invite only devices that are idle when the round starts.
             on_power: Skip devices that are on battery power when the round starts.
@@ -441,6 +444,7 @@ class Experiments:
             "evaluate_every": evaluate_every,
             "test_on": test_on,
             "local_baselines": local_baselines or None,
+            "promote": promote or None,
             "fresh": fresh or None,
             "idle": idle or None,
             "on_power": on_power or None,

@@ -220,8 +220,8 @@ def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVers
             f"{which} does not exist, or has been deleted by `roost model delete` or by the limits "
             f"ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; {_describe_stored(index, topic['name'])}"
         )
-    if (alias := PRODUCTION_MODEL.match(which)) is not None:
-        name, which = alias["name"], PRODUCTION
+    if aliased := production_alias_name(name if which == "latest" else which):
+        name, which = aliased, PRODUCTION
     versions = model_versions(index, name)
     if which in ("best", PRODUCTION) and versions:
         return _resolve_alias(index.models[name], name, which)
@@ -231,6 +231,13 @@ def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVers
             return version
     missing = f"version {which} of {name}" if versions else f"model {name!r}"
     raise NotFound(f"there is no {missing}; {_describe_stored(index, name)}")
+
+
+def production_alias_name(reference: str) -> str | None:
+    """Return the model's name in `NAME@production` or in that topic; None for other text."""
+    folder = PRODUCTION_MODEL.template.partition("{")[0]
+    fields = PRODUCTION_MODEL.match(folder + reference.removeprefix(folder))
+    return fields["name"] if fields else None
 
 
 def _resolve_alias(line: ModelLine, name: str, which: str) -> ModelVersion:

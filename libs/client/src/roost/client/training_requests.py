@@ -8,6 +8,7 @@ from typing import Final, Literal
 from pydantic import ValidationError
 from roost.client.errors import UsageError
 from roost.client.ids import GeneratedId, generate_id, require_id
+from roost.client.models import find_version, production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.requests import deliver_for_training
 from roost.client.requests.defaults import (
@@ -36,6 +37,7 @@ from roost.client.tabular.model_builder import QueryContext, prepare_tabular_req
 from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.promotion import PRODUCTION
 from roost.protocol.round.request_notices import encode_notices
 from roost.protocol.round.submission import ExperimentSubmission
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
@@ -77,6 +79,13 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     return fields if kind == "round" else save_device_selector(parse_sample_size(fields))
 
 
+def _resolve_alias(connection: BrokerConnection, given: RequestFields) -> RequestFields:
+    """Replace a production alias with its version, so that all devices get the same base model."""
+    if (name := production_alias_name(str(given.get("model_uri")))) is None:
+        return given
+    return {**given, "model_uri": find_version(connection, name, PRODUCTION).topic}
+
+
 def complete_fields(
     wire: BrokerConnection,
     given: RequestFields,
@@ -102,7 +111,7 @@ def complete_fields(
     note = tell or log_notice
     if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
         note(f"warning: ignoring model_type {model_type!r}; use 'F32' or 'I8'")
-    given = deliver_for_training(wire, given, tell)
+    given = deliver_for_training(wire, _resolve_alias(wire, given), tell)
     warn_offline_devices(note, wire, given)
     fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
     if (data := fields.pop("data", None)) is not None:
@@ -135,7 +144,7 @@ def prepare_experiment(
 ) -> ExperimentStart:
     """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeRecorder(tell, log_notice)
-    with sample_large_fleet(wire, given, note) as fields:
+    with sample_large_fleet(wire, _resolve_alias(wire, given), note) as fields:
         if (draft := draft_submission(wire, fields, note)) is None:
             request = build_request(ExperimentStart, complete_fields(wire, fields, timeout_s, note))
         else:

@@ -95,7 +95,7 @@ class LocalRoost:
         site: This site's name at the upstream Roost.
         backups: The folder for daily backups, or None for no backups.
         slow: The simulated slowdown factor of the last proplet, or None.
-        alerts: The manager's settings for alerts about offline devices.
+        alerts: The alert settings of the manager and the coordinator.
         public: The options of the public URL, or None if the site has none.
     """
 
@@ -313,6 +313,8 @@ class LocalRoost:
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener
         )
         extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
+        channels = {name: text for name, text in self.alerts.items() if "AFTER" not in name}
+        extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **channels}
         if any(program.name == "join" for program in extra_programs):
             site = BrokerFolder(self.state.broker).site()
             join = {"ROOST_DESK_JOIN": f"{local_connect_address(site.listen)}:{site.join_port}"}

@@ -14,6 +14,7 @@ from roost.coordinator.core.experiment import (
     learning_curves,
     lifecycle,
     local_baselines,
+    promotion,
     result_table,
     retention,
     storage_faults,
@@ -29,9 +30,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import did_all_participants_refuse
 from roost.coordinator.core.round.reports import (
     base_evaluation,
-    evaluating_participants,
     mean_metrics,
-    round_duration_s,
     starting_model_evaluation,
 )
 from roost.coordinator.core.state_changes import StateChanges
@@ -206,6 +205,11 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             change = local_baselines.advance(record_round_notices(experiment, step), step)
             apply_change(changes, change, at)
             return
+        if experiment.comparison is not None:
+            apply_change(
+                changes, promotion.advance(experiment, RoundContext(changes, round_, at)), at
+            )
+            return
         context, before = (
             RoundContext(changes, round_, at),
             fedbuff.last_training_round(changes, experiment, at),
@@ -214,7 +218,9 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             measured, trained = base_evaluation(context), before
         else:
             measured, trained = starting_model_evaluation(context) or mean_metrics(context), context
-        last = _last_training(trained if round_.status is RoundStatus.COMPLETED else before)
+        last = lifecycle.summarize_training(
+            trained if round_.status is RoundStatus.COMPLETED else before
+        )
         if round_.policy.dp_sgd is not None and did_all_participants_refuse(context):
             last = lifecycle.NO_TRAINING  # An unrequested evaluation would spend their budgets.
         learning_curves.add_round(changes, experiment, round_.round_id)
@@ -265,15 +271,6 @@ def _awaits_a_round(experiment: Experiment) -> bool:
     return experiment.measuring or not experiment.status.final
 
 
-def _last_training(trained: RoundContext | None) -> lifecycle.LastTrainingRound:
-    """Return the evaluating devices and duration of the last round that made a model version."""
-    if trained is None:
-        return lifecycle.NO_TRAINING
-    return lifecycle.LastTrainingRound(
-        tuple(evaluating_participants(trained)), round_duration_s(trained.round)
-    )
-
-
 def _with_stragglers(experiment: Experiment, context: RoundContext | None) -> Experiment:
     """Record the last training round's stragglers and the model versions they train from."""
     if context is None or not experiment.max_staleness:
@@ -290,7 +287,9 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
         return
     round_: Round | None = changes.get("round", experiment.current_round)
     past: UsedRoundIdRecord | None = changes.get("past", experiment.current_round)
-    if past is not None:
+    if promotion.awaits_model_server(experiment):
+        apply_change(changes, promotion.retry_request(changes, experiment, at), at)
+    elif past is not None:
         # The id belongs to an evicted round and cannot be started again, so retrying is pointless.
         apply_change(changes, lifecycle.fail_on_reused_round_id(experiment, past.outcome), at)
     elif round_ is None and lifecycle.is_waiting_for_next_round(experiment):
@@ -308,6 +307,13 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     elif round_.status.final:
         # The round finished before the experiment requested it, so its id was already in use.
         on_round_ended(changes, round_, at)
+
+
+def on_index_read(changes: StateChanges, at: float) -> None:
+    """Advance the experiments that a promotion affects."""
+    for experiment in list(changes.all("experiment").values()):
+        if change := promotion.on_index_read(changes, experiment, at):
+            apply_change(changes, change, at)
 
 
 def on_wall_clock_read(changes: StateChanges, event: WallClockRead) -> None:
@@ -334,6 +340,7 @@ def _retry_waiting(
 
 def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
     """Store and publish a changed experiment, and evict the oldest finished ones."""
+    change = promotion.start_when_due(changes, change, at)
     change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
     if lifecycle.published_status(after).final:

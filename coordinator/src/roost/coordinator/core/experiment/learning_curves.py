@@ -27,7 +27,9 @@ def add_round(changes: StateChanges, experiment: Experiment, round_id: str) -> N
     """Add a finished round's metrics to its experiment's curve, unless they are already in it."""
     outcome: PublishedRoundOutcome | None = changes.get("outcome", round_id)
     number = round_id.rpartition(DERIVED_SEPARATOR)[2].partition(".")[0]
-    if evaluation_rounds.is_local_baseline(round_id):
+    if evaluation_rounds.is_local_baseline(round_id) or evaluation_rounds.is_promotion_round(
+        round_id
+    ):
         return
     if outcome is None or not (number.isdecimal() and int(number)):
         return

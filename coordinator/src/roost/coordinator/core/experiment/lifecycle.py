@@ -18,7 +18,14 @@ from roost.coordinator.core.experiment.results import build_result
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.round.reports import describe_result, start_request_fields
+from roost.coordinator.core.promotion_state import Comparison
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.reports import (
+    describe_result,
+    evaluating_participants,
+    round_duration_s,
+    start_request_fields,
+)
 from roost.coordinator.core.states import Experiment, Round
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.device_speeds import update_scale_factors
@@ -91,6 +98,15 @@ TRANSITIONS: Final[Mapping[ExperimentStatus, Mapping[str, ExperimentStatus]]] = 
 }
 
 
+def summarize_training(trained: RoundContext | None) -> LastTrainingRound:
+    """Return the evaluating devices and duration of the last round that made a model version."""
+    if trained is None:
+        return NO_TRAINING
+    return LastTrainingRound(
+        tuple(evaluating_participants(trained)), round_duration_s(trained.round)
+    )
+
+
 def start_retry_timer_key(experiment_id: str) -> str:
     """Return the key of the timer that resends a lost start request."""
     return f"experiment/{experiment_id}"
@@ -120,6 +136,8 @@ def build_start_payload(experiment: Experiment) -> bytes:
     """Build the current round's start request. The same state always yields the same bytes."""
     if baselines := experiment.results.running_baselines:
         return baselines.request.encode()
+    if experiment.comparison is not None:
+        return experiment.comparison.request.encode()
     order, model_uri = decode_experiment_request(experiment), experiment.model_uri
     kind = evaluation_rounds.evaluation_kind_of(experiment.current_round or "")
     if kind is not None and experiment.current_round is not None:
@@ -408,6 +426,20 @@ def _advance(
     if after.restored_uri is not None:  # The metrics describe the version that was rolled back.
         after, metrics = replace(after, in_vain=0), {}
     after, reached = early_stopping.check_stopping_criteria(after, metrics, at)
+    request = decode_experiment_request(after)
+    is_last = after.rounds_ended == after.rounds or reached is not None
+    ends_run = request.cron is not None and not after.rounds_ended % (request.evaluate_every or 1)
+    if request.promote and (is_last or ends_run):
+        return replace(after, comparison=Comparison(reached)), ()  # See `promotion.start_when_due`.
+    return finish_or_continue(after, reached, at, fleet, last)
+
+
+def finish_or_continue(
+    after: Experiment, reached: str | None, at: float, fleet: FleetSnapshot, last: LastTrainingRound
+) -> ExperimentChange:
+    """Request the next round, unless none remains or the stopping criterion `reached` was met."""
+    if after.status is _S.STOPPING:
+        return _finish(after, _S.STOPPED, after.message, at, last)
     if after.rounds_ended == after.rounds or reached is not None:
         message = (
             "; ".join(filter(None, (reached or after.message, _failure_summary(after)))) or None
@@ -566,7 +598,15 @@ def stop(experiment: Experiment, reason: str) -> ExperimentChange:
 def _set_final_status(
     experiment: Experiment, status: ExperimentStatus, message: str | None
 ) -> ExperimentChange:
-    ended = replace(experiment, status=status, message=message, busy=(), in_use=(), clients=None)
+    ended = replace(
+        experiment,
+        status=status,
+        message=message,
+        busy=(),
+        in_use=(),
+        clients=None,
+        comparison=None,
+    )
     log_entry = note(
         f"experiment.{status}",
         "warning" if status is _S.FAILED else "info",
@@ -620,6 +660,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         in_use=_models_in_use(experiment),
         continues=experiment.continues,
         result=build_result(experiment),
+        promotion=experiment.promotion.decision,
         measuring=experiment.measuring and published_status(experiment).final,
         time_left_s=None if waits or table else time_estimate.time_left_s(experiment),
         waits=waits if experiment.ready or waits else None,

@@ -1,7 +1,7 @@
 """An experiment's results: its objective, the scores of its versions and the verdict (EXP-025)."""
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -169,15 +169,20 @@ def _describe_best(experiment: Experiment, best: Score) -> BestScore:
     request = ExperimentStart.decode(experiment.order.encode())
     fleet = request.participants or experiment.ready
     devices = sorted(best.devices if best.split is Split.TEST else fleet)
-    digest = hashlib.sha256(" ".join(devices).encode()).hexdigest()[:12]
     samples = sum(score.samples for score in best.devices.values() if score.value is not None)
     return BestScore(
         topic=best.topic,
         round=best.round,
         value=best.value,
         metrics=best.metrics | ({NUM_SAMPLES: samples} if best.has_gaps and samples else {}),
-        population=Population(split=best.split, devices=len(devices), digest=digest),
+        population=describe_population(best.split, devices),
     )
+
+
+def describe_population(split: Split, devices: Collection[str]) -> Population:
+    """Identify the devices and the split behind a score."""
+    digest = hashlib.sha256(" ".join(sorted(devices)).encode()).hexdigest()[:12]
+    return Population(split=split, devices=len(devices), digest=digest)
 
 
 def _note(results: Results) -> str | None:

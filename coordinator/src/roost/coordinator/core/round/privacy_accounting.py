@@ -12,7 +12,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round
 from roost.coordinator.core.status import publish_unrecorded_privacy_spend
-from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.privacy import Mechanisms, combine_mechanisms, subtract_mechanisms
 from roost.protocol.round.refusals import NOT_LAUNCHED
 from roost.protocol.round.topics import MODEL, model_name
@@ -37,7 +37,7 @@ def record_spend(context: RoundContext) -> None:
     if dp_sgd is None or base is None or base.mechanisms is None:
         return
     carried = unrecorded_spend_by_base_model(context.changes).get(base.topic, ())
-    privacy = compose_spend((*base.mechanisms, *carried, *_round_mechanisms(context)), dp_sgd.delta)
+    privacy = compose_spend((*base.mechanisms, *carried, *round_mechanisms(context)), dp_sgd.delta)
     context.update_round(privacy=privacy, carried=carried)
 
 
@@ -48,7 +48,7 @@ def carry_over_spend(changes: StateChanges, round_: Round) -> None:
     index: ModelIndex | None = changes.get("index", "")
     beside, base = dict(unrecorded_spend_by_base_model(changes)), round_.model_uri
     if round_.model_topic is None:
-        own = _round_mechanisms(RoundContext(changes, round_, round_.started_at))
+        own = round_mechanisms(RoundContext(changes, round_, round_.started_at))
         beside[base] = combine_mechanisms((*beside.get(base, ()), *own))
     else:
         beside[base] = subtract_mechanisms(beside.get(base, ()), round_.carried)
@@ -60,6 +60,20 @@ def carry_over_spend(changes: StateChanges, round_: Round) -> None:
     # No round can start from an evicted version, so drop its entry.
     kept = {uri: sums for uri, sums in beside.items() if sums and (not index or index.find(uri))}
     publish_unrecorded_privacy_spend(changes, kept)
+
+
+def total_spend(changes: StateChanges, version: ModelVersion) -> Mechanisms:
+    """Return the spend that the next round from a version would inherit."""
+    carried = unrecorded_spend_by_base_model(changes).get(version.topic, ())
+    return combine_mechanisms((*(version.mechanisms or ()), *carried))
+
+
+def add_spend(changes: StateChanges, topic: str, spend: Mechanisms) -> None:
+    """Make the next version that is derived from `topic` inherit more spend."""
+    if spend:
+        beside = unrecorded_spend_by_base_model(changes)
+        total = combine_mechanisms((*beside.get(topic, ()), *spend))
+        publish_unrecorded_privacy_spend(changes, {**beside, topic: total})
 
 
 def reset_spend(changes: StateChanges, base: str) -> None:
@@ -74,7 +88,7 @@ def reset_spend(changes: StateChanges, base: str) -> None:
         )
 
 
-def _round_mechanisms(context: RoundContext) -> Mechanisms:
+def round_mechanisms(context: RoundContext) -> Mechanisms:
     """Return the Gaussian mechanisms that count toward a round's privacy spend.
 
     There are none if it was not launched, or every device refused it.

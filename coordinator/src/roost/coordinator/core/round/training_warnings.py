@@ -72,6 +72,8 @@ def check_test_result(
     round_, index = context.round, context.index
     if experiment is None or index is None or round_.policy.measure_on is not MeasureOn.ALL:
         return None
+    if experiment.comparison is not None:  # A promotion's rounds never cause a rollback.
+        return None
     earlier, now = index.find(experiment.results.last_tested or ""), base_evaluation(context)
     count, objective = int(now.get(NUM_SAMPLES, 0)), experiment.results.objective
     if earlier is None or not (change := describe_degradation(earlier.test, now, count, objective)):

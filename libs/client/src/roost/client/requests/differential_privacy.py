@@ -160,7 +160,10 @@ def calibrate_hyperparams(
             "epsilon covers all rounds of a model. Use a larger one, or "
             f"{_restart_hint(base, order) if base else 'fewer rounds'}"
         ) from None
-    if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
+    needs_scores = getattr(order, "promote", None) and not getattr(order, "test_on", None)
+    if (
+        needs_scores or getattr(order, "evaluate_every", None)
+    ) and "holdout" not in order.hyperparams:
         plan.hyperparams.pop("holdout", None)
     if plan.is_too_noisy and not has_listener(tell):
         warnings.warn(

@@ -190,7 +190,7 @@ def _features(request: Mapping[str, Any]) -> Iterator[GuestFeature]:
         yield GuestFeature.DIFFERENTIAL_PRIVACY
     if request.get("work_s") is not None or request.get("steps"):
         yield GuestFeature.STEPS
-    if any(request.get(name) for name in ("evaluate_every", "test_on", "measure_on")):
+    if any(request.get(name) for name in ("evaluate_every", "test_on", "measure_on", "promote")):
         yield GuestFeature.HELD_OUT
 
 

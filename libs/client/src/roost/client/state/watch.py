@@ -16,6 +16,7 @@ from roost.client.state.service_faults import (
 )
 from roost.client.state.status_reader import SendRequest, StatusReader
 from roost.protocol.round import topics as rounds
+from roost.protocol.round.evaluation_rounds import is_promotion_round
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentState,
@@ -145,10 +146,11 @@ def experiment_changes(  # noqa: C901 - one branch per message
         received = news.next()
         if complete := decode_received(rounds.ROUND_COMPLETE, received, RoundComplete):
             is_ours = complete.round_id.startswith(f"{experiment_id}:")
-            # Skip the final evaluation and local baselines, which the results show.
+            # Skip the final evaluation, local baselines and comparisons, which the results show.
             if (
                 is_ours
                 and not complete.round_id.endswith((".last", ".local"))
+                and not is_promotion_round(complete.round_id)
                 and complete.round_id not in seen
             ):
                 seen.add(complete.round_id)

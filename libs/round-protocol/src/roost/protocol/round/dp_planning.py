@@ -117,7 +117,11 @@ def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
         return 1, 0
     planned = math.ceil(order.rounds / (order.evaluate_every or 1))
     held_out = planned if order.evaluate_every else 0
-    return order.rounds, held_out + (planned if order.test_on in order.participants else 0)
+    tests = planned if order.test_on in order.participants else 0
+    comparisons = 0
+    if order.promote and (tests or order.test_on is None):
+        comparisons = planned if order.cron else 1
+    return order.rounds, held_out + tests + 2 * comparisons
 
 
 def _evaluates_last(order: RoundStart | ExperimentStart) -> bool:

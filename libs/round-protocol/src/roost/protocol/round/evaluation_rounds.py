@@ -2,6 +2,7 @@
 
 import math
 import re
+import string
 from enum import StrEnum
 
 from roost.protocol.round.messages import (
@@ -24,13 +25,15 @@ class EvaluationKind(StrEnum):
 
     `evaluation` and `test` rounds run on request. A `last` round evaluates the final version if
     the request does not ask for periodic evaluation. A `local` round is a step of the local
-    baselines.
+    baselines. `candidate` and `incumbent` rounds decide a promotion, and repeats are numbered.
     """
 
     EVALUATION = "evaluation"
     TEST = "test"
     LAST = "last"
     LOCAL = "local"
+    CANDIDATE = "candidate"
+    INCUMBENT = "incumbent"
 
 
 def has_evaluation_rounds(request: ExperimentStart) -> bool:
@@ -83,6 +86,12 @@ def is_local_baseline(round_id: str) -> bool:
     return re.search(rf"{DERIVED_SEPARATOR}[0-9]{{4,}}\.local\Z", round_id) is not None
 
 
+def is_promotion_round(round_id: str) -> bool:
+    """Return whether a round scores a candidate or the incumbent, only to compare them."""
+    pattern = rf"{DERIVED_SEPARATOR}[0-9]{{4,}}\.(candidate|incumbent)[0-9]?\Z"
+    return re.search(pattern, round_id) is not None
+
+
 def evaluation_round_id(round_id: str, kind: EvaluationKind) -> str:
     """Return the id of the round that evaluates the version produced by `round_id`."""
     return f"{round_id}{_SEPARATOR}{kind}"
@@ -92,7 +101,7 @@ def evaluation_kind_of(round_id: str) -> EvaluationKind | None:
     """Return the kind of an experiment's evaluation round, or None for a training round."""
     _, _, last = round_id.rpartition(DERIVED_SEPARATOR)
     _, _, kind = last.partition(_SEPARATOR)
-    return EvaluationKind(kind) if kind else None
+    return EvaluationKind(kind.rstrip(string.digits)) if kind else None
 
 
 def build_request(
@@ -147,6 +156,6 @@ def longest_round_id(request: ExperimentStart) -> str:
     last = derive_id(request.experiment_id, f"{request.rounds:04d}")
     return (
         evaluation_round_id(last, EvaluationKind.EVALUATION)
-        if has_evaluation_rounds(request) or request.local_baselines
+        if has_evaluation_rounds(request) or request.local_baselines or request.promote
         else last
     )

@@ -22,6 +22,7 @@ from roost.protocol.round.promotion import (
     MAX_HISTORY,
     MAX_REASON_CHARS,
     Promotion,
+    PromotionDecision,
     PromotionEvidence,
 )
 from roost.protocol.round.provenance import ModelCode
@@ -577,6 +578,11 @@ class ModelLine(MessagePart):
         number = self.promotions[-1].version if self.promotions else None
         return next((version for version in self.versions if version.version == number), None)
 
+    @property
+    def promotion_sequence(self) -> int:
+        """The number of times that the production alias has moved."""
+        return self.promotions[-1].sequence if self.promotions else 0
+
     def find_promotion(self, sha256: str) -> Promotion | None:
         """Return the latest promotion of the file with this digest, even if it has been deleted."""
         return next((p for p in reversed(self.promotions or ()) if p.sha256 == sha256), None)
@@ -830,6 +836,11 @@ class ExperimentStart(Message, RoundPolicy):
         description="afterwards, train each device alone with the same initial model and work, and "
         "compare both models on its held-out samples",
     )
+    promote: bool | None = Field(
+        default=None,
+        description="put the final version in production, or with cron each new one, if it scores "
+        "no worse than the version in production on the same devices and data",
+    )
     among: Among | None = Field(
         default=None,
         description="select devices by filter; requires at_least and an empty participants list",
@@ -928,6 +939,9 @@ class ExperimentState(Message):
     )
     result: ExperimentResult | None = Field(
         default=None, description="objective and best version; omitted by earlier releases"
+    )
+    promotion: PromotionDecision | None = Field(
+        default=None, description="with promote, the decision on its latest candidate"
     )
     end_time: str | None = Field(
         default=None, description="when it ended, in ISO 8601; omitted by earlier releases"

@@ -34,6 +34,7 @@ class NoticeCode(StrEnum):
     STEP_BUDGET = "step_budget"
     NO_CONTRIBUTION = "no_contribution"
     NO_METRICS = "no_metrics"
+    PROMOTION = "promotion"
     OMITTED = "omitted"
 
 

@@ -1,5 +1,6 @@
 """A model's ``production`` alias, and the evidence behind each of its moves (MODEL-100 ff.)."""
 
+from enum import StrEnum
 from typing import Final
 
 from pydantic import Field
@@ -62,3 +63,28 @@ class Promotion(MessagePart):
             return f"experiment {self.evidence.experiment_id}: {self.evidence.describe()}"
         user = f" by {self.requested_by}" if self.requested_by else ""
         return f"promoted manually{user}" + (f": {self.reason}" if self.reason else "")
+
+
+class PromotionOutcome(StrEnum):
+    """The result of an automatic promotion. It is a string on the wire, since more may be added."""
+
+    PROMOTED = "promoted"
+    REJECTED = "rejected"
+    UNSCORED = "unscored"
+    SUPERSEDED = "superseded"
+    UNCONFIRMED = "unconfirmed"
+
+
+class PromotionDecision(MessagePart):
+    """An experiment's decision on a candidate. It never quotes a task's output."""
+
+    round: Count = Field(description="round after which it was made")
+    candidate: str = Field(description="the candidate's topic")
+    outcome: str = Field(description=", ".join(PromotionOutcome))
+    text: str = Field(description="explanation")
+    evidence: PromotionEvidence | None = Field(default=None, description="omitted if incomplete")
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the candidate was not promoted for a reason other than a user's request."""
+        return self.outcome not in (PromotionOutcome.PROMOTED, PromotionOutcome.SUPERSEDED)

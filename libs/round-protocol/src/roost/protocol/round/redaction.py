@@ -13,6 +13,7 @@ _PUBLIC_CODES: Final = (
     NoticeCode.NO_METRICS,
     NoticeCode.OMITTED,
     NoticeCode.MODEL_WORSE,
+    NoticeCode.PROMOTION,
 )
 """The notices that consist of the coordinator's own words, device names and metrics."""
 

@@ -19,6 +19,7 @@ from roost.protocol.round.strategy_specs import (
 )
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.cron import MIN_VALID_TIME, next_run_after
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.sum_graph import find_early_close_error
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
@@ -46,7 +47,7 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     id_ = evaluation_rounds.longest_round_id(request)
     count, available = request.participants_per_round, len(request.participants)
     problem = _selection_problem(request) or find_schedule_error(request)
-    if problem := problem or _baseline_problem(request):
+    if problem := problem or _baseline_problem(request) or _promotion_problem(request):
         return problem
     if count is not None and count > available and request.among is None:
         return f"participants_per_round is {count}, but there are only {available} participants"
@@ -64,6 +65,19 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     fewest = min(request.k_of_n, request.at_least)
     smallest = request.model_copy(update={"k_of_n": fewest})
     return find_policy_error(smallest, id_, lookup, fewest if request.among else 0)
+
+
+def _promotion_problem(request: ExperimentStart) -> str | None:
+    """Return why an experiment could never score a candidate for promotion, or None."""
+    if not request.promote or request.test_on is not None:
+        return None
+    fix = "name a test device with --test-on (`test_on`)"
+    if not evaluation_rounds.has_holdout(request):
+        return f"promotion needs scores, but the hyperparameter `holdout` is 0; remove it, or {fix}"
+    is_script = all(image.startswith(PROGRAM_SCHEME) for image in request.task_wasm_image.split())
+    if is_script and DP_SGD in request.hyperparams:
+        return f"promotion needs scores, but scripts report none under differential privacy; {fix}"
+    return None
 
 
 def _baseline_problem(request: ExperimentStart) -> str | None:

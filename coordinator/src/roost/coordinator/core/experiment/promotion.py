@@ -1,0 +1,270 @@
+"""Automatic promotion: a candidate replaces the incumbent if it is no worse (EXP-070 ff.).
+
+The model server owns the alias. It moves it only if nobody else has since the comparison began.
+"""
+
+import hashlib
+from dataclasses import replace
+from typing import Final
+
+from roost.chassis.effects import Publish, SetTimer, note
+from roost.coordinator.core.effects import SendAlert
+from roost.coordinator.core.experiment import fedbuff, lifecycle, promotion_scoring
+from roost.coordinator.core.experiment.lifecycle import ExperimentChange
+from roost.coordinator.core.experiment.notices import add_notices
+from roost.coordinator.core.experiment.results import describe_population
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot
+from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import Experiment, Round
+from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
+from roost.protocol.round.messages import (
+    ExperimentStatus,
+    ModelAction,
+    ModelIndex,
+    ModelLine,
+    ModelRequest,
+    ModelVersion,
+)
+from roost.protocol.round.notices import Notice, NoticeCode
+from roost.protocol.round.objective import Split, metric_of, sign_of
+from roost.protocol.round.privacy import subtract_mechanisms
+from roost.protocol.round.promotion import PromotionDecision, PromotionEvidence, PromotionOutcome
+from roost.protocol.round.topics import MODEL_PUBLISH, model_name
+from roost.wire.requester import attributed_topic, sender_properties
+
+MAX_ROUNDS: Final = 6
+"""The most evaluation rounds in one comparison, while the data keeps changing between them."""
+RESPONSE_TIMEOUT_S: Final = 600.0
+
+
+def _index(changes: StateChanges) -> ModelIndex:
+    return changes.get("index", "") or ModelIndex()
+
+
+def _line(changes: StateChanges, experiment: Experiment) -> ModelLine:
+    line = _index(changes).models.get(model_name(experiment.model_uri))
+    return line or ModelLine(latest=0, versions=())
+
+
+def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -> ExperimentChange:
+    """Begin the comparison that the lifecycle has requested, if any."""
+    experiment, comparison = change[0], change[0].comparison
+    if comparison is None or comparison.devices:
+        return change
+    line, training = (
+        _line(changes, experiment),
+        fedbuff.last_training_round(changes, experiment, at),
+    )
+    if training is None or not line.versions:
+        reason = "its training round or the model index is unavailable"
+        return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
+    if training.round.model_topic != experiment.model_uri:
+        return _decide(changes, experiment, at, PromotionOutcome.REJECTED, "it was rolled back")
+    round_: Round = changes.get("round", experiment.current_round or "")
+    latest = RoundContext(changes, round_, at)
+    is_tested = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
+    is_ours = promotion_scoring.is_requested(replace(experiment, comparison=None), latest)
+    comparison = replace(
+        comparison,
+        incumbent=line.production.topic if line.production else None,
+        devices=promotion_scoring.select_devices(experiment, training),
+    )
+    progress = replace(experiment.promotion, sequence=line.promotion_sequence)
+    experiment = replace(experiment, comparison=comparison, promotion=progress)
+    if is_tested and is_ours:
+        return _record_score(experiment, latest, is_ours=True)
+    return promotion_scoring.request_round(experiment, comparison, at)
+
+
+def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
+    """Continue a comparison after one of its rounds has ended."""
+    is_ours = promotion_scoring.is_requested(experiment, context)
+    return _record_score(
+        promotion_scoring.record_cost(experiment, context), context, is_ours=is_ours
+    )
+
+
+def _record_score(
+    experiment: Experiment, context: RoundContext, *, is_ours: bool
+) -> ExperimentChange:
+    changes, round_, at, comparison = (
+        context.changes,
+        context.round,
+        context.at,
+        experiment.comparison,
+    )
+    assert comparison is not None
+    if experiment.status is ExperimentStatus.STOPPING or experiment.restored_uri is not None:
+        reason = "it was rolled back" if experiment.restored_uri else "the experiment was stopped"
+        return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, reason)
+    objective = comparison.new.objective if comparison.new else experiment.results.objective
+    if not is_ours or (measured := promotion_scoring.measure(context, objective)) is None:
+        reason = (
+            f"not every device reported {metric_of(objective or 'accuracy or loss')} for "
+            f"{round_.model_uri}; run `roost round show {round_.round_id}`"
+        )
+        return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
+    new, old = (comparison.new, measured) if comparison.rounds % 2 else (measured, comparison.old)
+    comparison = replace(comparison, new=new, old=old, rounds=comparison.rounds + 1)
+    if comparison.incumbent is None or (new and old and new.data == old.data):
+        return _compare(changes, experiment, comparison, at)
+    # The difference between two secure sums of one version would reveal the new rows' scores.
+    if old is not None and (round_.policy.is_summed or comparison.rounds == MAX_ROUNDS):
+        reason = "the data changed between the evaluations; use a test set that changes less often"
+        return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
+    return promotion_scoring.request_round(experiment, comparison, at)
+
+
+def _compare(
+    changes: StateChanges, experiment: Experiment, comparison: Comparison, at: float
+) -> ExperimentChange:
+    """Reject a worse candidate, and otherwise request its promotion."""
+    new, old = comparison.new, comparison.old
+    assert new is not None
+    split = (
+        Split.TEST if lifecycle.decode_experiment_request(experiment).test_on else Split.HELD_OUT
+    )
+    evidence = PromotionEvidence(
+        experiment_id=experiment.experiment_id,
+        objective=new.objective,
+        population=describe_population(split, comparison.devices),
+        candidate=new.score,
+        incumbent=old.score if old else None,
+    )
+    comparison = replace(comparison, evidence=evidence, deadline=at + RESPONSE_TIMEOUT_S)
+    experiment = replace(experiment, comparison=comparison)
+    if old and sign_of(new.objective) * (new.score.value - old.score.value) < 0:
+        return _decide(changes, experiment, at, PromotionOutcome.REJECTED, evidence.describe())
+    return retry_request(changes, experiment, at)
+
+
+def awaits_model_server(experiment: Experiment) -> bool:
+    """Return whether an experiment has requested a promotion that is not yet answered."""
+    return experiment.comparison is not None and experiment.comparison.evidence is not None
+
+
+def _build_request(experiment: Experiment) -> ModelRequest:
+    evidence = experiment.comparison.evidence if experiment.comparison else None
+    assert evidence is not None
+    identity = f"{experiment.current_round} {experiment.started_at}"
+    return ModelRequest(
+        action=ModelAction.PROMOTE,
+        request_id=f"promote-{hashlib.sha256(identity.encode()).hexdigest()[:16]}",
+        name=model_name(experiment.model_uri),
+        versions=(evidence.candidate.version,),
+        evidence=evidence,
+        if_sequence=experiment.promotion.sequence,
+    )
+
+
+def retry_request(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
+    """Send the promotion request until the model server responds or the deadline passes."""
+    assert experiment.comparison is not None
+    if at >= experiment.comparison.deadline:
+        reason = "the model server did not respond; check that it is running and up to date"
+        return _decide(changes, experiment, at, PromotionOutcome.UNCONFIRMED, reason)
+    request = Publish(
+        attributed_topic(experiment.requester, MODEL_PUBLISH.template),
+        _build_request(experiment).encode(),
+        expiry_s=lifecycle.RETRY_START_S,
+        properties=sender_properties(experiment.requester),
+    )
+    key = lifecycle.start_retry_timer_key(experiment.experiment_id)
+    return experiment, (request, SetTimer(key, at + lifecycle.RETRY_START_S))
+
+
+def on_index_read(
+    changes: StateChanges, experiment: Experiment, at: float
+) -> ExperimentChange | None:
+    """Handle the model server's response, or a manual promotion between two scheduled runs."""
+    if awaits_model_server(experiment):
+        request = _build_request(experiment)
+        if (response := _index(changes).find_outcome(request.request_id)) is None:
+            return None
+        if response.reason is not None:
+            return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, response.reason)
+        assert request.evidence is not None
+        return _decide(
+            changes, experiment, at, PromotionOutcome.PROMOTED, request.evidence.describe()
+        )
+    if experiment.promotion.decision is None or not lifecycle.is_waiting_for_next_round(experiment):
+        return None
+    sequence = _line(changes, experiment).promotion_sequence
+    if sequence == experiment.promotion.sequence:
+        return None
+    progress = replace(experiment.promotion, sequence=sequence)
+    return _continue_from_incumbent(changes, replace(experiment, promotion=progress)), ()
+
+
+def _decide(
+    changes: StateChanges, experiment: Experiment, at: float, outcome: PromotionOutcome, reason: str
+) -> ExperimentChange:
+    """Record and report the end of a comparison, and resume the experiment."""
+    comparison, training = (
+        experiment.comparison,
+        fedbuff.last_training_round(changes, experiment, at),
+    )
+    assert comparison is not None
+    candidate = (training.round.model_topic if training else None) or experiment.model_uri
+    verbs = {PromotionOutcome.PROMOTED: "was", PromotionOutcome.UNCONFIRMED: "may not have been"}
+    decision = PromotionDecision(
+        round=experiment.rounds_ended,
+        candidate=candidate,
+        outcome=outcome.value,
+        text=f"{candidate} {verbs.get(outcome, 'was not')} promoted: {reason}",
+        evidence=comparison.evidence,
+    )
+    progress = PromotionProgress(_line(changes, experiment).promotion_sequence, decision)
+    after = _report(changes, replace(experiment, comparison=None, promotion=progress), decision)
+    is_last = after.rounds_ended == after.rounds or comparison.reached is not None
+    if after.status is ExperimentStatus.RUNNING and not is_last:
+        after = _continue_from_incumbent(changes, after)
+    fleet, last = FleetSnapshot.of(changes), lifecycle.summarize_training(training)
+    return lifecycle.finish_or_continue(after, comparison.reached, at, fleet, last)
+
+
+def _report(
+    changes: StateChanges, experiment: Experiment, decision: PromotionDecision
+) -> Experiment:
+    name, text = experiment.experiment_id, decision.text
+    if not decision.needs_attention:
+        changes.emit(note("promotion.decided", experiment_id=name, why=text))
+        return experiment
+    changes.emit(
+        note("promotion.rejected", "warning", decision.outcome, experiment_id=name, why=text),
+        SendAlert(f"experiment {name}: {text}"),
+    )
+    return add_notices(experiment, [Notice.of(NoticeCode.PROMOTION, text)])
+
+
+def _continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Experiment:
+    """Make the version in production the next base model, with all privacy spent so far.
+
+    A private experiment does not switch to a version whose spend its budget does not cover.
+    """
+    line = _line(changes, experiment)
+    incumbent = line.production
+    if incumbent is None or incumbent.topic == experiment.model_uri:
+        return experiment
+    if experiment.privacy is not None:
+        spent, inherited = experiment.privacy.gaussian, total_spend(changes, incumbent)
+        if not _is_in_lineage(incumbent, line, experiment) or subtract_mechanisms(inherited, spent):
+            return experiment
+        add_spend(changes, incumbent.topic, subtract_mechanisms(spent, inherited))
+    results = replace(experiment.results, last_tested=incumbent.topic)
+    return replace(
+        experiment, model_uri=incumbent.topic, measured=tuple(EvaluationKind), results=results
+    )
+
+
+def _is_in_lineage(version: ModelVersion, line: ModelLine, experiment: Experiment) -> bool:
+    """Return whether the experiment produced a version, or its base model descends from it."""
+    ancestors: set[int | None] = set()
+    for other in reversed(line.versions):
+        if other.topic == experiment.model_uri or other.version in ancestors:
+            ancestors.add(other.parent)
+    is_own = lifecycle.experiment_id_of(version.publish_id) == experiment.experiment_id
+    return is_own or version.version in ancestors

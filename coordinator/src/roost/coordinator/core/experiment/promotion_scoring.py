@@ -1,0 +1,97 @@
+"""The evaluation rounds that score a candidate and the incumbent on the same data (EXP-071)."""
+
+import hashlib
+from dataclasses import replace
+
+from roost.coordinator.core.experiment import lifecycle
+from roost.coordinator.core.model.privacy_spend import compose_spend
+from roost.coordinator.core.planning.device_readiness import is_available
+from roost.coordinator.core.promotion_state import Comparison, Measurement
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.privacy_accounting import add_spend, round_mechanisms
+from roost.coordinator.core.round.reports import base_evaluation
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.evaluation_rounds import (
+    EvaluationKind,
+    build_request,
+    evaluation_round_id,
+)
+from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.objective import applicable_objective, metric_of
+from roost.protocol.round.promotion import VersionScore
+from roost.protocol.round.update import NUM_SAMPLES
+
+
+def select_devices(experiment: Experiment, training: RoundContext) -> tuple[str, ...]:
+    """Return the test device, or the round's contributors and the available unsampled devices."""
+    request = lifecycle.decode_experiment_request(experiment)
+    if request.test_on is not None:
+        return (request.test_on,)
+    invited = dict(training.participants())
+    others = (
+        name
+        for name in lifecycle.idle_participants(experiment, request)
+        if name not in invited and is_available(training.changes, name)
+    )
+    return *(name for name, participant in invited.items() if participant.accepted), *others
+
+
+def request_round(
+    experiment: Experiment, comparison: Comparison, at: float
+) -> lifecycle.ExperimentChange:
+    """Request a comparison's next round. The candidate and the incumbent alternate."""
+    request = lifecycle.decode_experiment_request(experiment)
+    repeat, is_incumbent = divmod(comparison.rounds, 2)
+    role, topic = EvaluationKind.CANDIDATE, experiment.model_uri
+    if is_incumbent and comparison.incumbent:
+        role, topic = EvaluationKind.INCUMBENT, comparison.incumbent
+    round_id = evaluation_round_id(lifecycle.round_id_of(experiment, experiment.rounds_ended), role)
+    round_id += str(repeat + 1) if repeat else ""
+    kind = EvaluationKind.TEST if request.test_on else EvaluationKind.EVALUATION
+    payload = build_request(request, round_id, topic, kind, comparison.devices, quorum=(1, 1))
+    comparison = replace(comparison, request=payload.decode())
+    after = replace(experiment, current_round=round_id, comparison=comparison)
+    return after, lifecycle.publish_round_start(after, at)
+
+
+def is_requested(experiment: Experiment, context: RoundContext) -> bool:
+    """Return whether a round came from the experiment's request, rather than only using its id."""
+    payload = lifecycle.build_start_payload(experiment)
+    return hashlib.sha256(payload).hexdigest() == context.round.start_sha256
+
+
+def measure(context: RoundContext, declared: str | None) -> Measurement | None:
+    """Return a finished round's score; None if a device is missing or has no finite value."""
+    round_, total = context.round, context.secure_sum
+    if round_.status is not RoundStatus.COMPLETED or round_.updates < round_.invited:
+        return None
+    assert round_.base is not None
+    mean = base_evaluation(context)
+    if (objective := applicable_objective(declared, mean)) is None:
+        return None
+    name = metric_of(objective)
+    scores = [update.base_evaluation for update in context.accepted_updates()]
+    is_excluded = total and total.extension and name in total.extension.excluded
+    if is_excluded or any(score.get(NUM_SAMPLES) and name not in score for score in scores):
+        return None
+    # Under differential privacy, the counts have new noise in every round.
+    counts = [] if round_.policy.dp_sgd else [score.get(NUM_SAMPLES, 0) for score in scores]
+    result = VersionScore(
+        version=round_.base.version,
+        value=mean[name],
+        samples=int(mean[NUM_SAMPLES]),
+        round_id=round_.round_id,
+    )
+    return Measurement(result, objective, hashlib.sha256(repr(counts).encode()).hexdigest())
+
+
+def record_cost(experiment: Experiment, context: RoundContext) -> Experiment:
+    """Add a round's traffic and privacy spend. The candidate inherits the incumbent's round too."""
+    changes, spend, privacy = context.changes, round_mechanisms(context), experiment.privacy
+    if context.round.model_uri != experiment.model_uri:
+        add_spend(changes, experiment.model_uri, spend)
+    return replace(
+        experiment,
+        traffic=experiment.traffic + changes.get("outcome", context.round.round_id).traffic,
+        privacy=privacy and compose_spend((*privacy.gaussian, *spend), privacy.delta),
+    )

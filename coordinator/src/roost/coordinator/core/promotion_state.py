@@ -1,0 +1,49 @@
+"""The stored progress of an experiment's automatic promotions."""
+
+from dataclasses import dataclass
+
+from roost.protocol.round.promotion import PromotionDecision, PromotionEvidence, VersionScore
+
+
+@dataclass(frozen=True, slots=True)
+class Measurement:
+    """A version's score, with its objective and a digest of each device's sample count."""
+
+    score: VersionScore
+    objective: str
+    data: str
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """A comparison of an experiment's newest version with the version in production.
+
+    Attributes:
+        reached: The stopping criterion that ends the experiment afterwards, or None.
+        incumbent: The topic of the version in production when it began, or None.
+        devices: The devices that evaluate both versions. Empty until it has begun.
+        request: The start request of the current evaluation round.
+        rounds: The number of its evaluation rounds that have ended.
+        new: The candidate's measurement, once it has one.
+        old: The incumbent's measurement, once it has one.
+        evidence: The evidence that was sent to the model server, or None until then.
+        deadline: The time in epoch seconds by which the model server must respond.
+    """
+
+    reached: str | None = None
+    incumbent: str | None = None
+    devices: tuple[str, ...] = ()
+    request: str = ""
+    rounds: int = 0
+    new: Measurement | None = None
+    old: Measurement | None = None
+    evidence: PromotionEvidence | None = None
+    deadline: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class PromotionProgress:
+    """An experiment's last decision, and the last move of the alias that it has accounted for."""
+
+    sequence: int | None = None
+    decision: PromotionDecision | None = None

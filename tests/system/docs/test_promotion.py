@@ -1,0 +1,76 @@
+"""The promotion guide: a miswired device cannot replace the version in production."""
+
+import random
+import re
+import shlex
+from pathlib import Path
+
+import httpx
+import pytest
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import up
+from tests.support.loopback_site import eventually
+from tests.support.ports import free_port
+
+pytestmark = pytest.mark.system
+GUIDE = (Path(__file__).parents[3] / "docs/guides/training/promotion.md").read_text()
+AUTOMATIC, MANUAL = re.findall(r"```sh\n(.*?)\n```", GUIDE, re.DOTALL)
+HYPERPARAMS = """--hyperparams '{"epochs": 5, "seed": 1}'"""
+
+
+def write_readings(seed, *, is_miswired=False):
+    rng, rows = random.Random(seed), ["temp,vib,state"]
+    for is_faulty in (True, False) * 150:
+        temp, vib = rng.gauss(75 if is_faulty else 60, 4), rng.gauss(5 if is_faulty else 2, 1)
+        rows.append(f"{temp:.1f},{vib:.2f},{'ok' if is_faulty == is_miswired else 'fault'}")
+    Path("pumps.csv").write_text("\n".join(rows))
+
+
+def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, roost):
+    """EXP-070, EXP-072, MODEL-100."""
+    state, alerts = StateDir.at(tmp_path / "state"), tmp_path / "alerts"
+
+    def run(command):
+        result = roost(*shlex.split(command)[1:], "--state", state.root)
+        assert result.code == 0, result.err
+        return result.out
+
+    def give(number, option="", **readings):
+        write_readings(number, **readings)
+        run(
+            f"roost data import pumps.csv --label state --proplet proplet-{number} "
+            f"--mount pumps {option}"
+        )
+
+    options = "--proplets", 2, "--port", free_port(), "--dashboard-port", 0
+    with up(state, *options, "--alert-command", f"cat >> {alerts}") as ready:
+        give(1)
+        give(2)
+        assert "pumps_v3 was promoted: accuracy" in run(f"{AUTOMATIC} --id good {HYPERPARAMS}")
+        give(2, "--replace", is_miswired=True)
+        assert "pumps_v6 was not promoted: accuracy 0.0" in run(
+            f"{AUTOMATIC} --id bad {HYPERPARAMS}"
+        )
+        assert "pumps_v3" in run("roost model pull production --name pumps")
+        eventually(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
+
+        _, history, pulled = map(run, MANUAL.splitlines())
+        assert re.search(
+            r"experiment good: accuracy .* on 300 test samples\n.*false alarms", history
+        )
+        assert "pumps_v2" in pulled
+        assert "version 3; experiment good: accuracy" in run("roost audit --json")
+
+        give(2, "--replace")
+        held_out = "--dataset pumps --model pumps@production --promote --rounds 1 --id held-out"
+        assert "for version 2 on 60 held-out" in run(
+            f"roost experiment start {held_out} {HYPERPARAMS}"
+        )
+
+        with httpx.Client(base_url=f"{ready['dashboard']}/api/v1/", timeout=60) as api:
+            assert api.post("models/pumps/promote", json={"version": 1}).json()["version"] == 1
+            eventually(lambda: api.get("models/pumps").json()["production"] == 1)
+            assert api.get("models/pumps/versions/production/file").is_success
+            assert api.get("experiments/bad").json()["promotion"]["outcome"] == "rejected"
+            assert "Experiment bad did not promote" in api.get("now").text
