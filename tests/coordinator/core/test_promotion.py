@@ -11,7 +11,7 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
 )
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.secure_aggregation import SecureSum, max_samples_per_device
 from roost.protocol.round.dp_planning import _count_rounds
 from roost.protocol.round.messages import EvaluationStart, ModelRequest, ModelRequestOutcome
 from roost.protocol.round.promotion import Promotion
@@ -74,7 +74,9 @@ class _Site(Fleet):
         id_, metrics = start.round_id, {"accuracy": self.accuracy[int(start.model_uri[-1])]}
         if start.update_type == "sum":
             self.spools[id_] = "all"
-            total = SecureSum(id_, 0.1, samples / 1e9, 2, evaluation=metrics)
+            total = SecureSum(
+                id_, 0.1, samples / max_samples_per_device(start.max_samples), 2, evaluation=metrics
+            )
             self.happen(SecureTotalArrived(self.now, id_, total))
             self.happen(SecureSumFinished(self.now, id_, (), None))
             return start

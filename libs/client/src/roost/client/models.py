@@ -234,9 +234,10 @@ def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVers
 
 
 def production_alias_name(reference: str) -> str | None:
-    """Return the model's name in `NAME@production` or in that topic; None for other text."""
-    folder = PRODUCTION_MODEL.template.partition("{")[0]
-    fields = PRODUCTION_MODEL.match(folder + reference.removeprefix(folder))
+    """Return the model's name in `NAME@production` or the alias's topic; None for other text."""
+    name, _, alias = reference.rpartition("@")
+    topic = PRODUCTION_MODEL.template.format(name=name) if alias == PRODUCTION else reference
+    fields = PRODUCTION_MODEL.match(topic)
     return fields["name"] if fields else None
 
 

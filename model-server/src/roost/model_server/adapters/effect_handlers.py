@@ -4,12 +4,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from itertools import chain
+from itertools import chain, groupby
 from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.effects import Publish
-from roost.chassis.errors import ChassisError
+from roost.chassis.errors import BrokerRejectedError, ChassisError
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
 from roost.chassis.transfer.blobs import BlobFolder, manifest_message
@@ -405,7 +405,18 @@ class EffectHandlers:
         self._blobs.remove(manifest)
 
     def _send(self, messages: Iterable[Publish]) -> None:
-        publish_all(self._session, messages, SEND_TIMEOUT_S)
+        """Publish messages. An ACL from before production aliases must not block the others."""
+        for alias, batch in groupby(
+            messages, lambda m: m if PRODUCTION_MODEL.match(m.topic) else None
+        ):
+            try:
+                publish_all(self._session, batch, SEND_TIMEOUT_S)
+            except BrokerRejectedError as error:
+                if not alias:
+                    raise
+                if alias.payload:
+                    why = f"{error}; update the broker's ACL, then promote the version again"
+                    get_logger().error("alias.unsent", topic=alias.topic, why=why)
 
     def drop_incoming(self, effect: DropIncoming) -> Iterable[Any]:
         """Delete a rejected or duplicate incoming file."""
