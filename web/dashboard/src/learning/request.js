@@ -29,7 +29,7 @@
 
 /** Fields that are not copied from an earlier request, because the form sets them or they are specific to that request. */
 const NOT_COPIED = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates",
-  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s", "deadline_s", "local_baselines", "objective"];
+  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s", "deadline_s", "local_baselines", "objective", "promote"];
 /** Fields that only experiments have. */
 const EXPERIMENT_ONLY = ["choose", "until", "evaluate_every", "test_on", "max_staleness"];
 

@@ -223,8 +223,6 @@ def format_experiment(state: ExperimentState) -> str:
     text = append_time_left(text + format_epsilon_spent(state.privacy), estimate_time_left(state))
     if state.current_round is not None and not (state.state.final or state.waits):
         text += f", now {state.current_round}"
-    if state.waits and state.promotion is not None:
-        text += f" ({state.promotion.text})"
     return f"{text}, {state.message}" if state.message else text
 
 

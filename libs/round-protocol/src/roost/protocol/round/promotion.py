@@ -35,7 +35,8 @@ class PromotionEvidence(MessagePart):
         """Summarize the comparison in one line."""
         new, old = self.candidate, self.incumbent
         split = "test" if self.population.split is Split.TEST else "held-out"
-        digits = 8 if old and f"{old.value:.4g}" == f"{new.value:.4g}" else 4
+        is_close = old and old.value != new.value and f"{old.value:.4g}" == f"{new.value:.4g}"
+        digits = 8 if is_close else 4
         against = f" against {old.value:.{digits}g} for version {old.version}" if old else ""
         return (
             f"{metric_of(self.objective)} {new.value:.{digits}g}{against} "
