@@ -74,6 +74,7 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
     from roost.proplet.adapters.service_shutdown import ServiceShutdown
     from roost.proplet.adapters.service_state import ServiceStates
+    from roost.proplet.adapters.sidecars import Sidecars
     from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
     from roost.proplet.adapters.startup_delay import StartupDelay
     from roost.proplet.adapters.stored_outputs import StoredOutputs
@@ -331,6 +332,7 @@ def build(
             PrivacyBudgetWatcher(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramAllowlistWatcher(programs, context.clock, will.post),
             installer.periodic_task,
+            Sidecars(settings.data_dir, mounts.rules.local_broker_file),
             log.periodic_task,
             LogRequestHandler(
                 context.session, settings.proplet_id, log, context.clock, egress_log.add

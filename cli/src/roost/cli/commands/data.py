@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.data_budget import budget
+from roost.cli.commands.data_collect import collect
 from roost.cli.commands.data_dictionary import dictionary
 from roost.cli.commands.data_fingerprint import fingerprint
 from roost.cli.commands.data_import import import_, refuse_data_overwrite, replace_option
@@ -60,6 +61,7 @@ group.add_command(budget)
 group.add_command(policy)
 group.add_command(fingerprint)
 group.add_command(local_broker)
+group.add_command(collect)
 
 
 @group.command("digits")

@@ -26,6 +26,7 @@ class AckToken:
     generation: int
     mid: int
     qos: int
+    is_resent: bool = False
 
 
 Handler: TypeAlias = Callable[[ReceivedMessage, AckToken], None]

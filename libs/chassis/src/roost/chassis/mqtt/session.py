@@ -328,7 +328,7 @@ class Session(SessionBase):
 
     def dispatch_message(self, message: paho.MQTTMessage) -> None:
         """Dispatch an incoming message to its subscription's handler."""
-        token = AckToken(self.generation, message.mid, message.qos)
+        token = AckToken(self.generation, message.mid, message.qos, message.dup)
         if token.qos:
             if message.dup and self._acks.is_pending(token.mid):
                 return  # Some brokers resend within a connection. One ack covers both copies.

@@ -104,6 +104,13 @@ def append_table(
             return append.store(Path(scratch), is_repeat=is_repeat)
 
 
+def inspect_table(folder: Path, settings: AppendSettings) -> StoredRows:
+    """Return a table's description, or raise `TableError` if no rows can be appended to it."""
+    with lock_table(folder):
+        versions.recover(folder)
+        return _Append(folder, None, settings).stored
+
+
 class _Append:
     """One append to a locked table."""
 
@@ -134,6 +141,10 @@ class _Append:
         self._options = ReadOptions()
         self._new = NewRows(stored, self.history, self._options)
         self._notes: list[ImportNote] = []
+
+    @property
+    def stored(self) -> StoredRows:
+        return self._stored
 
     @property
     def has_rows(self) -> bool:

@@ -26,7 +26,7 @@ def _records(path: Path) -> Iterator[dict[str, Any]]:
     for number, record in _objects(path):
         if not isinstance(record, Mapping):
             raise TableError(f"{path.name}: row {number} is not a JSON object: save it as CSV")
-        yield dict(_flat(record))
+        yield dict(flatten_record(record))
 
 
 def _objects(path: Path) -> Iterator[tuple[int, Any]]:
@@ -66,9 +66,10 @@ def _rows(document: Any, suffix: str) -> Iterable[Any]:
     return lists[0] if is_envelope else [document]
 
 
-def _flat(record: Mapping[str, Any], outer: str = "") -> Iterator[tuple[str, Any]]:
+def flatten_record(record: Mapping[str, Any], outer: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield an object's values, naming nested keys `outer.inner`."""
     for name, value in record.items():
         if isinstance(value, Mapping):
-            yield from _flat(value, f"{outer}{name}.")
+            yield from flatten_record(value, f"{outer}{name}.")
         else:
             yield f"{outer}{name}", value

@@ -1,0 +1,1 @@
+"""Collecting JSON readings into a table."""

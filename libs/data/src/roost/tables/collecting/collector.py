@@ -1,0 +1,169 @@
+"""Moving readings from an inbox to a table, exactly once (TABLE-040, TABLE-041)."""
+
+import json
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from roost.tables.appending.appender import append_table, inspect_table
+from roost.tables.appending.settings import AppendSettings
+from roost.tables.appending.versions import has_data
+from roost.tables.collecting.inbox import Batch, Inbox, Rejection
+from roost.tables.collecting.screening import (
+    ExpectedColumns,
+    Ranges,
+    Reading,
+    class_key,
+    parse_reading,
+)
+from roost.tables.diagnostics import TableError
+from roost.tables.folder import staging_directory
+from roost.tables.importing.importer import import_table
+from roost.tables.importing.label_column import PredictionType
+from roost.tables.inference.reader import ReadOptions
+from roost.tables.mappings.stored_mapping import load_mapping
+from roost.tables.schemas.schema import MIN_CATEGORY_ROWS
+
+MIN_FIRST_READINGS: Final = 30
+DEFAULT_MAX_ROWS: Final = 100_000
+_MAX_BATCH: Final = 10_000
+_RARE: Final = f"its class is new, so it waits until {MIN_CATEGORY_ROWS} readings have that class"
+
+
+@dataclass
+class Collector:
+    """The writer of one collected table.
+
+    Attributes:
+        inbox: The readings.
+        folder: The table's folder.
+        label: The column to predict, for a new table.
+        predict: The label's type, for a new table; None decides by its values.
+        leave_out: The keys that a new table omits.
+        ranges: The allowed values of numeric columns.
+        max_rows: The number of newest rows to keep; None for the stored or default limit.
+    """
+
+    inbox: Inbox
+    folder: Path
+    label: str
+    predict: PredictionType | None = None
+    leave_out: Collection[str] = ()
+    ranges: Ranges = field(default_factory=dict)
+    max_rows: int | None = None
+
+    def flush(self) -> None:
+        """Store the readings that are pending now, halving a refused batch to find the culprit.
+
+        Raises:
+            TableError: If the table cannot be created or opened. The readings stay pending.
+            OSError: If it cannot be written.
+        """
+        size, last_id = _MAX_BATCH, self.inbox.last_id()
+        while (payloads := self.inbox.read(size)) and min(payloads) <= last_id:
+            if (batch := self.inbox.open_batch()) is None:
+                if not self._begin_batch(payloads):
+                    return
+                continue
+            try:
+                self._store(batch, [*map(parse_reading, payloads.values())])
+            except TableError as error:
+                if not has_data(self.folder):
+                    self.inbox.end_batch()
+                    raise
+                self._stored_columns()  # Raises if the table is at fault, and not a reading.
+                self.inbox.end_batch()
+                if len(payloads) == 1:
+                    self.inbox.reject({batch.end: Rejection(str(error))})
+                size = max(1, len(payloads) // 2)
+            else:
+                self.inbox.end_batch(batch.end)
+                if self._restore_known_classes():
+                    last_id = self.inbox.last_id()
+                size = min(_MAX_BATCH, 2 * size)
+
+    def _restore_known_classes(self) -> bool:
+        if not (rare := self.inbox.rare_classes()):
+            return False
+        classes = self._stored_columns().classes
+        known = [name for name in rare if classes is None or name in classes]
+        self.inbox.restore(known)
+        return bool(known)
+
+    def _stored_columns(self) -> ExpectedColumns:
+        stored = inspect_table(self.folder, AppendSettings(max_rows=self.max_rows))
+        mapping = load_mapping(self.folder)
+        if mapping.reference:
+            return ExpectedColumns()
+        return ExpectedColumns.of_table(stored, mapping.id)
+
+    def _new_columns(self, readings: Collection[Reading]) -> ExpectedColumns:
+        skipped = {"id", *self.leave_out}
+        return ExpectedColumns.of_majority(readings, self.label, self.predict, skipped)
+
+    def _begin_batch(self, payloads: dict[int, bytes]) -> bool:
+        """Reject bad readings, and open a batch of the rest; return whether anything changed."""
+        is_first = not has_data(self.folder)
+        readings, rejections = dict[int, Reading](), dict[int, Rejection]()
+        for id_, payload in payloads.items():
+            try:
+                readings[id_] = parse_reading(payload)
+            except TableError as error:
+                rejections[id_] = Rejection(str(error))
+        minimum = MIN_FIRST_READINGS if is_first else 1
+        if len(readings) >= minimum:
+            columns = self._new_columns(readings.values()) if is_first else self._stored_columns()
+            rejections |= self._screen(readings, columns)
+        self.inbox.reject(rejections)
+        accepted = readings.keys() - rejections.keys()
+        if len(accepted) >= minimum:
+            self.inbox.begin_batch(max(accepted), is_first=is_first)
+        return len(accepted) >= minimum or bool(rejections)
+
+    def _screen(
+        self, readings: dict[int, Reading], columns: ExpectedColumns
+    ) -> dict[int, Rejection]:
+        if columns.kinds == {self.label: "empty"}:
+            raise TableError(f"no reading has the label {self.label!r}; check --label")
+        if columns.kinds and (unknown := sorted(self.ranges.keys() - columns.kinds.keys())):
+            raise TableError(f"--range names {unknown[0]!r}, which is not a column")
+        rejections, new = {}, {}
+        for id_, reading in readings.items():
+            try:
+                columns.check(reading, self.ranges)
+            except TableError as error:
+                rejections[id_] = Rejection(str(error))
+                continue
+            key = class_key(reading.get(columns.label))
+            if columns.classes is not None and key not in columns.classes:
+                new[id_] = key
+        counts = self.inbox.rare_classes() + Counter(new.values())
+        rare = {i: Rejection(_RARE, k) for i, k in new.items() if counts[k] < MIN_CATEGORY_ROWS}
+        return rejections | rare
+
+    def _store(self, batch: Batch, readings: list[Reading]) -> None:
+        kinds = (self._new_columns(readings) if batch.is_first else self._stored_columns()).kinds
+        rows = ({name: row.get(name) for name in kinds or row} for row in readings)
+        with staging_directory(self.folder) as staging:
+            # A list, since a single object could be taken for a table in another layout.
+            file = Path(staging, "readings.json")
+            file.write_text(json.dumps([*rows]), "ascii")
+            limit = self.max_rows
+            if batch.is_first and not has_data(self.folder):
+                # A timestamp never repeats, so it would be a misleading feature.
+                dates = frozenset(name for name, kind in kinds.items() if kind == "date")
+                options = ReadOptions(analysis_only=dates - {self.label})
+                import_table(
+                    file, self.folder, self.label, options, predict=self.predict, keep_totals=True
+                )
+                limit = DEFAULT_MAX_ROWS if limit is None else limit
+            # An import records its file's digest, so the first batch is a repeat here.
+            append_table(
+                file,
+                self.folder,
+                settings=AppendSettings(max_rows=limit),
+                batch_id=None if batch.is_first else batch.id,
+                keep_totals=True,
+            )

@@ -1,0 +1,158 @@
+"""The durable queue between a broker and a table (TABLE-040)."""
+
+import sqlite3
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+MAX_READING_BYTES: Final = 65_536
+MAX_PENDING: Final = 500_000
+_MAX_REJECTED: Final = 1000
+_MAX_RECEIPTS: Final = 10_000
+_MAX_BATCH_BYTES: Final = 4 << 20
+_SCHEMA: Final = """
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = FULL;
+CREATE TABLE IF NOT EXISTS pending (id INTEGER PRIMARY KEY AUTOINCREMENT, payload BLOB);
+CREATE TABLE IF NOT EXISTS rejected (id INTEGER PRIMARY KEY, payload BLOB, reason TEXT, class TEXT);
+CREATE TABLE IF NOT EXISTS receipts (id INTEGER PRIMARY KEY, receipt BLOB UNIQUE);
+CREATE TABLE IF NOT EXISTS state (uid, batch_end, is_first, stored, rejected);
+INSERT INTO state SELECT hex(randomblob(8)), 0, 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM state);
+"""
+
+
+class Delivery(NamedTuple):
+    """A message, a receipt that its redelivery repeats, and whether it may be a redelivery."""
+
+    payload: bytes
+    receipt: bytes = b""
+    is_resent: bool = False
+
+
+class Rejection(NamedTuple):
+    """The reason for leaving a reading out, and its class if that is merely too rare so far."""
+
+    reason: str
+    rare_class: str | None = None
+
+
+class Batch(NamedTuple):
+    """The readings up to `end`, which a crash may have left both pending and stored."""
+
+    id: str
+    end: int
+    is_first: bool
+
+
+class Inbox:
+    """One thread's connection to the queue. Each method is one transaction."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._db = database
+
+    @classmethod
+    def open(cls, path: Path) -> "Inbox":
+        """Open or create a queue for writing."""
+        database = sqlite3.connect(path, timeout=60)
+        database.executescript(_SCHEMA)
+        return cls(database)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._db.close()
+
+    def add(self, deliveries: Iterable[Delivery]) -> None:
+        """Store messages, except for redeliveries of stored ones."""
+        with self._db as db:
+            for payload, receipt, is_resent in deliveries:
+                is_known = db.execute("DELETE FROM receipts WHERE receipt = ?", [receipt]).rowcount
+                db.execute("INSERT INTO receipts VALUES (NULL, ?)", [receipt])
+                if is_known and is_resent:
+                    continue
+                kept = payload[: MAX_READING_BYTES + 1]
+                new = db.execute("INSERT INTO pending VALUES (NULL, ?)", [kept]).lastrowid or 0
+                if new - db.execute("SELECT min(id) FROM pending").fetchone()[0] >= MAX_PENDING:
+                    self._reject({new: Rejection(f"{MAX_PENDING} readings are already pending")})
+            db.execute(
+                "DELETE FROM receipts WHERE id <= (SELECT max(id) FROM receipts) - ?",
+                [_MAX_RECEIPTS],
+            )
+
+    def read(self, limit: int) -> dict[int, bytes]:
+        """Return the oldest pending readings by id; if a batch is open, only its own."""
+        readings, size = {}, 0
+        rows = self._db.execute(
+            "SELECT id, payload FROM pending WHERE id <= ? ORDER BY id LIMIT ?",
+            [batch.end, -1] if (batch := self.open_batch()) else [1 << 62, limit],
+        )
+        for id_, payload in rows:
+            readings[id_] = payload
+            if (size := size + len(payload)) > _MAX_BATCH_BYTES:
+                break
+        rows.close()
+        return readings
+
+    def last_id(self) -> int:
+        """Return the id of the newest pending reading, or 0."""
+        return self._db.execute("SELECT max(id) FROM pending").fetchone()[0] or 0
+
+    def open_batch(self) -> Batch | None:
+        """Return the batch that is being stored, if any."""
+        uid, end, is_first = self._db.execute("SELECT * FROM state").fetchone()[:3]
+        return Batch(f"{uid}-{end}", end, bool(is_first)) if end else None
+
+    def begin_batch(self, end: int, *, is_first: bool) -> None:
+        """Fix a batch's readings, so that a retry has the same ones."""
+        with self._db as db:
+            db.execute("UPDATE state SET batch_end = ?, is_first = ?", [end, is_first])
+
+    def end_batch(self, stored_up_to: int = 0) -> None:
+        """Close the batch, and delete the readings that the table now has."""
+        with self._db as db:
+            count = db.execute("DELETE FROM pending WHERE id <= ?", [stored_up_to]).rowcount
+            db.execute("UPDATE state SET batch_end = 0, stored = stored + ?", [count])
+
+    def reject(self, rejections: Mapping[int, Rejection]) -> None:
+        """Move pending readings to the list of recent rejections."""
+        with self._db:
+            self._reject(rejections)
+
+    def _reject(self, rejections: Mapping[int, Rejection]) -> None:
+        for id_, rejection in rejections.items():
+            self._db.execute(
+                "INSERT INTO rejected SELECT NULL, payload, ?, ? FROM pending WHERE id = ?",
+                [*rejection, id_],
+            )
+            self._db.execute("DELETE FROM pending WHERE id = ?", [id_])
+            self._db.execute("UPDATE state SET rejected = rejected + 1")
+        for is_invalid in (True, False):  # Invalid readings must not displace a rare class.
+            self._db.execute(
+                "DELETE FROM rejected WHERE id IN (SELECT id FROM rejected "
+                "WHERE (class IS NULL) = ? ORDER BY id DESC LIMIT -1 OFFSET ?)",
+                [is_invalid, _MAX_REJECTED],
+            )
+
+    def rare_classes(self) -> Counter[str]:
+        """Return the number of readings that wait for each new class."""
+        rows = self._db.execute("SELECT class FROM rejected WHERE class IS NOT NULL")
+        return Counter(name for (name,) in rows)
+
+    def restore(self, classes: Collection[str]) -> None:
+        """Queue the readings that waited for these classes."""
+        with self._db as db:
+            for name in classes:
+                db.execute(
+                    "INSERT INTO pending SELECT NULL, payload FROM rejected WHERE class = ?", [name]
+                )
+                count = db.execute("DELETE FROM rejected WHERE class = ?", [name]).rowcount
+                db.execute("UPDATE state SET rejected = rejected - ?", [count])
+
+    def counts(self) -> dict[str, int]:
+        """Return the numbers of stored, pending and rejected readings."""
+        row = self._db.execute("SELECT stored, (SELECT count(*) FROM pending), rejected FROM state")
+        return dict(zip(("stored", "pending", "rejected"), row.fetchone(), strict=True))
+
+    def rejections(self) -> list[tuple[bytes, str]]:
+        """Return the recently rejected readings with their reasons, oldest first."""
+        return self._db.execute("SELECT payload, reason FROM rejected ORDER BY id").fetchall()

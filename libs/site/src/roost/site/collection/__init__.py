@@ -1,0 +1,1 @@
+"""Collection of labeled readings from a local broker."""

@@ -1,0 +1,81 @@
+"""An owner's declaration of a collection, and the files that belong to it."""
+
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from roost.client.errors import UsageError
+from roost.proplet.adapters.sidecars import SIDECAR_SUFFIX
+from roost.protocol.task.field_types import TopicFilter
+
+
+class CollectionDeclaration(BaseModel):
+    """The topic to collect, and the options of its `Collector`.
+
+    Attributes:
+        package: The package whose sidecar the proplet runs.
+        session: The id of the session in which the broker queues readings.
+        interval_s: The time between appends.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, defer_build=True)
+
+    package: Literal["roost.site.collection"] = "roost.site.collection"
+    session: str = Field(default_factory=lambda: secrets.token_hex(8))
+    topic: TopicFilter
+    label: str
+    predict: Literal["classes", "number"] | None = None
+    leave_out: tuple[str, ...] = ()
+    ranges: dict[str, tuple[float, float]] = Field(default_factory=dict)
+    max_rows: int | None = Field(default=None, ge=0)
+    interval_s: float = Field(default=60.0, gt=0, le=604_800)
+
+
+class CollectionStatus(BaseModel):
+    """The sidecar's last report, with the reason for a connection or table problem."""
+
+    session: str = ""
+    is_subscribed: bool = False
+    problem: str = ""
+
+
+@dataclass(frozen=True)
+class CollectionFiles:
+    """The files for collecting into the dataset in `folder`. No task can mount them."""
+
+    folder: Path
+
+    @property
+    def declaration(self) -> Path:
+        """The `CollectionDeclaration`."""
+        return self.folder.with_name(self.folder.name + SIDECAR_SUFFIX)
+
+    @property
+    def inbox(self) -> Path:
+        """The pending and rejected readings."""
+        return self.folder.with_name(f".{self.folder.name}.collection") / "inbox.db"
+
+    @property
+    def status(self) -> Path:
+        """The `CollectionStatus`."""
+        return self.inbox.with_name("status.json")
+
+    @property
+    def lock(self) -> Path:
+        """The file that a running sidecar locks."""
+        return self.inbox.with_name("lock")
+
+    def read_declaration(self) -> CollectionDeclaration | None:
+        """Return the declaration, or None if there is none. Raise `UsageError` if it is invalid."""
+        try:
+            return CollectionDeclaration.model_validate_json(
+                self.declaration.read_text("utf-8-sig")
+            )
+        except FileNotFoundError:
+            return None
+        except (ValidationError, UnicodeError) as error:
+            raise UsageError(
+                f"{self.declaration} is invalid; delete it, and repeat `roost data collect`"
+            ) from error

@@ -1,0 +1,141 @@
+"""The guides' commands for collecting readings and serving a model, on a running site."""
+
+import json
+import re
+import shlex
+import sys
+import threading
+from pathlib import Path
+
+import psutil
+import pytest
+from roost.client.mqtt.connection import BrokerConnection
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import kill_outright, start, up
+from tests.support.ports import free_port
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+GUIDES = Path(__file__).parents[3] / "docs/guides"
+TEXT = "".join(
+    (GUIDES / p).read_text() for p in ("training/inference.md", "privacy/data-owners.md")
+)
+DEVICE = ("--on", "proplet-1")
+SECRET = 71.53125
+
+
+def printed(command: str) -> list[str]:
+    return shlex.split(re.findall(f"^roost ({command} .*)", TEXT, re.MULTILINE)[0], comments=True)
+
+
+def eventually(check):
+    for _ in range(600):
+        if result := check():
+            return result
+        threading.Event().wait(0.1)
+    raise AssertionError("timed out")
+
+
+class _Site:
+    """A site with one proplet, and clients of the central and the local broker."""
+
+    def __init__(self, roost, state, pid, central, local):
+        self.roost, self.state, self.pid, self.central, self.local = (
+            roost,
+            state,
+            pid,
+            central,
+            local,
+        )
+        central.subscribe("#")
+        local.subscribe("pumps/predictions")
+
+    def run(self, *args):
+        result = self.roost(*args, "--state", self.state.root)
+        assert result.code == 0, result
+        return result
+
+    def status(self):
+        return self.run("data", "collect", "--dataset", "pumps", *DEVICE, "--json").json[0]
+
+    def await_state(self, text):
+        def is_reached(message):
+            assert str(SECRET).encode() not in message.payload
+            return message.topic == "tasks/serve-pumps:proplet-1/state" and text in message.payload
+
+        return json.loads(self.central.await_message(is_reached, 60, f"no {text}").payload)
+
+    def ask(self, message):
+        self.local.publish("pumps/readings", json.dumps(message, indent=1).encode())
+        return json.loads(self.local.await_message(lambda _: True, 60, "no answer").payload)
+
+
+@pytest.fixture
+def site(roost, make_broker, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("ROOST_LABELS", "site=north")
+    state, url = StateDir.at(tmp_path_factory.mktemp("site") / "state"), make_broker().url
+    with (
+        up(state, "--proplets", 1, "--port", free_port()) as ready,
+        BrokerConnection.connect(state.read_instance().broker) as central,
+        BrokerConnection.connect(url) as local,
+    ):
+        site = _Site(roost, state, ready["pid"], central, local)
+        words = [url if "://" in word else word for word in printed("data local-broker")]
+        site.run(*words, *DEVICE, "--reports")
+        yield site
+
+
+def test_readings_are_collected_and_a_model_serves_them(site):
+    """TABLE-040, STREAM-040, STREAM-008, GUEST-120."""
+    site.run(*printed("data collect"), *DEVICE, "--interval", 0.2)
+    eventually(lambda: site.status()["collecting"])
+    children = psutil.Process(site.pid).children(recursive=True)
+    (sidecar,) = [child for child in children if "roost.site.collection.sidecar" in child.cmdline()]
+    for n in range(401):
+        reading = {"temperature": SECRET + n % 9 if n else -999, "state": ("ok", "worn")[n % 2]}
+        site.local.publish("pumps/labeled", json.dumps(reading).encode())
+        if n == 200:
+            kill_outright(sidecar.pid)
+    eventually(lambda: site.status()["stored"] >= 400)
+    assert [site.status()[key] for key in ("stored", "pending", "rejected")] == [400, 0, 1]
+    assert "-999" in site.run("data", "collect", "--dataset", "pumps", *DEVICE, "--rejected").out
+    site.run("data", "collect", "--dataset", "pumps", *DEVICE, "--stop")
+    site.central.await_message(
+        lambda m: m.topic.endswith("/presence") and b'"pumps"' in m.payload, 60, "no dataset"
+    )
+
+    site.run("model", "init", "--dataset", "pumps", "--name", "pumps")
+    site.run(*printed("model promote"))
+    site.run(*printed("model serve"))
+    site.await_state(b'"state":"running"')
+    assert site.ask({"temperature": f"{SECRET} K"})["error"] == "temperature must be a number"
+    assert "warnings" in site.ask({"temperature": 500})
+    answer = site.ask({"temperature": SECRET, "id": 7})
+    assert answer.keys() == {"predicted state", "certainty", "id", "topic", "model"}
+    assert (answer["id"], answer["model"]) == (7, "fl/models/pumps_v0")
+    counts = site.await_state(b'"printed":3')["progress"]
+    assert (counts["error_lines"], counts["warning_lines"]) == (1, 1)
+
+
+def test_a_project_is_handed_the_model(site, tmp_path):
+    folder = tmp_path / "serve-pumps"
+    folder.mkdir()
+    (folder / "main.py").write_text(re.findall(r"```python\n(.*?)```", TEXT, re.DOTALL)[0])
+    site.run("model", "init", "--arch", "mlp", "--layers", "2,3", "--name", "pumps")
+    site.run(*printed("model promote"))
+    at = ("--state", site.state.root)
+    with start("model", "serve", "pumps", folder, *at) as serving:
+        try:
+            eventually(
+                lambda: "fl.serve" in site.roost("program", "review", *at).out or serving.poll()
+            )
+            assert serving.poll() is None, serving.communicate()
+            site.run("program", "approve", "--python", sys.prefix)
+            errors = serving.communicate(timeout=60)[1]
+            assert serving.returncode == 0, errors
+        finally:
+            serving.kill()
+    site.await_state(b'"state":"running"')
+    assert site.ask({"numbers": [1]})["error"] == "the prediction failed: ValueError"
+    answer = site.ask({"numbers": [0, 0], "id": "a"})
+    assert (answer["prediction"], answer["model"]) == ([0, 0, 0], "fl/models/pumps_v0")
