@@ -52,6 +52,7 @@ TOPICS = (
     "averaging",
     "forwarding",
     "streams",
+    "serving",
     "embedded",
     "startup",
     "overrides",

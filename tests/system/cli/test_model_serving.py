@@ -120,6 +120,7 @@ def test_readings_are_collected_and_a_model_serves_them(site):
 def test_a_project_is_handed_the_model(site, tmp_path):
     folder = tmp_path / "serve-pumps"
     folder.mkdir()
+    (folder / "requirements.txt").touch()
     (folder / "main.py").write_text(re.findall(r"```python\n(.*?)```", TEXT, re.DOTALL)[0])
     site.run("model", "init", "--arch", "mlp", "--layers", "2,3", "--name", "pumps")
     site.run(*printed("model promote"))

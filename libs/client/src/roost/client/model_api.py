@@ -469,6 +469,7 @@ class Models:
 
     def serve(
         self,
+        /,
         name: str,
         program: str | Path | Project | None = None,
         *,

@@ -22,7 +22,7 @@ _GRACE_S: Final = 2.0
 
 
 def sidecar_log(declaration: Path) -> Path:
-    """Return the file with the output of a sidecar's last run, which may quote private data."""
+    """Return the file with the errors of a sidecar's last run, which may quote private data."""
     return declaration.with_name(f".{declaration.stem}.log")
 
 
@@ -79,7 +79,7 @@ class Sidecars(PeriodicTask):
             return subprocess.Popen(  # noqa: S603 - a module of Roost
                 [sys.executable, "-P", "-m", f"{package}.sidecar", file, str(self._broker_file)],
                 stdin=subprocess.PIPE,
-                stdout=log,
+                stdout=subprocess.DEVNULL,
                 stderr=log,
                 env=env,
             )
