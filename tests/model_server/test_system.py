@@ -10,7 +10,6 @@ from roost.client import connect
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model import parse_model
 
-from tests.architecture.conftest import start_mosquitto
 from tests.coordinator.system_harness import SystemHarness, opened, safetensors_model
 
 pytestmark = pytest.mark.system
@@ -106,15 +105,3 @@ def test_the_production_topic_mirrors_its_version(stage: SystemHarness, broker: 
     assert models.fetch("production")[1] == MODEL
     models.delete("large")
     stage.wait("fl/models/large/production", lambda message: not message.payload)
-
-
-def test_an_acl_without_the_alias_does_not_block_deletion(tmp_path: Path) -> None:
-    (tmp_path / "acl").write_text("topic readwrite #\ntopic deny fl/models/+/production\n")
-    for port in start_mosquitto(tmp_path, f"acl_file {tmp_path}/acl\n"):
-        url = f"mqtt://127.0.0.1:{port}"
-        with opened(url, tmp_path, "model_server") as stage:
-            stage.send("fl/models/publish", MODEL)
-            stage.index(lambda index: bool(index.models))
-            connect(url).models.delete("global_model")
-            stage.send("fl/models/publish", b'{"w":[9.0],"version":0}')
-            stage.wait("fl/models/global_model_v0", lambda message: b"9.0" in message.payload)

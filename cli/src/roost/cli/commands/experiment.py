@@ -292,6 +292,7 @@ def _follow(
             continue
         if latest is None:
             _report_start(call, change, is_new=submit is not None)
+        _report_promotion(call, latest, change)
         if change.waits and not detach and change.message != (latest and latest.message):
             call.out.note(f"{experiment_id} {change.message}")
         rounds.report_record(change)
@@ -308,6 +309,16 @@ def _follow(
     code = _report_outcome(call, connection, latest, rounds.last_message)
     curve.status = "FAILED" if code else "FINISHED"
     return code
+
+
+def _report_promotion(
+    call: CommandContext, before: ExperimentState | None, state: ExperimentState
+) -> None:
+    """Note a new decision on a candidate, unless a warning or the final summary reports it."""
+    decision = state.promotion
+    is_new = before is None or before.promotion != decision
+    if decision and is_new and not (decision.needs_attention or state.state.final):
+        call.out.note(decision.text)
 
 
 def _report_start(call: CommandContext, state: ExperimentState, *, is_new: bool) -> None:
