@@ -6,9 +6,30 @@ from typing import Any, TypeAlias
 import click
 
 Sections: TypeAlias = Mapping[str, str]
-"""Maps each heading to the flags listed under it, separated by spaces."""
+"""Maps each heading to the flags or commands listed under it, separated by spaces."""
 
 _COMMON_FLAGS = "--json --state --team --broker --timeout -h --help"
+
+
+class SectionedGroup(click.Group):
+    """A group whose help lists its commands under headings. Unlisted commands come first."""
+
+    def __init__(self, *args: Any, sections: Sections, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.sections = sections
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write each command's summary under its heading."""
+        listed = " ".join(self.sections.values()).split()
+        others = " ".join(name for name in self.list_commands(ctx) if name not in listed)
+        for heading, names in {"Commands": others, **self.sections}.items():
+            with formatter.section(heading):
+                formatter.write_dl(
+                    [
+                        (name, self.commands[name].get_short_help_str(formatter.width))
+                        for name in names.split()
+                    ]
+                )
 
 
 class SectionedCommand(click.Command):

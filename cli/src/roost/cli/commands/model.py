@@ -14,7 +14,7 @@ from roost.cli.commands import (
     model_storage,
     model_torch,
 )
-from roost.cli.help_sections import SectionedCommand
+from roost.cli.help_sections import SectionedCommand, SectionedGroup
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.progress import NOISY, format_evaluation, format_metrics
@@ -77,7 +77,11 @@ MIN_LAYERS, MAX_LAYERS = 2, 64
 _COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "from")
 
 
-@click.group(name="model")
+@click.group(
+    name="model",
+    cls=SectionedGroup,
+    sections={"Production and inference": "promote promotions serve predict answer"},
+)
 def group() -> None:
     """Create, publish, export and roll back model versions."""
 
