@@ -18,8 +18,12 @@ GOOD = [
 ]
 BAD = [
     *(b"", b"\xff", b"[1]", b"{}", b"[" * 5000, b" " * 70_000, b'{"state": "\\ud800"}'),
-    *(GOOD[0] | {"air": {"heat": value}} for value in ("hot", [1], 1e30, 10**400, True, "7 °F")),
+    *(
+        GOOD[0] | {"air": {"heat": value}}
+        for value in ("hot", [1], 1e30, 10**400, True, "7 °F", "1_0")
+    ),
     *(GOOD[0] | change for change in ({"air": {}}, {"state": None}, {"on": 7}, {"at": "soon"})),
+    GOOD[0] | {"at": "01/02/2024"},
 ]
 
 
@@ -99,3 +103,9 @@ def test_readings_wait_while_the_declaration_or_the_table_is_at_fault(collector)
         send(collector, GOOD)
     file.write_bytes(intact)
     assert send(collector, []) == (80, 0, 0)
+
+
+def test_stray_labels_do_not_turn_classes_into_a_regression(collector):
+    labels = [0, 1] * 50 + [n + 0.5 for n in range(12)]
+    assert send(collector, [GOOD[0] | {"state": label} for label in labels]) == (100, 0, 12)
+    assert table(collector).description["output"]["classes"] == ["0", "1"]

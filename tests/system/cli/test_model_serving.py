@@ -9,10 +9,12 @@ from pathlib import Path
 
 import psutil
 import pytest
+from roost.client import connect
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import kill_outright, start, up
+from tests.support.enrolled_devices import kept_up, proplet
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -140,3 +142,58 @@ def test_a_project_is_handed_the_model(site, tmp_path):
     assert site.ask({"numbers": [1]})["error"] == "the prediction failed: ValueError"
     answer = site.ask({"numbers": [0, 0], "id": "a"})
     assert (answer["prediction"], answer["model"]) == ([0, 0, 0], "fl/models/pumps_v0")
+
+
+@pytest.mark.thorough
+def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_broker, tmp_path):
+    state, device, url = StateDir.at(tmp_path / "state"), tmp_path / "pi", make_broker().url
+    listen = ("--listen", f"127.0.0.1:{free_port(others=2)}", "--host", "127.0.0.1")
+    at, collect = (
+        ("--state", state.root),
+        ("data", "collect", "--dir", device, "--dataset", "pumps"),
+    )
+
+    def run(*args):
+        result = roost(*args)
+        assert result.code == 0, result
+        return result
+
+    def send_labeled():
+        for n in range(100):
+            local.publish("pumps/labeled", b'{"heat": %d, "state": %d}' % (n % 7, n % 2))
+
+    def probe():
+        local.publish("pumps/readings", b'{"heat": 1}')
+        return local.next(0.2)
+
+    def ask(id_):
+        local.publish("pumps/readings", b'{"heat": 1, "id": %d}' % id_)
+        reply = json.loads(local.await_message(lambda m: b'"id"' in m.payload, 60, "lost").payload)
+        assert reply["id"] == id_
+        return reply["model"]
+
+    with BrokerConnection.connect(url) as local:
+        local.subscribe("pumps/predictions")
+        with up(state, "--proplets", 0, "--port", free_port(), *listen):
+            invitation = run("proplet", "invite", "--json", "--name", "pi", *at).json[0]["line"]
+            run("proplet", "join", invitation, "--dir", device)
+            with proplet(device / "proplet.env") as process:
+                topics = ("--read", "pumps/#", "--publish", "pumps/#")
+                run("data", "local-broker", url, *topics, "--dir", device)
+                run(*collect, "pumps/labeled", "--label", "state", "--interval", 0.2)
+                send_labeled()
+                eventually(lambda: "pumps" in run("proplet", "list", "--json", *at).out)
+                run("experiment", "start", "--id", "e", "--dataset", "pumps", "--rounds", 1, *at)
+                connect(state=state.root).models.serve("pumps")
+                run("model", "promote", 0, "--name", "pumps", *at)
+                eventually(probe)
+                with start("model", "promote", 1, "--name", "pumps", *at) as promotion:
+                    assert "fl/models/pumps_v1" in map(ask, range(50_000))
+                    promotion.communicate()
+                run("model", "serve", "pumps", "--on", "pi", "--monitor", 0, *at)
+                process.kill()
+        send_labeled()
+        with kept_up(device / "proplet.env"):
+            eventually(probe)
+            assert ask(-1) == "fl/models/pumps_v1"
+            eventually(lambda: "200 stored, 0 pending" in run(*collect).out)

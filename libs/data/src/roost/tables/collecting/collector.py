@@ -154,7 +154,7 @@ class Collector:
             if batch.is_first and not has_data(self.folder):
                 # A timestamp never repeats, so it would be a misleading feature.
                 dates = frozenset(name for name, kind in kinds.items() if kind == "date")
-                options = ReadOptions(analysis_only=dates - {self.label})
+                options = ReadOptions(decimal=".", analysis_only=dates - {self.label})
                 import_table(
                     file, self.folder, self.label, options, predict=self.predict, keep_totals=True
                 )

@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
@@ -13,12 +14,13 @@ from roost.tables.diagnostics import TableError
 from roost.tables.files.json_rows import flatten_record
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.parsing.columns import YES_NO
-from roost.tables.parsing.dates import parse_date_as_epoch_days
+from roost.tables.parsing.dates import parse_date_as_epoch_days, parse_time_as_hours
 from roost.tables.parsing.numbers import is_missing, parse_number
 
 Reading = dict[str, Any]
 Ranges = Mapping[str, tuple[float, float]]
 
+_NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?", re.ASCII)
 _MAX_CLASSES: Final = 10
 _MAX_FACTOR: Final = 1e6
 """The factor above a column's typical size at which a value would ruin its scaling."""
@@ -46,10 +48,8 @@ def class_key(label: object) -> str:
 
 def _as_number(value: object, unit: str = "") -> float | None:
     """Parse a number like a served model does: without separators, and only in its own unit."""
-    try:
-        return float(str(value).strip().removesuffix(unit))
-    except ValueError:
-        return None
+    text = str(value).strip().removesuffix(unit).strip()
+    return float(text) if _NUMBER.fullmatch(text) else None
 
 
 def _kind_of(value: object) -> str:
@@ -57,6 +57,8 @@ def _kind_of(value: object) -> str:
         return "yes/no"
     if isinstance(value, str) and parse_date_as_epoch_days(value, None) is not None:
         return "date"
+    if isinstance(value, str) and parse_time_as_hours(value) is not None:
+        return "time"
     return "words" if _as_number(value) is None else "number"
 
 
@@ -70,6 +72,7 @@ class ExpectedColumns:
         sizes: The typical absolute value of numeric columns.
         classes: The `class_key` of each stored class; None unless the label has classes.
         units: The units of the columns that have one.
+        is_new: Whether the table does not exist yet.
     """
 
     kinds: Mapping[str, str] = field(default_factory=dict)
@@ -77,6 +80,7 @@ class ExpectedColumns:
     sizes: Mapping[str, float] = field(default_factory=dict)
     classes: Collection[str] | None = None
     units: Mapping[str, str] = field(default_factory=dict)
+    is_new: bool = False
 
     @classmethod
     def of_table(cls, stored: StoredRows, id_column: str) -> Self:
@@ -109,9 +113,10 @@ class ExpectedColumns:
                 kinds[name] = max(votes, key=votes.__getitem__, default="empty")
                 if numbers := sorted(abs(n) for n in map(_as_number, values) if n is not None):
                     sizes[name] = numbers[len(numbers) * 9 // 10]
-        are_few = len({*map(str, columns[label])}) <= _MAX_CLASSES
+        common = Counter(map(class_key, columns[label])).most_common(_MAX_CLASSES)
+        are_few = sum(count for _, count in common) >= 0.9 * len(columns[label])
         has_classes = predict == "classes" if predict else are_few or kinds[label] != "number"
-        return cls(kinds, label, sizes, () if has_classes else None)
+        return cls(kinds, label, sizes, () if has_classes else None, is_new=True)
 
     def check(self, reading: Reading, ranges: Ranges) -> None:
         """Raise `TableError` if a reading does not fit."""
@@ -129,10 +134,9 @@ class ExpectedColumns:
 
     def _check_value(self, name: str, kind: str, value: object) -> None:
         number = _as_number(value, self.units.get(name, "")) if kind == "number" else 0.0
-        is_boolean = kind != "yes/no" or class_key(value) in ("0.0", "1.0")
-        orders: Any = ("year", "day", "month")
-        is_date = kind != "date" or any(parse_date_as_epoch_days(str(value), o) for o in orders)
-        if isinstance(value, list) or number is None or not (is_boolean and is_date):
+        # An append checks the other types, but a new table would adapt to a bad value.
+        is_odd = self.is_new and kind in ("yes/no", "date", "time") and _kind_of(value) != kind
+        if isinstance(value, list) or number is None or is_odd:
             raise TableError(f"{name!r} must have the type {kind}, got {value!r:.40}")
         if abs(number) > _MAX_FACTOR * max(1.0, self.sizes.get(name, math.inf)):
             raise TableError(f"{name!r} is {number:g}, over a million times its usual size")
