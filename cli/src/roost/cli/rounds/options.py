@@ -267,8 +267,8 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         "--promote",
         is_flag=True,
         default=None,
-        help="Put the final version in production, or with --at each new one, if it scores no "
-        "worse than the version in production. The --test-on device decides, if there is one.",
+        help="Start from the version in production, and replace it with the final version (with "
+        "--at, each new one) if that scores no worse. Any --test-on device decides.",
     ),
     "local_baselines": local_baselines_option,
     "idle": click.option(

@@ -345,7 +345,8 @@ def fill_round_defaults(wire: BrokerConnection, given: RequestFields) -> Request
     filled = dict(given)
     model, fresh = filled.get("model_uri", DEFAULT_MODEL_NAME), filled.pop("fresh", False)
     if isinstance(model, str) and "/" not in model:
-        filled["model_uri"] = (_first_version if fresh else _newest_version)(wire, model)
+        current = _production_version if filled.get("promote") else _newest_version
+        filled["model_uri"] = (_first_version if fresh else current)(wire, model)
     elif fresh:
         raise UsageError(
             f"to restart from the first version, specify a model name, not the version {model}"
@@ -437,6 +438,13 @@ def _first_version(wire: BrokerConnection, name: str) -> str:
             f"list`, such as {newest}, or create a model with another name"
         )
     return first
+
+
+def _production_version(wire: BrokerConnection, name: str) -> str:
+    """Return the topic of a model's version in production, or else of its newest one."""
+    index = model_index(wire)
+    line = index.models.get(name) if index else None
+    return line.production.topic if line and line.production else _newest_version(wire, name)
 
 
 def _newest_version(wire: BrokerConnection, name: str) -> str:
