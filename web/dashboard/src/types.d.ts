@@ -198,7 +198,26 @@ export interface Model {
   latest: number;
   objective: string | null;
   best: number | null;
+  production: number | null;
   versions: Version[];
+}
+
+export interface ServingPage extends Page<ServingDevice> {
+  why: string | null;
+  services: string[];
+  offline: string[];
+}
+
+export interface ServingDevice {
+  device: string;
+  task_id: string;
+  version: number | null;
+  is_started: boolean;
+  message: string | null;
+  why: string | null;
+  answers: number | null;
+  errors: number | null;
+  outside_schema: number | null;
 }
 
 export interface Alert {

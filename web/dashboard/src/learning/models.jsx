@@ -9,6 +9,7 @@ import { epsilonText, formatPercent, metricsText, roundName } from "../format.js
 import { routeUrl } from "../route.js";
 import { metricNames, objectiveMetric } from "./axes.js";
 import { Chart } from "./chart.jsx";
+import { Serving } from "./serving.jsx";
 import { layOutVersions } from "./version-graph.js";
 
 /** @import { GraphNode } from "./version-graph.js" */
@@ -44,7 +45,7 @@ function quality({ evaluation, test }, metric) {
 }
 
 /** @param {{ model: Model, first: number }} props `first` is the number of versions shown initially */
-function VersionGraph({ model: { name, versions, latest, best, objective }, first }) {
+function VersionGraph({ model: { name, versions, latest, best, production, objective }, first }) {
   const [limit, setLimit] = useState(first);
   const nodes = layOutVersions(versions);
   const shown = nodes.slice(0, limit);
@@ -60,6 +61,7 @@ function VersionGraph({ model: { name, versions, latest, best, objective }, firs
               <Link to={["models", name, version]}>{`Version ${version}`}</Link>
               {version === latest && <span class="tag">newest</span>}
               {version === best && <span class="tag">best</span>}
+              {version === production && <span class="tag">production</span>}
               <p class="quiet">{[quality(node.version, objectiveMetric(objective)), privacy && epsilonText(privacy.epsilon), origin(node.version)].filter(Boolean).join(" · ")}</p>
             </li>
           );
@@ -84,6 +86,7 @@ export function ModelView({ name }) {
   const { data: curve } = useResource(`models/${encodeId(name)}/curve?points=500`, ofModel(name));
   return (
     <View title={name} parent={["Models", "#/models"]} aside={resource.data && <TryBest model={resource.data} />}>
+      {resource.data && resource.data.production !== null && <Serving model={resource.data} />}
       {resource.data === null ? <LoadingState resource={resource} /> : (
         <div class="both wide">
           <Section id="curve" title="Metrics by version">

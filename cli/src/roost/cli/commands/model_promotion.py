@@ -4,6 +4,8 @@ import click
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.model_storage import promote_version
 from roost.client.models import find_version, promotion_history
+from roost.client.requests.task_placement import format_names
+from roost.client.state.serving_status import list_serving_devices
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 
 _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
@@ -30,11 +32,18 @@ def promote(call: CommandContext, version: str, name: str, reason: str | None) -
 @_name_option
 @with_broker_options
 def promotions(call: CommandContext, name: str) -> None:
-    """List a model's recent promotions and their evidence."""
+    """List a model's recent promotions, and where each version is served."""
     with call.connect() as connection:
         history = promotion_history(connection, name)
+        devices = [item for item in list_serving_devices(connection, name) if item.is_started]
+    rows = [
+        {**move.model_dump(mode="json"), "why": move.describe(), "serving": ""} for move in history
+    ]
+    for version, row in {row["version"]: row for row in rows}.items():
+        if names := [item.device for item in devices if item.version == version]:
+            row["serving"] = format_names(names)
     call.out.table(
-        ("time", "version", "previous", "why"),
-        [{**move.model_dump(mode="json"), "why": move.describe()} for move in history],
+        ("time", "version", "previous", "serving", "why"),
+        rows,
         empty=f"no version of {name} is in production; see `roost model promote --help`",
     )

@@ -1,8 +1,11 @@
-"""Routes for the details of a model version and the history of a device."""
+"""Routes for the details of a model and the history of a device."""
 
-from fastapi import APIRouter, HTTPException
+from typing import Annotated
+
+from fastapi import APIRouter, HTTPException, Query
 from roost.dashboard.adapters.live_read_model import LiveModelDep
 from roost.dashboard.core.device_history import DeviceHistory, build_history
+from roost.dashboard.core.model_serving import ServingPage, build_serving_page
 from roost.dashboard.core.model_version_details import VersionDetails, describe_version
 
 router = APIRouter(tags=["Status"])
@@ -20,6 +23,19 @@ def _about(watch: LiveModelDep, name: str, version: int) -> VersionDetails:
             (f"version {version} of {name} is not stored; see /api/v1/models for stored versions"),
         )
     return details
+
+
+@router.get("/models/{name}/serving", summary="List the version that each device serves")
+def _serving(
+    watch: LiveModelDep,
+    name: str,
+    after: Annotated[str, Query(description="`next` of the previous page")] = "",
+    limit: Annotated[int, Query(ge=1, le=1000, description="page size")] = 100,
+) -> ServingPage:
+    with watch.lock_for_reading() as site:
+        if name not in site.index.models:
+            raise HTTPException(404, f"unknown model {name}; see /api/v1/models for a list")
+        return build_serving_page(site, name, after, limit)
 
 
 @router.get("/proplets/{name}/history", summary="Get a device's rounds, load and data egress")

@@ -203,6 +203,7 @@ class Models(_AsyncWrapper[model_api.Models]):
     fetch = _wrap_method(model_api.Models.fetch)
     roll_back = _wrap_method(model_api.Models.roll_back)
     promote = _wrap_method(model_api.Models.promote)
+    serving = _wrap_method(model_api.Models.serving)
     promotions = _wrap_method(model_api.Models.promotions)
     delete = _wrap_method(model_api.Models.delete)
     retain = _wrap_method(model_api.Models.retain)

@@ -36,6 +36,7 @@ from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
+from roost.client.state.serving_status import ServingDevice, list_serving_devices
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary, load_site_mapping
 from roost.client.tabular.model_builder import (
     HIDDEN_SIZES,
@@ -437,6 +438,11 @@ class Models:
         """Return a model's last 20 promotions with their evidence, oldest first."""
         with self._connect() as connection:
             return promotion_history(connection, name)
+
+    def serving(self, name: str = DEFAULT_MODEL_NAME) -> tuple[ServingDevice, ...]:
+        """Return the devices that serve a model, with their versions and counts."""
+        with self._connect() as connection:
+            return tuple(list_serving_devices(connection, name))
 
     def delete(self, name: str, versions: Sequence[int] | None = None) -> int:
         """Permanently delete a model or some of its versions, and return how many were deleted.

@@ -1,0 +1,54 @@
+"""The version that each device serves."""
+
+from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.promotion import Promotion
+from roost.protocol.round.topics import MODEL_INDEX
+from roost.protocol.task.deployment import Deployment
+from roost.protocol.task.request import TaskInput
+
+from tests.support.model_versions import version
+
+from .messages import presence, task, told
+
+
+def service(id_, number, status="running", model="m", **fields):
+    topic, digest = f"fl/models/{model}/production", str(number) * 64
+    inputs = (TaskInput(name="model", topic=topic, follow=True, followed_sha256=digest),)
+    group, _, device = id_.partition(":")
+    place = {"group": group, "proplet": device} if device else {"deployment": Deployment(desired=3)}
+    return task(id_, status, followed_inputs=inputs, **place, **fields)
+
+
+def rollout():
+    """Return the messages of a rollout of version 2, which has reached one of three devices."""
+    time = "2026-01-01T00:00:00Z"
+    promotions = tuple(
+        Promotion(sequence=n, version=n, sha256=str(n) * 64, time=time, reason=f"<b>{n}</b>")
+        for n in (1, 2)
+    )
+    line = ModelLine(latest=2, versions=(version(2, "e:0002"),), promotions=promotions)
+    return (
+        told(MODEL_INDEX, ModelIndex(models={"m": line})),
+        presence("a"),
+        presence("b", "offline"),
+        service("s", 1),
+        service("s:a", 2, progress={"printed": 9, "error_lines": 2, "warning_lines": 1}),
+        service("s:b", 1, progress={"printed": "many"}),
+        service("s:c", 2, "dispatched"),
+        service("other", 1, model="n"),
+        service("other:a", 1, model="n"),
+    )
+
+
+def test_each_device_has_its_own_version_evidence_and_counts(harness):
+    harness.tell(*rollout())
+    page = harness.get("models/m/serving", limit=2)
+    fields = ("device", "version", "why", "answers", "errors", "outside_schema")
+    assert [[item[field] for field in fields] for item in page["items"]] == [
+        ["a", 2, "promoted manually: <b>2</b>", 7, 2, 1],
+        ["b", 1, "promoted manually: <b>1</b>", None, None, None],
+    ]
+    assert (page["total"], page["services"], page["offline"]) == (3, ["s"], ["b"])
+    [last] = harness.get("models/m/serving", after=page["next"])["items"]
+    assert (last["device"], last["is_started"]) == ("c", False)
+    assert harness.call("GET", "/api/v1/models/x/serving").status_code == 404
