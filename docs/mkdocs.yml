@@ -65,6 +65,7 @@ nav:
       - getting-started/csv.md
       - getting-started/statistics.md
       - getting-started/sensor-service.md
+      - getting-started/serving.md
       - getting-started/python-workload.md
       - getting-started/add-a-device.md
       - getting-started/coming-from-flower.md
