@@ -9,7 +9,8 @@ import pytest
 from roost.client.errors import UsageError
 from roost.client.projects.folder import read_project
 from roost.client.projects.lock_file import lock_dependencies
-from roost.client.projects.requirements import TRAIN_REQUIREMENTS, read_requirements
+from roost.client.projects.requirements import TRAIN_REQUIREMENTS, Declaration, read_requirements
+from roost.projects.dependencies import Dependencies
 
 from tests.projects.conftest import pack
 from tests.support.package_index import PackageIndex, write_files
@@ -74,14 +75,23 @@ def test_entry_point(tmp_path: Path, files: dict[str, str], entry: str) -> None:
         ({"train.py": ""}, "cannot choose the entry point"),
         ({"main.py": "\nkey = 'hf_" + "a" * 34 + "'"}, "main.py:2 contains"),
         ({"pyproject.toml": "tool.roost.index = 'x'"}, r"\[tool.roost\]: field 'index'"),
-        ({"pyproject.toml": "tool.uv.sources.mine = {path = '..'}"}, "takes mine from a path"),
-        ({"requirements.txt": "--extra-index-url file:///x"}, "installer option --extra-index-url"),
+        *(
+            ({"requirements.txt": "mine", "pyproject.toml": f"tool.{setting}"}, message)
+            for setting, message in {
+                "uv.sources.mine = {path = '..'}": "takes mine from a path",
+                "uv.sources.mine = {index = 'own'}": "source of mine only if",
+                "uv.override-dependencies = ['a']": "cannot apply uv's `override",
+                "poetry.dependencies.Mine = {path = '..'}": "takes Mine from a path",
+                "poetry.source = [{url = 'file:///own'}]": "uv does not read",
+                "roost.extras = ['cpu']": "unknown extra 'cpu'",
+            }.items()
+        ),
+        ({"requirements.txt": "--no-binary a"}, "installer option --no-binary"),
         ({"requirements.txt": "a @ file:///a.whl"}, "not from a URL"),
         ({"requirements.txt": "a --no-binary a"}, "cannot require"),
         ({"requirements.txt": "Roost_Client"}, "never installed from an index"),
         ({"requirements.txt": "-r missing.txt"}, "missing.txt"),
         ({"requirements.txt": "torch==2.9.0+cpu"}, "write torch==2.9.0 instead"),
-        ({"requirements.txt": "-f download.pytorch.org"}, "require `torch` by name"),
         ({"requirements.txt": "absent"}, "absent"),
     ],
 )
@@ -99,7 +109,10 @@ def test_folder_with_only_setup_py_names_the_file_to_add(tmp_path: Path) -> None
     ):
         read_project(tmp_path)
     project = read_project(write_files(tmp_path, {"requirements.txt": "alpha"}))
-    assert (project.entry, read_requirements(project)) == ("report.py", ("alpha",))
+    assert (project.entry, read_requirements(project).dependencies.encode()) == (
+        "report.py",
+        ("alpha",),
+    )
 
 
 def test_requirements_as_people_save_them(tmp_path: Path) -> None:
@@ -111,7 +124,8 @@ def test_requirements_as_people_save_them(tmp_path: Path) -> None:
         "more.txt": "\ufeffa\n-r more.txt",
         "a.py": "",
     }
-    assert read_requirements(read_project(write_files(tmp_path, files))) == ("a", "b>=1")
+    declared = read_requirements(read_project(write_files(tmp_path, files)))
+    assert declared.dependencies.encode() == ("a", "b>=1")
 
 
 def test_train_requirements_match_the_library() -> None:
@@ -151,7 +165,9 @@ def test_used_package_without_a_wheel_is_left_to_the_owners(tmp_path, index) -> 
         write_files(tmp_path / "s", {"uv.lock": 'name = "alpha"\nversion = "1.0"\n'}),
         [],
     )
-    assert lock_dependencies(folder, ["alpha"], "", notes.append) == ()
+    assert lock_dependencies(
+        folder, Declaration(Dependencies(("alpha",))), "", notes.append
+    ).source_only == ("legacy",)
     assert "legacy" in notes[-1]
     assert "approve --python" in notes[-1]
 
@@ -168,5 +184,5 @@ def test_pin_that_differs_from_the_authors_version_is_reported(
     folder = write_files(tmp_path / "study", {"uv.lock": used})
     for _ in ("resolved", "read from the lock file"):
         notes: list[str] = []
-        lock_dependencies(folder, ["Alpha", "beta>=1"], "", notes.append)
+        lock_dependencies(folder, Declaration(Dependencies(("Alpha", "beta>=1"))), "", notes.append)
         assert notes[-1].startswith("warning: devices will install alpha 1.0 (you use 2.0). ")

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 from roost.client.projects.lock_file import lock_dependencies
+from roost.client.projects.requirements import Declaration
 from roost.projects.bundle import read_bundle
+from roost.projects.dependencies import Dependencies
 from roost.proplet.runtimes.program.project_store import ProjectStore
 
 RECORDED = sorted((Path(__file__).parent / "projects").iterdir())
@@ -30,5 +32,7 @@ def test_recorded_lock_file_is_used_without_resolving_again() -> None:
         assert "pinning" not in text
 
     folder = Path(__file__).parent / "project_locks" / "1"
-    (pin,) = lock_dependencies(folder, ["six==1.16.0"], ">=3.11", note)
+    (pin,) = lock_dependencies(
+        folder, Declaration(Dependencies(("six==1.16.0",))), ">=3.11", note
+    ).pins
     assert (pin.name, pin.version, bool(pin.hashes)) == ("six", "1.16.0", True)

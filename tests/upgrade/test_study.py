@@ -22,7 +22,9 @@ from roost.cli.app import main
 from roost.cli.background import running_roost
 from roost.cli.ports import free_port
 from roost.client.projects.lock_file import lock_dependencies
+from roost.client.projects.requirements import Declaration
 from roost.projects.bundle import read_bundle
+from roost.projects.dependencies import Dependencies
 from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.simulation import load_runs, simulate
 from roost.site.invitations import InvitationStore, InvitationUrl
@@ -122,7 +124,7 @@ def test_lock_file_is_used_without_resolving_again():
     def note(text: str) -> None:
         assert "pinning" not in text
 
-    (pin,) = lock_dependencies(Path("report"), ["alpha"], "", note)
+    (pin,) = lock_dependencies(Path("report"), Declaration(Dependencies(("alpha",))), "", note).pins
     assert (pin.name, pin.version, len(pin.hashes)) == ("alpha", "1.0", 1)
 
 

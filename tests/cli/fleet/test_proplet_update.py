@@ -1,6 +1,7 @@
 """`roost proplet update`: a version is made of what is installed here, and whom it is not for."""
 
 import re
+import sys
 import tomllib
 import zipfile
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.version import roost_version
 from roost.client.mqtt.connection import BrokerConnection
+from roost.projects import uv as installer
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.release import platform_build_key
 from roost.protocol.task.topics import PRESENCE
@@ -25,7 +27,7 @@ def test_release_dependencies_match_the_board_distribution() -> None:
     """RELEASE-003."""
     said = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     wanted = {re.split("[<>=]", each)[0] for each in said["project"]["dependencies"]}
-    assert set(DEVICE_DEPENDENCIES) == wanted - {"uv"}  # a command, which releases cannot carry
+    assert set(DEVICE_DEPENDENCIES) == wanted
 
 
 @pytest.mark.slow
@@ -38,6 +40,12 @@ def test_release_build_is_reproducible(tmp_path: Path, monkeypatch: pytest.Monke
     mine = first.builds[KIND][-1]
     with zipfile.ZipFile(tmp_path / "first" / mine.sha256) as archive:
         assert {"roost/proplet/__main__.py", "roost/updater/launch.py"} <= set(archive.namelist())
+    uv = next(package for package in first.builds[KIND] if package.name == "uv")
+    with zipfile.ZipFile(tmp_path / "first" / uv.sha256) as archive:
+        archive.extractall(tmp_path / "device")
+    monkeypatch.delitem(sys.modules, "uv", raising=False)
+    monkeypatch.syspath_prepend(tmp_path / "device")
+    assert installer.find_uv() == str(tmp_path / "device/bin/uv")
     other = build_release(tmp_path / "first", ["python-3.13 aarch64"]).builds
     own = {each.sha256 for each in first.builds[KIND]}
     assert {each.sha256 for each in other["python-3.13 aarch64"]} & own, "what is plain Python"

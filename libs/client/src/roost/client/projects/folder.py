@@ -10,7 +10,8 @@ from typing import Any, Final
 from pydantic import BaseModel, ConfigDict, ValidationError
 from roost.chassis.toml import InvalidTomlError, read_toml
 from roost.client.errors import UsageError
-from roost.client.projects.selection import select_files
+from roost.client.projects.selection import NO_LONGER_PACKED, select_files
+from roost.protocol.task.projects import MAX_BUNDLE_FILES
 from roost.wire.ids import Id
 from roost.wire.message import summarize_validation_error
 from roost.wire.name_lists import abbreviate_names
@@ -36,6 +37,7 @@ class ProjectSettings(BaseModel):
 
     entry: str | None = None
     include: tuple[str, ...] = ()
+    extras: tuple[str, ...] = ()
     datasets: tuple[Id, ...] = ()
     network: bool = False
     gpu: bool = False
@@ -82,6 +84,12 @@ class ProjectFolder:
         yield f"packed: {', '.join(self.files)}"
         for reason in sorted(set(self.left_out.values())):
             paths = [path for path, cause in self.left_out.items() if cause == reason]
+            if reason == NO_LONGER_PACKED:
+                yield (
+                    f"warning: left out {', '.join(paths[:MAX_BUNDLE_FILES])}, which Roost 0.3.0 "
+                    "packed; add any that is configuration to `include` in [tool.roost]"
+                )
+                continue
             hint = "; to send one, add it to `include` in [tool.roost]" if reason == "data" else ""
             yield f"left out ({reason}): {abbreviate_names(paths, _MAX_NAMES_SHOWN)}{hint}"
 

@@ -1,42 +1,59 @@
-"""`roost.lock`: a project's dependencies, pinned by hash for every platform (PROJ-005)."""
+"""`roost.lock`: a project's dependencies, as the author resolved them (PROJ-005)."""
 
 import hashlib
 import os
 import re
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
 
-from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
-from roost.client.projects.requirements import PROVIDED_PACKAGES, TRAIN_REQUIREMENTS
-from roost.client.projects.selection import LOCK_FILE, read_lines
+from roost.client.projects.ignored_files import read_lines
+from roost.client.projects.requirements import Declaration
+from roost.client.projects.selection import LOCK_FILE
 from roost.client.state.service_faults import Notify
+from roost.projects.dependencies import package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin
-from roost.projects.uv import run_uv_pip
+from roost.projects.resolution import PYTHON_MINORS, is_unsatisfiable, parse_pins, resolve
 
-_PIN: Final = re.compile(r"([\w.-]+)==([^\s;]+)(?:\s*;\s*(.+))?")
 _UV_LOCK_ENTRY: Final = re.compile(r'^name = "(.+)"\nversion = "(.+)"$', re.MULTILINE)
 _PLAIN_PIN: Final = re.compile(r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?==\d+(\.\d+)*(\.post\d+)?")
-_NO_WHEELS: Final = "no usable wheels"
-"""The words with which uv reports a package that has only a source distribution."""
-_PYTHONS: Final = [f"3.{minor}.{patch}" for minor in range(11, 30) for patch in range(30)]
+_NO_WHEELS: Final = re.compile(r"Wheels are required for `([\w.-]+)`")
+_NEWER_PYTHON: Final = re.compile(r"does not satisfy Python|requires Python|Python version tag")
+_ORIGIN: Final = re.compile(r"^([\w.-]+)==.*\n(?: +--hash.*\n)* +# from (.+)", re.MULTILINE)
+_DEFAULT_INDEX: Final = re.compile(r"^--index-url (.+)", re.MULTILINE)
+_LOCAL_BUILD: Final = re.compile(r"([\w.-]+==[\w.]+)\+\w+")
+_PRIVATE: Final = "# From another index: "
+_SOURCE_ONLY: Final = "# Without a wheel: "
 
 
-def lock_dependencies(
-    folder: Path, requirements: Sequence[str], python: str, note: Notify
-) -> tuple[Pin, ...]:
-    """Return a project's pins. The index is consulted only if the requirements have changed.
+@dataclass(frozen=True)
+class Lock:
+    """The author's resolution.
+
+    Attributes:
+        pins: The versions that devices prefer.
+        private: The packages that are not from the default index.
+        source_only: The packages that have no wheel, and so no pin.
+    """
+
+    pins: tuple[Pin, ...] = ()
+    private: tuple[str, ...] = ()
+    source_only: tuple[str, ...] = ()
+
+
+def lock_dependencies(folder: Path, declared: Declaration, python: str, note: Notify) -> Lock:
+    """Return a project's pins. The index is consulted only if the declaration has changed.
 
     Args:
         folder: The project's folder, which receives the lock file.
-        requirements: The declared requirements.
+        declared: The declared dependencies.
         python: The supported Python versions, as a specifier.
         note: Receives a note if the lock file is written, or differs from the author's versions.
 
@@ -44,49 +61,48 @@ def lock_dependencies(
         ProjectError: If the requirements cannot be met with wheels, or the lock file is invalid.
         OSError: If the lock file cannot be written.
     """
-    if not requirements:
-        return ()
+    if not (requirements := declared.dependencies.requirements):
+        return Lock()
     file = folder / LOCK_FILE
-    inputs = hashlib.sha256("\n".join([python, *requirements]).encode()).hexdigest()[:16]
+    parts = [python, *declared.dependencies.encode(), *filter(None, [declared.sources])]
+    inputs = hashlib.sha256("\n".join(parts).encode()).hexdigest()[:16]
     header = f"# Written by Roost for the requirements {inputs}. Delete it to resolve them again."
     lines = read_lines(file) if file.exists() else []
-    pins, used = _parse("\n".join(lines)), _used_versions(folder)
+    try:
+        lock = _parse(lines)
+    except ProjectError as error:
+        raise ProjectError(f"{LOCK_FILE}: {error}; delete the file to resolve again") from None
+    used = _used_versions(folder)
     if lines[:1] != [header]:
         note(f"pinning the dependencies in {file}")
-        pinned = {pin.name for pin in pins}
-        preferred = (f"{name}=={version}" for name, version in used if name not in pinned)
-        try:
-            text = _resolve(requirements, python, "\n".join([*lines, *preferred]))
-        except ProjectError as error:
-            if _NO_WHEELS not in str(error) or not _has_all(requirements, used):
-                raise
-            note(
-                f"warning: {error}. The project is sent without pins, so each owner must install "
-                "its requirements, and run `roost program approve --python ENVIRONMENT`"
-            )
-            return ()
-        pins = _parse(text)
-        write_atomic(file, f"{header}\n{text}".encode())
-    if differences := ", ".join(_describe_differences(requirements, pins, used)):
+        pinned = {pin.name for pin in lock.pins}
+        preferred = [(pin.name, pin.version) for pin in lock.pins]
+        preferred += [(name, version) for name, version in used if name not in pinned]
+        lines = _resolve(folder, declared, python, preferred)
+        lock = _parse(lines)
+        write_atomic(file, "\n".join([header, *lines, ""]).encode())
+    if lock.private:
+        names = ", ".join(lock.private)
+        note(f"owners must add your index for {names}, with `roost program review --index URL`")
+    if lock.source_only:
+        note(
+            f"warning: the required version of {', '.join(lock.source_only)} has no wheel. Each "
+            "owner must install it in an environment, and run `roost program approve --python "
+            "ENVIRONMENT --add-missing`"
+        )
+    if differences := ", ".join(_describe_differences(requirements, lock.pins, used)):
         note(
             f"warning: devices will install {differences}. Test with the pinned versions, or "
             "require yours; Roost then pins them or explains why it cannot"
         )
-    return pins
-
-
-def _has_all(requirements: Sequence[str], used: Sequence[tuple[str, str]]) -> bool:
-    """Return whether the author has each required package, which rules out a misspelled name."""
-    declared = map(Requirement, requirements)
-    names = {canonicalize_name(required.name) for required in declared if not required.marker}
-    return names <= {name for name, _ in used} | {Requirement(r).name for r in TRAIN_REQUIREMENTS}
+    return lock
 
 
 def _describe_differences(
     requirements: Sequence[str], pins: Sequence[Pin], used: Sequence[tuple[str, str]]
 ) -> Iterator[str]:
     """Describe each declared package that is not pinned to a version that the author uses."""
-    for name in sorted({canonicalize_name(Requirement(text).name) for text in requirements}):
+    for name in sorted(set(map(package_name, requirements))):
         pinned = [pin.version.partition("+")[0] for pin in pins if pin.name == name]
         local = [version for package, version in used if package == name]
         if pinned and local and set(pinned).isdisjoint(local):
@@ -103,44 +119,64 @@ def _used_versions(folder: Path) -> list[tuple[str, str]]:
     return [pair for pair in pairs if _PLAIN_PIN.fullmatch("==".join(pair))]
 
 
-def _resolve(requirements: Sequence[str], python: str, preferred: str) -> str:
-    oldest = next(iter(SpecifierSet(python).filter(_PYTHONS)), None)
-    if oldest is None:
+def _resolve(
+    folder: Path, declared: Declaration, python: str, preferred: Sequence[tuple[str, str]]
+) -> list[str]:
+    """Return the lock file's lines, for the oldest Python that can work and all newer ones."""
+    supported, requirements = SpecifierSet(python), declared.dependencies.requirements
+    series = (supported.filter(f"3.{minor}.{n}" for n in range(30)) for minor in PYTHON_MINORS)
+    if not (pythons := [oldest for versions in series for oldest in list(versions)[:1]]):
         raise ProjectError(f"requires-python is {python}, but devices have Python 3.11 or newer")
-    with tempfile.TemporaryDirectory(prefix="roost-") as temporary:
-        declared, excluded, output = (
-            Path(temporary, f"{name}.txt") for name in ("in", "no", "out")
-        )
-        declared.write_text("\n".join(requirements), encoding="utf-8")
-        excluded.write_text("\n".join(PROVIDED_PACKAGES), encoding="utf-8")
-        output.write_text(preferred, encoding="utf-8")  # uv prefers the versions in its output
+    # A name without wheels that the author has not installed is probably misspelled.
+    untested = set(map(package_name, requirements)) - {name for name, _ in preferred}
+    indexes, source_only = os.environ.get("ROOST_PACKAGE_INDEX", "").split(), list[str]()
+    while True:
         try:
-            run_uv_pip(
-                "compile", declared, "--output-file", output, "--excludes", excluded.as_uri(),
-                "--universal", "--python", sys.executable, "--python-version", oldest,
-                "--generate-hashes", "--no-header", "--no-annotate",
-                index=os.environ.get("ROOST_PACKAGE_INDEX"),
+            text = resolve(
+                [*declared.options, *requirements], *declared.arguments,
+                "--universal", "--python", sys.executable, "--python-version", pythons[0],
+                "--emit-index-url", "--emit-index-annotation",
+                indexes=None if declared.has_default_index else indexes,
+                constraints=declared.dependencies.constraints,
+                preferred=map("==".join, preferred), excluded=source_only, folder=folder,
             )  # fmt: skip
         except ProjectError as error:
-            raise ProjectError(
-                f"cannot pin the dependencies to wheels for Python {oldest} and newer (set by "
-                f"requires-python in pyproject.toml): {error}"
-            ) from None
-        return "".join(f"{line}\n" for line in read_lines(output) if not line.startswith("-"))
+            if names := set(_NO_WHEELS.findall(str(error))) - untested - set(source_only):
+                source_only += sorted(names)
+            elif is_unsatisfiable(error) and _NEWER_PYTHON.search(str(error)) and pythons[1:]:
+                pythons, source_only = pythons[1:], []
+            else:
+                raise ProjectError(_explain(str(error), declared)) from None
+        else:
+            return [
+                *(_PRIVATE + name for name in _find_private(text)),
+                *(_SOURCE_ONLY + name for name in source_only),
+                *(line for line in text.splitlines() if not re.match(r"--|\s*(#|$)", line)),
+            ]
 
 
-def _parse(text: str) -> tuple[Pin, ...]:
-    pins = []
-    for line in text.replace("\\\n", " ").splitlines():
-        requirement, *hashes = (part.strip() for part in line.split("--hash=sha256:"))
-        if not requirement or requirement.startswith("#"):
-            continue
-        match = _PIN.fullmatch(requirement)
-        if match is None or not hashes:
-            raise ProjectError(
-                f"{LOCK_FILE}: {requirement!r:.100} is not a version with SHA-256 hashes; delete "
-                "the file to resolve the dependencies again"
-            )
-        name, version, marker = match.groups()
-        pins.append(Pin(name=name, version=version, marker=marker, hashes=tuple(sorted(hashes))))
-    return tuple(pins)
+def _explain(failure: str, declared: Declaration) -> str:
+    if names := ", ".join(_NO_WHEELS.findall(failure)):
+        return f"{names} has no wheels, and you have not installed it; remove or install it"
+    for build in map(_LOCAL_BUILD.match, declared.dependencies.requirements):
+        if build and not declared.sources:
+            return f"write {build[1]} instead of {build[0]}, or declare its index: {failure}"
+    return f"cannot resolve the dependencies: {failure}"
+
+
+def _find_private(output: str) -> list[str]:
+    """Return the packages that uv did not take from the default index."""
+
+    def normalize(url: str) -> str:
+        return re.sub(r"//[^/]*@", "//", url).rstrip("/")
+
+    default = set(map(normalize, _DEFAULT_INDEX.findall(output)))
+    return sorted({name for name, url in _ORIGIN.findall(output) if normalize(url) not in default})
+
+
+def _parse(lines: Sequence[str]) -> Lock:
+    private, source_only = (
+        tuple(line.removeprefix(label) for line in lines if line.startswith(label))
+        for label in (_PRIVATE, _SOURCE_ONLY)
+    )
+    return Lock(parse_pins("\n".join(lines)), private, source_only)

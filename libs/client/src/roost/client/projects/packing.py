@@ -2,8 +2,8 @@
 
 import hashlib
 import os
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -79,6 +79,7 @@ def pack_project(
     *,
     gpu: bool = False,
     must_train: bool = False,
+    installed: Collection[str] = (),
 ) -> PackedProject:
     """Pack a project, and report its files.
 
@@ -88,13 +89,14 @@ def pack_project(
         note: Receives the list of files.
         gpu: Whether to request the GPUs, even if the project's settings do not.
         must_train: Whether to reject a project that does not use `roost.train`.
+        installed: The digests that the devices can already run.
 
     Raises:
         UsageError: If the project is invalid, or its dependencies cannot be pinned.
     """
     from roost.client.projects.folder import read_project  # noqa: PLC0415 - slow, and rarely needed
     from roost.client.projects.lock_file import lock_dependencies  # noqa: PLC0415
-    from roost.client.projects.requirements import read_requirements  # noqa: PLC0415
+    from roost.client.projects.requirements import describe_omitted_extras, read_requirements  # noqa: PLC0415
     from roost.projects.bundle import Bundle  # noqa: PLC0415
     from roost.projects.manifest import ProjectManifest  # noqa: PLC0415
 
@@ -106,19 +108,26 @@ def pack_project(
         )
     python = str(folder.pyproject.get("project", {}).get("requires-python", ""))
     try:
-        requirements = read_requirements(folder)
+        declared = read_requirements(folder)
+        lock = lock_dependencies(folder.path, declared, python, note)
+        private = (*lock.private, *lock.source_only)
+        requirements = replace(declared.dependencies, private=private).encode()
         manifest = ProjectManifest(
             name=folder.name,
             entry=folder.entry,
             launcher="roost.train" if folder.is_training else None,
             python=python or (">=3.11" if requirements else ""),
             requirements=requirements,
-            pins=lock_dependencies(folder.path, requirements, python, note),
+            pins=lock.pins,
             datasets=tuple(sorted({*datasets, *folder.settings.datasets})),
             network=folder.settings.network,
             gpu=gpu or folder.settings.gpu,
         )
         bundle = Bundle(manifest, folder.files).encode()
+        if lock.source_only and installed:  # 0.3.0 sent no pins then; its approvals stay valid.
+            unpinned = {"pins": (), "requirements": declared.dependencies.encode()}
+            earlier = Bundle(manifest.model_copy(update=unpinned), folder.files).encode()
+            bundle = earlier if hashlib.sha256(earlier).hexdigest() in installed else bundle
     except (OSError, ValueError) as error:
         reason = summarize_validation_error(error) if isinstance(error, ValidationError) else error
         raise UsageError(f"cannot pack {project.folder}: {reason}") from None
@@ -137,6 +146,6 @@ def pack_project(
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")
-    for line in folder.describe():
+    for line in (*folder.describe(), *describe_omitted_extras(folder)):
         note(f"  {line}")
     return packed

@@ -65,7 +65,9 @@ def deliver_for_task(
         devices = _prefer_online(devices, needed)
     datasets = [name.removesuffix("?") for name in request.mounts]
     note = tell or print_note
-    packed = pack_project(project, datasets, note, gpu=bool(request.gpu))
+    packed = pack_project(
+        project, datasets, note, gpu=bool(request.gpu), installed=_list_programs(devices)
+    )
     deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
     return request.model_copy(update={"image": packed.image})
 
@@ -112,7 +114,9 @@ def plan_training_delivery(
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
     note = progress_callback(tell, print_note)
-    packed = pack_project(given["project"], [str(dataset)], note, must_train=True)
+    packed = pack_project(
+        given["project"], [str(dataset)], note, must_train=True, installed=_list_programs(devices)
+    )
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
     if packed.declares_objective:
@@ -121,6 +125,10 @@ def plan_training_delivery(
     require_possible(packed, progress)
     fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
     return TrainingDelivery(fields, packed, progress, list(trainers))
+
+
+def _list_programs(devices: Mapping[str, Presence]) -> set[str]:
+    return {name for device in devices.values() for name in device.programs}
 
 
 def _can_join(fields: RequestFields) -> bool:

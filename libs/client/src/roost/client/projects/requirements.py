@@ -1,100 +1,226 @@
-"""The dependencies that a project declares, in pyproject.toml or requirements.txt."""
+"""The dependencies that a project declares, validated for devices. uv interprets their sources."""
 
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+from roost.chassis.toml import InvalidTomlError, read_toml
 from roost.client.projects.folder import ProjectFolder
-from roost.client.projects.selection import read_lines
+from roost.client.projects.ignored_files import read_lines
+from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import check_requirement
+from roost.projects.resolution import PROVIDED_PACKAGES
 
-PROVIDED_PACKAGES: Final = ("roost", "roost-board", "roost-train")
-"""The names under which a project may require `roost.train`, which every device provides."""
 TRAIN_REQUIREMENTS: Final = ("msgpack>=1.0", "numpy>=1.26", "safetensors>=0.4")
 """The dependencies of `roost.train`. A test compares them with its pyproject.toml."""
-_IGNORED: Final = re.compile(r"(^|\s)#.*|\s--hash[= ]\S+")
-_INCLUDE: Final = re.compile(r"(?:-r\s*|--requirement[=\s]+)(.+)")
-_LOCAL_BUILD: Final = re.compile(r"([\w.-]+\s*==\s*[\w.]+)\+(cpu|cu\d|rocm|xpu)")
-_OWN_BUILD: Final = (
-    "An owner who has a CPU or CUDA build of PyTorch uses it with `roost program approve --python "
-    "ENVIRONMENT --add-missing`"
-)
-_SELF: Final = re.compile(r"(-e\s+)?\./?")
+_IGNORED: Final = re.compile(r"(^|\s)#.*|\s--hash[= ]\S+|^\s*(-e\s+)?\./?(?=\s|$)")
+_INCLUDE: Final = re.compile(r"(?:-r\s*|--requirement[=\s]+|(-c\s*|--constraint[=\s]+))(.+)")
+_SOURCE_OPTION: Final = re.compile(r"-[if]|--(index-url|extra-index-url|find-links|no-index)")
+_SOURCE_SETTINGS: Final = ("sources", "index", "index-url", "extra-index-url", "find-links", "pip")
+_UNSUPPORTED: Final = ("override-dependencies", "exclude-dependencies", "dependency-metadata")
+_Table = Mapping[str, Any]
 
 
-def read_requirements(project: ProjectFolder) -> tuple[str, ...]:
-    """Return a project's requirements, normalized and sorted.
+@dataclass(frozen=True)
+class Declaration:
+    """A project's dependencies, and the inputs from which uv learns their sources.
+
+    Attributes:
+        dependencies: The requirements and constraints, normalized and sorted.
+        options: The lines of requirements.txt that select indexes.
+        arguments: The arguments that make uv read pyproject.toml, if it lists the requirements.
+        sources: A text that changes whenever the sources do; empty if none are declared.
+        has_default_index: Whether the project replaces the machine's default index.
+    """
+
+    dependencies: Dependencies
+    options: tuple[str, ...] = ()
+    arguments: tuple[str, ...] = ()
+    sources: str = ""
+    has_default_index: bool = False
+
+
+def read_requirements(project: ProjectFolder) -> Declaration:
+    """Return a project's declared dependencies.
 
     Raises:
-        ProjectError: If one is an installer option, a URL or a path (PROJ-004).
+        ProjectError: If devices cannot honor one, such as a URL or a path (PROJ-004).
     """
+    table, settings = _table(project.pyproject, "project"), list(_read_uv_settings(project))
     requirements = set(TRAIN_REQUIREMENTS if project.is_training else ())
-    for source, text in _declared(project):
-        name = re.split(r"[^\w.-]", text)[0].lower().replace("_", "-")
-        if name in PROVIDED_PACKAGES:
-            continue
-        if build := _LOCAL_BUILD.match(text):
-            raise ProjectError(
-                f"{source}: write {build[1]} instead of {text}; it matches any build. {_OWN_BUILD}"
-            )
-        if "download.pytorch.org" in text:
-            raise ProjectError(
-                f"{source}: delete the line with download.pytorch.org, and require `torch` by "
-                f"name, such as torch>=2.4. {_OWN_BUILD}"
-            )
-        if text.startswith("-"):
-            raise ProjectError(
-                f"{source}: remove the installer option {re.split('[ =]', text)[0]}; each device's "
-                "owner chooses the index and how packages are installed"
-            )
-        try:
-            requirements.add(str(Requirement(check_requirement(text))))
-        except ValueError as error:
-            reason = str(error).splitlines()[0]
-            raise ProjectError(
-                f"{source}: cannot require {text!r:.100}: {reason}. Use a name such as numpy>=2"
-            ) from None
-    return tuple(sorted(requirements))
+    constraints, options = set[str](), []
+    for source, text, is_constraint in _declared(project, settings):
+        if _SOURCE_OPTION.match(text):
+            options.append(text)
+        elif canonicalize_name(re.split(r"[^\w.-]", text)[0]) not in PROVIDED_PACKAGES:
+            (constraints if is_constraint else requirements).add(_validate(source, text))
+    dynamic = _list(table, "dynamic")
+    is_static = (  # Otherwise, uv would build the project to learn its requirements.
+        bool(table.get("dependencies") or project.settings.extras)
+        and {"name", "version"} <= {*table, *dynamic}
+        and not {"dependencies", "optional-dependencies"} & set(dynamic)
+    )
+    names = set(map(package_name, requirements))
+    _check_uv_settings(settings, names, is_static=is_static)
+    sources = [*options, *({key: s[key]} for s in settings for key in _SOURCE_SETTINGS if key in s)]
+    _check_other_tools(_table(project.pyproject, "tool"), names, has_indexes=bool(options))
+    extras = [f"--extra={extra}" for extra in project.settings.extras]
+    return Declaration(
+        Dependencies(tuple(sorted(requirements)), tuple(sorted(constraints))),
+        tuple(options),
+        ("pyproject.toml", *extras) if is_static else (),
+        json.dumps([*sources, *extras], sort_keys=True, default=str) if sources else "",
+        any(line.startswith(("-i", "--index-url")) for line in options)
+        or any(map(_sets_default_index, settings)),
+    )
 
 
-def _declared(project: ProjectFolder) -> Iterator[tuple[str, str]]:
-    """Yield the file and text of each requirement."""
-    listed = project.pyproject.get("project", {}).get("dependencies", [])
-    tools, file = project.pyproject.get("tool", {}), project.path / "requirements.txt"
-    if not isinstance(listed, list):
-        raise ProjectError("pyproject.toml: `dependencies` must be a list")
-    match tools:
-        case {"uv": {"sources": dict(sources)}}:
-            # The index may have an unrelated package with the name of a local or Git dependency.
-            for name, source in sources.items():
-                entries = source if isinstance(source, list) else [source]
-                is_indexed = all(isinstance(entry, dict) and "index" in entry for entry in entries)
-                if name not in PROVIDED_PACKAGES and not is_indexed:
-                    raise ProjectError(
-                        f"pyproject.toml: [tool.uv.sources] takes {name} from a path or URL, which "
-                        "devices cannot do; copy its code into the project, or publish a wheel"
-                    )
-    if listed:
-        yield from (("pyproject.toml", str(text).strip()) for text in listed)
-    elif file.is_file():
-        yield from _read_file(file, set())
-    elif "poetry" in tools or "dependencies" in str(
-        project.pyproject.get("project", {}).get("dynamic")
+def describe_omitted_extras(project: ProjectFolder) -> Iterator[str]:
+    """Yield a note if the project has optional dependencies and selects none."""
+    extras = _table(project.pyproject, "project", "optional-dependencies")
+    if extras and "extras" not in project.settings.model_fields_set:
+        yield (
+            f"left out (optional dependencies): {', '.join(extras)}; to install one, set "
+            f'extras = ["{next(iter(extras))}"] in [tool.roost]'
+        )
+
+
+def _validate(source: str, text: str) -> str:
+    if text.startswith("-"):
+        raise ProjectError(
+            f"{source}: remove the installer option {re.split('[ =]', text)[0]}; devices install "
+            "only wheels from an index"
+        )
+    try:
+        return str(Requirement(check_requirement(text)))
+    except ValueError as error:
+        reason = str(error).splitlines()[0]
+        raise ProjectError(
+            f"{source}: cannot require {text!r:.100}: {reason}. Use a name such as numpy>=2"
+        ) from None
+
+
+def _declared(project: ProjectFolder, settings: list[_Table]) -> Iterator[tuple[str, str, bool]]:
+    """Yield the file and text of each requirement, and whether it is only a constraint."""
+    table, file = _table(project.pyproject, "project"), project.path / "requirements.txt"
+    listed, extras = _list(table, "dependencies"), list(project.settings.extras)
+    if not listed and file.is_file():
+        yield from _flatten(file, set(), is_constraint=False)
+    elif not listed and (
+        "poetry" in _table(project.pyproject, "tool") or "dependencies" in _list(table, "dynamic")
     ):
         raise ProjectError(
             "pyproject.toml: list the `dependencies` under [project], or add a requirements.txt"
         )
+    optional = _table(table, "optional-dependencies")
+    for extra in extras:
+        if extra not in optional:
+            raise ProjectError(
+                f"pyproject.toml: unknown extra {extra!r}; defined: {', '.join(optional) or 'none'}"
+            )
+        for text in map(str, _list(optional, extra)):
+            if package_name(text) == canonicalize_name(str(table.get("name"))):
+                extras += sorted(Requirement(text).extras - set(extras))
+            else:
+                listed.append(text)
+    yield from (("pyproject.toml", str(text).strip(), False) for text in listed)
+    for text in (text for uv in settings for text in _list(uv, "constraint-dependencies")):
+        yield "constraint-dependencies", str(text), True
 
 
-def _read_file(file: Path, seen: set[Path]) -> Iterator[tuple[str, str]]:
-    seen.add(file)
+def _flatten(
+    file: Path, seen: set[tuple[Path, bool]], *, is_constraint: bool
+) -> Iterator[tuple[str, str, bool]]:
+    """Yield a file's lines with its includes. uv's output lacks the declared version ranges."""
+    if (file, is_constraint) in seen:
+        return
+    seen.add((file, is_constraint))
     for line in "\n".join(read_lines(file)).replace("\\\n", " ").splitlines():
         text = _IGNORED.sub("", line).strip()
         if included := _INCLUDE.fullmatch(text):
-            if (other := (file.parent / included[1]).resolve()) not in seen:
-                yield from _read_file(other, seen)
-        elif text and not _SELF.fullmatch(text):
-            yield file.name, text
+            other = (file.parent / included[2]).resolve()
+            yield from _flatten(other, seen, is_constraint=is_constraint or bool(included[1]))
+        elif text:
+            yield file.name, text, is_constraint
+
+
+def _read_uv_settings(project: ProjectFolder) -> Iterator[_Table]:
+    """Yield the uv settings of the project and of its workspace, innermost first."""
+    for folder in (project.path, *project.path.parents):
+        settings = _table(_read_toml(folder / "pyproject.toml"), "tool", "uv")
+        members = _list(_table(settings, "workspace"), "members")
+        if folder == project.path or any(project.path.match(str(folder / str(m))) for m in members):
+            yield from (_read_toml(folder / "uv.toml"), settings)
+
+
+def _check_uv_settings(settings: list[_Table], names: Collection[str], *, is_static: bool) -> None:
+    for key in _UNSUPPORTED:
+        if names and any(uv.get(key) for uv in settings):
+            raise ProjectError(
+                f"devices cannot apply uv's `{key}`; remove it, or use `constraint-dependencies`"
+            )
+    sources = {name: s for uv in reversed(settings) for name, s in _table(uv, "sources").items()}
+    for name, source in sources.items():
+        if canonicalize_name(name) not in names:
+            continue
+        entries = source if isinstance(source, list) else [source]
+        if not all(isinstance(entry, dict) and "index" in entry for entry in entries):
+            raise _path_error("tool.uv.sources", name)
+        if not is_static:
+            raise ProjectError(
+                f"pyproject.toml: uv applies the source of {name} only if [project] has a `name`, "
+                "a `version` and its `dependencies`; add them"
+            )
+
+
+def _check_other_tools(tools: _Table, names: Collection[str], *, has_indexes: bool) -> None:
+    """Refuse sources that uv does not read, since it would take a public namesake instead."""
+    for name, source in _table(tools, "poetry", "dependencies").items():
+        for entry in source if isinstance(source, list) else [source]:
+            is_direct = isinstance(entry, dict) and entry.keys() & {"path", "git", "url", "file"}
+            if is_direct and canonicalize_name(name) in names:
+                raise _path_error("tool.poetry.dependencies", name)
+    is_repeated = has_indexes or "index" in _table(tools, "uv")
+    for tool in ("poetry", "pdm") if names and not is_repeated else ():
+        if any(isinstance(s, dict) and "url" in s for s in _list(_table(tools, tool), "source")):
+            raise ProjectError(
+                f"pyproject.toml: uv does not read [[tool.{tool}.source]]; also declare those "
+                "indexes in [[tool.uv.index]]"
+            )
+
+
+def _path_error(table: str, name: str) -> ProjectError:
+    return ProjectError(
+        f"pyproject.toml: [{table}] takes {name} from a path or URL, which devices cannot do; "
+        "copy its code into the project, or publish a wheel"
+    )
+
+
+def _sets_default_index(uv: _Table) -> bool:
+    is_named = any(isinstance(index, dict) and index.get("default") for index in _list(uv, "index"))
+    return is_named or "index-url" in {*uv, *_table(uv, "pip")}
+
+
+def _read_toml(file: Path) -> _Table:
+    try:
+        return read_toml(file.read_bytes())[0]
+    except (OSError, InvalidTomlError):  # uv reports an invalid file if it needs it.
+        return {}
+
+
+def _table(table: _Table, *keys: str) -> _Table:
+    for key in keys:
+        table = value if isinstance(value := table.get(key), dict) else {}
+    return table
+
+
+def _list(table: _Table, key: str) -> list[Any]:
+    if not isinstance(value := table.get(key, []), list):
+        raise ProjectError(f"pyproject.toml: `{key}` must be a list")
+    return list(value)

@@ -6,15 +6,20 @@ from pathlib import Path
 from typing import Final
 
 from pathspec import GitIgnoreSpec
+from roost.client.projects.ignored_files import IgnoreRules
 from roost.projects.bundle import check_size, is_compiled
 from roost.projects.errors import ProjectError
 
 LOCK_FILE: Final = "roost.lock"
 _SOURCE: Final = re.compile(r".*\.(py|pyi|sh)")
 _SETTINGS: Final = re.compile(
-    r".*\.(toml|ya?ml|cfg|ini|gin|j2|jinja)|.*(conf|param|setting).*\.json"
-    r"|.*requirements.*\.txt|readme(\.\w+)?"
+    r".*\.(toml|ya?ml|cfg|ini|gin|j2|jinja)|readme(\.\w+)?"
+    r"|((conf|configs?)/.*|config|settings|h?params)\.json"
+    r"|(requirements/[^/]*|(.*/)?((dev|test)[-_])?requirements([-_.][^/]*)?)\.txt"
 )
+_FORMER_SETTINGS: Final = re.compile(r".*(conf|param|setting).*\.json|.*requirements.*\.txt")
+NO_LONGER_PACKED: Final = "possibly data"
+"""The reason for files that Roost 0.3.0 packed because of a word in their path."""
 _DATA_FOLDERS: Final = re.compile(
     r"(.*/)?(data|datasets?|checkpoints?|outputs?|results?|runs|mlruns|wandb|(\w+_)?logs)/.*"
 )
@@ -31,8 +36,6 @@ _SECRET_CONTENT: Final = re.compile(
     rb"-----BEGIN [A-Z ]*PRIVATE KEY-----|\b(AKIA[0-9A-Z]{16}|(ghp|hf)_[A-Za-z0-9]{34,})\b"
 )
 
-_IgnoreFiles = list[tuple[Path, GitIgnoreSpec]]
-
 
 def select_files(folder: Path, include: Sequence[str]) -> tuple[dict[str, bytes], dict[str, str]]:
     """Return the content of a project's files, and the reason for each path that is left out.
@@ -47,7 +50,7 @@ def select_files(folder: Path, include: Sequence[str]) -> tuple[dict[str, bytes]
     """
     included = GitIgnoreSpec.from_lines(include)
     files, left_out, size = dict[str, bytes](), dict[str, str](), 0
-    for path, skipped in _walk(folder, _outer_ignore_files(folder)):
+    for path, skipped in _walk(folder, IgnoreRules.read(folder)):
         name = path.relative_to(folder).as_posix()
         if reason := skipped or _exclusion_reason(name, is_included=included.match_file(name)):
             left_out[name + "/" * path.is_dir()] = reason
@@ -82,18 +85,23 @@ def _exclusion_reason(name: str, *, is_included: bool) -> str | None:
         return None
     if parts[-1].startswith("."):
         return "hidden"
+    return _data_reason(path)
+
+
+def _data_reason(path: str) -> str | None:
     is_data = _DATA_FOLDERS.fullmatch(path) and not path.startswith(_CONFIG_FOLDERS)
-    return None if _SETTINGS.fullmatch(path) and not is_data else "data"
+    if _SETTINGS.fullmatch(path) and not is_data:
+        return None
+    return NO_LONGER_PACKED if _FORMER_SETTINGS.fullmatch(path) and not is_data else "data"
 
 
-def _walk(folder: Path, outer: _IgnoreFiles) -> Iterator[tuple[Path, str | None]]:
+def _walk(folder: Path, rules: IgnoreRules) -> Iterator[tuple[Path, str | None]]:
     """Yield each file and each skipped folder, with the reason if it is skipped."""
-    ignore_files = [*_read_ignore_file(folder), *outer]
     for path in sorted(folder.iterdir()):
         if _TOOL_FILES.fullmatch(path.name.lower()):
             continue
-        if _is_ignored(path, ignore_files):
-            yield path, "in .gitignore"
+        if reason := rules.find_reason(path):
+            yield path, reason
         elif path.is_symlink():
             yield path, "symbolic link"
         elif not path.is_dir():
@@ -103,38 +111,4 @@ def _walk(folder: Path, outer: _IgnoreFiles) -> Iterator[tuple[Path, str | None]
         elif path.name.startswith("."):
             yield path, "hidden"
         else:
-            yield from _walk(path, ignore_files)
-
-
-def _is_ignored(path: Path, ignore_files: _IgnoreFiles) -> bool:
-    """Apply the innermost .gitignore that has a matching pattern."""
-    for folder, patterns in ignore_files:
-        name = path.relative_to(folder).as_posix() + "/" * path.is_dir()
-        if (verdict := patterns.check_file(name).include) is not None:
-            return verdict
-    return False
-
-
-def _read_ignore_file(folder: Path) -> _IgnoreFiles:
-    file = folder / ".gitignore"
-    if not file.is_file():
-        return []
-    try:
-        return [(folder, GitIgnoreSpec.from_lines(read_lines(file)))]
-    except ValueError as error:
-        raise ProjectError(f"{file}: {error}") from None
-
-
-def _outer_ignore_files(folder: Path) -> _IgnoreFiles:
-    """Return the repository's outer .gitignore files, except any that ignores all of `folder`."""
-    root = next((path for path in (folder, *folder.parents) if (path / ".git").exists()), folder)
-    parents = (parent for parent in folder.parents if parent.is_relative_to(root))
-    files = (file for parent in parents for file in _read_ignore_file(parent))
-    return [file for file in files if not _is_ignored(folder, [file])]
-
-
-def read_lines(file: Path) -> list[str]:
-    """Read a text file in UTF-8, or in the UTF-16 that PowerShell's `>` writes."""
-    content = file.read_bytes()
-    is_utf16 = content.startswith((b"\xff\xfe", b"\xfe\xff"))
-    return content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").splitlines()
+            yield from _walk(path, rules.enter(path))

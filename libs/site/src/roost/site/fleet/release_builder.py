@@ -34,6 +34,7 @@ DEVICE_DEPENDENCIES: Final = (
     "pydantic-settings",
     "structlog",
     "tomlkit",
+    "uv",
     "wasmtime",
     "wsproto",
     "zeroconf",

@@ -132,7 +132,7 @@ class EnvironmentCache:
             "install", "--require-hashes", "--no-deps", "--compile-bytecode",
             "--python", python.path, "--target", target, "--cache-dir", self.root / "downloads",
             "--requirements", requirements,
-            index=approval.index or self.index,
+            indexes=(approval.index or self.index or "").split(),
         )  # fmt: skip
 
     def _require_space(self, in_use: Collection[Path]) -> None:
