@@ -1,7 +1,11 @@
-"""FedAvg in PyTorch, on Roost's clients: `python in_plain_loop.py CLIENTS PER_ROUND ROUNDS`."""
+"""FedAvg in PyTorch, on Roost's clients: `python in_plain_loop.py CLIENTS PER_ROUND ROUNDS`.
+
+A fourth argument names a configuration file, with which Lightning trains each client.
+"""
 
 import json
 import sys
+from functools import partial
 
 import torch
 from fashion_task import ALPHA, create_model, load, train
@@ -9,7 +13,12 @@ from roost.coordinator.core.planning.client_sampling import sample_uniformly
 from roost.train.partitioning import dirichlet_partition
 from torch.utils.data import TensorDataset
 
-clients, per_round, rounds = map(int, sys.argv[1:])
+clients, per_round, rounds = map(int, sys.argv[1:4])
+if sys.argv[4:]:
+    from lightning_task import fit
+    from omegaconf import OmegaConf
+
+    train = partial(fit, OmegaConf.load(sys.argv[4]))
 (x, y), model = load("train"), create_model()
 parts = {
     f"proplet-{n}": dirichlet_partition(TensorDataset(x, y), y, ALPHA, n, clients)

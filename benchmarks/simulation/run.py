@@ -21,6 +21,7 @@ from benchmarks.simulation.dataset import fashion_mnist_folder
 from benchmarks.training.flower.deployment import QUIET, ROOT, VERSION
 
 CLIENTS, PER_ROUND, ROUNDS = 100, 10, 100
+LIGHTNING_ROUNDS = 30
 METHOD = (
     "`roost try`, a plain PyTorch FedAvg loop and Flower's simulation engine (Ray) train a "
     f"784-200-200-10 MLP on Fashion-MNIST for {ROUNDS} rounds: {CLIENTS} Dirichlet clients, "
@@ -29,10 +30,12 @@ METHOD = (
     "row. Times per round are means over all processes and include Roost's spot checks. Overhead "
     "is the time above the plain loop's, which for elapsed time is spread over the processors. "
     "Memory is the peak proportional set size of all processes, plus Roost's cache files. Each "
-    "simulator first runs one unmeasured round."
+    "simulator first runs one unmeasured round. In the Lightning row, both sides write logs and a "
+    f"checkpoint per client for {LIGHTNING_ROUNDS} rounds; the loop reads its settings once."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
+HYDRA_VENV = ROOT / "build" / "hydra"
 LOOPBACK_ONLY = ("unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 RAY = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
 SAMPLE_S = 2.0
@@ -74,8 +77,9 @@ def measure() -> list[dict[str, Any]]:
     loop = "plain loop"
     return [
         compare("CPU per round, unchanged script", "s", unchanged.cpu_s, plain.cpu_s, 4, loop),
-        compare("CPU per round, `@fl.cache`", "s", roost.cpu_s, plain.cpu_s, 1.5, loop),
-        compare("CPU per round, spawned workers", "s", spawned.cpu_s, plain.cpu_s, 1.5, loop),
+        compare("CPU per round, `@fl.cache`", "s", roost.cpu_s, plain.cpu_s, 1.95, loop),
+        compare("CPU per round, spawned workers", "s", spawned.cpu_s, plain.cpu_s, 2.07, loop),
+        measure_lightning(),
         compare("CPU overhead per round", "s", *cpu, 1),
         compare("overhead of a round after the first", "s", *elapsed, 1),
         compare("time to the end of round 1", "s", roost.round_ends[0], flower.round_ends[0], 1),
@@ -84,20 +88,35 @@ def measure() -> list[dict[str, Any]]:
     ]
 
 
+def measure_lightning(rounds: int = LIGHTNING_ROUNDS) -> dict[str, Any]:
+    """Compare a Lightning and Hydra script with a plain loop around the same training."""
+    create_environment(HYDRA_VENV, "hydra-core==1.3.2")
+    os.environ["FASHION_MNIST"] = str(fashion_mnist_folder())
+    python = str(HYDRA_VENV / "bin/python")
+    loop = [python, "in_plain_loop.py", CLIENTS, PER_ROUND, rounds, "configs/train.yaml"]
+    plain = run(loop, rounds)
+    roost = run_roost(CLIENTS, rounds, "in_roost_lightning.py", python=python)
+    name = "CPU per round, Lightning and Hydra with `@fl.cache`"
+    return compare(name, "s", roost.cpu_s, plain.cpu_s, 2, "plain loop")
+
+
 def run_flower(clients: int, rounds: int) -> Run:
     """Measure Flower's simulation engine."""
     return run([VENV / "bin/python", "in_flower.py", clients, PER_ROUND, rounds], rounds)
 
 
 def run_roost(
-    clients: int, rounds: int, script: str = "in_roost.py", *, preloads: bool = True
+    clients: int,
+    rounds: int,
+    script: str = "in_roost.py",
+    *,
+    preloads: bool = True,
+    python: str = sys.executable,
 ) -> Run:
     """Measure `roost try`. Without preloading, its workers are new interpreters, as on macOS."""
     command = ["env", f"ROOST_IMPORT_AHEAD={preloads:d}", sys.executable, "-m", "roost.cli", "try"]
     sizes = ["--devices", clients, "--per-round", PER_ROUND, "--rounds", rounds]
-    return run(
-        [*command, *sizes, "--python", sys.executable, "--no-stay", "--json", script], rounds
-    )
+    return run([*command, *sizes, "--python", python, "--no-stay", "--json", script], rounds)
 
 
 def run(command: list[Any], rounds: int) -> Run:

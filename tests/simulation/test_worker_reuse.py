@@ -95,7 +95,8 @@ def test_nothing_leaks_between_clients(
     [
         ("step = np.leak = getattr(np, 'leak', 0) + 1", "a reused one gave other tensors"),
         ("assert not hasattr(np, 'leak'); step = np.leak = 1", "it fails in a reused one"),
-        ("np.save('best.npy', step := 1)", "best.npy, which other devices would see"),
+        ("step, np.log_file = 1, open('log', 'a')", "log open"),
+        ("step = 1; os.spawnlp(os.P_NOWAIT, 'sleep', 'sleep', '99')", "leaves a child process"),
     ],
 )
 def test_unsafe_reuse_falls_back_with_a_reason(
@@ -104,6 +105,35 @@ def test_unsafe_reuse_falls_back_with_a_reason(
     """PROG-077."""
     assert run(f"fl.cache\n{body}").model["w"] == 3
     assert reason in capsys.readouterr().err
+
+
+WRITER = """
+import logging, multiprocessing
+
+def shard_of_child():
+    return int(os.environ["ROOST_SHARD"][0])
+
+if __name__ == "__main__":
+    fl.cache(count)("load")
+    logging.basicConfig(filename="log", format="%(message)s")
+    model = {"w": np.zeros(2)}
+    with fl.round(model, samples=1):
+        logging.warning(fl.partition()[0])
+        model["w"][0] += sum(map(int, open("log")))
+        if fl.round_number() == 2:
+            with multiprocessing.get_context("forkserver").Pool(1) as pool:
+                model["w"][1] = pool.apply(shard_of_child)
+"""
+
+
+def test_reused_worker_gives_each_device_its_own_files_and_processes(
+    counts: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """PROG-077."""
+    Path("train.py").write_text(HEADER + WRITER)
+    assert simulate("train.py", devices=3, rounds=3, workers=1).model["w"].tolist() == [6, 2]
+    assert "fresh process" not in capsys.readouterr().err
+    assert (counts / "load").read_text() == "xxx"
 
 
 def test_killed_worker_does_not_change_the_result(counts: Path) -> None:

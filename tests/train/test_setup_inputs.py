@@ -59,15 +59,22 @@ def test_round_after_an_evaluation_uses_its_own_inputs(tmp_path, task, data):
         assert train(process, task("c:0001")) == [1, 1, 7]
 
 
-def test_loop_restarts_only_for_an_experiment_with_other_inputs(tmp_path, task):
+@pytest.mark.parametrize("command", [("train.py",), ("-m", "roost.train", "train.py")])
+def test_loop_lasts_for_one_experiment_or_for_equal_single_rounds(tmp_path, task, data, command):
     """CODE-012."""
-    (tmp_path / "train.py").write_text(SCRIPT.replace("with fl.round(", "for _ in fl.rounds("))
-    with loaded(("train.py",), task("a:0001")) as process:
+    script = SCRIPT.replace("with fl.round(", "count = 0\nfor _ in fl.rounds(")
+    script += '    model["w"][1] = count = count + 1\n    open("data/cache", "w").close()\n'
+    (tmp_path / "train.py").write_text("import this" + script)  # It prints when it is loaded.
+    with loaded(command, task("a:0001")) as process:
         process.await_done()
-        process.give(task("a:0002", number=2))
-        process.give(task("b:0001", unread=1))
-        assert train(process, task("c:0001", lr=5)) == [5, 1, 1]
-        assert process.end()[0].count("setting up") == 2
+        assert train(process, task("a:0002", number=2)) == [1, 2, 1]
+        assert train(process, task("b:0001")) == [1, 1, 1]
+        assert train(process, task("one")) == [1, 1, 1]
+        assert train(process, task("two", number=2, unread=1)) == [1, 2, 1]
+        assert train(process, task("three", lr=5)) == [5, 1, 1]
+        data.write_text("7")
+        assert train(process, task("four", lr=5)) == [5, 1, 7]
+        assert process.end()[0].count("Zen of Python") == (1 if "-m" in command else 5)
 
 
 LOOP = """
@@ -91,7 +98,6 @@ def add_row():
         database.execute("insert into t values (1)")
 
 
-@pytest.mark.parametrize("command", [("train.py",), ("-m", "roost.train", "train.py")])
 @pytest.mark.parametrize(
     ("read", "change"),
     [
@@ -103,16 +109,15 @@ def add_row():
     ],
     ids=["file", "folder", "database", "database URI", "read-write file"],
 )
-def test_loop_restarts_if_data_outside_data_folder_changed(tmp_path, task, command, read, change):
+def test_loop_restarts_if_data_outside_data_folder_changed(tmp_path, task, read, change):
     """CODE-012."""
     add_row()
     (tmp_path / "train.py").write_text(LOOP.replace("READ", read).replace("WRITE", ""))
-    with loaded(command, task("a:0001")) as process:
+    with loaded(("-m", "roost.train", "train.py"), task("one")) as process:
         process.await_done()
-        assert train(process, task("b:0001")) == [1, 1, 1]
+        assert train(process, task("two")) == [1, 1, 1]
         change()
-        assert train(process, task("b:0002", number=2)) == [1, 1, 1]
-        assert train(process, task("c:0001")) == [2, 2, 2]
+        assert train(process, task("three")) == [2, 2, 2]
         assert process.end()[0].count("setting up") == 2
 
 

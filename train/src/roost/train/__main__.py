@@ -7,6 +7,7 @@ script like ``python train.py``.
 
 import atexit
 import gc
+import json
 import os
 import signal
 import sys
@@ -14,7 +15,9 @@ import threading
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryFile
 from types import ModuleType
+from typing import NoReturn
 
 from roost.train import _trainer
 from roost.train.debugging import ignore_breakpoints
@@ -25,12 +28,12 @@ from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
 from roost.train.progress_output import ProgressStdout, TrackedStderr
 from roost.train.project_imports import ScriptProject
-from roost.train.project_sources import MAIN, PROJECT_SOURCES
+from roost.train.project_sources import MAIN, PROJECT_SOURCES, SOURCES_VARIABLE, compile_source
 from roost.train.restart import RESTARTED_VARIABLE, ProcessStart
 from roost.train.reused_worker import REUSE_VARIABLE, serve_devices
 from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.seeds import seed_all, seed_of
-from roost.train.stored_sources import SOURCES_VARIABLE, StoredSources, compile_source
+from roost.train.site_permissions import watch_site_permissions
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
 from roost.train.tracebacks import print_script_traceback
@@ -48,7 +51,7 @@ def main() -> None:
         sys.exit(_USAGE)
     script = Path(sys.argv[1])
     if copy := os.environ.get(SOURCES_VARIABLE):
-        StoredSources(script.resolve().parent, Path(copy)).install()
+        PROJECT_SOURCES.use_copy(script.resolve().parent, Path(copy))
     source = _read(Path(copy, script.resolve().name) if copy else script)
     sys.argv = sys.argv[1:]
     restarted_module = os.environ.pop(RESTARTED_VARIABLE, None)
@@ -81,7 +84,10 @@ def _run_task(script: Path, project: ScriptProject, package: str = "") -> None:
     """Run the version of the script that the current task's experiment uses."""
     if PROJECT_SOURCES.script:
         PROJECT_SOURCES.begin(TaskSource(os.environ).first())
-        source = PROJECT_SOURCES.load(MAIN, PROJECT_SOURCES.script, str(script))
+        try:
+            source = PROJECT_SOURCES.load(MAIN, PROJECT_SOURCES.script, str(script))
+        except OSError as error:
+            _fail(f"cannot read {script}: {error.strerror}")
     else:
         source = _read(script)
     if not package:  # The analysis cannot follow a script's relative imports.
@@ -125,6 +131,7 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
 
 def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shards: bool) -> None:
     """Run the script as a reused worker, as a server of loaded forks, or for one device."""
+    watch_site_permissions()
     if REUSE_VARIABLE in os.environ:
         serve_devices(lambda: _run_as_main(script, source, shards=shards), _trainer, project)
     if TEMPLATE_VARIABLE in os.environ:
@@ -142,7 +149,13 @@ def _read(script: Path) -> bytes:
     try:
         return script.read_bytes()
     except OSError as error:
-        sys.exit(f"cannot read {script}: {error.strerror}")
+        _fail(f"cannot read {script}: {error.strerror}")
+
+
+def _fail(message: str) -> NoReturn:
+    """Exit with an error, without the hint about submitting a model."""
+    sys.last_value = end = SystemExit(message)
+    raise end
 
 
 def _check_joins(script: Path, source: bytes, project: ScriptProject) -> None:
@@ -150,32 +163,36 @@ def _check_joins(script: Path, source: bytes, project: ScriptProject) -> None:
     tasks = TaskSource(os.environ)
     is_training = tasks.has_tasks and "MODEL_URI" in tasks.first().env
     if is_training and not may_join_round(script, source, project):
-        end = SystemExit(
+        _fail(
             f"{script.name} never joins the round and would only train locally: {INTEGRATION_HINT}"
         )
-        sys.last_value = end  # suppresses the hint about submitting a model
-        raise end
 
 
 def _fork_for_each_task(
     control: NextTaskSocket, project: ScriptProject, *, ahead: bool
 ) -> ImportRecorder:
     """Fork once per task; return only in the child, with a channel to report its imports."""
-    files = ModuleChangeDetector()
+    files, start = ModuleChangeDetector(), ProcessStart.capture(is_launched=True)
     while True:
+        handover = TemporaryFile(buffering=0)  # noqa: SIM115 - the child keeps it
         child, imports = fork_task(project)
         if child == 0:
+            PROJECT_SOURCES.allow_restart(replace(start, handover=handover))
             return imports
-        _, status = os.waitpid(child, 0)
-        code = os.waitstatus_to_exitcode(status)
-        task = control.next(imports.replay if ahead else None) if code == 0 else None
-        if task is None:
+        if code := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
             _exit_like_child(code)
-        else:
+        with handover:
+            handover.seek(0)
+            returned = handover.read()
+        if returned:
+            os.environ.update(json.loads(returned))
+        elif (task := control.next(imports.replay if ahead else None)) is not None:
             os.environ.update({f"ROOST_{name.upper()}": path for name, path in task.items()})
-            if (fork_unsafe := ahead and is_fork_unsafe()) or files.have_changed():
-                control.make_inheritable()
-                _reexec(preload=ahead and not fork_unsafe)
+        else:
+            _exit_like_child(0)
+        if (fork_unsafe := ahead and is_fork_unsafe()) or files.have_changed():
+            control.make_inheritable()
+            _reexec(preload=ahead and not fork_unsafe)
 
 
 def _reexec(*, preload: bool) -> None:

@@ -12,25 +12,23 @@ id and later the exit status. Closing the status socket kills the process and it
 import ctypes
 import json
 import os
-import runpy
 import selectors
 import signal
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
 from typing import Any, Final
 
 from roost.train.huge_pages import collapse_heap
+from roost.train.layer_mounts import load_mount_function, mount_layer
 from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe
 from roost.train.project_imports import ScriptProject
 
 assert sys.platform != "win32"
 
 _MAX_DESCRIPTORS: Final = 4
-_CAPABILITY_VERSION: Final = 0x2008_0522
 _PR_SET_PDEATHSIG: Final = 1
 _SIGNAL_EXIT_BASE: Final = 128
 
@@ -96,13 +94,14 @@ class ForkServer:
         status = socket.socket(fileno=descriptors.pop(0))
         with status.makefile("rb") as lines:
             job = json.loads(lines.readline() or "{}")
-        mount = _load_mount_function(job["mount_module"]) if job.get("overlays") else None
+        if job.get("overlays"):
+            load_mount_function(job["mount_module"])  # Once, instead of in each fork.
         pid, imports = fork_task(self._project)
         if pid == 0:
             self._close_in_fork(status)
             if self._is_loaded:  # This server may be killed before it can stop its forks.
                 ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            _set_up(job, descriptors, mount)
+            _set_up(job, descriptors)
             if not self._is_preloaded:
                 os.environ["ROOST_FORK_SERVER"] = ""  # Run the script without another fork.
                 os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - itself
@@ -152,9 +151,7 @@ class ForkServer:
             collapse_heap()
 
 
-def _set_up(
-    job: Mapping[str, Any], descriptors: Sequence[int], mount: Callable[..., None] | None
-) -> None:
+def _set_up(job: Mapping[str, Any], descriptors: Sequence[int]) -> None:
     """Give a new fork its device's streams, environment and files."""
     if not job:  # The client exited in the middle of its request.
         os._exit(1)
@@ -167,21 +164,8 @@ def _set_up(
     del os.environ["ROOST_CONTROL"]
     if control:
         os.environ["ROOST_CONTROL"] = str(control[0])
-    if mount is not None:
-        folder = os.getcwd()  # noqa: PTH109 - for chdir
-        mount(job["overlays"], job["passthrough"], volatile=True)
-        os.chdir(folder)  # Enter the overlay, which now covers it.
-        # Drop the capabilities of the new user namespace, as exec would. A template must unmount.
-        if os.geteuid() and "ROOST_TEMPLATE" not in os.environ:
-            header, empty = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION), (ctypes.c_uint32 * 6)()
-            ctypes.CDLL(None).capset(header, empty)
-
-
-@cache
-def _load_mount_function(file: str) -> Callable[..., None]:
-    """Load the proplet's overlay code by path, since this interpreter may lack its package."""
-    function: Callable[..., None] = runpy.run_path(file)["mount_overlays"]
-    return function
+    if job.get("overlays"):
+        mount_layer(job)
 
 
 def _send(status: socket.socket, message: Mapping[str, float]) -> None:

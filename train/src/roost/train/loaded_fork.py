@@ -4,7 +4,6 @@ Until its first `fl` call that depends on the device, a script that partitions i
 same on all devices. One process runs it that far, and then becomes a fork server.
 """
 
-import ctypes
 import json
 import os
 import random
@@ -17,16 +16,16 @@ from typing import Final
 
 from roost.train.client_access import ACCESS_LISTENERS
 from roost.train.huge_pages import collapse_heap
+from roost.train.layer_mounts import unmount_layer
 from roost.train.preload import is_fork_unsafe
 from roost.train.project_imports import ScriptProject
 
 TEMPLATE_VARIABLE: Final = "ROOST_TEMPLATE"
-"""The variable that makes a process the server. It lists its overlaid folders as JSON."""
+"""The variable that makes a process the server."""
 RELAY_VARIABLE: Final = "ROOST_RELAY"
 """The variable that makes a fork a server too, whose forks inherit its overlays."""
 LOAD_TIME_FILE: Final = ".load-time"
 """An output with the CPU seconds until the first device-specific call, and until the round."""
-_MNT_DETACH: Final = 2
 
 
 def record_load_time(is_in_round: Callable[[], bool], *, is_common: bool) -> None:
@@ -59,8 +58,7 @@ def fork_after_loading(project: ScriptProject) -> None:
         if is_fork_unsafe() or not _resources() <= resources:
             os._exit(1)
         folder, state = Path.cwd(), random.getstate()
-        for overlay in json.loads(os.environ[TEMPLATE_VARIABLE]):  # Only two can be stacked.
-            ctypes.CDLL(None).umount2(os.fsencode(overlay), _MNT_DETACH)
+        unmount_layer()  # Only two overlays can be stacked.
         os.chdir(folder)
         collapse_heap()
         del os.environ[TEMPLATE_VARIABLE]

@@ -1,13 +1,15 @@
 """Restarting a training process for its current task, when its sources or inputs are stale."""
 
+import json
 import os
 import subprocess
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NoReturn, Self
+from typing import IO, NoReturn, Self
 
+from roost.train.leftovers import flush_open_files
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.tasks import TaskSource
 
@@ -27,12 +29,15 @@ class ProcessStart:
         environ: The environment, except for Roost's variables.
         launcher: The interpreter arguments that run the script under `python -m roost.train`.
         module: The value for `RESTARTED_VARIABLE`.
+        handover: The file in which a fork returns a task to its parent, which has the libraries
+            loaded. None if this process must execute a new interpreter instead.
     """
 
     folder: Path
     environ: Mapping[str, str]
     launcher: tuple[str, ...]
     module: str
+    handover: IO[bytes] | None = None
 
     @classmethod
     def capture(cls, *, is_launched: bool, module: str = "") -> Self:
@@ -60,6 +65,10 @@ class ProcessStart:
             for worker in multiprocessing.active_children():
                 worker.kill()
         sys.stdout.flush()
+        flush_open_files()
+        if self.handover is not None and variables:
+            self.handover.write(json.dumps(dict(variables)).encode())
+            os._exit(0)
         OUTPUT_SUPPRESSOR.end()
         os.chdir(self.folder)
         if sys.platform == "win32":  # There, `exec` looks to the proplet like an exit.

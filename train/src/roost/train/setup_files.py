@@ -9,7 +9,6 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 MAX_CHECKED_PATHS: Final = 100_000
-"""With more paths than this, the data is assumed to have changed."""
 _EVENTS: Final = frozenset({"open", "os.listdir", "os.scandir", "os.rename", "sqlite3.connect"})
 _VIRTUAL_FOLDERS: Final = ("/proc", "/sys", "/dev")
 
@@ -22,6 +21,9 @@ class SetupFiles:
     Args:
         is_in_setup: Returns whether the script has yet to reach its first round.
         ignored: Files and folders that hold no training data, such as the task's inputs.
+
+    Attributes:
+        written: The files that the script itself wrote, and their folders.
     """
 
     def __init__(self, is_in_setup: Callable[[], bool], ignored: Iterable[str | Path]) -> None:
@@ -29,6 +31,7 @@ class SetupFiles:
         paths = (*_VIRTUAL_FOLDERS, *ignored)
         self._ignored = tuple(os.path.realpath(path) + os.sep for path in paths)
         self._signatures: dict[str, tuple[int, ...]] = {}
+        self.written = set[str]()
 
     def watch(self) -> None:
         """Start recording. An audit hook remains for the life of the process."""
@@ -44,21 +47,24 @@ class SetupFiles:
     def have_changed(self) -> bool:
         """Return whether a recorded path has changed, unless the script itself wrote it."""
         signatures = self._signatures.copy()
-        return len(signatures) > MAX_CHECKED_PATHS or any(
-            _signature(path) != signature for path, signature in signatures.items()
-        )
+        return any(_signature(path) != signature for path, signature in signatures.items())
 
     def _record(self, event: str, args: tuple[Any, ...], caller: str) -> None:
         if event == "os.rename":
-            self._signatures.pop(_absolute(args[1]), None)
+            self._add_written(_absolute(args[1]))
         elif event == "open" and args[2] & (os.O_WRONLY | os.O_TRUNC | os.O_EXCL):
-            self._signatures.pop(_absolute(args[0]), None)
+            self._add_written(_absolute(args[0]))
         elif self._is_in_setup() and "importlib" not in caller:  # CODE-011 covers modules.
             name = os.fsdecode("." if args[0] is None else args[0])
             if event == "sqlite3.connect":
                 name = unquote(urlsplit(name).path) if name.startswith("file:") else name
                 self._add(_absolute(f"{name}-wal"))  # New rows may be only in the write-ahead log.
             self._add(_absolute(name))
+
+    def _add_written(self, path: str) -> None:
+        self._signatures.pop(path, None)
+        if len(self.written) < MAX_CHECKED_PATHS:
+            self.written |= {path, str(Path(path).parent)}
 
     def _add(self, path: str) -> None:
         is_new = path not in self._signatures and len(self._signatures) <= MAX_CHECKED_PATHS

@@ -1,4 +1,4 @@
-"""Detection of a loaded script whose setup code has read another task's inputs (CODE-012).
+"""The lifetime of a loaded script: one experiment, or single rounds on equal inputs (CODE-012).
 
 Setup code precedes the script's first round. It runs once per process, but a process receives
 further tasks after an evaluation, after creating version 0, and in a loop over ``rounds``.
@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 from roost.train.setup_files import MAX_CHECKED_PATHS, SetupFiles
@@ -46,27 +47,35 @@ class SetupInputs:
         """
         if (task.local_step is None) != (previous.local_step is None):
             return True  # A local baseline shares no optimizer state with federated training.
-        is_same_experiment = task.experiment == previous.experiment
-        if task.is_cost_query or (has_trained and is_same_experiment):
+        if task.is_cost_query:
             return False
-        if any(repr(read(task)) != value for read, value in self._values.values()):
+        if task.experiment != previous.experiment:
+            if has_trained or not previous.wants_initial_model:
+                return True
+        elif task.experiment and has_trained:
+            return False
+        if any(
+            repr(read(task)) != value
+            for name, (read, value) in self._values.items()
+            if name.startswith("settings") or not has_trained  # Each round has a new number.
+        ):
             return True
-        if task.experiment and is_same_experiment:
-            return False
+        return not previous.experiment and self._has_data_changed()
+
+    def _has_data_changed(self) -> bool:
         if self._files is not None and self._files.have_changed():
             return True
-        return any(_may_have_changed(*entry) for entry in self._folders.items())
+        written = self._files.written if self._files else set()
+        return any(_has_changed(*entry, written) for entry in self._folders.items())
 
 
-def _may_have_changed(folder: Path, since: float) -> bool:
-    """Return whether a folder's contents changed after a Unix time, or are too many to check."""
+def _has_changed(folder: Path, since: float, written: set[str]) -> bool:
+    """Return whether a folder changed after a Unix time, apart from the `written` paths."""
     remaining = MAX_CHECKED_PATHS
-    for parent, _, files in os.walk(folder, followlinks=True):
-        remaining -= len(files) + 1
-        if remaining < 0:
-            return True
-        for name in ("", *files):
+    for parent, _, files in islice(os.walk(folder, followlinks=True), MAX_CHECKED_PATHS):
+        for path in (Path(parent, name) for name in ("", *files[: max(0, remaining)])):
             with suppress(OSError):  # a broken link
-                if Path(parent, name).stat().st_ctime >= since:
+                if path.stat().st_ctime >= since and os.path.normpath(path) not in written:
                     return True
+        remaining -= len(files)
     return False

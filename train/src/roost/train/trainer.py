@@ -53,6 +53,7 @@ from roost.train.scikit import (
 from roost.train.setup_files import SetupFiles
 from roost.train.setup_inputs import SetupInputs
 from roost.train.shard_agreement import warn_if_devices_disagree
+from roost.train.site_permissions import DATA_FOLDERS
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
 from roost.train.tensors import as_views
 
@@ -188,8 +189,9 @@ class Trainer:
         self.settings.forget_reads()
 
     def watch_setup_files(self) -> None:
-        """Record the files that the script reads, if it stays loaded."""
-        if self._tasks.has_tasks and self._tasks.stays_loaded:
+        """Record the files that the script reads, if it stays loaded outside an experiment."""
+        tasks = TaskSource(self._environ)
+        if tasks.has_tasks and tasks.stays_loaded and not tasks.first().experiment:
             names = ("ROOST_TASK", "ROOST_IN", "ROOST_OUT", "ROOST_CHECKPOINT")
             ignored = filter(None, map(self._environ.get, names))
             self._setup.watch_files(SetupFiles(lambda: not self.has_joined, ignored))
@@ -477,6 +479,7 @@ class Trainer:
                 was sent to a device that lacks the dataset, which is ``train`` by default.
         """
         folder = self._find_data_folder(alone)
+        DATA_FOLDERS.add(Path(os.path.normpath(folder.absolute())))
         if not self.has_joined:
             self._setup.record_folder(folder)
         return folder

@@ -13,18 +13,24 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.state.participant_failures import abbreviate_names
 from roost.coordinator.core.planning.client_sampling import sample_uniformly, sampling_id, seed_of
 from roost.proplet.errors import PropletError
+from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.cross_platform_process import environ_without_roost
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.foreground import run_in_foreground, write_env_file
 from roost.proplet.runtimes.program.process import Command
+from roost.protocol.task.report import FailureReason
 from roost.simulation.config import SimulationConfig
 from roost.simulation.device_pool import TaskObserver
 from roost.simulation.device_tasks import DeviceTask
-from roost.simulation.script_output_files import device_changes_folder
+from roost.simulation.file_sets import write_files
+from roost.simulation.script_output_files import device_changes_folder, layer_name
+from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl, Workers
 from roost.simulation.workers.script_workers import stage_task
+from roost.simulation.workers.staging import run_request
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.train.tasks import DIAGNOSED_VARIABLE
 from roost.wire.ids import derive_id
 
 _CAPTURE_S: Final = 150.0
@@ -48,18 +54,22 @@ class DebugSession(TaskObserver):
         self, site: StateDir, simulation: SimulationConfig, number: int | None, device: int | None
     ) -> None:
         self._site, self._folder = site, site.root / "debug"
-        self._number, self._device = _find_target(simulation, number, device)
+        self._number, self.device = _find_target(simulation, number, device)
         self._round_id = _round_id(simulation, self._number)
         self._lock = threading.Lock()
         self._is_reached, self._captured = False, threading.Event()
         self._saved: tuple[str, RunRequest] | None = None
 
-    def intercept(self, task: DeviceTask, fetch: Callable[[], RunRequest]) -> bool:
+    def wrap(self, workers: Workers) -> Workers:
+        """Return workers that report the driver's tasks to this session."""
+        return _ObservedWorkers(workers, self)
+
+    def intercept(self, task: DeviceTask | ClientTask, fetch: Callable[[], RunRequest]) -> bool:
         """Fail all tasks of the chosen round, after saving the chosen device's."""
         if task.task_id != derive_id(self._round_id, task.device):
             return False
         self._is_reached = True
-        if task.device == self._device:
+        if task.device == self.device:
             self._saved = None
             try:
                 self._save(task.device, fetch())
@@ -69,7 +79,7 @@ class DebugSession(TaskObserver):
                 self._captured.set()
         return True
 
-    def on_failure(self, task: DeviceTask, run: RunRequest) -> None:
+    def on_failure(self, task: DeviceTask | ClientTask, run: RunRequest) -> None:
         """Save a failed task, in case the simulation does not reach the chosen round."""
         if not self._is_reached:
             self._save(task.device, run)
@@ -91,6 +101,8 @@ class DebugSession(TaskObserver):
         workers = self.workers
         (device, run), entry = self._saved, workers.entry
         env = {**entry.env, **workers.device_environment(device, stage_task(run))}
+        env["ROOST_KEPT"] = str(self._site.root / "kept")
+        env.pop(DIAGNOSED_VARIABLE, None)
         write_env_file(env_file := self._folder / "task.env", env)
         if self._is_reached:
             out.note(f"debugging round {self._number} on {device}")
@@ -100,7 +112,7 @@ class DebugSession(TaskObserver):
             f"To repeat it in an IDE, run the module `{shlex.join(entry.command[2:])}` with the "
             f"variables in {os.path.relpath(env_file)}"
         )
-        overlays, work = workers.create_overlays(device)
+        overlays, work = workers.create_overlays(layer_name(device, run.env))
         command = Command(
             entry.command, {**environ_without_roost(), **env}, entry.folder, 0, overlays=overlays
         )
@@ -119,6 +131,29 @@ class DebugSession(TaskObserver):
             inputs = Path(shutil.copytree(run.inputs, self._folder / "in"))
             saved = replace(run, inputs=inputs, out=self._folder / "out", checkpoint=None)
             self._saved = device, saved
+
+
+class _ObservedWorkers:
+    """The driver's workers, with a debug session that sees each task."""
+
+    def __init__(self, workers: Workers, session: DebugSession) -> None:
+        self._workers, self._session, self.capacity = workers, session, workers.capacity
+
+    def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        def fetch() -> RunRequest:
+            run = run_request(task, control.folder / "debug")
+            write_files(run.inputs, task.inputs)
+            return run
+
+        if self._session.intercept(task, fetch):
+            return ClientResult(GuestOutcome(FailureReason.INTERNAL, "stopped for debugging"))
+        result = self._workers.run(task, control)
+        if result.outcome.reason is not None:
+            self._session.on_failure(task, fetch())
+        return result
+
+    def close(self) -> None:
+        self._workers.close()
 
 
 def _round_id(simulation: SimulationConfig, number: int) -> str:

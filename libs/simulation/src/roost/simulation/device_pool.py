@@ -1,4 +1,4 @@
-"""Simulated devices on one broker connection, for secure aggregation and debugging.
+"""Simulated devices on one broker connection, for secure aggregation.
 
 Each device follows the task protocol like a proplet, so the services cannot tell them apart. Only
 the state that must survive a crash is left out, since these simulations never resume.
@@ -31,6 +31,7 @@ from roost.protocol.task.report import FailureReason, Report, ReportStatus
 from roost.simulation.config import SimulationConfig
 from roost.simulation.device_presence import presence_messages
 from roost.simulation.device_tasks import DeviceTask, TaskExecutor
+from roost.simulation.workers.interface import Workers
 from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.wire.ids import DERIVED_SEPARATOR
 
@@ -46,9 +47,15 @@ class TaskObserver:
 
     Attributes:
         workers: The script's processes, once the site has started.
+        device: The device whose tasks should start first, or None.
     """
 
     workers: ScriptWorkers
+    device: str | None = None
+
+    def wrap(self, workers: Workers) -> Workers:
+        """Return the workers that the driver uses. The other methods serve secure aggregation."""
+        return workers
 
     def intercept(self, task: DeviceTask, fetch: Callable[[], RunRequest]) -> bool:  # noqa: ARG002
         """Return True to fail a new task without running it. `fetch` downloads its inputs."""

@@ -18,7 +18,13 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
         project = read_project(path)
         for line in project.describe():
             show(line)
-        sources = Sources(project.entry, project.files, project=project.name, origin=project.path)
+        sources = Sources(
+            project.entry,
+            project.files,
+            project=project.name,
+            origin=project.path,
+            settings=project.settings.model_dump(),
+        )
         if not sources.mention(rb"data_folder") and (name := _unpacked_path(sources, project)):
             show(
                 f"{name!r} is not packed, so the script cannot read it, here or on a device; "

@@ -23,6 +23,7 @@ from roost.client.requests.initial_model_creation import create_initial_model
 from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import format_comparison
 from roost.client.training_requests import parse_request, prepare_experiment
+from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.round.messages import (
     Evaluation,
     ExperimentStart,
@@ -84,6 +85,7 @@ class SimulationRun:
             return request, request.timeout_s
         out.step(f"initializing the model with {simulation.script} …")
         script_warnings: list[str] = []
+        may_be_small = self._journal.record.is_small is None
         first = create_initial_model(
             connection,
             simulation.name,
@@ -95,6 +97,8 @@ class SimulationRun:
         )
         creator = simulation.proplets[:1]
         notices = [Notice.of(NoticeCode.SCRIPT, text, creator) for text in script_warnings]
+        if may_be_small and not self._journal.record.is_small:
+            notices += [Notice.of(NoticeCode.SCRIPT, text) for text in _memory_effects(simulation)]
         NoticePrinter(out.note).show(notices, creator)
         self._plan_storage(first)
         is_small = bool(self._journal.record.is_small)
@@ -202,8 +206,25 @@ def start_simulation(
                 if journal.record.status == "failed":
                     run.save_results()
             raise
+    if journal.record.status == "finished":
+        remove_tree(site.root / "undo")
     if run.is_history_deleted:
         remove_model_copies(site)
+
+
+def _memory_effects(simulation: SimulationConfig) -> Iterator[str]:
+    """Yield warnings about the results that would differ on a machine with more memory."""
+    cause = f"{simulation.devices} processes do not fit in this machine's memory, so"
+    if simulation.stay is None and simulation.sources.mention(rb"\brounds\("):
+        yield (
+            f"{cause} variables outside the loop, such as an optimizer, start afresh each round; "
+            "pass --no-stay or --stay for the same result on every machine"
+        )
+    if simulation.devices_per_round < simulation.devices and simulation.evaluate_every is None:
+        yield (
+            f"{cause} only sampled devices evaluate; pass --evaluate-every for the same metrics on "
+            "every machine"
+        )
 
 
 def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool) -> RequestFields:

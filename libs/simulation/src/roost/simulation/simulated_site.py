@@ -60,13 +60,28 @@ def simulated_site(
         folder = simulation.working_folder(site.root)
         stack.callback(report_written_files, out, site, simulation.proplets, time.time(), folder)
         # In both cases, the script's libraries load while the services start.
-        if observer is not None or simulation.update_type == "sum":
+        observer = observer or TaskObserver()
+        if simulation.is_debugging or simulation.update_type == "sum":
             journal.update(restart_reason="secure aggregation and debugging have no checkpoints")
+        if simulation.update_type == "sum":
             scripts = stack.enter_context(closing(ScriptWorkers(site, simulation, journal)))
-            yield _start_services(stack, site, simulation, scripts, observer or TaskObserver())
+            stack.callback(_warn_of_edits, out, scripts)
+            yield _start_services(stack, site, simulation, scripts, observer)
         else:
             workers = stack.enter_context(closing(create_workers(out, site, simulation, journal)))
-            yield stack.enter_context(local_site(site, simulation, workers)).connect
+            if isinstance(workers, LocalWorkers):
+                observer.workers = workers.scripts
+                stack.callback(_warn_of_edits, out, workers.scripts)
+            driver = local_site(site, simulation, observer.wrap(workers), observer.device)
+            yield stack.enter_context(driver).connect
+
+
+def _warn_of_edits(out: Reporter, scripts: ScriptWorkers) -> None:
+    if names := scripts.configuration.find_unprotected_edits():
+        out.note(
+            f"warning: {', '.join(names)} changed during the run, and later rounds may have read "
+            "the change; simulate a project folder, whose files are copied"
+        )
 
 
 def create_workers(

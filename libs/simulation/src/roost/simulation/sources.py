@@ -23,6 +23,7 @@ class Sources:
         folder: The folder of the original files, or None if the run must write them out.
         project: The name of the project, in whose folder the script runs, or None.
         origin: The project's original folder, which may contain data, or None.
+        settings: The project's `[tool.roost]` table.
     """
 
     entry: str = ""
@@ -30,6 +31,7 @@ class Sources:
     folder: Path | None = None
     project: str | None = None
     origin: Path | None = None
+    settings: Mapping[str, object] = field(default_factory=dict)
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

@@ -26,7 +26,11 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mount_overlays(
-    overlays: Iterable[tuple[str, ...]], real: Iterable[str], *, volatile: bool = False
+    overlays: Iterable[tuple[str, ...]],
+    real: Iterable[str],
+    *,
+    volatile: bool = False,
+    unshare: bool = True,
 ) -> None:
     """Mount the overlay file systems that redirect a program's writes to private directories.
 
@@ -37,12 +41,14 @@ def mount_overlays(
         real: Paths inside those directories that the program writes directly.
         volatile: Whether to skip syncing the whole disk when the program exits, on Linux 5.10 and
             later. The work directories cannot be used again.
+        unshare: Whether to enter a new mount namespace. If False, an earlier call must have.
 
     Raises:
         OSError: If the kernel does not allow this user to mount them.
     """
     is_root = os.geteuid() == 0
-    _enter_namespace(is_root=is_root)
+    if unshare:
+        _enter_namespace(is_root=is_root)
     overlays = [*overlays]
     # Use file descriptors, since paths may contain the separators of mount options.
     passthrough = [

@@ -70,7 +70,12 @@ class TaskLauncher:
         clock: The services' clock.
         bindings: The workload bindings.
         counted: The ids of the tasks whose results an interrupted run has already counted.
+
+    Attributes:
+        first_device: The device whose tasks start before the others, or None.
     """
+
+    first_device: str | None = None
 
     def __init__(
         self,
@@ -120,7 +125,8 @@ class TaskLauncher:
             message = read_launch_message(rule, received.payload)
             sha256 = hashlib.sha256(received.payload).hexdigest()
             launch = Launch(topic=received.topic, sha256=sha256, key=message.key)
-            for request in expand_launch_message(rule, message):
+            requests = expand_launch_message(rule, message)
+            for request in sorted(requests, key=lambda item: item.proplet != self.first_device):
                 task = _Task(request, str(request.task_id), str(request.proplet), launch)
                 is_known = task.task_id in self._active or task.task_id in self._finished
                 if not (is_known or task.task_id in self._counted or self._closed.is_set()):

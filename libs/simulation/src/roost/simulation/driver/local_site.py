@@ -25,7 +25,7 @@ from roost.wire.ids import DERIVED_SEPARATOR
 
 @contextmanager
 def local_site(
-    site: StateDir, simulation: SimulationConfig, workers: Workers
+    site: StateDir, simulation: SimulationConfig, workers: Workers, first: str | None = None
 ) -> Iterator[MessageBus]:
     """Run a simulation's site in this process, continuing from any state in its folder."""
     if not structlog.is_configured():
@@ -36,6 +36,7 @@ def local_site(
         bus.publish(Publish(topic, payload, retain=True))
     bindings = find_workload_folders(None).load()
     launcher = TaskLauncher(bus, site, simulation, workers, clock, bindings, _counted_tasks(site))
+    launcher.first_device = first
     with (
         loaded_strategies(site.root, simulation),
         closing(launcher),

@@ -25,7 +25,7 @@ DEFAULT_GB: Final = 10
 PROTECTED_S: Final = 3600.0
 _CHECKPOINT: Final = (
     *("coordinator", "model-server", "manager", "sum-server", "broker", "blobs"),
-    *("tasks", "work", "sums", "undo", "clock"),
+    *("tasks", "work", "sums", "undo", "clock", "configuration"),
 )
 _SUMMARY: Final = (RECORD_FILE, METRICS_FILE, RESULTS_FILE, SOURCES_FOLDER, STRATEGIES_FOLDER)
 

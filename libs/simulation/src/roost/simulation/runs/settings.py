@@ -3,12 +3,14 @@
 import json
 import os
 import zlib
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.transfer.blobs import file_sha256
 from roost.simulation.config import SimulationConfig
 from roost.simulation.custom_strategies import strategy_files
+from roost.simulation.frozen_configuration import find_configuration, is_configuration
 from roost.simulation.runs.data_folders import stamp_folders
 from roost.simulation.runs.record import SOURCES_FOLDER, RunRecord
 from roost.simulation.sources import Sources
@@ -17,8 +19,6 @@ _FIELDS: Final = (
     *("args", "devices", "per_round", "rounds", "update_type", "epsilon", "work_s", "slow"),
     *("round_s", "stay", "evaluate_every", "experiment_id"),
 )
-_CONFIG_SUFFIXES: Final = (".yaml", ".yml", ".json", ".toml", ".ini", ".cfg")
-_MAX_CONFIG_BYTES: Final = 10**6
 
 
 def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
@@ -34,7 +34,7 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
         **{
             f"file {name}": file_sha256(file)[:12]
             for name, file in _named_files(simulation).items()
-            if _is_configuration(file)
+            if is_configuration(file)
         },
     }
     if simulation.local_baselines:
@@ -54,8 +54,12 @@ def describe_inputs(simulation: SimulationConfig) -> dict[str, str]:
     files = {
         name: f"{file.stat().st_size} {file.stat().st_mtime_ns}"
         for name, file in _named_files(simulation).items()
-        if not _is_configuration(file) and file.suffix != ".py"
+        if not is_configuration(file) and file.suffix != ".py"
     }
+    for file in configuration_files(simulation):
+        if file.suffix != ".json":  # Those that the code does not name are mostly results.
+            with suppress(OSError):
+                files[os.path.relpath(file)] = file_sha256(file)[:12]
     return variables | files | stamp_folders(_named_paths(simulation))
 
 
@@ -66,8 +70,13 @@ def changed_inputs(record: RunRecord, simulation: SimulationConfig) -> list[str]
     return sorted(name for name in names if before.get(name) != now.get(name))
 
 
-def _is_configuration(file: Path) -> bool:
-    return file.name.endswith(_CONFIG_SUFFIXES) and file.stat().st_size <= _MAX_CONFIG_BYTES
+def configuration_files(simulation: SimulationConfig) -> list[Path]:
+    """Return the configuration files that a lone script may read. A project packs its own."""
+    if simulation.sources.project:
+        return []
+    named = [file.resolve() for file in _named_files(simulation).values() if is_configuration(file)]
+    nearby = find_configuration((simulation.sources.folder or Path(), Path()))
+    return list(dict.fromkeys((*named, *nearby)))
 
 
 def _named_paths(simulation: SimulationConfig) -> list[tuple[str, Path]]:

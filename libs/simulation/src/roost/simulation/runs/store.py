@@ -141,6 +141,12 @@ class RunStore:
                             "started, but its completed rounds are reused; to train from round 1, "
                             "choose another name"
                         )
+                    if record.status == "finished":
+                        started = datetime.fromtimestamp(record.started).astimezone()
+                        self._note(
+                            f"nothing was trained: this is the stored result of run {record.name} "
+                            f"from {started:%Y-%m-%d %H:%M}; to train again, choose another name"
+                        )
                     return RunJournal(folder, record)
             if record.request is not None:
                 reason = "it failed" if record.status == "failed" else record.restart_reason

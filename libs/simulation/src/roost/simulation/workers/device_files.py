@@ -1,14 +1,14 @@
 """The files that a script wrote into its overlays, and their rollback for a repeated task."""
 
 import os
-import subprocess
+import shutil
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from roost.proplet.guest.untrusted_dirs import remove_tree
 
-MAX_UNDO_BYTES: Final = 50 * 10**6
 _CACHES: Final = ("__pycache__", "torchinductor_", "__autograph_generated_", "pymp-")
 
 
@@ -34,22 +34,60 @@ def rewind_or_save(changes: Path, undo: Path) -> bool:
         undo: The path of the copy: the task's id, in a folder for the device.
 
     Returns:
-        Whether a copy exists. Large files are not copied.
+        Whether a copy exists. Only files that changed since the previous task are copied.
     """
     if undo.exists():
         remove_tree(changes)
-        return undo.is_file() or _copy(undo, changes)
-    remove_tree(undo.parent)
-    undo.parent.mkdir(parents=True)
-    sizes = [file.lstat().st_size for file in changed_paths(changes)]
-    if not sizes:
-        undo.touch()
-    elif sum(sizes) <= MAX_UNDO_BYTES and _copy(changes, undo.with_name("partial")):
-        undo.with_name("partial").rename(undo)
-    return undo.exists()
+        if undo.is_dir():
+            _mirror(undo, changes)
+        return True
+    partial = undo.with_name("partial")
+    undo.parent.mkdir(parents=True, exist_ok=True)
+    for previous in set(undo.parent.iterdir()) - {partial}:
+        remove_tree(partial)
+        previous.rename(partial)
+    has_files = any(changed_paths(changes))
+    if not (has_files and partial.is_dir()):
+        remove_tree(partial)
+    try:
+        if has_files:
+            _mirror(changes, partial)
+        else:
+            partial.touch()
+    except OSError:
+        remove_tree(partial)
+        return False
+    partial.rename(undo)
+    return True
 
 
-def _copy(source: Path, target: Path) -> bool:
-    """Copy an upper directory with its deletion markers, which `shutil` cannot."""
-    command = ["cp", "-a", str(source), str(target)]
-    return not subprocess.run(command, capture_output=True, check=False).returncode  # noqa: S603 - own paths
+def _mirror(source: Path, target: Path) -> None:
+    """Make `target` equal to an upper directory, including its deletion markers."""
+    target.mkdir(exist_ok=True)
+    wanted, present = _list_versions(source), _list_versions(target)
+    for name, version in present.items():
+        if wanted.get(name) != version:
+            remove_tree(target / name)
+    for name, version in wanted.items():
+        if stat.S_ISDIR(version[0]):
+            _mirror(source / name, target / name)
+        elif present.get(name) == version:
+            continue
+        elif stat.S_ISREG(version[0]):
+            shutil.copy2(source / name, target / name)
+        else:
+            os.link(source / name, target / name, follow_symlinks=False)
+    if source.stat().st_mtime_ns != target.stat().st_mtime_ns or wanted != present:
+        shutil.copystat(source, target)  # An extended attribute marks a replaced folder.
+
+
+def _list_versions(folder: Path) -> dict[str, tuple[int, ...]]:
+    """Return the mode of each entry and, unless it is a folder, its size and modification time."""
+    with os.scandir(folder) as entries:
+        statuses = {entry.name: entry.stat(follow_symlinks=False) for entry in entries}
+    return {
+        name: (status.st_mode,)
+        if stat.S_ISDIR(status.st_mode)
+        else (status.st_mode, status.st_size, status.st_mtime_ns)
+        for name, status in statuses.items()
+    }

@@ -19,10 +19,15 @@ from roost.protocol.round.privacy import DP_SGD
 from roost.simulation.config import SimulationConfig
 from roost.simulation.runs.record import RunJournal
 from roost.simulation.script_output_files import device_changes_folder, layer_name
-from roost.simulation.workers.device_files import MAX_UNDO_BYTES, changed_paths, rewind_or_save
+from roost.simulation.workers.device_files import changed_paths, rewind_or_save
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
 from roost.simulation.workers.script_workers import ScriptWorkers
-from roost.simulation.workers.shortcuts import LoadedForks, ReusedWorkers, UnsafeShortcutError
+from roost.simulation.workers.shortcuts import (
+    LayerNeededError,
+    LoadedForks,
+    ReusedWorkers,
+    UnsafeShortcutError,
+)
 from roost.simulation.workers.spot_check import have_same_tensors
 from roost.simulation.workers.staging import Execute, StagingArea
 from roost.site.state_dir import StateDir
@@ -45,6 +50,9 @@ class LocalWorkers:
         simulation: The simulation.
         note: Receives suggestions and warnings.
         journal: Stores what a resumed run must know.
+
+    Attributes:
+        scripts: The script's processes.
     """
 
     def __init__(
@@ -57,24 +65,25 @@ class LocalWorkers:
         self._site, self._simulation, self._note, self._journal = site, simulation, note, journal
         self.capacity = simulation.worker_count
         kept = site.root / "work" / "kept"
-        self._scripts = ScriptWorkers(site, simulation, journal, kept)
-        self._reused = ReusedWorkers(self._scripts, site.root / "work")
+        self.scripts = ScriptWorkers(site, simulation, journal, kept)
+        self._reused = ReusedWorkers(self.scripts, site.root / "work")
         self._staging = StagingArea(site.root / "work", kept)
-        self._forks = LoadedForks(self._scripts)
+        self._forks = LoadedForks(self.scripts)
         self._checking = threading.Lock()
         self._trainings, self._diagnoses, self._next_check = 0, 0, 1
         self._is_measured = self._should_fork = False
         self._is_read_only = True
+        self._writes_files = any(changed_paths(site.root / "changes"))
         self._forked_seed: tuple[object] | None = None
 
     def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
         """Run a task. See `Workers.run`."""
         notes = {name: text for name, text in task.state.items() if name.endswith(_DIAGNOSTICS)}
-        if not self._scripts.is_diagnosed:
+        if not self.scripts.is_diagnosed:
             result = self._run(task, control)
             if notes and not task.args and (self._trainings or self._forked_seed):
                 self._diagnoses += 1
-                self._scripts.is_diagnosed = self._diagnoses >= _MAX_DIAGNOSES
+                self.scripts.is_diagnosed = self._diagnoses >= _MAX_DIAGNOSES
             return result
         state = {name: content for name, content in task.state.items() if name not in notes}
         result = self._run(replace(task, state=state), control)
@@ -84,15 +93,28 @@ class LocalWorkers:
         run = partial(self._staging.run, task, control)
         is_ordinary = bool(task.inputs) and DP_SGD not in _hyperparams(task)
         if not is_ordinary or self._simulation.isolate:
-            return run(self._execute_isolated)
+            result = run(self._execute_isolated)
+            if self._simulation.is_reusable and not self._writes_files:
+                self._writes_files = any(
+                    changed_paths(device_changes_folder(self._site, task.device))
+                )
+            return result
         if self._simulation.is_reusable:
             try:
                 if (result := self._run_reused(task, control)) is not None:
                     return result
+            except LayerNeededError:
+                self._writes_files = True
+                return self._run(task, control)
             except UnsafeShortcutError as error:
                 self._fall_back(str(error))
             self._reused.close()
             return run(self._execute_isolated)
+        return self._run_forked(task, control)
+
+    def _run_forked(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        """Run a task in its own process, which is forked after loading if that is safe."""
+        run = partial(self._staging.run, task, control)
         changes, seed = (
             device_changes_folder(self._site, layer_name(task.device, task.env)),
             _hyperparams(task).get("seed"),
@@ -102,7 +124,7 @@ class LocalWorkers:
             if self._should_fork and is_blank and not task.args:
                 return self._check_forks(run, seed)
         may_fork = is_blank and self._forked_seed == (seed,)
-        if may_fork and self._is_read_only and not (self._scripts.stays or changes.exists()):
+        if may_fork and self._is_read_only and not (self.scripts.stays or changes.exists()):
             with suppress(UnsafeShortcutError):
                 return run(self._forks.execute_read_only)
             self._is_read_only = False
@@ -115,7 +137,7 @@ class LocalWorkers:
         """Stop all processes."""
         self._forks.close()
         self._reused.close()
-        self._scripts.close()
+        self.scripts.close()
 
     def _run_reused(self, task: ClientTask, control: TaskControl) -> ClientResult | None:
         """Run a task on a reused worker. Return None if the run has fallen back to isolation."""
@@ -126,7 +148,7 @@ class LocalWorkers:
             self._trainings += not task.args
             if self._trainings >= self._next_check and not task.args:
                 return self._check_reuse(task, control)
-        result = run(self._reused.execute)
+        result = run(self._execute_reused)
         if result.outcome.reason is None or control.stopper.stopped:
             return result
         return self._compare(result, run)
@@ -138,8 +160,8 @@ class LocalWorkers:
         if self._next_check == 1:
             devices = self._simulation.proplets
             other = devices[devices.index(task.device) - 1]
-            primed = run(lambda _device, *rest: self._reused.execute(other, *rest))
-        result = self._compare(run(self._reused.execute), run)
+            primed = run(partial(self._execute_reused, shard_of=other))
+        result = self._compare(run(self._execute_reused), run)
         if not any(r and (r.outcome.reason or r.outcome.stopped) for r in (primed, result)):
             self._next_check *= _CHECK_GROWTH
         return result
@@ -152,14 +174,14 @@ class LocalWorkers:
         Raises:
             UnsafeShortcutError: If reuse changed the result.
         """
-        fresh = run(self._scripts.run_once)
+        fresh = run(self._execute_fresh)
         if fresh.outcome.reason or fresh.outcome.stopped:
             return fresh
         if reused.outcome.reason:
             raise UnsafeShortcutError(f"it fails in a reused one: {reused.outcome.message}")
         if have_same_tensors(reused, fresh):
             return reused
-        again = run(self._scripts.run_once)
+        again = run(self._execute_fresh)
         if have_same_tensors(fresh, again):
             reason = "a reused one gave other tensors, so some library keeps state between clients"
             if self._next_check > 1:
@@ -172,7 +194,41 @@ class LocalWorkers:
                 "run is not reproducible and the reuse of workers cannot be checked. Seed every "
                 "generator with fl.seed() and use deterministic GPU kernels, or pass --isolate"
             )
-        return reused
+        return again  # The device's files are from this run.
+
+    def _execute_reused(
+        self,
+        device: str,
+        run: RunRequest,
+        limits: WorkerLimits,
+        on_progress: OnProgress,
+        shard_of: str | None = None,
+    ) -> GuestOutcome:
+        layer = self._layer_for_reuse(device, run)
+        return self._reused.execute(shard_of or device, run, limits, on_progress, layer)
+
+    def _execute_fresh(
+        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> GuestOutcome:
+        layer = self._layer_for_reuse(device, run)
+        return self.scripts.run_once(device, run, limits, on_progress, layer=layer)
+
+    def _layer_for_reuse(self, device: str, run: RunRequest) -> str | None:
+        """Return a task's rewound layer, or None as long as the script has written no files."""
+        if not self._writes_files:
+            return None
+        if not self._rewind(device, run):
+            raise UnsafeShortcutError("its files cannot be copied; check the disk space")
+        return layer_name(device, run.env)
+
+    def _rewind(self, device: str, run: RunRequest) -> bool:
+        """Undo a task's earlier runs in its layer, and return whether the next can be undone."""
+        layer = layer_name(device, run.env)
+        changes = device_changes_folder(self._site, layer)
+        can_undo = rewind_or_save(changes, self._site.root / "undo" / layer / run.task_id)
+        if not can_undo:
+            self._journal.set_once(restart_reason=f"the files of {device} could not be copied")
+        return can_undo
 
     def _fall_back(self, reason: str) -> None:
         if self._journal.set_once(isolation_reason=reason):
@@ -218,17 +274,14 @@ class LocalWorkers:
         may_fork: bool = False,
     ) -> GuestOutcome:
         """Run a task in the device's own process, again if it is killed after a checkpoint."""
-        changes = device_changes_folder(self._site, layer_name(device, run.env))
-        if not rewind_or_save(changes, self._site.root / "undo" / device / run.task_id):
-            reason = f"a device has written more than {MAX_UNDO_BYTES // 10**6} MB of files"
-            self._journal.set_once(restart_reason=reason)
+        self._rewind(device, run)
         (checkpoint := run.out.with_name("checkpoint")).mkdir()
         run = replace(run, checkpoint=checkpoint)
         for kills in count():
             request_fork = self._forks.request_fork if may_fork and not kills else None
-            ended = self._scripts.run(device, run, limits, on_progress, request_fork)
+            ended = self.scripts.run(device, run, limits, on_progress, request_fork)
             if request_fork and ended.reason and not self._forks.request_fork:
-                rewind_or_save(changes, self._site.root / "undo" / device / run.task_id)
+                self._rewind(device, run)
                 continue  # The loaded process was killed.
             with suppress(ResumableKillError):
                 ended = raise_if_resumable(ended, run, kills, resumed=kills > 0)

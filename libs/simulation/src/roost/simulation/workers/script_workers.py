@@ -23,11 +23,15 @@ from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.layers import SEPARATE_VARIABLE
 from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, prepare_overlays
 from roost.proplet.runtimes.program.process import DONE
+from roost.proplet.runtimes.program.project_staging import import_path
+from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
 from roost.proplet.runtimes.program.workspace import describe_task
 from roost.protocol.task.report import FailureReason, Usage
 from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig, code_folder
 from roost.simulation.file_sets import write_files
+from roost.simulation.frozen_configuration import FrozenConfiguration
 from roost.simulation.runs.record import SOURCES_FOLDER, RunJournal
+from roost.simulation.runs.settings import configuration_files
 from roost.simulation.script_output_files import (
     device_changes_folder,
     layer_name,
@@ -36,9 +40,9 @@ from roost.simulation.script_output_files import (
 )
 from roost.simulation.workers.script_process import ForkServerProcess, RequestFork, ScriptProcess
 from roost.site.state_dir import StateDir
-from roost.train.loaded_fork import TEMPLATE_VARIABLE
-from roost.train.project_sources import ORIGIN_VARIABLE
-from roost.train.stored_sources import SOURCES_VARIABLE
+from roost.train.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
+from roost.train.reused_worker import REUSE_VARIABLE
+from roost.train.site_permissions import PERMISSIONS_VARIABLE
 
 _MB: Final = 1024 * 1024
 _DISPLAY_VARIABLES: Final = ("DISPLAY", "WAYLAND_DISPLAY")
@@ -80,6 +84,7 @@ class ScriptWorkers:
     Attributes:
         entry: The script's command line, directory and overlays.
         is_diagnosed: Whether scripts may skip their checks for common mistakes.
+        configuration: The configuration files that the script sees.
     """
 
     def __init__(
@@ -111,8 +116,12 @@ class ScriptWorkers:
             env["ROOST_IMPORT_AHEAD"] = "0"
         if simulation.is_debugging:
             env["ROOST_DEBUG"] = "skip"
+        if simulation.sources.project:
+            env[PERMISSIONS_VARIABLE] = _describe_permissions(site, simulation, journal)
         self._log = site.logs / "script.log"
         self._server = ForkServerProcess(self.entry.command, env, self.entry.folder, self._log)
+        self.configuration = FrozenConfiguration(site.root, configuration_files(simulation))
+        self.configuration.prepare(self.create_overlays(None)[0])
 
     @property
     def stays(self) -> bool:
@@ -139,7 +148,7 @@ class ScriptWorkers:
         """
         work = Path(mkdtemp(dir=self._site.root / "work"))
         changes = device_changes_folder(self._site, layer) if layer else work / "changes"
-        return prepare_overlays(self.entry, changes, work, ()), work
+        return self.configuration.add_to(prepare_overlays(self.entry, changes, work, ())), work
 
     def run(
         self,
@@ -179,10 +188,11 @@ class ScriptWorkers:
         limits: WorkerLimits,
         on_progress: OnProgress,
         request_fork: RequestFork | None = None,
+        layer: str | None = None,
     ) -> GuestOutcome:
-        """Run a task in a new process, whose changes to the user's files are discarded."""
+        """Run a task in a new process. Without a layer, the files that it writes are discarded."""
         env = self.device_environment(device, stage_task(run))
-        worker = self.start(env, None, request_fork, stay=False)
+        worker = self.start(env, layer, request_fork, stay=False)
         return self.supervise(worker, run, limits, on_progress)
 
     def supervise(
@@ -214,6 +224,7 @@ class ScriptWorkers:
         self._server.close()
         while self._waiting:
             self._waiting.popitem()[1].stop()
+        self.configuration.close()
 
     def start(
         self,
@@ -232,18 +243,36 @@ class ScriptWorkers:
             stay: Whether it may request further tasks.
         """
         overlays, work = self.create_overlays(layer)
-        if TEMPLATE_VARIABLE in env:
-            env = {**env, TEMPLATE_VARIABLE: json.dumps([mount[0] for mount in overlays.mounts])}
+        mounts = self._describe_mounts(overlays)
+        if layer and REUSE_VARIABLE in env:
+            env = {**env, "ROOST_MOUNTS": json.dumps(mounts)}
         if any(Path(self.entry.folder).is_relative_to(mount[0]) for mount in overlays.mounts):
             env = {**env, SEPARATE_VARIABLE: "1"}
-        job = {
-            "env": env,
+        job = {"env": env, **mounts}
+        process = ScriptProcess(request_fork or self._server.request, job, stay=stay)
+        return ScriptWorker(process, work, overlays, layer)
+
+    def reassign(
+        self, worker: ScriptWorker, paths: dict[str, str], layer: str | None
+    ) -> ScriptWorker | None:
+        """Give a reused worker a task and its layer. Return None if the worker has exited."""
+        if layer or worker.layer:
+            remove_tree(worker.work)
+            overlays, work = self.create_overlays(layer)
+            worker = ScriptWorker(worker.process, work, overlays, layer)
+            if overlays.mounts:
+                paths = {**paths, "mounts": json.dumps(self._describe_mounts(overlays))}
+        if worker.process.assign_task(paths):
+            return worker
+        worker.stop()
+        return None
+
+    def _describe_mounts(self, overlays: OverlayMounts) -> dict[str, object]:
+        return {
             "overlays": overlays.mounts,
             "passthrough": overlays.passthrough,
             "mount_module": self._mount_module,
         }
-        process = ScriptProcess(request_fork or self._server.request, job, stay=stay)
-        return ScriptWorker(process, work, overlays, layer)
 
     def _record_process_state(self, run: RunRequest) -> None:
         """Record that a waiting process has variables which a resumed run could not restore."""
@@ -271,6 +300,15 @@ def stage_task(run: RunRequest) -> dict[str, str]:
     return {name: str(path) for name, path in paths.items()}
 
 
+def _describe_permissions(site: StateDir, simulation: SimulationConfig, journal: RunJournal) -> str:
+    """Return the arguments of `SitePermissions` for a project, as JSON."""
+    system = (*SYSTEM_DIR_NAMES, "dev", "proc", "run", "System", "Library")
+    own = site.root, code_folder(site.root)
+    visible = [*(f"/{name}" for name in system), *own, *(path.resolve() for path in own)]
+    started, settings = journal.record.started, simulation.sources.settings
+    return json.dumps({"visible": visible, "started": started, "settings": settings}, default=str)
+
+
 def _place_script(site: StateDir, simulation: SimulationConfig) -> Path:
     """Write out the sources where they are missing, and return the script's path."""
     sources, code = simulation.sources, code_folder(site.root)
@@ -292,7 +330,7 @@ def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> 
     python = Path(simulation.python.path).absolute()
     env = dict(simulation.python.env)
     if simulation.sources.project:
-        paths = str(folder), str(folder / "src"), (environ | env).get("PYTHONPATH")
+        paths = *import_path(folder), (environ | env).get("PYTHONPATH")
         env["PYTHONPATH"] = pathsep.join(filter(None, paths))
     overlaid = {folder, script.parent, Path.home(), *writable_root_folders()}
     if (origin := simulation.sources.origin) and origin.is_dir():  # A Ray node may lack it.

@@ -17,11 +17,15 @@ from roost.simulation.workers.interface import WorkerLostError
 from roost.simulation.workers.script_process import RequestFork, ScriptProcess
 from roost.simulation.workers.script_workers import ScriptWorker, ScriptWorkers, stage_task
 from roost.train.loaded_fork import RELAY_VARIABLE, TEMPLATE_VARIABLE
-from roost.train.reused_worker import REUSE_VARIABLE
+from roost.train.reused_worker import LEFTOVER_FILE, REUSE_VARIABLE
 
 
 class UnsafeShortcutError(Exception):
     """The reason why a script needs a fresh process for each task."""
+
+
+class LayerNeededError(Exception):
+    """A task wrote files without a layer, and must run again with its device's."""
 
 
 class ReusedWorkers:
@@ -37,32 +41,40 @@ class ReusedWorkers:
         self._idle: list[ScriptWorker] = []
 
     def execute(
-        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+        self,
+        device: str,
+        run: RunRequest,
+        limits: WorkerLimits,
+        on_progress: OnProgress,
+        layer: str | None,
     ) -> GuestOutcome:
         """Run a task on the most recently used worker, or on a new one.
 
+        Without a `layer`, the worker keeps its empty overlays, since mounting new ones is slow.
+
         Raises:
-            UnsafeShortcutError: If the script left a file, which the next device would see.
+            LayerNeededError: If the script wrote to those.
+            UnsafeShortcutError: If it left a process or an open file to the next device.
             WorkerLostError: If the worker was killed.
         """
         paths, worker = {**stage_task(run), **self._scripts.variables(device)}, None
         with suppress(IndexError):
             worker = self._idle.pop()
-        if worker is not None and not worker.process.assign_task(paths):
-            worker.stop()
-            worker = None
+        worker = worker and self._scripts.reassign(worker, paths, layer)
         if worker is None:
             env = self._scripts.device_environment(device, paths)
-            worker = self._scripts.start({**env, REUSE_VARIABLE: str(self._folder)}, stay=True)
+            worker = self._scripts.start(
+                {**env, REUSE_VARIABLE: str(self._folder)}, layer, stay=True
+            )
         run = replace(run, stdout=Path(os.devnull))
         outcome = self._scripts.supervise(worker, run, limits, on_progress)
         if worker.process.is_running:
-            if file := next(_written(worker), None):
+            if layer is None and any(_written(worker)):
                 worker.stop()
-                raise UnsafeShortcutError(
-                    f"it writes /{file.relative_to(worker.work / 'changes')}, which other devices "
-                    "would see. If that is a download, run the script standalone once"
-                )
+                raise LayerNeededError
+            if (leftover := run.out / LEFTOVER_FILE).exists():
+                worker.stop()
+                raise UnsafeShortcutError(leftover.read_bytes().decode(errors="replace"))
             self._idle.append(worker)
         elif outcome.killed:
             raise WorkerLostError("its process was killed; if memory is short, lower --workers")
@@ -148,6 +160,6 @@ class LoadedForks:
 
 def _written(worker: ScriptWorker, *, folders: bool = False) -> Iterator[Path]:
     """Yield the paths in a worker's overlays. See `changed_paths`."""
-    for _, upper, _ in worker.overlays.mounts:
+    for _, upper, *_ in worker.overlays.mounts:
         if os.listdir(upper):  # noqa: PTH208 - this runs after every task
             yield from changed_paths(upper, folders=folders)

@@ -78,8 +78,9 @@ def _collect(folder: Path, control: TaskControl) -> dict[str, bytes | Path]:
     return read_files(folder.rename(mkdtemp(dir=control.folder)))
 
 
-def _run(task: ClientTask, control: TaskControl, folder: Path, execute: Execute) -> ClientResult:
-    run = RunRequest(
+def run_request(task: ClientTask, folder: Path) -> RunRequest:
+    """Describe the run of a task whose files are in a folder."""
+    return RunRequest(
         task_id=task.task_id,
         attempt=1,
         args=task.args,
@@ -91,6 +92,10 @@ def _run(task: ClientTask, control: TaskControl, folder: Path, execute: Execute)
         limits=task.limits,
         wall_s=task.limits.wall_s or MAX_SECONDS,
     )
+
+
+def _run(task: ClientTask, control: TaskControl, folder: Path, execute: Execute) -> ClientResult:
+    run = run_request(task, folder)
     latest: dict[str, Any] = {}
     reported_at = time.monotonic()
 

@@ -24,7 +24,8 @@ _TRANSIENT_FOLDERS = {
     (STAGING,),
 }
 _SIMULATED_DEVICES = {
-    (name,) for name in ("tasks", "work", "sums", "changes", "written", "debug", "undo")
+    (name,)
+    for name in ("tasks", "work", "sums", "changes", "written", "debug", "undo", "configuration")
 }
 _TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
 _TRANSIENT_SUFFIXES = (".partial", ".part")

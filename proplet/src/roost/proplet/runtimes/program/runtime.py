@@ -60,6 +60,7 @@ from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
+from roost.wire.ids import DERIVED_SEPARATOR
 
 _MB: Final = 1024 * 1024
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -316,7 +317,7 @@ class Program:
             return out_limit.find_excess(task.out) and "output"
 
         worker, task = self._assign_worker(run, layer)
-        ended = WorkerResult()
+        worker.series, ended = _series(run), WorkerResult()
         try:
             with OutputCapture(
                 run.stdout, run.limits.stdout_mb * _MB, on_progress, run.on_output, run.piped
@@ -368,7 +369,8 @@ class Program:
             # An idle process cannot take piped input: its stdin is already set to empty.
             run.piped is None
             and run.state is None
-            and (worker := loaded.acquire(self.name, self.entry, run.mounts, instance)) is not None
+            and (worker := loaded.acquire(self.name, self.entry, run.mounts, _series(run)))
+            is not None
         ):
             started_with = worker.fingerprint, worker.policy, worker.layer
             if started_with != (fingerprint, policy, instance) or not worker.refresh_data():
@@ -480,6 +482,10 @@ class Program:
                     f"program '{self.name}' would run as user {place.user.uid}, who cannot access "
                     f"{folder}: {hint}"
                 )
+
+
+def _series(run: RunRequest) -> str:
+    return run.task_id.partition(DERIVED_SEPARATOR)[0]
 
 
 def _platform_env(first: Path) -> dict[str, str]:

@@ -32,6 +32,7 @@ class ProgramWorker:
         idle_since: The time at which its last task finished.
         policy: The owner's settings in its environment. Other settings need another process.
         layer: The instance of its writable layer, or None. Another layer needs another process.
+        series: The first component of its latest task's id.
         refreshed_at: The Unix time at which its views of the data were last updated.
     """
 
@@ -45,6 +46,7 @@ class ProgramWorker:
     idle_since: float = 0.0
     policy: str | None = None
     layer: str | None = None
+    series: str = ""
     refreshed_at: float = field(default_factory=time.time)
 
     def refresh_data(self) -> bool:
@@ -95,12 +97,12 @@ class WarmPool:
         return len(self._idle)
 
     def acquire(
-        self, name: str, entry: ProgramEntry, mounts: Mapping[str, Path], layer: str | None = None
+        self, name: str, entry: ProgramEntry, mounts: Mapping[str, Path], series: str = ""
     ) -> ProgramWorker | None:
-        """Take the most recently used matching idle process, preferably of `layer`, or None."""
+        """Take the most recently used matching idle process, preferably of `series`, or None."""
         with self._lock:
             newest_first = self._idle[::-1]
-            for worker in sorted(newest_first, key=lambda idle: idle.layer != layer):
+            for worker in sorted(newest_first, key=lambda idle: idle.series != series):
                 if (worker.name, worker.entry, worker.mounts) == (name, entry, mounts):
                     self._idle.remove(worker)
                     return worker
