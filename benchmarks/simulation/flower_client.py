@@ -5,7 +5,7 @@ from functools import cache
 from fashion_task import ALPHA, create_model, load, train
 from flwr.app import ArrayRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
-from roost.train.partitioning import dirichlet_partition
+from roost.train.datasets.partitioning import dirichlet_partition
 from torch.utils.data import TensorDataset
 
 app = ClientApp()

@@ -10,7 +10,7 @@ from functools import partial
 import torch
 from fashion_task import ALPHA, create_model, load, train
 from roost.coordinator.core.planning.client_sampling import sample_uniformly
-from roost.train.partitioning import dirichlet_partition
+from roost.train.datasets.partitioning import dirichlet_partition
 from torch.utils.data import TensorDataset
 
 clients, per_round, rounds = map(int, sys.argv[1:4])

@@ -9,7 +9,7 @@ from roost.protocol.round.model import encode_model, parse_model
 from roost.protocol.round.secure_aggregation_extension import FIXED_WORDS
 from roost.protocol.round.secure_aggregation_total import HEADER_VALUES, read_total
 from roost.train.errors import UsageError
-from roost.train.secure_aggregation import SecureAggregationInput, listed_frozen
+from roost.train.updates.secure_aggregation import SecureAggregationInput, listed_frozen
 
 from tests.protocol.round.secure_mean import encode, mean_changes, secure_sum
 

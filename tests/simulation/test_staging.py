@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from roost.client.errors import RoostError
 from roost.simulation import simulate
-from roost.train import site_permissions
+from roost.train.simulated import site_permissions
 
 from tests.support.package_index import write_files
 

@@ -31,7 +31,7 @@ from roost.simulation.config import SimulationConfig
 from roost.simulation.python_interpreter import ScriptInterpreter, find_python
 from roost.simulation.script_output_files import shared_cache_folders
 from roost.site.state_dir import StateDir
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
 from tests.support.ports import free_port

@@ -69,5 +69,5 @@ def test_earlier_roost_train_is_replaced(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(python_interpreter, "_environments", lambda: [{}])
     python = python_interpreter.find_python(sys.executable)
     assert python.env
-    command = [python.path, "-c", "import roost.train.debugging"]
+    command = [python.path, "-c", "import roost.train.process.debugging"]
     subprocess.run(command, env={**os.environ, **python.env}, check=True)

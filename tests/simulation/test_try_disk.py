@@ -9,7 +9,7 @@ import pytest
 from roost.client import connect
 from roost.simulation.disk_usage import disk_space_warning
 from roost.site.state_dir import StateDir
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 from tests.support.cli import up
 from tests.support.ports import free_port

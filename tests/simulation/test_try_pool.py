@@ -14,7 +14,7 @@ import pytest
 from roost.proplet.runtimes.program.overlay_filesystem import unsupported_overlays
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.site.state_dir import StateDir
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
 from tests.support.fault_injection import await_true

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 from roost.protocol.round.floats import BF16, Array, round_to
-from roost.train.model_files import write_model
+from roost.train.weights.model_files import write_model
 
 INDEX = "model.safetensors.index.json"
 SHARDS = ("model-00001-of-00002.safetensors", "model-00002-of-00002.safetensors")

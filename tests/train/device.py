@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 from roost.protocol.round.model import Model, ModelFormat, Tensors, encode_model, parse_model
 from roost.protocol.round.update import Update, parse_update
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 DEADLINE_S = 300.0
 #: Two at most: other tests run beside these.

@@ -10,7 +10,7 @@ from roost.coordinator.adapters.update_spool import summarize_update
 from roost.protocol.round.model import digest
 from roost.protocol.round.quantization import iter_quantized
 from roost.train import ModelMismatchError
-from roost.train.dtypes import BF16
+from roost.train.weights.dtypes import BF16
 
 from tests.coordinator.world import World, version
 from tests.train.device import ScriptTask

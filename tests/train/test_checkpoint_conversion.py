@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from roost.train.errors import ModelMismatchError
-from roost.train.hugging_face import match_checkpoint_names
+from roost.train.frameworks.hugging_face import match_checkpoint_names
 
 MODULE = SimpleNamespace(base_model_prefix="vit")
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from roost.train.errors import UsageError
-from roost.train.project_sources import ORIGIN_VARIABLE, PROJECT_VARIABLE
+from roost.train.project.project_sources import ORIGIN_VARIABLE, PROJECT_VARIABLE
 from roost.train.trainer import Trainer
 
 from .device import ScriptTask

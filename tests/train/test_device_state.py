@@ -6,11 +6,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.train.model_detection import as_model
-from roost.train.model_files import read_model, write_model
+from roost.train.frameworks.model_detection import as_model
 from roost.train.participation import Participation
 from roost.train.tasks import Task
-from roost.train.topk import MAX_UNUSED_S, ResidualStore
+from roost.train.updates.topk import MAX_UNUSED_S, ResidualStore
+from roost.train.weights.model_files import read_model, write_model
 
 from tests.train.device import ScriptTask, loaded
 

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.train import InvalidModelError
-from roost.train.model_detection import as_model
+from roost.train.frameworks.model_detection import as_model
 
 from tests.train.device import ScriptTask, run
 from tests.train.in_process import run_round

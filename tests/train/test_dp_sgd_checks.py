@@ -200,7 +200,7 @@ ACCEPTED: dict[str, tuple[Any, Loss]] = {
 @pytest.fixture
 def no_fork(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run probes in the script's own process, as on an accelerator."""
-    monkeypatch.setattr("roost.train.dp_probe_steps.can_fork", lambda _module: False)
+    monkeypatch.setattr("roost.train.dp.dp_probe_steps.can_fork", lambda _module: False)
 
 
 @pytest.mark.parametrize("case", REJECTED)
@@ -297,7 +297,7 @@ def test_the_checks_change_neither_the_model_nor_the_schedule(
     """With all rows, no clipping and no noise, the round equals plain gradient descent."""
     if not forks:
         request.getfixturevalue("no_fork")
-    request.getfixturevalue("monkeypatch").setattr("roost.train.dp_sgd.secure_normal", np.zeros)
+    request.getfixturevalue("monkeypatch").setattr("roost.train.dp.dp_sgd.secure_normal", np.zeros)
     run = Run(tmp_path, rate=1, steps=4, clip=1000, count_noise=0.01)
     reference = Run(tmp_path / "reference")
     reference.model.load_state_dict(run.model.state_dict())

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.train import checkpoint_file
+from roost.train.checkpoints import checkpoint_file
 from roost.train.errors import UsageError
 from roost.train.tasks import Task
 from roost.train.trainer import Trainer

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.train.progress_output import ProgressStdout
+from roost.train.output.progress_output import ProgressStdout
 from roost.train.trainer import Trainer
 
 from .device import ScriptTask, environment, loaded

@@ -6,10 +6,10 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
-from roost.train import preload
-from roost.train.exit_cleanup import skip_operator_deregistration
-from roost.train.huge_pages import dense_mappings
-from roost.train.project_imports import ScriptProject
+from roost.train.process.exit_cleanup import skip_operator_deregistration
+from roost.train.project import preload
+from roost.train.project.project_imports import ScriptProject
+from roost.train.simulated.huge_pages import dense_mappings
 
 SMAPS = b"""\
 00400000-00800000 rw-p 00000000 00:00 0                                  [heap]

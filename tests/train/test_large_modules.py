@@ -9,14 +9,15 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.train import ModelMismatchError, checkpoint_file, load
-from roost.train.dtypes import BF16, cast, widen
-from roost.train.model_detection import as_model
-from roost.train.model_files import open_model, read_metadata
-from roost.train.tensors import BLOCK_SIZE, ArrayTensor
-from roost.train.torch_tensors import TorchTensor
+from roost.train import ModelMismatchError, load
+from roost.train.checkpoints import checkpoint_file
+from roost.train.diagnostics.unchanged_parameters import BF16_HINT, ROUNDED_AWAY_MESSAGE
+from roost.train.frameworks.model_detection import as_model
+from roost.train.frameworks.torch_tensors import TorchTensor
 from roost.train.trainer import Trainer
-from roost.train.unchanged_parameters import BF16_HINT, ROUNDED_AWAY_MESSAGE
+from roost.train.weights.dtypes import BF16, cast, widen
+from roost.train.weights.model_files import open_model, read_metadata
+from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor
 
 from .device import ScriptTask, environment
 
@@ -137,7 +138,9 @@ def test_a_strided_tensor_is_loaded_in_place(
     torch: Any, monkeypatch: pytest.MonkeyPatch, dtype: str, is_in_host_memory: bool
 ) -> None:
     """An accelerator is simulated by taking its code path on the CPU."""
-    monkeypatch.setattr("roost.train.torch_tensors._is_in_host_memory", lambda _: is_in_host_memory)
+    monkeypatch.setattr(
+        "roost.train.frameworks.torch_tensors._is_in_host_memory", lambda _: is_in_host_memory
+    )
     value = torch.zeros(301, 7, 129).to(getattr(torch, dtype)).permute(2, 0, 1)
     assert value.numel() > BLOCK_SIZE
     expected = np.random.default_rng(0).integers(-8, 8, tuple(value.shape)).astype(np.float32)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.train.repeat_detection import RepeatDetector
+from roost.train.diagnostics.repeat_detection import RepeatDetector
 
 from .device import ScriptTask, run
 

@@ -12,12 +12,16 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.train.errors import InvalidModelError, ModelMismatchError, NonFiniteError, UsageError
-from roost.train.local_tensors import LocalTensors
-from roost.train.model_detection import as_model
-from roost.train.model_files import read_model, write_model
-from roost.train.model_loading import load
-from roost.train.tensor_exchange import cast_to_base_dtypes, check_shapes_match, shared_tensors
+from roost.train.frameworks.model_detection import as_model
+from roost.train.frameworks.model_loading import load
 from roost.train.trainer import Trainer
+from roost.train.updates.local_tensors import LocalTensors
+from roost.train.updates.tensor_exchange import (
+    cast_to_base_dtypes,
+    check_shapes_match,
+    shared_tensors,
+)
+from roost.train.weights.model_files import read_model, write_model
 from sklearn.linear_model import LinearRegression, LogisticRegression, SGDClassifier
 from sklearn.neural_network import MLPClassifier
 from sklearn.pipeline import make_pipeline

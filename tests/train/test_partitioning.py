@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from roost.train.datasets.partitioning import dirichlet_partition, iid_partition, parse_shard
 from roost.train.errors import UsageError
-from roost.train.partitioning import dirichlet_partition, iid_partition, parse_shard
 from roost.train.trainer import Trainer
 
 from .device import ScriptTask

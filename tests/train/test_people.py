@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 from roost.train import split_by_person
+from roost.train.datasets.people import People
 from roost.train.errors import UsageError
-from roost.train.people import People
 from roost.train.trainer import Trainer
 
 from .device import environment

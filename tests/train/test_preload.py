@@ -141,7 +141,7 @@ def test_process_that_holds_a_gpu_is_not_forked(
     gpu = tmp_path / "gpu"
     gpu.write_text("")
     (libraries / "library.py").write_text(f"{LIBRARY}held = open({str(gpu)!r})\n")
-    start = f"import roost.train.preload as a\na._GPU_DEVICE_FILES = ({str(gpu)!r},)\n"
+    start = f"import roost.train.project.preload as a\na._GPU_DEVICE_FILES = ({str(gpu)!r},)\n"
     start += "from roost.train.__main__ import main\nmain()\n"
     (tmp_path / "start.py").write_text(start)
     command = str(tmp_path / "start.py")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.train.source_snapshots import Source, SourceSnapshot
+from roost.train.project.source_snapshots import Source, SourceSnapshot
 
 from .device import DEADLINE_S, ScriptTask, environment, loaded, run
 

@@ -8,10 +8,10 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.train.errors import InvalidModelError
-from roost.train.local_tensors import LocalTensors
-from roost.train.model_detection import as_model
-from roost.train.tensor_exchange import shared_tensors
+from roost.train.frameworks.model_detection import as_model
 from roost.train.trainer import Trainer
+from roost.train.updates.local_tensors import LocalTensors
+from roost.train.updates.tensor_exchange import shared_tensors
 
 from .device import ScriptTask, environment, loaded, run
 

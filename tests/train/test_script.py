@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 from roost.protocol.task.warnings import warnings_in
-from roost.train.progress_output import WARNINGS
+from roost.train.output.progress_output import WARNINGS
 
 from .device import ScriptTask, environment, loaded, run
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.train.partitioning import Subset
+from roost.train.datasets.partitioning import Subset
 from roost.train.trainer import Trainer
 
 from tests.train.device import ScriptTask, loaded

@@ -11,11 +11,18 @@ import msgpack
 import numpy as np
 import pytest
 from roost.protocol.round.update import parse_update
-from roost.train import checkpoint_file, model_files, stored_tensors
+from roost.train.checkpoints import checkpoint_file
 from roost.train.errors import NonFiniteError
-from roost.train.model_files import open_model, read_metadata, read_model, write_model, write_update
-from roost.train.tensors import BLOCK_SIZE, ArrayTensor, as_views, zeros
 from roost.train.trainer import Trainer
+from roost.train.weights import model_files, stored_tensors
+from roost.train.weights.model_files import (
+    open_model,
+    read_metadata,
+    read_model,
+    write_model,
+    write_update,
+)
+from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor, as_views, zeros
 
 from . import released_encoding as released
 from .device import ScriptTask, environment, loaded
@@ -173,8 +180,8 @@ def test_a_round_needs_only_a_few_blocks_of_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, kind: str
 ) -> None:
     """Covers a warm process, evaluation, a checkpoint, local tensors and scaling (PROG-060)."""
-    monkeypatch.setattr("roost.train.tensors.BLOCK_SIZE", 2**14)
-    monkeypatch.setattr("roost.train.topk.BLOCK_SIZE", 2**14)
+    monkeypatch.setattr("roost.train.weights.tensors.BLOCK_SIZE", 2**14)
+    monkeypatch.setattr("roost.train.updates.topk.BLOCK_SIZE", 2**14)
     monkeypatch.setattr(stored_tensors, "_MAX_SPOOL_MEMORY", 1000)
     model = {f"w{n}": np.ones((1000, 2000 // count), np.float32).T for n in range(count)}
     env = {"UPDATE_TYPE": kind, "STEPS": "2", "UPDATE_SCALE": "0.5", "SUM_DEVICES": "3"}
@@ -222,7 +229,8 @@ WARM_SCRIPT = """
 import os
 import numpy as np
 import roost.train as fl
-from roost.train import initial_model, stored_tensors
+from roost.train.weights import initial_model
+from roost.train.weights import stored_tensors
 
 initial_model._ALWAYS_SAVED_BYTES = stored_tensors._MAX_SPOOL_MEMORY = 1
 with open("starts", "a") as log:

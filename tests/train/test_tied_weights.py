@@ -8,7 +8,7 @@ import pytest
 from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.update import parse_update
 from roost.train import ModelMismatchError, UsageError, load
-from roost.train.model_detection import as_model
+from roost.train.frameworks.model_detection import as_model
 from roost.train.participation import Participation
 from roost.train.tasks import Task
 

@@ -8,10 +8,10 @@ from roost.coordinator.adapters.model_cache import ModelCache
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.secure_aggregation_total import read_total
 from roost.protocol.round.update import Update, parse_update
-from roost.train.model_detection import as_model
-from roost.train.model_files import Tensors, read_model, write_model
+from roost.train.frameworks.model_detection import as_model
 from roost.train.participation import Participation
 from roost.train.tasks import Task
+from roost.train.weights.model_files import Tensors, read_model, write_model
 
 from tests.support.tensor_files import quantize_model
 

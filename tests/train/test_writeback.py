@@ -6,8 +6,8 @@ import threading
 
 import numpy as np
 import pytest
-from roost.train import writeback
-from roost.train.model_files import read_model, write_model
+from roost.train.weights import writeback
+from roost.train.weights.model_files import read_model, write_model
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sync_file_range")
 

@@ -18,7 +18,7 @@ from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_m
 from roost.protocol.round.model import digest as digest_of
 from roost.protocol.round.tensorfile import make_header
 from roost.protocol.round.update import UpdateHeader
-from roost.train.model_files import write_update
+from roost.train.weights.model_files import write_update
 
 from tests.client_wasm.runner import Job, json_model, mount, random_layers, run, safetensors_model
 from tests.support.hypothesis_settings import examples

@@ -13,8 +13,8 @@ from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.model import digest as digest_of
-from roost.train.model_files import write_update
-from roost.train.tensor_exchange import quantize_deltas
+from roost.train.updates.tensor_exchange import quantize_deltas
+from roost.train.weights.model_files import write_update
 
 from tests.client_wasm.runner import (
     Job,

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from roost.protocol.round.floats import BF16, round_to, to_floats
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
-from roost.train.secure_aggregation import SecureAggregationInput
+from roost.train.updates.secure_aggregation import SecureAggregationInput
 
 from tests.coordinator.adapter_harness import AdapterHarness
 from tests.protocol.round.secure_mean import encode, secure_sum

@@ -18,8 +18,8 @@ from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.model import digest as digest_of
-from roost.train.model_files import write_update
-from roost.train.topk import ResidualStore, encode_top_k
+from roost.train.updates.topk import ResidualStore, encode_top_k
+from roost.train.weights.model_files import write_update
 
 from tests.client_wasm.runner import Job, mount, random_layers, run, safetensors_model
 

@@ -11,7 +11,7 @@ from roost.coordinator.core.events import RollbackRequested
 from roost.protocol.round.messages import Rollback
 from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.model_label import with_label
-from roost.train.ancestry import Ancestry
+from roost.train.weights.ancestry import Ancestry
 
 from tests.coordinator.core.test_experiments import begin, deliver, lively
 from tests.coordinator.world import World

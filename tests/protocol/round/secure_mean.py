@@ -9,7 +9,7 @@ from roost.protocol.round.secure_aggregation_total import read_total, total_to_d
 from roost.protocol.round.tensorfile import TensorEntry, read_layout, view
 from roost.sums.fixed_point import fixed_point_scale
 from roost.sums.masked_addition import Float32File, add
-from roost.train.secure_aggregation import SecureAggregationInput, write_contribution
+from roost.train.updates.secure_aggregation import SecureAggregationInput, write_contribution
 
 
 def encode(folder: Path, result: SecureAggregationInput, devices: int, **env: str) -> bytes:

@@ -12,7 +12,7 @@ from roost.protocol.round.secure_aggregation_extension import (
 )
 from roost.protocol.round.secure_aggregation_total import read_total
 from roost.train.errors import UsageError
-from roost.train.secure_aggregation import SecureAggregationInput
+from roost.train.updates.secure_aggregation import SecureAggregationInput
 from roost.wire.refusal import RejectedError
 
 from .secure_mean import encode, mean_changes, secure_sum

@@ -13,7 +13,7 @@ from roost.protocol.round.secure_aggregation_total import (
 )
 from roost.protocol.round.tensorfile import TensorEntry, read_layout, view
 from roost.sums.fixed_point import fixed_point_scale
-from roost.train.secure_aggregation import SecureAggregationInput, write_contribution
+from roost.train.updates.secure_aggregation import SecureAggregationInput, write_contribution
 from roost.wire.refusal import RejectedError
 
 from tests.sums.program import run

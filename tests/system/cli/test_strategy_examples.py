@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 from roost.site.state_dir import StateDir
-from roost.train.partitioning import person_partition
+from roost.train.datasets.partitioning import person_partition
 from safetensors.numpy import load_file
 
 from tests.support.cli import start, up

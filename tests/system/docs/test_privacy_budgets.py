@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.site.state_dir import StateDir, lock_holder_pid
-from roost.train.model_files import write_model
+from roost.train.weights.model_files import write_model
 
 from tests.support.cli import kill_outright, up
 from tests.support.ports import free_port

@@ -16,7 +16,7 @@ from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.protocol.round.model import digest
 from roost.simulation import load_runs
 from roost.site.state_dir import StateDir
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 from benchmarks.simulation.dataset import fashion_mnist_folder
 from tests.support.cli import CommandResult, up

@@ -16,8 +16,9 @@ import os
 import sys
 
 from roost.train._aliases import ALIASES
-from roost.train.caching import cache
-from roost.train.debugging import set_up_debugging
+from roost.train.datasets.label_statistics import class_shares
+from roost.train.datasets.people import split_by_person
+from roost.train.datasets.table_split import split_table
 from roost.train.errors import (
     InvalidModelError,
     ModelMismatchError,
@@ -25,13 +26,12 @@ from roost.train.errors import (
     TrainError,
     UsageError,
 )
-from roost.train.label_statistics import class_shares
-from roost.train.model_loading import load
-from roost.train.people import split_by_person
-from roost.train.progress_output import ProgressStdout
-from roost.train.project_sources import PROJECT_SOURCES
+from roost.train.frameworks.model_loading import load
+from roost.train.output.progress_output import ProgressStdout
+from roost.train.process.debugging import set_up_debugging
+from roost.train.project.project_sources import PROJECT_SOURCES
 from roost.train.serving import serve
-from roost.train.table_split import split_table
+from roost.train.simulated.caching import cache
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
 from roost.train.tracebacks import print_script_traceback

@@ -20,20 +20,32 @@ from types import ModuleType
 from typing import NoReturn
 
 from roost.train import _trainer
-from roost.train.debugging import ignore_breakpoints
-from roost.train.exit_cleanup import finalize_objects_since_fork, skip_operator_deregistration
-from roost.train.loaded_fork import TEMPLATE_VARIABLE, fork_after_loading, record_load_time
-from roost.train.module_changes import ModuleChangeDetector
-from roost.train.output_suppression import OUTPUT_SUPPRESSOR
-from roost.train.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
-from roost.train.progress_output import ProgressStdout, TrackedStderr
-from roost.train.project_imports import ScriptProject
-from roost.train.project_sources import MAIN, PROJECT_SOURCES, SOURCES_VARIABLE, compile_source
-from roost.train.restart import RESTARTED_VARIABLE, ProcessStart
+from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.progress_output import ProgressStdout, TrackedStderr
+from roost.train.process.debugging import ignore_breakpoints
+from roost.train.process.exit_cleanup import (
+    finalize_objects_since_fork,
+    skip_operator_deregistration,
+)
+from roost.train.process.module_changes import ModuleChangeDetector
+from roost.train.process.restart import RESTARTED_VARIABLE, ProcessStart
+from roost.train.project.preload import ImportRecorder, fork_task, is_fork_unsafe, preload_imports
+from roost.train.project.project_imports import ScriptProject
+from roost.train.project.project_sources import (
+    MAIN,
+    PROJECT_SOURCES,
+    SOURCES_VARIABLE,
+    compile_source,
+)
+from roost.train.project.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.reused_worker import REUSE_VARIABLE, serve_devices
-from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.seeds import seed_all, seed_of
-from roost.train.site_permissions import watch_site_permissions
+from roost.train.simulated.loaded_fork import (
+    TEMPLATE_VARIABLE,
+    fork_after_loading,
+    record_load_time,
+)
+from roost.train.simulated.site_permissions import watch_site_permissions
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
 from roost.train.tracebacks import print_script_traceback
@@ -110,7 +122,7 @@ def _preload(script: Path, source: bytes, project: ScriptProject) -> bool:
 def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> None:
     """Run the script in a new process for each request of `roost try`, and never return."""
     if sys.platform != "win32":
-        from roost.train.fork_server import ForkServer  # noqa: PLC0415 - Windows cannot fork
+        from roost.train.simulated.fork_server import ForkServer  # noqa: PLC0415 - Windows cannot fork
 
         gc.disable()  # Modules live forever, and scanning them takes a fifth of the import time.
         is_preloaded = _preload(script, source, project)

@@ -8,43 +8,90 @@ from typing import Final
 from roost.train._alias_hook import Aliases
 
 _MODULES: Final = {
-    "ahead": "preload",
+    "ahead": "project.preload",
     "beginning": "task_setup",
-    "exchange": "tensor_exchange",
-    "files": "model_files",
-    "finalizers": "exit_cleanup",
-    "joining": "script_analysis",
-    "kept_layers": "local_tensors",
-    "labels": "label_statistics",
-    "largest": "topk",
-    "layers": "keras_flax",
-    "loading": "model_loading",
-    "measured": "running_stats",
-    "models": "model_detection",
-    "outdated": "module_changes",
-    "owners": "reference_check",
-    "parts": "partitioning",
-    "printing": "progress_output",
-    "private_steps": "dp_sgd",
-    "probe_modes": "dp_probe_modes",
-    "probe_rows": "dp_probe_rows",
-    "probe_steps": "dp_probe_steps",
-    "repeats": "repeat_detection",
-    "row_independence": "dp_row_independence",
-    "sample_gradients": "per_sample_gradients",
-    "silence": "output_suppression",
-    "sources": "project_imports",
-    "states": "checkpoint_state",
-    "totals": "secure_aggregation",
-    "unchanged": "unchanged_parameters",
-    "variables": "model_binding",
+    "exchange": "updates.tensor_exchange",
+    "files": "weights.model_files",
+    "finalizers": "process.exit_cleanup",
+    "joining": "project.script_analysis",
+    "kept_layers": "updates.local_tensors",
+    "labels": "datasets.label_statistics",
+    "largest": "updates.topk",
+    "layers": "frameworks.keras_flax",
+    "loading": "frameworks.model_loading",
+    "measured": "frameworks.running_stats",
+    "models": "frameworks.model_detection",
+    "outdated": "process.module_changes",
+    "owners": "diagnostics.reference_check",
+    "parts": "datasets.partitioning",
+    "printing": "output.progress_output",
+    "private_steps": "dp.dp_sgd",
+    "probe_modes": "dp.dp_probe_modes",
+    "probe_rows": "dp.dp_probe_rows",
+    "probe_steps": "dp.dp_probe_steps",
+    "repeats": "diagnostics.repeat_detection",
+    "row_independence": "dp.dp_row_independence",
+    "sample_gradients": "dp.per_sample_gradients",
+    "silence": "output.output_suppression",
+    "sources": "project.project_imports",
+    "states": "checkpoints.checkpoint_state",
+    "totals": "updates.secure_aggregation",
+    "unchanged": "diagnostics.unchanged_parameters",
+    "variables": "frameworks.model_binding",
 }
+_MOVED: Final = {
+    "checkpoints": (
+        "checkpoint_file", "checkpoint_pickle", "checkpoint_state",
+    ),
+    "datasets": (
+        "label_statistics", "partitioning", "people",
+    ),
+    "diagnostics": (
+        "reference_check", "repeat_detection", "reseed_detection", "shard_agreement",
+        "unchanged_parameters",
+    ),
+    "dp": (
+        "dp_probe_modes", "dp_probe_rows", "dp_probe_steps", "dp_row_independence", "dp_sgd",
+        "per_sample_gradients", "private_round",
+    ),
+    "frameworks": (
+        "arrays", "base_model", "hugging_face", "keras_flax", "model", "model_binding",
+        "model_detection", "model_loading", "peft_adapters", "pytorch", "pytrees", "running_stats",
+        "scikit", "torch_tensors",
+    ),
+    "output": (
+        "output_suppression", "progress_output",
+    ),
+    "process": (
+        "debugging", "exit_cleanup", "module_changes", "restart", "setup_files", "setup_inputs",
+    ),
+    "project": (
+        "preload", "project_imports", "project_sources", "provenance", "script_analysis",
+        "source_snapshots",
+    ),
+    "simulated": (
+        "caching", "call_fingerprint", "client_access", "fork_server", "huge_pages", "loaded_fork",
+    ),
+    "updates": (
+        "local_tensors", "quantization", "secure_aggregation", "tensor_exchange", "topk",
+    ),
+    "weights": (
+        "ancestry", "base_verification", "dtypes", "initial_model", "model_files", "stored_tensors",
+        "tensors", "writeback",
+    ),
+}  # fmt: skip
+"""The modules of each subpackage that were released at the top level."""
+_MODULES.update({name: f"{group}.{name}" for group, names in _MOVED.items() for name in names})
+_MODULES["stored_sources"] = "project.project_sources"
 _NAMES: Final = {
-    "arrays": {"read": "to_numpy", "written": "assign_array"},
-    "checkpoint_file": {"training_of": "training_run_digest"},
-    "checkpoint_state": {"State": "StateAccessors", "generators": "random_generator_states"},
-    "dp_row_independence": {"RowIndependence": "RowIndependenceCheck"},
-    "dp_sgd": {
+    "frameworks.arrays": {"read": "to_numpy", "written": "assign_array"},
+    "checkpoints.checkpoint_file": {"training_of": "training_run_digest"},
+    "checkpoints.checkpoint_state": {
+        "State": "StateAccessors",
+        "generators": "random_generator_states",
+    },
+    "dp.dp_row_independence": {"RowIndependence": "RowIndependenceCheck"},
+    "dp.dp_sgd": {
         "OTHERWISE": "UNTRACKED_CHANGE_MESSAGE",
         "Steps": "DpSgdSteps",
         "check_possible": "check_dp_supported",
@@ -57,18 +104,21 @@ _NAMES: Final = {
         "NotFinite": "NonFiniteError",
         "WrongModel": "ModelMismatchError",
     },
-    "exit_cleanup": {"run_finalizers": "finalize_objects_since_fork"},
-    "local_tensors": {"Kept": "LocalTensors", "kept_folder": "local_tensors_folder"},
-    "model": {"Model.faults": "diagnose_unchanged", "Model.measured": "evaluation_context"},
-    "model_binding": {
+    "process.exit_cleanup": {"run_finalizers": "finalize_objects_since_fork"},
+    "updates.local_tensors": {"Kept": "LocalTensors", "kept_folder": "local_tensors_folder"},
+    "frameworks.model": {
+        "Model.faults": "diagnose_unchanged",
+        "Model.measured": "evaluation_context",
+    },
+    "frameworks.model_binding": {
         "ModelVariableBinding.now": "current",
         "ModelVariableBinding.put": "rebind",
         "Place": "ModelVariableBinding",
         "caller": "caller_frame",
     },
-    "model_detection": {"is_module": "is_torch_module"},
-    "module_changes": {"LoadedFiles": "ModuleChangeDetector"},
-    "output_suppression": {
+    "frameworks.model_detection": {"is_module": "is_torch_module"},
+    "process.module_changes": {"LoadedFiles": "ModuleChangeDetector"},
+    "output.output_suppression": {
         "OutputSuppressor.end_for_errors": "restore_stderr",
         "SILENCE": "OUTPUT_SUPPRESSOR",
         "Silence": "OutputSuppressor",
@@ -83,14 +133,14 @@ _NAMES: Final = {
         "Participation.travelling": "shared_tensors",
         "measure": "run_evaluation",
     },
-    "partitioning": {
+    "datasets.partitioning": {
         "Part": "Subset",
         "parse_part": "parse_shard",
         "take_part": "iid_partition",
         "take_unlike_part": "dirichlet_partition",
     },
-    "per_sample_gradients": {"ONE_BATCH": "ONE_BATCH_MESSAGE"},
-    "preload": {
+    "dp.per_sample_gradients": {"ONE_BATCH": "ONE_BATCH_MESSAGE"},
+    "project.preload": {
         "ImportRecorder.repeat": "replay",
         "ImportRecorder.tell": "record",
         "Imports": "ImportRecorder",
@@ -106,35 +156,41 @@ _NAMES: Final = {
         "normal": "secure_normal",
         "not_private": "not_private_message",
     },
-    "private_round": {
+    "dp.private_round": {
         "Batches": "PrivateLoader",
         "PrivateParticipation.give_measurement": "submit_evaluation",
         "PrivateParticipation.hand_in": "submit_update",
         "PrivateParticipation.measure_base": "evaluate_base",
     },
-    "progress_output": {
+    "output.progress_output": {
         "Complaints": "TrackedStderr",
         "Printing": "ProgressStdout",
         "ProgressStdout.take_warnings": "capture_warnings",
         "count": "report_counters",
     },
-    "project_imports": {"Project": "ScriptProject", "imported": "imported_modules"},
-    "pytorch": {
+    "project.project_imports": {"Project": "ScriptProject", "imported": "imported_modules"},
+    "frameworks.pytorch": {
         "TorchModel.faults": "diagnose_unchanged",
         "TorchModel.measured": "evaluation_context",
     },
-    "pytrees": {"Put": "Rebind", "PytreeModel.faults": "diagnose_unchanged"},
-    "reference_check": {"is_nobodys": "is_unreferenced"},
-    "repeat_detection": {"RepeatDetector.has": "record_and_compare", "Repeats": "RepeatDetector"},
-    "running_stats": {"is_measured": "is_running_stat"},
-    "scikit": {
+    "frameworks.pytrees": {"Put": "Rebind", "PytreeModel.faults": "diagnose_unchanged"},
+    "diagnostics.reference_check": {"is_nobodys": "is_unreferenced"},
+    "diagnostics.repeat_detection": {
+        "RepeatDetector.has": "record_and_compare",
+        "Repeats": "RepeatDetector",
+    },
+    "frameworks.running_stats": {"is_measured": "is_running_stat"},
+    "frameworks.scikit": {
         "check_goes_on": "check_warm_start",
         "is_fresh": "is_unfitted",
         "leave": "restore_partial_fit",
         "when_fitted": "on_first_fit",
     },
-    "script_analysis": {"LINES": "INTEGRATION_HINT", "may_join": "may_join_round"},
-    "secure_aggregation": {"Contribution": "SecureAggregationInput", "share_of": "compact_weight"},
+    "project.script_analysis": {"LINES": "INTEGRATION_HINT", "may_join": "may_join_round"},
+    "updates.secure_aggregation": {
+        "Contribution": "SecureAggregationInput",
+        "share_of": "compact_weight",
+    },
     "steps": {"METRIC": "STEPS_METRIC", "Steps": "StepBudget"},
     "tasks": {
         "Control": "NextTaskSocket",
@@ -145,7 +201,7 @@ _NAMES: Final = {
         "TaskSource.are_given": "has_tasks",
         "Tasks": "TaskSource",
     },
-    "tensor_exchange": {
+    "updates.tensor_exchange": {
         "LESS": "ROUNDING_MARGIN",
         "check_first": "check_initial_model",
         "check_fit": "check_shapes_match",
@@ -156,13 +212,13 @@ _NAMES: Final = {
         "reaches_border": "is_f16_saturated",
         "travelling": "shared_tensors",
     },
-    "topk": {"Largest": "TopKUpdate", "Rest": "ResidualStore", "largest": "encode_top_k"},
+    "updates.topk": {"Largest": "TopKUpdate", "Rest": "ResidualStore", "largest": "encode_top_k"},
     "tracebacks": {"show": "print_script_traceback"},
     "trainer": {
         "Settings.check_heeded": "check_algorithm_settings_read",
         "Trainer.go_on_with": "replace_model",
     },
-    "unchanged_parameters": {
+    "diagnostics.unchanged_parameters": {
         "ANOTHER": "OTHER_MODEL_HINT",
         "Faults": "UnchangedDiagnosis",
         "RESUMED": "RESUMED_HINT",

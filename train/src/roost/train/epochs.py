@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from roost.train import checkpoint_file
-from roost.train.checkpoint_state import StateAccessors, random_generator_states
+from roost.train.checkpoints import checkpoint_file
+from roost.train.checkpoints.checkpoint_state import StateAccessors, random_generator_states
 from roost.train.errors import UsageError
-from roost.train.progress_output import report_counters, warn
+from roost.train.output.progress_output import report_counters, warn
 from roost.train.tasks import Task
 
 # Limit SD card wear: short runs write nothing, and long ones average at most 200 kB/s.

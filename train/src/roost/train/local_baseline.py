@@ -6,11 +6,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from roost.train.errors import TrainError
-from roost.train.model_files import open_model, write_model
+from roost.train.output.progress_output import warn
 from roost.train.participation import Participation
-from roost.train.progress_output import warn
 from roost.train.tasks import LOCAL_BASELINE, LocalStep
-from roost.train.tensors import Views
+from roost.train.weights.model_files import open_model, write_model
+from roost.train.weights.tensors import Views
 
 
 class LocalParticipation(Participation):

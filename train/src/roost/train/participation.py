@@ -11,26 +11,35 @@ from functools import partial
 from typing import Any
 
 import numpy as np
-from roost.train.base_model import BaseModel
-from roost.train.base_verification import verify_base
-from roost.train.dtypes import BF16
+from roost.train.diagnostics.repeat_detection import RepeatDetector
+from roost.train.diagnostics.reseed_detection import warn_if_reseeded
+from roost.train.diagnostics.unchanged_parameters import (
+    BF16_HINT,
+    ROUNDED_AWAY_MESSAGE,
+    find_unchanged,
+    format_names,
+    is_rounded_away,
+    quick_checksum,
+)
 from roost.train.errors import UsageError
-from roost.train.hugging_face import ADAPTER_CONFIG
-from roost.train.local_tensors import LocalTensors, local_tensors_folder
-from roost.train.model import Model
-from roost.train.model_files import open_model, read_metadata, write_model, write_update
-from roost.train.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.frameworks.base_model import BaseModel
+from roost.train.frameworks.hugging_face import ADAPTER_CONFIG
+from roost.train.frameworks.model import Model
+from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.progress_output import warn
 from roost.train.privacy import DP_SGD
-from roost.train.progress_output import warn
-from roost.train.provenance import PROVENANCE, report_objective, report_provenance
-from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
-from roost.train.repeat_detection import RepeatDetector
-from roost.train.reseed_detection import warn_if_reseeded
-from roost.train.secure_aggregation import SecureAggregationInput, listed_frozen, write_contribution
+from roost.train.project.provenance import PROVENANCE, report_objective, report_provenance
 from roost.train.seeds import seed_all
 from roost.train.steps import STEPS_METRIC
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task
-from roost.train.tensor_exchange import (
+from roost.train.updates.local_tensors import LocalTensors, local_tensors_folder
+from roost.train.updates.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
+from roost.train.updates.secure_aggregation import (
+    SecureAggregationInput,
+    listed_frozen,
+    write_contribution,
+)
+from roost.train.updates.tensor_exchange import (
     check_classes,
     check_frozen,
     check_keep_frozen,
@@ -42,16 +51,11 @@ from roost.train.tensor_exchange import (
     deduplicate_tied,
     shared_tensors,
 )
-from roost.train.tensors import AnyTensors, Array, Tensor, Views, as_views, map_blocks
-from roost.train.topk import ResidualStore, stream_top_k
-from roost.train.unchanged_parameters import (
-    BF16_HINT,
-    ROUNDED_AWAY_MESSAGE,
-    find_unchanged,
-    format_names,
-    is_rounded_away,
-    quick_checksum,
-)
+from roost.train.updates.topk import ResidualStore, stream_top_k
+from roost.train.weights.base_verification import verify_base
+from roost.train.weights.dtypes import BF16
+from roost.train.weights.model_files import open_model, read_metadata, write_model, write_update
+from roost.train.weights.tensors import AnyTensors, Array, Tensor, Views, as_views, map_blocks
 
 EvaluateFunction = Callable[[], Mapping[str, Any]]
 

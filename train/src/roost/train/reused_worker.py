@@ -16,11 +16,11 @@ from itertools import count, takewhile
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from roost.train.caching import ACTIVE_CACHES, LoaderCache
-from roost.train.layer_mounts import mount_layer
-from roost.train.leftovers import close_logs, files_open_for_writing, stop_child_processes
-from roost.train.progress_output import ProgressStdout, reset_progress
-from roost.train.project_imports import ScriptProject
+from roost.train.output.progress_output import ProgressStdout, reset_progress
+from roost.train.process.leftovers import close_logs, files_open_for_writing, stop_child_processes
+from roost.train.project.project_imports import ScriptProject
+from roost.train.simulated.caching import ACTIVE_CACHES, LoaderCache
+from roost.train.simulated.layer_mounts import mount_layer
 from roost.train.tasks import NextTaskSocket
 from roost.train.trainer import Trainer
 
@@ -33,7 +33,7 @@ def serve_devices(run: Callable[[], None], trainer: Trainer, project: ScriptProj
     """Run the script for the task in the environment, then for each on the control socket."""
     control = NextTaskSocket(int(os.environ.pop("ROOST_CONTROL")))
 
-    library = Path(str(sys.modules["roost.train"].__file__)).parent
+    library = Path(__file__).parent
 
     @cache
     def is_own(file: str | None) -> bool:

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from roost.train.errors import UsageError
-from roost.train.model_files import read_metadata
 from roost.train.tasks import TaskSource
+from roost.train.weights.model_files import read_metadata
 
 Predictor = Callable[[Any], object]
 

@@ -4,10 +4,10 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 import numpy as np
-from roost.train.dtypes import BF16, is_float, widen
 from roost.train.errors import UsageError
-from roost.train.progress_output import warn
-from roost.train.tensors import Array, Tensor, Views, as_views, map_blocks, to_arrays
+from roost.train.output.progress_output import warn
+from roost.train.weights.dtypes import BF16, is_float, widen
+from roost.train.weights.tensors import Array, Tensor, Views, as_views, map_blocks, to_arrays
 
 Batch = TypeVar("Batch")
 

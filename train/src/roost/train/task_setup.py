@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import NoReturn
 
 from roost.train.errors import UsageError
-from roost.train.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.privacy import not_private_message, write_cost
-from roost.train.project_imports import ScriptProject
+from roost.train.project.project_imports import ScriptProject
+from roost.train.project.script_analysis import may_join_round
 from roost.train.ranks import has_several_ranks
-from roost.train.script_analysis import may_join_round
 from roost.train.tasks import Task, TaskSource
 
 _NOT_PRIVATE_MESSAGE = "this request adds no noise: submit it with --epsilon"

@@ -17,13 +17,13 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from roost.train.ancestry import Ancestry
 from roost.train.errors import TrainError, UsageError
-from roost.train.model_files import read_metadata
 from roost.train.privacy import DP_SGD, DpSgdSettings
 from roost.train.ranks import is_under_torchrun
 from roost.train.seeds import seed_of
 from roost.train.steps import StepBudget
+from roost.train.weights.ancestry import Ancestry
+from roost.train.weights.model_files import read_metadata
 
 DIAGNOSED_VARIABLE = "ROOST_DIAGNOSED"
 """Set in a simulation whose earlier tasks have already checked the script for common mistakes."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from types import TracebackType
 
 from roost.train.errors import TrainError, UsageError
-from roost.train.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
 
 _PACKAGE_DIR = str(Path(__file__).parent)
 _BREAKPOINT_MESSAGE = (

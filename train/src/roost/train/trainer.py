@@ -18,44 +18,44 @@ from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
-from roost.train.checkpoint_state import StateAccessors, state_of, state_of_estimator
-from roost.train.client_access import notify_access
-from roost.train.epochs import Checkpoint, iterate_epochs
-from roost.train.errors import UsageError
-from roost.train.initial_model import InitialModel
-from roost.train.local_baseline import LocalParticipation
-from roost.train.local_tensors import local_tensors_folder
-from roost.train.model import Model
-from roost.train.model_binding import ModelVariableBinding, caller_frame
-from roost.train.model_detection import as_model, is_torch_module
-from roost.train.output_suppression import OUTPUT_SUPPRESSOR
-from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
-from roost.train.partitioning import (
+from roost.train.checkpoints.checkpoint_state import StateAccessors, state_of, state_of_estimator
+from roost.train.datasets.partitioning import (
     dirichlet_owners,
     dirichlet_partition,
     iid_partition,
     parse_shard,
     person_partition,
 )
-from roost.train.private_round import PrivateLoader, PrivateParticipation
-from roost.train.progress_output import reset_progress, warn
-from roost.train.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES, PROJECT_VARIABLE
-from roost.train.pytrees import is_tree
-from roost.train.ranks import is_primary_rank
-from roost.train.reference_check import is_unreferenced
-from roost.train.scikit import (
+from roost.train.diagnostics.reference_check import is_unreferenced
+from roost.train.diagnostics.shard_agreement import warn_if_devices_disagree
+from roost.train.dp.private_round import PrivateLoader, PrivateParticipation
+from roost.train.epochs import Checkpoint, iterate_epochs
+from roost.train.errors import UsageError
+from roost.train.frameworks.model import Model
+from roost.train.frameworks.model_binding import ModelVariableBinding, caller_frame
+from roost.train.frameworks.model_detection import as_model, is_torch_module
+from roost.train.frameworks.pytrees import is_tree
+from roost.train.frameworks.scikit import (
     check_warm_start,
     is_estimator,
     is_unfitted,
     on_first_fit,
     restore_partial_fit,
 )
-from roost.train.setup_files import SetupFiles
-from roost.train.setup_inputs import SetupInputs
-from roost.train.shard_agreement import warn_if_devices_disagree
-from roost.train.site_permissions import DATA_FOLDERS
+from roost.train.local_baseline import LocalParticipation
+from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.progress_output import reset_progress, warn
+from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
+from roost.train.process.setup_files import SetupFiles
+from roost.train.process.setup_inputs import SetupInputs
+from roost.train.project.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES, PROJECT_VARIABLE
+from roost.train.ranks import is_primary_rank
+from roost.train.simulated.client_access import notify_access
+from roost.train.simulated.site_permissions import DATA_FOLDERS
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
-from roost.train.tensors import as_views
+from roost.train.updates.local_tensors import local_tensors_folder
+from roost.train.weights.initial_model import InitialModel
+from roost.train.weights.tensors import as_views
 
 Data = TypeVar("Data")
 Measuring = TypeVar("Measuring", bound=EvaluateFunction)

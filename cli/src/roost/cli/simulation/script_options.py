@@ -15,7 +15,7 @@ from typing import Final, Self
 
 import click
 from roost.cli.help_sections import SectionedCommand
-from roost.train.project_imports import imported_modules
+from roost.train.project.project_imports import imported_modules
 
 NOTES: Final = "roost.script_option_notes"
 """The key in the context's `meta` for the notes on ambiguous options."""

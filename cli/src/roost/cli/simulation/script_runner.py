@@ -19,7 +19,7 @@ from roost.simulation.round_failures import explain_failure, invited_devices, ro
 from roost.simulation.runner import SimulationRun, start_simulation
 from roost.simulation.runs.record import RunJournal
 from roost.site.state_dir import StateDir
-from roost.train.progress_output import PRINTED
+from roost.train.output.progress_output import PRINTED
 
 
 def run_simulation(

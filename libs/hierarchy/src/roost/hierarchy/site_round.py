@@ -57,8 +57,8 @@ from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.protocol.round.update import BASE
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables import TableError, combine_table_summaries
-from roost.train.base_verification import loaded_digest
-from roost.train.tensors import as_views
+from roost.train.weights.base_verification import loaded_digest
+from roost.train.weights.tensors import as_views
 from roost.wire.ids import derive_id
 
 _EVALUATION_MODEL = "from-above"

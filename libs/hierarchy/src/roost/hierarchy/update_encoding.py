@@ -15,11 +15,11 @@ from roost.protocol.round.non_trainable import (
     find_non_trainable,
 )
 from roost.protocol.round.tensorfile import UPDATE_DTYPES
-from roost.train.dtypes import widen
-from roost.train.model_files import open_model, write_update
-from roost.train.quantization import QUANTIZED_TYPES, stream_deltas
-from roost.train.tensors import Views, as_views, map_blocks, zeros
-from roost.train.topk import stream_top_k
+from roost.train.updates.quantization import QUANTIZED_TYPES, stream_deltas
+from roost.train.updates.topk import stream_top_k
+from roost.train.weights.dtypes import widen
+from roost.train.weights.model_files import open_model, write_update
+from roost.train.weights.tensors import Views, as_views, map_blocks, zeros
 
 _TOP: Final = "topk:"
 

@@ -31,8 +31,8 @@ from roost.simulation.definition_source import (
 from roost.simulation.session_state import library_settings
 from roost.simulation.sources import Sources, with_imports
 from roost.simulation.value_source import can_pickle, container_ids, import_origin, literal_source
-from roost.train.call_fingerprint import global_names, string_constants
 from roost.train.frozen_values import freeze
+from roost.train.simulated.call_fingerprint import global_names, string_constants
 
 
 def function_sources(function: Callable[[], object]) -> tuple[str, Sources]:

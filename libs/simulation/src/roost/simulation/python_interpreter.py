@@ -16,7 +16,7 @@ from roost.client.errors import UsageError
 # Run in the script's interpreter to check that `roost.train` and its dependencies import.
 _PROBE = "import msgpack, numpy, safetensors, roost.train"
 # Earlier releases lack this module, and cannot run on the pool of workers.
-_CURRENT_PROBE = f"{_PROBE}.layer_mounts"
+_CURRENT_PROBE = f"{_PROBE}.simulated.layer_mounts"
 _PROBE_S = 60.0
 
 

@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from roost.client.errors import UsageError
-from roost.train.project_imports import imported_modules
+from roost.train.project.project_imports import imported_modules
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Decoding of a total's extension: wide fixed-point changes, exact counts and named metrics.
 
-Rules UPDATE-019 to UPDATE-022 define the layout. `roost.train.secure_aggregation` and the training
-guest write it, so none of these constants can change without a new magic number.
+Rules UPDATE-019 to UPDATE-022 define the layout. `roost.train.updates.secure_aggregation` and the
+training guest write it, so none of these constants can change without a new magic number.
 """
 
 import zlib

@@ -24,7 +24,7 @@ from roost.simulation.runs.record import (
     read_record,
 )
 from roost.site.state_dir import StateDir
-from roost.train.model_files import read_model
+from roost.train.weights.model_files import read_model
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,7 @@ from roost.simulation.workers.shortcuts import (
 from roost.simulation.workers.spot_check import have_same_tensors
 from roost.simulation.workers.staging import Execute, StagingArea
 from roost.site.state_dir import StateDir
-from roost.train.loaded_fork import LOAD_TIME_FILE
+from roost.train.simulated.loaded_fork import LOAD_TIME_FILE
 
 _SLOW_LOAD_S: Final = 0.2
 _DIAGNOSTICS: Final = (".last", ".seeds")
@@ -101,8 +101,8 @@ class LocalWorkers:
             return result
         if self._simulation.is_reusable:
             try:
-                if (result := self._run_reused(task, control)) is not None:
-                    return result
+                if (reused := self._run_reused(task, control)) is not None:
+                    return reused
             except LayerNeededError:
                 self._writes_files = True
                 return self._run(task, control)

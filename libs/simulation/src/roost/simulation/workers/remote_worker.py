@@ -22,7 +22,7 @@ from roost.simulation.workers.device_files import changed_paths
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
 from roost.simulation.workers.local_workers import LocalWorkers
 from roost.site.state_dir import StateDir
-from roost.train.project_sources import is_installed
+from roost.train.project.project_sources import is_installed
 
 _FOLDER_PREFIX: Final = "roost-worker-"
 _NODE_VARIABLES: Final = frozenset(

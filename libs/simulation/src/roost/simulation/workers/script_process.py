@@ -1,4 +1,4 @@
-"""The client of `roost.train.fork_server`, which starts a training script's processes."""
+"""The client of `roost.train.simulated.fork_server`, which starts a training script's processes."""
 
 import json
 import os

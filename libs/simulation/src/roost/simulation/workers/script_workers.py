@@ -40,9 +40,9 @@ from roost.simulation.script_output_files import (
 )
 from roost.simulation.workers.script_process import ForkServerProcess, RequestFork, ScriptProcess
 from roost.site.state_dir import StateDir
-from roost.train.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
+from roost.train.project.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
 from roost.train.reused_worker import REUSE_VARIABLE
-from roost.train.site_permissions import PERMISSIONS_VARIABLE
+from roost.train.simulated.site_permissions import PERMISSIONS_VARIABLE
 
 _MB: Final = 1024 * 1024
 _DISPLAY_VARIABLES: Final = ("DISPLAY", "WAYLAND_DISPLAY")

@@ -16,8 +16,8 @@ from roost.simulation.workers.device_files import changed_paths
 from roost.simulation.workers.interface import WorkerLostError
 from roost.simulation.workers.script_process import RequestFork, ScriptProcess
 from roost.simulation.workers.script_workers import ScriptWorker, ScriptWorkers, stage_task
-from roost.train.loaded_fork import RELAY_VARIABLE, TEMPLATE_VARIABLE
 from roost.train.reused_worker import LEFTOVER_FILE, REUSE_VARIABLE
+from roost.train.simulated.loaded_fork import RELAY_VARIABLE, TEMPLATE_VARIABLE
 
 
 class UnsafeShortcutError(Exception):

@@ -15,7 +15,7 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunRequest
 from roost.simulation.file_sets import Files, read_files, write_files
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl
-from roost.train.loaded_fork import LOAD_TIME_FILE
+from roost.train.simulated.loaded_fork import LOAD_TIME_FILE
 from roost.wire.message import MAX_SECONDS
 
 _PROGRESS_INTERVAL_S: Final = 0.5

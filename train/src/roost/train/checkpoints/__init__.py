@@ -1,0 +1,1 @@
+"""The checkpoints from which an epoch loop resumes."""

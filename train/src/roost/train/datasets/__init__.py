@@ -1,0 +1,1 @@
+"""Partitions, splits and statistics of training data."""

@@ -1,0 +1,1 @@
+"""Detection of common mistakes in training scripts."""

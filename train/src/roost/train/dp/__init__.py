@@ -1,0 +1,1 @@
+"""Differential privacy: DP-SGD and the checks of its assumptions."""

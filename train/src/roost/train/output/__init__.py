@@ -1,0 +1,1 @@
+"""A script's printed output: progress, warnings and their suppression."""

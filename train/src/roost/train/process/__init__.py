@@ -1,0 +1,1 @@
+"""The lifetime of a script's process: restarts, debugging and exit."""

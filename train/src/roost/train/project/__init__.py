@@ -1,0 +1,1 @@
+"""A script's own source files: loading, snapshots, analysis and provenance."""

@@ -1,0 +1,1 @@
+"""The selection and encoding of an update."""

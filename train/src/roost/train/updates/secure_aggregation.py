@@ -1,0 +1,301 @@
+"""Encoding of a device's input to secure aggregation (rules UPDATE-015 ff.).
+
+The file starts with the compact encoding, which every release writes. If the task sets
+`SUM_DEVICES`, the extension follows: wide fixed-point changes, a table of metrics and a trailer.
+The wide encoding, which `SUM_ENCODING` selects, drops the compact changes and the frozen tensors.
+`roost.protocol.round.secure_aggregation_total` decodes the sum of these files.
+"""
+
+import json
+import math
+import operator
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import BinaryIO
+
+import numpy as np
+from roost.train.errors import UsageError
+from roost.train.weights.tensors import AnyTensors, Array, as_tensor, subtract
+
+_MAX_SAMPLES = 1_000_000_000
+_COMPACT_CAP = 65_536
+_COMPACT_METRICS = (("loss", 16.0), ("accuracy", 1.0))
+"""The metrics of the compact encoding, each with its largest value."""
+_NUM_SAMPLES = "num_samples"
+_CHUNK = 32_768
+
+_MAX_DEVICES = 2_000
+_MIN_BITS = 71
+"""Bits from 10 million rows times a change of 1e4 down to 1e-5 of 10 rows times 1e-6."""
+_MIN_TOP = 37
+_PRECISION_BITS = 17
+"""A value of at least 2**17 steps is rounded by less than 1e-5 of itself."""
+
+_DIGIT_BITS = 13
+"""The sum of 2,000 digits is below 2**24, so float32 holds it exactly."""
+_COUNT_DIGITS = 3
+_FIELD_DIGITS = (1, 1, _COUNT_DIGITS, 12, 44)
+"""A cell's fields: entries, excluded entries, weight, weighted value and key."""
+_MAX_METRICS = 64
+_VALUE_FRACTION_BITS = 66
+_MAX_VALUE = 2.0**82
+_NAME_BYTES = 64
+_BANKS, _CELLS_PER_BANK = 4, 24
+_MAGIC = (7_919, 1_093, 5_417)
+_METRIC, _BASE_METRIC, _OVERFLOW, _UNDERFLOW = b"m", b"b", b"o", b"u"
+_SUPPORTS_WIDE = b"w"
+_WIDE_HEADER = (-1.0, *[0.0] * 9)
+
+
+@dataclass(frozen=True, slots=True)
+class SecureAggregationInput:
+    """One device's training result, to be encoded as its input to secure aggregation.
+
+    Attributes:
+        samples: The number of training samples; 0 if the device only evaluates.
+        metrics: Training metrics by name.
+        evaluation: Metrics of the base model by name, with `num_samples`; empty if not evaluated.
+        base: The round's model.
+        new: The trained model; empty if the device only evaluates.
+        is_private: Whether it was made with differential privacy.
+        frozen: The names of the tensors that the round's model lists as frozen.
+    """
+
+    samples: int
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    evaluation: Mapping[str, float] = field(default_factory=dict)
+    base: AnyTensors = field(default_factory=dict)
+    new: AnyTensors = field(default_factory=dict)
+    is_private: bool = False
+    frozen: frozenset[str] = frozenset()
+
+    @property
+    def base_samples(self) -> int:
+        """The number of samples on which the base model was evaluated."""
+        return min(int(self.evaluation.get(_NUM_SAMPLES, 0)), _MAX_SAMPLES)
+
+    def changes(self, name: str) -> Iterator[Array]:
+        """Yield the change of a tensor as flat float64 chunks."""
+        for block in subtract(as_tensor(self.new[name]), as_tensor(self.base[name])).blocks():
+            for start in range(0, block.size, _CHUNK):
+                yield block[start : start + _CHUNK]
+
+
+def listed_frozen(metadata: Mapping[str, str]) -> frozenset[str]:
+    """Return the tensors that a model lists as frozen; none if the list is absent or malformed."""
+    try:
+        names = json.loads(metadata.get("frozen_tensors", "[]"))
+    except (ValueError, RecursionError):
+        return frozenset()
+    listed = names if isinstance(names, list) else ()
+    return frozenset(name for name in listed if isinstance(name, str))
+
+
+def compact_weight(samples: float, environ: Mapping[str, str]) -> float:
+    """Return a device's secure aggregation weight: its sample count over a cap, at most 1.
+
+    This is the weight in the compact encoding.
+    """
+    max_samples = int(environ.get("MAX_SAMPLES") or _MAX_SAMPLES)
+    return min(1.0, samples / (_COMPACT_CAP if max_samples >= _MAX_SAMPLES else max_samples))
+
+
+def write_total(
+    file: Path,
+    shares: tuple[float, float],
+    metrics: Mapping[str, float],
+    measured: Mapping[str, float],
+    base: AnyTensors,
+    new: AnyTensors,
+    *,
+    is_private: bool = False,
+) -> None:
+    """Write a device's secure aggregation input in the compact encoding only.
+
+    There is no range check; prefer `write_contribution`.
+
+    Args:
+        file: The output file.
+        shares: The weights of the training data and of the held-out data, from `compact_weight`.
+        metrics: Training metrics by name.
+        measured: Metrics of the base model by name.
+        base: The round's model.
+        new: The trained model; empty if the device only evaluates.
+        is_private: Whether it was made with differential privacy.
+    """
+    with file.open("wb") as out:
+        _write_compact(
+            out, SecureAggregationInput(0, metrics, measured, base, new, is_private), *shares
+        )
+
+
+def write_contribution(
+    file: Path, result: SecureAggregationInput, environ: Mapping[str, str]
+) -> None:
+    """Write a device's input to the secure sum.
+
+    Args:
+        file: The output file.
+        result: What to encode.
+        environ: The task's variables, of which `MAX_SAMPLES` and those named `SUM_*` are read.
+
+    Raises:
+        UsageError: If a change exceeds the compact encoding and the task allows no extension,
+            or a tensor that the wide encoding omits has changed.
+    """
+    max_samples = int(environ.get("MAX_SAMPLES") or _MAX_SAMPLES)
+    devices = int(environ.get("SUM_DEVICES") or 0)
+    largest = {
+        name: max((float(np.abs(chunk).max()) for chunk in result.changes(name)), default=0.0)
+        for name in sorted(result.new)
+    }
+    if devices and environ.get("SUM_ENCODING") == "wide":
+        if changed := sorted(name for name in result.frozen if largest.get(name)):
+            raise UsageError(
+                f"the script changed {changed[0]!r}, which is frozen in the round's model: set "
+                "requires_grad=False on the same parameters as when the model was converted"
+            )
+        with file.open("wb") as out:
+            _write(out, np.array([*_WIDE_HEADER, *[0.0] * result.is_private]))
+            _write_extension(out, result, largest, max_samples, devices, omitted=result.frozen)
+        return
+    share = compact_weight(result.samples, environ)
+    for name, change in largest.items():
+        if share * change <= 1:
+            continue
+        if not devices:
+            raise UsageError(
+                # An error is not masked, so it must not contain the change or the share.
+                f"{name!r} changed by more than this server's secure aggregation can hold: upgrade "
+                "Roost and federated-learning.toml on the server, or leave the tensor on the "
+                f"device with keep=[{name!r}]"
+            )
+        share = 1 / change  # Only rounds with older devices use it, and they report this limit.
+    with file.open("wb") as out:
+        _write_compact(out, result, share, compact_weight(result.base_samples, environ))
+        if devices:
+            _write_extension(out, result, largest, max_samples, devices)
+
+
+def _write_compact(
+    out: BinaryIO, result: SecureAggregationInput, share: float, base_share: float
+) -> None:
+    head: list[float] = []
+    for weight, metrics in ((share, result.metrics), (base_share, result.evaluation)):
+        head.append(weight)
+        for name, limit in _COMPACT_METRICS:
+            value = metrics.get(name, -1.0)
+            head += [weight, weight * value / limit] if 0 <= value <= limit else [0.0, 0.0]
+    _write(out, np.array(head))
+    for name in sorted(result.new):
+        for chunk in result.changes(name):
+            _write(out, chunk * share)
+    _write(out, np.zeros(int(result.is_private)))
+
+
+def _write_extension(
+    out: BinaryIO,
+    result: SecureAggregationInput,
+    largest: Mapping[str, float],
+    max_samples: int,
+    devices: int,
+    *,
+    omitted: frozenset[str] = frozenset(),
+) -> None:
+    weight = min(result.samples, max_samples)
+    bits = 31 - min(max(devices, 3), _MAX_DEVICES).bit_length()
+    limbs = -(-(_MIN_BITS + 1) // (bits + 1))
+    width = limbs * (bits + 1) - 1
+    top = 2.0 ** (_MIN_TOP + (width - _MIN_BITS) // 2)
+    for name in sorted(largest.keys() - omitted):
+        for chunk in result.changes(name):
+            _write(out, _split(chunk * (weight / top), bits, limbs))
+
+    weighted = [weight * change for change in largest.values()]
+    smallest = top * 2.0 ** (_PRECISION_BITS - width)
+    overflow = [index for index, change in enumerate(weighted) if change > top]
+    underflow = [index for index, change in enumerate(weighted) if 0 < change < smallest]
+    table = _Table()
+    if not any(map(largest.get, result.frozen)):  # The wide encoding would omit these changes.
+        table.add(_SUPPORTS_WIDE, "", 1, 0.0)
+    for kind, indexes in ((_OVERFLOW, overflow), (_UNDERFLOW, underflow)):
+        if indexes:
+            table.add(kind, str(indexes[0]), 1, 0.0)
+    for name, value in result.metrics.items() if weight else ():
+        table.add(_METRIC, name, weight, value)
+    for name, value in result.evaluation.items() if result.base_samples else ():
+        if name != _NUM_SAMPLES:
+            table.add(_BASE_METRIC, name, result.base_samples, value)
+    flags = (result.samples > weight, table.has_omitted, bool(overflow), bool(underflow))
+    counts = [*_digits(weight, _COUNT_DIGITS), *_digits(result.base_samples, _COUNT_DIGITS)]
+    digits = np.array([*table.digits(), *_MAGIC, 1, bits, *flags, *counts])
+    _write(out, digits / 2**_DIGIT_BITS)
+
+
+def _split(values: Array, bits: int, limbs: int) -> Array:
+    """Split values into fixed-point pieces (limbs) that a secure sum adds without rounding.
+
+    Each limb is between -1 and 1.
+    """
+    rest = np.clip(values, -1.0, 1.0)
+    split = np.empty((rest.size, limbs), "<f4")
+    for limb in range(limbs):
+        rest *= 2.0**bits
+        steps = np.rint(rest)
+        split[:, limb] = steps * 2.0**-bits
+        rest -= steps
+        rest *= 2
+    return split
+
+
+class _Table:
+    """An invertible Bloom lookup table: the sum of several tables still lists every name."""
+
+    def __init__(self) -> None:
+        self.has_omitted = False
+        self._cells = [[0] * len(_FIELD_DIGITS) for _ in range(_BANKS * _CELLS_PER_BANK)]
+        self._entries = Counter[bytes]()
+
+    def add(self, kind: bytes, name: str, weight: int, value: float) -> None:
+        """Add a named, weighted value to the Bloom lookup table.
+
+        A value that cannot be represented is only counted.
+        """
+        text = name.encode(errors="replace")
+        if len(text) > _NAME_BYTES or b"\0" in text or self._entries[kind] == _MAX_METRICS:
+            self.has_omitted = True
+            return
+        self._entries[kind] += 1
+        key = kind + text.ljust(_NAME_BYTES, b"\0")
+        checksum = zlib.crc32(key)
+        fits = abs(weight * value) < _MAX_VALUE  # False for NaN
+        entry = (
+            1,
+            int(not fits),
+            weight if fits else 0,
+            int(math.ldexp(weight * value, _VALUE_FRACTION_BITS)) if fits else 0,
+            int.from_bytes(key + checksum.to_bytes(4, "little"), "little"),
+        )
+        for bank in range(_BANKS):
+            checksum, index = divmod(checksum, _CELLS_PER_BANK)
+            cell = self._cells[bank * _CELLS_PER_BANK + index]
+            cell[:] = map(operator.add, cell, entry)
+
+    def digits(self) -> Iterator[int]:
+        """Yield the Bloom lookup table's cells, encoded as a flat sequence of digits."""
+        for cell in self._cells:
+            for number, count in zip(cell, _FIELD_DIGITS, strict=True):
+                yield from _digits(number, count)
+
+
+def _digits(number: int, count: int) -> list[int]:
+    """Return a number's digits, least significant first, each with the number's sign."""
+    sign, size = -1 if number < 0 else 1, abs(number)
+    return [sign * ((size >> _DIGIT_BITS * index) % 2**_DIGIT_BITS) for index in range(count)]
+
+
+def _write(out: BinaryIO, numbers: Array) -> None:
+    out.write(numbers.astype("<f4", copy=False).tobytes())

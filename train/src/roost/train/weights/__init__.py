@@ -1,0 +1,1 @@
+"""Tensors and the files that store them."""
