@@ -48,5 +48,6 @@ def test_a_model_shows_the_version_of_each_device(broker: Mosquitto, tmp_path: P
         visit(page, "models/m")
         page.when(SAID, "#serving", "Version 2 · promoted manually: <b>2</b>")
         page.when(SAID, "#serving", "Version 1 offline · not the production version")
+        page.when(SAID, "#serving", "7 answers · 2 errors · 1 input outside the schema")
         assert page.run(FITS)
         page.screenshot(tmp_path / "serving.png")

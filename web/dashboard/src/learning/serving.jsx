@@ -2,22 +2,23 @@
 
 import { encodeId } from "../api/client.js";
 import { ofKind } from "../api/hooks.js";
-import { Link, ScrollTable, Section, TableHead, usePagination } from "../components.jsx";
+import { Link, Section, usePagination } from "../components.jsx";
+import { pluralize } from "../format.js";
 
 /** @import { Model, ServingDevice, ServingPage } from "../types.js" */
-
-const COUNTS = /** @type {const} */ (["answers", "errors", "outside_schema"]);
 
 /** @param {{ item: ServingDevice, model: Model, isOffline: boolean }} props */
 function DeviceRow({ item, model, isOffline }) {
   const notes = [isOffline && "offline", !item.is_started && "not started yet", item.version !== model.production && "not the production version", item.message];
   return (
-    <tr>
-      <th scope="row"><Link to={["devices", item.device]} /></th>
-      <td>{item.version === null ? "Unknown" : `Version ${item.version}`} <span class="warning">{notes.filter(Boolean).join(" · ")}</span></td>
-      {COUNTS.map((name) => <td key={name}>{item[name]?.toLocaleString("en") ?? "–"}</td>)}
-      <td>{item.why}</td>
-    </tr>
+    <li class="row wraps">
+      <div>
+        <b><Link to={["devices", item.device]} /></b>
+        <p>{item.version === null ? "Unknown version" : `Version ${item.version}`} <span class="warning">{notes.filter(Boolean).join(" · ")}</span></p>
+        {item.version !== model.production && <p class="quiet">{item.why}</p>}
+        {item.answers !== null && <p class="quiet">{`${pluralize(item.answers, "answer")} · ${pluralize(item.errors ?? 0, "error")} · ${pluralize(item.outside_schema ?? 0, "input")} outside the schema`}</p>}
+      </div>
+    </li>
   );
 }
 
@@ -30,12 +31,7 @@ export function Serving({ model }) {
     <Section id="serving" title="In production" aside={services.map((id) => <Link key={id} to={["services", id]} />)}>
       <div class="card">
         <p class="row text">{`Version ${model.production} · ${why}`}</p>
-        {items.length > 0 && (
-          <ScrollTable label="Serving devices">
-            <TableHead names={["Device", "Serves", "Answers", "Errors", "Outside the schema", "Why promoted"]} />
-            <tbody>{items.map((item) => <DeviceRow key={item.task_id} item={item} model={model} isOffline={offline.includes(item.device)} />)}</tbody>
-          </ScrollTable>
-        )}
+        <ul class="rows">{items.map((item) => <DeviceRow key={item.task_id} item={item} model={model} isOffline={offline.includes(item.device)} />)}</ul>
         {pages}
         <p class="row text quiet">{items.length > 0 ? "Counts restart with the service, and appear only if the device's owner allows reports." : "No device serves this model."}</p>
       </div>
