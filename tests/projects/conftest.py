@@ -55,12 +55,12 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PackageIn
 @pytest.fixture
 def device(tmp_path: Path, index: PackageIndex, monkeypatch: pytest.MonkeyPatch) -> Device:
     """A device that the `roost` command finds, and that installs while the command waits."""
-    created, wait = Device(tmp_path, index), DeviceProjects.await_installation
+    created, wait = Device(tmp_path, index), DeviceProjects.await_version
     monkeypatch.setenv("ROOST_STATE_DIR", str(tmp_path / "device/state"))
     monkeypatch.setenv("ROOST_DATA_DIR", str(tmp_path / "device/data"))
     monkeypatch.setenv("ROOST_PROPLET_ID", "clinic")
     monkeypatch.setattr("roost.cli.platform_guards.is_linux", lambda: True)
     monkeypatch.setattr(
-        DeviceProjects, "await_installation", lambda *args: created.installer.poll() or wait(*args)
+        DeviceProjects, "await_version", lambda *args: created.installer.poll() or wait(*args)
     )
     return created

@@ -1,5 +1,6 @@
 """Installing a project's dependencies with uv, from a loopback index."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -37,8 +38,9 @@ def test_pins_are_installed_once_for_this_platform(
     write_files(device.root, {"pyproject.toml": settings})  # also around the proplet's folders
     first = device.send({"requirements.txt": "alpha", "pyproject.toml": settings})
     review = roost("program", "review").out
-    assert "installs windows==1.0" in review
-    assert "installs future==1.0" in review
+    assert "author pinned windows==1.0" in review
+    assert "author pinned future==1.0" in review
+    assert re.findall(r"installs (\w+)", review) == ["alpha", "beta"]
     index.add("beta", "2.0")
     index.requests.clear()
     assert "ready on clinic" in roost("program", "approve").out

@@ -94,3 +94,12 @@ def test_library_that_changes_during_an_experiment_is_reported():
     assert train(world, "e:0002", edited).endswith("than the previous one: common bb (was aa)")
     assert train(world, "e:0003", edited) is None
     assert train(world, "f:0001", code(common="cc")) is None
+
+
+def test_model_records_each_set_of_packages_without_splitting_the_code() -> None:
+    """CODE-001."""
+    code = ModelCode.combine(
+        {name: Provenance(project="0" * 64, packages=name * 64) for name in "ab"}
+    )
+    assert len(code.variants) == 1
+    assert f"packages {'b' * 12} on b" in ModelCode.from_label(code.to_label()).describe()

@@ -126,6 +126,9 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
     assert client.models.pull(name="study")["weight"].item() == 32
 
     north = ("--dir", site / "north")
+    with client.wire() as wire:
+        (packages,) = model_index(wire).models["study"].versions[-1].code.packages
+    assert f"packages {packages[:12]} on north" in roost("program", "review", "study", *north).out
     experiment = roost("program", "files", "--json", *north).json[0]["experiment"]
     assert roost("program", "files", experiment, "--output", "saved", *north).code == 0
     assert Path("saved/north/project/last.pt").exists()

@@ -14,7 +14,12 @@ from roost.cli.options import CommandContext, combine_options, no_sandbox_option
 from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
-from roost.proplet.runtimes.program.project_records import SITE_SIGNER, Approval, TrustedSigner
+from roost.proplet.runtimes.program.project_records import (
+    SITE_SIGNER,
+    Approval,
+    Proposal,
+    TrustedSigner,
+)
 from roost.proplet.runtimes.project.environments import PYTHON
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.site.device import project_approvals
@@ -22,32 +27,51 @@ from roost.site.device.allowed_programs import require_consent_if_unsandboxed
 from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
-from roost.site.device.project_review import describe_changes, describe_requests
+from roost.site.device.project_review import (
+    describe_changes,
+    describe_plan,
+    describe_requests,
+    reveal,
+)
 
 _scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,
 )
-_approval_options = combine_options(
+_package_options = combine_options(
     click.option(
         "--python",
         metavar="PATH",
         help="Use this existing environment or interpreter, after checking it against the "
-        "project's requirements. With `none`, install all pinned packages in a new environment.",
+        "project's requirements. With `none`, install all packages in a new environment.",
     ),
     click.option(
         "--add-missing",
         is_flag=True,
         help="With --python: install the packages that it lacks, without changing it.",
     ),
-    click.option("--index", metavar="URL", help="Install packages from this index."),
-    no_sandbox_option,
+    click.option(
+        "--index",
+        metavar="URL",
+        multiple=True,
+        help="Install packages from this index. If repeated, the first that has a package wins.",
+    ),
 )
+_approval_options = combine_options(_package_options, no_sandbox_option)
 
 
-@click.command("review")
+@click.command(
+    "review",
+    cls=SectionedCommand,
+    sections={
+        "Display": "--full",
+        "Dependencies": "--python --add-missing --index",
+        "Scope": "--on --dir",
+    },
+)
 @click.argument("project", required=False)
 @click.option("--full", is_flag=True, help="Show all files instead of the changes.")
+@_package_options
 @_scope_options
 @with_local_options
 def review(
@@ -57,12 +81,13 @@ def review(
     folder: Path | None,
     *,
     full: bool,
+    **options: Any,
 ) -> None:
     """Show a project that awaits your approval.
 
     The review shows who asks, the requested data and permissions, and the source and dependencies
     as a diff against the last approved version. PROJECT is a name or a digest, and defaults to the
-    newest request.
+    newest request. The review ends with the packages that an approval installs on this device.
     """
     versions = project_approvals.find_versions(_devices(call, proplet, folder), project)
     pending = [version for version in versions if version.state is ProjectState.PENDING]
@@ -74,7 +99,22 @@ def review(
     version = (pending or versions)[-1]
     lines = list(_format_review(version, None if full else version.find_last_approved()))
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
-    call.out.result({**summary, "review": lines}, "\n".join(lines))
+    packages = {}
+    for copy in versions:
+        if copy.digest == version.digest and copy.read().manifest.requirements:
+            name, last = copy.device.proplet.name, None if full else copy.find_last_approved()
+            call.out.status(f"planning the packages on {name}")
+            proposal = _plan_packages(copy, options)
+            if proposal and proposal.plan:
+                packages[name] = proposal.plan.requirements
+                lines += [
+                    "",
+                    *describe_plan(name, proposal.plan, last.record.plan if last else None),
+                ]
+            else:
+                reason = proposal.failure if proposal else "the proplet is stopped or busy"
+                lines += ["", reveal(f"=== cannot plan the packages on {name}: {reason}")]
+    call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
     for copy in versions:
         if copy.digest == version.digest:
             copy.device.mark_reviewed(copy.digest)
@@ -84,6 +124,23 @@ def review(
     _note_data_policy(call, version)
     if others := sorted({str(other) for other in pending if other.digest != version.digest}):
         call.out.note(f"Also awaiting approval: {', '.join(others)}")
+
+
+def _plan_packages(version: Version, options: dict[str, Any]) -> Proposal | None:
+    """Return a version's installed packages, or the plan that an approval would follow."""
+    request = _build_approval(version.find_last_options(), **options)
+    if version.state is ProjectState.READY and not any(options.values()):
+        request = version.record.attempted or request
+        if version.record.plan and version.digest not in version.device.decisions().plan_requests:
+            return Proposal(request=request, plan=version.record.plan)
+    return version.device.request_plan(version.digest, request)
+
+
+def _note_unreviewed_packages(call: CommandContext, version: Version) -> None:
+    """Show the installed packages if the review had other options, or there was none."""
+    plan, proposal = version.record.plan, version.record.proposal
+    if plan and plan.packages and not (proposal and proposal.plan == plan):
+        call.out.note("\n".join(describe_plan(version.device.proplet.name, plan, None)))
 
 
 def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
@@ -131,14 +188,13 @@ def approve(
     """Approve the project that you reviewed, and install it.
 
     PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
-    project retains --python, --add-missing, --index and --ranks from its last approval.
+    project retains --python, --add-missing, --index and --ranks from its last review or approval.
     """
     devices, same_policy = _devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
     for version in versions:
-        approved, last = version.device.decisions().approved, version.find_last_approved()
-        earlier = approved.get(version.digest) or (approved[last.digest] if last else Approval())
+        earlier, last = version.find_last_options(), version.find_last_approved()
         approval, rules = _build_approval(earlier, **options), version.device.proplet.rules
         approval = approval.model_copy(
             update={"runner": choose_runner(version, ranks, earlier.runner)}
@@ -156,6 +212,7 @@ def approve(
             failures.append(f"cannot install {version} on {name}: {result.record.failure}")
             continue
         state = ProjectState.INSTALLING if result is None else result.state
+        _note_unreviewed_packages(call, result or version)
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
@@ -293,7 +350,7 @@ def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
 
 
 def _build_approval(
-    earlier: Approval, python: str | None, index: str | None, *, add_missing: bool
+    earlier: Approval, python: str | None, index: tuple[str, ...], *, add_missing: bool
 ) -> Approval:
     """Apply the command's options to a project's earlier approval."""
     if python is None:
@@ -306,15 +363,17 @@ def _build_approval(
         raise UsageError(f"--python {python} is neither an environment nor an interpreter")
     if add_missing and python is None:
         raise UsageError("--add-missing needs --python, the environment to add packages to")
-    if index is not None and (
-        "@" in index or not index.startswith(("http://", "https://", "file:"))
-    ):
+    if any("@" in url or not url.startswith(("http://", "https://", "file:")) for url in index):
         raise UsageError(
             "--index must be a URL without a password; for one with a password, set the proplet's "
             "ROOST_PACKAGE_INDEX"
         )
     return Approval(
-        at=time.time(), python=python, add_missing=add_missing, index=index or earlier.index
+        at=time.time(),
+        python=python,
+        add_missing=add_missing,
+        index=index[-1] if index else earlier.index,
+        extra_indexes=index[:-1] if index else earlier.extra_indexes,
     )
 
 

@@ -17,7 +17,7 @@ _PRIVATE: Final = 'extra == "private"'
 
 @dataclass(frozen=True)
 class Dependencies:
-    """The conditions that every device's packages must meet (PROJ-008).
+    """The conditions that every device's packages must meet (PROJ-026).
 
     Attributes:
         requirements: The packages that the project needs.

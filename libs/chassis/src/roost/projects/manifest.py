@@ -60,7 +60,7 @@ class ProjectManifest(_Strict):
         launcher: A Roost library that runs the script and stays loaded between tasks, or None.
             The device provides its own copy.
         python: The Python versions that the project supports; empty for all.
-        requirements: The dependencies that the author declared.
+        requirements: The dependencies that the author declared, as `Dependencies` encodes them.
         pins: The packages that satisfy them, including indirect dependencies.
         datasets: The mounts that its tasks may read.
         network: Whether it requests network access.

@@ -19,6 +19,11 @@ _URL_SECRETS: Final = re.compile(r"(?<=://)[^/\s]*@|\?[^\s`)]+")
 _DECORATION: Final = re.compile(r"[\s\u00d7\u2500-\u25ff]+")
 
 
+def split_indexes(setting: str | None) -> list[str]:
+    """Return the space-separated URLs in ROOST_PACKAGE_INDEX. A path may contain spaces."""
+    return re.split(r"\s+(?=https?:|file:)", setting.strip()) if setting else []
+
+
 def find_uv() -> str:
     """Return the path of the uv command. Raise `ProjectError` if it is not installed."""
     folders = [sysconfig.get_path("scripts"), Path(sys.executable).parent, *os.get_exec_path()]

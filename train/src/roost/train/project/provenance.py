@@ -26,6 +26,7 @@ from roost.train.tasks import Task
 
 PROVENANCE = "provenance"
 _REPORTS_VARIABLE = "ROOST_REPORTS"
+_PACKAGES_VARIABLE = "ROOST_PACKAGES_DIGEST"
 _MAX_LIBRARIES = 16
 _FRAMEWORKS = ("torch", "tensorflow", "keras", "jax", "sklearn", "transformers", "numpy")
 _LABEL = re.compile(r"[A-Za-z0-9_.+!-]{1,40}")
@@ -40,7 +41,7 @@ def report_provenance(task: Task, *, is_confidential: bool) -> dict[str, Any]:
             the script may have imported in response to its data.
 
     Returns:
-        The fields ``project``, ``sources`` and ``libraries``, as far as they may be reported.
+        The fields ``project``, ``packages``, ``sources`` and ``libraries``, where allowed.
     """
     project = os.environ.get(PROJECT_VARIABLE, "").removeprefix("sha256:")
     report: dict[str, Any] = {"project": project} if project else {}
@@ -50,6 +51,8 @@ def report_provenance(task: Task, *, is_confidential: bool) -> dict[str, Any]:
     PROJECT_SOURCES.pin()
     if task.env.get(_REPORTS_VARIABLE) == "0":
         return report  # The requester sent the project, so its digest reveals nothing.
+    if packages := os.environ.get(_PACKAGES_VARIABLE):
+        report["packages"] = packages
     if is_confidential:
         _, libraries = _follow_imports(is_top_level_only=True)
     else:

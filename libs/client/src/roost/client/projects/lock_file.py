@@ -21,6 +21,7 @@ from roost.projects.dependencies import package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin
 from roost.projects.resolution import PYTHON_MINORS, is_unsatisfiable, parse_pins, resolve
+from roost.projects.uv import split_indexes
 
 _UV_LOCK_ENTRY: Final = re.compile(r'^name = "(.+)"\nversion = "(.+)"$', re.MULTILINE)
 _PLAIN_PIN: Final = re.compile(r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?==\d+(\.\d+)*(\.post\d+)?")
@@ -129,7 +130,7 @@ def _resolve(
         raise ProjectError(f"requires-python is {python}, but devices have Python 3.11 or newer")
     # A name without wheels that the author has not installed is probably misspelled.
     untested = set(map(package_name, requirements)) - {name for name, _ in preferred}
-    indexes, source_only = os.environ.get("ROOST_PACKAGE_INDEX", "").split(), list[str]()
+    indexes, source_only = split_indexes(os.environ.get("ROOST_PACKAGE_INDEX")), list[str]()
     while True:
         try:
             text = resolve(

@@ -35,6 +35,7 @@ class Provenance(CodeDigests):
     """The code that one device reports having run."""
 
     libraries: dict[_Label, _Label] = Field(default_factory=dict, max_length=MAX_LIBRARIES)
+    packages: Sha256 | None = Field(default=None, description="digest of its project's packages")
     objective: Objective | None = Field(default=None, description="the script's objective")
 
     @classmethod
@@ -71,6 +72,13 @@ class ModelCode(MessagePart):
     libraries: dict[_Label, Annotated[tuple[_Label, ...], Field(max_length=MAX_VARIANTS)]] = Field(
         default_factory=dict, max_length=MAX_LIBRARIES, description="the versions of each library"
     )
+    packages: (
+        dict[Sha256, Annotated[tuple[Id, ...], Field(max_length=MAX_NAMED_DEVICES)]] | None
+    ) = Field(
+        default=None,
+        max_length=MAX_VARIANTS,
+        description="the first devices that used each set of packages, by its digest",
+    )
 
     @classmethod
     def combine(cls, reports: Mapping[str, Provenance | None]) -> Self | None:
@@ -79,7 +87,10 @@ class ModelCode(MessagePart):
             return None
         devices: dict[tuple[str | None, str | None], list[str]] = {}
         versions: dict[str, set[str]] = {}
+        packages: dict[str, tuple[str, ...]] = {}
         for device, report in reports.items():
+            if report and (plan := report.packages):
+                packages[plan] = (*packages.get(plan, ()), device)[:MAX_NAMED_DEVICES]
             digests = (report.sources, report.project) if report else (None, None)
             devices.setdefault(digests, []).append(device)
             for library, version in report.libraries.items() if report else ():
@@ -99,6 +110,7 @@ class ModelCode(MessagePart):
                 library: tuple(sorted(versions[library])[:MAX_VARIANTS])
                 for library in list(versions)[:MAX_LIBRARIES]
             },
+            packages=dict(list(packages.items())[:MAX_VARIANTS]) or None,
         )
 
     @classmethod
@@ -122,4 +134,8 @@ class ModelCode(MessagePart):
         """Describe which devices ran which code, and the library versions."""
         variants = [f"{code.short_digest} on {code.device_list}" for code in self.variants]
         libraries = [f"{name} {'/'.join(versions)}" for name, versions in self.libraries.items()]
-        return "; ".join(filter(None, (*variants, ", ".join(libraries))))
+        packages = [
+            f"packages {digest[:_SHOWN_DIGITS]} on {', '.join(devices)}"
+            for digest, devices in (self.packages or {}).items()
+        ]
+        return "; ".join(filter(None, (*variants, ", ".join(libraries), *packages)))

@@ -1,6 +1,7 @@
 """A device owner's decisions about delivered projects. The proplet acts on them (PROJ-010 ff.)."""
 
 import hashlib
+import math
 import re
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -18,15 +19,17 @@ from roost.proplet.runtimes.program.project_records import (
     Approval,
     Decisions,
     ProjectRecord,
+    Proposal,
     TrustedSigner,
 )
-from roost.proplet.runtimes.program.project_store import ProjectStore
+from roost.proplet.runtimes.program.project_store import MAX_PENDING, ProjectStore
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet, find_local_proplets
 from roost.site.state_dir import StateDir, lock_holder_pid
 
 _MAX_DECISIONS: Final = 1000
+_PLAN_TIMEOUT_S: Final = 300
 _POLL_S: Final = 0.1
 _RESTART_S: Final = 3.0
 """How long an idle proplet may be without its lock while it wakes up."""
@@ -60,6 +63,16 @@ class Version:
         }
         approved = reversed(self.device.decisions().approved)
         return next((others[digest] for digest in approved if digest in others), None)
+
+    def find_last_options(self) -> Approval:
+        """Return the project's last approval, with the package options of any later review."""
+        decisions, last = self.device.decisions(), self.find_last_approved()
+        own = decisions.approved.get(self.digest)
+        earlier = own or (decisions.approved[last.digest] if last else Approval())
+        request = decisions.plan_requests.get(self.digest)
+        if request is None or (own and own.at >= request.at):
+            return earlier
+        return earlier.model_copy(update=request.package_options)
 
 
 class DeviceProjects:
@@ -117,12 +130,37 @@ class DeviceProjects:
             }
         )
 
+    def request_plan(self, digest: str, request: Approval) -> Proposal | None:
+        """Have the proplet plan a version's packages; return None if it is stopped or busy.
+
+        The proplet does that because it has the index's password and the proxy settings.
+        """
+
+        def add(old: Decisions) -> dict[str, object]:
+            requests = {**old.plan_requests, digest: request}
+            latest = _append(requests, digest)[-MAX_PENDING:]
+            return {"plan_requests": {key: requests[key] for key in latest}}
+
+        def is_planned(version: Version) -> bool:
+            proposal = version.record.proposal
+            return proposal is not None and proposal.request == request
+
+        self._change(add)
+        version = self.await_version(digest, is_planned, _PLAN_TIMEOUT_S)
+        return version.record.proposal if version else None
+
     def await_installation(self, digest: str) -> Version | None:
         """Return a version after its installation, or None if the proplet is not running."""
-        running_at = time.monotonic()
-        while time.monotonic() < running_at + _RESTART_S:
+        return self.await_version(digest, lambda v: v.state is not ProjectState.INSTALLING)
+
+    def await_version(
+        self, digest: str, is_done: Callable[[Version], bool], timeout_s: float = math.inf
+    ) -> Version | None:
+        """Return a version once it meets a condition, or None if the proplet does not get to it."""
+        started_at = running_at = time.monotonic()
+        while time.monotonic() < min(running_at + _RESTART_S, started_at + timeout_s):
             version = next((item for item in self.versions() if item.digest == digest), None)
-            if version is None or version.state is not ProjectState.INSTALLING:
+            if version is None or is_done(version):
                 return version
             if lock_holder_pid(self.proplet.state) is not None:
                 running_at = time.monotonic()

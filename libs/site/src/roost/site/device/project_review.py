@@ -7,7 +7,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from roost.projects.bundle import Bundle
+from roost.projects.dependencies import Dependencies
 from roost.projects.manifest import ProjectManifest
+from roost.proplet.runtimes.program.package_plans import PackagePlan
 
 # Letters and marks that count as printable, but that terminals draw as nothing.
 _INVISIBLE: Final = re.compile(
@@ -42,6 +44,13 @@ def describe_changes(bundle: Bundle, before: Bundle | None) -> Iterator[str]:
             yield from list(_diff(_lines(old), _lines(new))) or ["(empty, or only line endings)"]
 
 
+def describe_plan(device: str, plan: PackagePlan, before: PackagePlan | None) -> Iterator[str]:
+    """Yield a device's packages as a diff. Without `before`, every line is new."""
+    yield f"=== packages {plan.digest[:12]} on {device}, for Python {plan.python}"
+    changes = list(_diff(before.describe() if before else [], plan.describe(), context=0))
+    yield from changes or ["(unchanged)" if before else "(none)"]
+
+
 def reveal(line: str) -> str:
     """Replace control, bidirectional and invisible characters with their code points."""
     line = _LONG_GAP.sub(lambda gap: f"<{len(gap[0])} blanks>", line)
@@ -67,11 +76,14 @@ def _requests(manifest: ProjectManifest) -> dict[str, str]:
 
 
 def _dependencies(manifest: ProjectManifest) -> list[str]:
-    lines = [f"requires {requirement}" for requirement in manifest.requirements]
+    declared = Dependencies.decode(manifest.requirements)
+    lines = [f"requires {requirement}" for requirement in declared.requirements]
+    lines += [f"constrains {constraint}" for constraint in declared.constraints]
+    lines += [f"needs the author's files or your own build of {name}" for name in declared.private]
     for pin in manifest.pins:
         hashes = hashlib.sha256("".join(pin.hashes).encode()).hexdigest()[:32]
         marker = f" if {pin.marker}" if pin.marker else ""
-        lines.append(f"installs {pin.name}=={pin.version} (hashes {hashes}){marker}")
+        lines.append(f"author pinned {pin.name}=={pin.version} (hashes {hashes}){marker}")
     return lines
 
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from pydantic import BaseModel, ConfigDict
 from roost.proplet.runtimes.program.config import ProjectEntry
+from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.protocol.task.projects import Digest, ProjectState
 
 SITE_SIGNER: Final = "site"
@@ -19,9 +20,10 @@ class Approval(_Stored):
 
     Attributes:
         at: The Unix time of the decision. A new decision repeats a failed installation.
-        python: The interpreter of an existing environment, or None to install all pins.
+        python: The interpreter of an existing environment, or None for a new one.
         add_missing: Whether to install what that environment lacks, without changing it.
         index: The URL of the package index, or None for the proplet's.
+        extra_indexes: The URLs of the indexes that take precedence over it.
         runner: Python's arguments before the script, which replace the project's launcher.
     """
 
@@ -29,7 +31,21 @@ class Approval(_Stored):
     python: str | None = None
     add_missing: bool = False
     index: str | None = None
+    extra_indexes: tuple[str, ...] = ()
     runner: tuple[str, ...] = ()
+
+    @property
+    def package_options(self) -> dict[str, object]:
+        """The fields that decide which packages a project gets."""
+        return self.model_dump(include={"python", "add_missing", "index", "extra_indexes"})
+
+
+class Proposal(_Stored):
+    """The proplet's response to a review: the plan for the owner's options, or why it has none."""
+
+    request: Approval
+    plan: PackagePlan | None = None
+    failure: str | None = None
 
 
 class TrustedSigner(_Stored):
@@ -65,6 +81,8 @@ class ProjectRecord(_Stored):
         attempted: The approval under which an installation last finished.
         failure: The reason that installation failed, or None.
         entry: The program that runs it, once it is installed.
+        proposal: The packages that its last review showed.
+        plan: The installed packages; None if Roost 0.3.0 installed them.
     """
 
     name: str
@@ -78,6 +96,8 @@ class ProjectRecord(_Stored):
     attempted: Approval | None = None
     failure: str | None = None
     entry: ProjectEntry | None = None
+    proposal: Proposal | None = None
+    plan: PackagePlan | None = None
 
 
 class ReceivedProjects(_Stored):
@@ -94,12 +114,14 @@ class Decisions(_Stored):
         rejected: The digests that may not run, even if a trusted signer signed them.
         reviewed: The digests that the owner was shown, oldest first.
         signers: The trusted signers by name.
+        plan_requests: The options of the latest reviews by digest. They approve nothing.
     """
 
     approved: dict[Digest, Approval] = {}
     rejected: tuple[Digest, ...] = ()
     reviewed: tuple[Digest, ...] = ()
     signers: dict[str, TrustedSigner] = {}
+    plan_requests: dict[Digest, Approval] = {}
 
     def approval_of(self, digest: str, record: ProjectRecord) -> Approval | None:
         """Return the approval under which a project may be installed and run, or None."""

@@ -8,19 +8,20 @@ import hashlib
 import json
 import os
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from importlib.metadata import Distribution
 from pathlib import Path
 from typing import Final
 
-from packaging.markers import Marker
 from packaging.specifiers import SpecifierSet
 from roost.chassis.files import write_atomic
+from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin, ProjectManifest
-from roost.projects.uv import run_uv_pip
+from roost.projects.uv import run_uv_pip, split_indexes
 from roost.proplet.guest.untrusted_dirs import remove_tree
+from roost.proplet.runtimes.program.package_plans import PackagePlan, PlannedPackage
 from roost.proplet.runtimes.program.project_records import Approval
 from roost.proplet.runtimes.project.interpreter import (
     Interpreter,
@@ -28,6 +29,7 @@ from roost.proplet.runtimes.project.interpreter import (
     list_packages,
     run_python,
 )
+from roost.proplet.runtimes.project.planner import Planner, is_owners_build, select_pins
 
 PYTHON: Final = "Scripts/python.exe" if sys.platform == "win32" else "bin/python"
 _COMPLETE: Final = "complete"
@@ -48,13 +50,19 @@ class EnvironmentCache:
     max_mb: int
     index: str | None = None
 
-    def prepare(
-        self, manifest: ProjectManifest, approval: Approval, in_use: Collection[Path]
-    ) -> tuple[Path, list[str]]:
-        """Return a project's environment, building it if needed, and the other folders it reads.
+    def plan(
+        self,
+        manifest: ProjectManifest,
+        approval: Approval,
+        known: Iterable[PackagePlan],
+        taken: Collection[Path],
+    ) -> PackagePlan:
+        """Return the first `known` plan that has the same inputs, or else a new one.
+
+        The environments `taken` were installed with other options, and are not adopted.
 
         Raises:
-            ProjectError: If a dependency is unavailable. The environments `in_use` are unchanged.
+            ProjectError: If a dependency is unavailable.
         """
         python = Interpreter.inspect(approval.python or sys.executable)
         if not SpecifierSet(manifest.python).contains(python.version.rstrip("+"), prereleases=True):
@@ -63,17 +71,80 @@ class EnvironmentCache:
                 "approve it with --python PATH --add-missing"
             )
         existing = list_packages(python.search_path) if approval.python else {}
-        inputs = [
+        base = [
             [python.path, python.version, approval.python, approval.add_missing],
             {name: package.version for name, package in existing.items()},
-            manifest.model_dump(include={"requirements", "pins"}),
         ]
-        key = hashlib.sha256(json.dumps(inputs, sort_keys=True).encode()).hexdigest()
-        folder = self.root / f"env-{key[:40]}"
+        key = _digest([*base, manifest.model_dump(include={"requirements", "pins"})])
+        inputs = _digest([key, approval.package_options])
+        if plan := next((plan for plan in known if plan.inputs == inputs), None):
+            return plan
+        pins, folder = select_pins(manifest, python), f"env-{key}"
+        wheels = None if self.root / folder in taken else self._adopt(folder, pins, existing)
+        if wheels is None:
+            wheels = self._choose_wheels(manifest, approval, python, existing)
+            folder = f"env-{_digest([*base, [wheel.model_dump() for wheel in wheels]])}"
+        named = {*pins, *map(package_name, manifest.requirements)} - {w.name for w in wheels}
+        return PackagePlan(
+            inputs=inputs,
+            folder=folder,
+            python=python.version,
+            packages=tuple(_compare(w, pins.get(w.name), existing.get(w.name)) for w in wheels),
+            existing={name: existing[name].version for name in sorted(named & existing.keys())},
+        )
+
+    def _adopt(
+        self, folder: str, pins: Mapping[str, Pin], existing: Mapping[str, Distribution]
+    ) -> list[Pin] | None:
+        """Return the packages of an environment from 0.3.0, unless it hides an owner's build."""
+        if not (self.root / folder / _COMPLETE).exists():
+            return None
+        names = list_packages([str(_site_packages(self.root / folder))])
+        if any(is_owners_build(name, existing[name]) for name in names if name in existing):
+            return None
+        return [pin for name, pin in pins.items() if name in names]
+
+    def _choose_wheels(
+        self,
+        manifest: ProjectManifest,
+        approval: Approval,
+        python: Interpreter,
+        existing: Mapping[str, Distribution],
+    ) -> list[Pin]:
+        declared = Dependencies.decode(manifest.requirements)
+        unmet = ", ".join(sorted(find_unmet(declared, existing, python.markers).values()))
+        if not unmet and not (approval.add_missing and declared.private):
+            return []
+        if approval.python and not approval.add_missing:
+            raise ProjectError(
+                f"the environment lacks {unmet}; install that, or approve with --add-missing"
+            )
+        if unmet and not manifest.pins:  # Without the author's hashes, a namesake would pass.
+            raise ProjectError(
+                f"the project has no pins for {unmet}; approve it with --python and an "
+                "environment that has that"
+            )
+        return Planner(manifest, python, existing, self._indexes(approval)).choose_wheels()
+
+    def _indexes(self, approval: Approval) -> list[str]:
+        if approval.index:
+            return [*approval.extra_indexes, approval.index]
+        return split_indexes(self.index)
+
+    def prepare(
+        self, plan: PackagePlan, approval: Approval, in_use: Collection[Path]
+    ) -> tuple[Path, list[str]]:
+        """Return a plan's environment, building it if needed, and the other folders it reads.
+
+        Raises:
+            ProjectError: If a wheel is unavailable. The environments `in_use` are unchanged.
+        """
+        python = Interpreter.inspect(approval.python or sys.executable)
+        folder = self.root / plan.folder
         if not (folder / _COMPLETE).exists():
             try:
                 remove_tree(folder)
-                self._build(folder, manifest, approval, python, existing)
+                self._build(folder, plan, approval, python)
                 self._require_space({*in_use, folder})
             except BaseException:
                 remove_tree(folder)
@@ -83,57 +154,25 @@ class EnvironmentCache:
         return folder, [*python.prefixes, *(python.search_path if approval.python else ())]
 
     def _build(
-        self,
-        folder: Path,
-        manifest: ProjectManifest,
-        approval: Approval,
-        python: Interpreter,
-        existing: Mapping[str, Distribution],
+        self, folder: Path, plan: PackagePlan, approval: Approval, python: Interpreter
     ) -> None:
         run_python(python.path, "-m", "venv", "--without-pip", folder)
-        target, markers = next(folder.glob("[Ll]ib/**/site-packages")), python.markers
-        pins = {
-            p.name: p for p in manifest.pins if not p.marker or Marker(p.marker).evaluate(markers)
-        }
+        target = _site_packages(folder)
         if approval.python:
             lines = (f"import site; site.addsitedir({path!a})\n" for path in python.site_folders)
             write_atomic(target / "zz-existing.pth", "".join(lines).encode(), mode=0o644)
-        elif pins:
-            self._install([pins.pop(name) for name in list(pins)], target, python, approval)
-        # The pins of a package that is already there may name gigabytes that its build does not
-        # need, so add one level of missing packages at a time.
-        while unmet := find_unmet(
-            manifest.requirements, existing, list_packages([str(target)]), markers
-        ):
-            names = ", ".join(sorted(unmet.values()))
-            if approval.python and not approval.add_missing:
-                raise ProjectError(
-                    f"the environment lacks {names}; install that, or approve with --add-missing"
-                )
-            if not unmet.keys() & pins.keys():
-                raise ProjectError(
-                    f"the pinned packages do not provide {names}; add that to the project's "
-                    "dependencies, or approve it with --python and an environment that has it"
-                )
-            missing = [pins.pop(name) for name in unmet if name in pins]
-            self._install(missing, target, python, approval)
-        if hasattr(os, "sync") and any(target.glob("*.dist-info")):
-            os.sync()  # After a power loss, a complete environment must have all its files.
-
-    def _install(
-        self, pins: Sequence[Pin], target: Path, python: Interpreter, approval: Approval
-    ) -> None:
+        if not plan.packages:
+            return
         requirements = self.root / "requirements.txt"
-        lines = (
-            " --hash=sha256:".join([f"{pin.name}=={pin.version}", *pin.hashes]) for pin in pins
-        )
-        requirements.write_text("\n".join(lines), encoding="utf-8")
+        requirements.write_text("\n".join(p.requirement for p in plan.packages), encoding="utf-8")
         run_uv_pip(
             "install", "--require-hashes", "--no-deps", "--compile-bytecode",
             "--python", python.path, "--target", target, "--cache-dir", self.root / "downloads",
             "--requirements", requirements,
-            indexes=(approval.index or self.index or "").split(),
+            indexes=self._indexes(approval),
         )  # fmt: skip
+        if hasattr(os, "sync"):
+            os.sync()  # After a power loss, a complete environment must have all its files.
 
     def _require_space(self, in_use: Collection[Path]) -> None:
         if (size_mb := self._prune(in_use)) > self.max_mb:
@@ -158,3 +197,21 @@ class EnvironmentCache:
         """Return the size of all files, counting hard links once."""
         files = (Path(folder, name) for folder, _, names in os.walk(self.root) for name in names)
         return sum({s.st_ino: s.st_size for s in map(Path.lstat, files)}.values()) / 2**20
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:40]
+
+
+def _site_packages(environment: Path) -> Path:
+    return next(environment.glob("[Ll]ib/**/site-packages"))
+
+
+def _compare(wheel: Pin, pin: Pin | None, hidden: Distribution | None) -> PlannedPackage:
+    """Describe how a chosen package differs from the author's and the owner's."""
+    remarks = [f"instead of your {hidden.version}"] if hidden else []
+    if pin is None:
+        remarks.append("not pinned by the author")
+    elif set(pin.hashes).isdisjoint(wheel.hashes):
+        remarks.append(f"differs from the author's {pin.version}")
+    return PlannedPackage(**wheel.model_dump(exclude={"marker"}), remark=", ".join(remarks))

@@ -4,22 +4,35 @@ import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from roost.chassis.logs import get_logger
 from roost.chassis.service import PeriodicTask
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.config import GPU, ProjectEntry
-from roost.proplet.runtimes.program.project_records import Approval, Decisions, ProjectRecord
+from roost.proplet.runtimes.program.package_plans import PackagePlan
+from roost.proplet.runtimes.program.project_records import (
+    Approval,
+    Decisions,
+    ProjectRecord,
+    Proposal,
+)
 from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.proplet.runtimes.project.inbox import ProjectInbox
 from roost.protocol.task.projects import format_project
+
+if TYPE_CHECKING:
+    from roost.proplet.runtimes.project.environments import EnvironmentCache
 
 MAX_INSTALLED: Final = 48
 _POLL_S: Final = 0.5
 _REPORT_POLLS: Final = 6
 """The number of polls within which the proplet's presence reports a change."""
 _MAX_FAILURE_CHARS: Final = 500
+
+
+def _summarize(error: Exception) -> str:
+    return str(error).encode("ascii", "replace").decode()[:_MAX_FAILURE_CHARS]
 
 
 @dataclass
@@ -61,6 +74,9 @@ class ProjectInstaller:
                 self._busy_polls = _REPORT_POLLS
                 with store.edit_records() as records:
                     records.update({d: self._refreshed(d, record) for d, record in records.items()})
+                for digest, request in current[1].plan_requests.items():
+                    if digest in records:
+                        self._propose(digest, records[digest], request)
                 for digest in reversed(records):
                     self._install_if_approved(digest)
             self._settled, self._fault = current, None
@@ -81,6 +97,51 @@ class ProjectInstaller:
             return record.model_copy(update={"entry": None, "attempted": None, "failure": None})
         return record
 
+    def _propose(self, digest: str, record: ProjectRecord, request: Approval) -> None:
+        """Plan a project's packages for the owner's review, once per request."""
+        if record.proposal and record.proposal.request == request:
+            return
+        try:
+            proposal = Proposal(request=request, plan=self._plan(digest, request, record.plan))
+        except Exception as error:  # noqa: BLE001 - a wheel's metadata can be anything
+            proposal = Proposal(request=request, failure=_summarize(error))
+        with self.inbox.store.edit_records() as records, suppress(KeyError):
+            records[digest] = records[digest].model_copy(update={"proposal": proposal})
+
+    def _plan(self, digest: str, approval: Approval, preferred: PackagePlan | None) -> PackagePlan:
+        from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project
+
+        store = self.inbox.store
+        manifest = read_bundle(store.bundle_file(digest), digest).manifest
+        records, options = store.records().values(), approval.package_options
+        known = (preferred, *(record.plan for record in records))
+        taken = {
+            Path(record.entry.folder)
+            for record in records
+            if record.entry and (record.attempted or approval).package_options != options
+        }
+        return self._environments().plan(manifest, approval, filter(None, known), taken)
+
+    def _plan_approved(self, digest: str, record: ProjectRecord, approval: Approval) -> PackagePlan:
+        """Return the plan to install: the reviewed one, if the approval has the same options."""
+        proposal, reviewed = record.proposal, None
+        if proposal and proposal.request.package_options == approval.package_options:
+            reviewed = proposal.plan if proposal.request.at <= approval.at else record.plan
+        plan = self._plan(digest, approval, reviewed or record.plan)
+        if reviewed and (
+            new := [p for p in plan.packages if p.requirement not in reviewed.requirements]
+        ):
+            raise ProjectError(
+                "the environment has changed since the review; review and approve the project "
+                f"again to install {', '.join(package.name for package in new)}"
+            )
+        return plan
+
+    def _environments(self) -> "EnvironmentCache":
+        from roost.proplet.runtimes.project.environments import EnvironmentCache  # noqa: PLC0415
+
+        return EnvironmentCache(self.inbox.store.root / "environments", self.max_mb, self.index)
+
     def _install_if_approved(self, digest: str) -> None:
         store = self.inbox.store
         if (record := store.records().get(digest)) is None:
@@ -90,15 +151,20 @@ class ProjectInstaller:
             return
         label, result = format_project(record.name, digest), dict[str, object](attempted=approval)
         try:
-            result |= {"entry": self._install(digest, approval), "failure": None}
-            get_logger().info("project.installed", project=label)
+            plan = self._plan_approved(digest, record, approval)
+            result |= {
+                "entry": self._install(digest, approval, plan),
+                "plan": plan,
+                "failure": None,
+            }
+            get_logger().info("project.installed", project=label, packages=plan.digest)
         except Exception as error:  # noqa: BLE001 - a wheel's metadata can be anything
-            result["failure"] = str(error).encode("ascii", "replace").decode()[:_MAX_FAILURE_CHARS]
+            result["failure"] = _summarize(error)
             get_logger().warning("project.install_failed", project=label, why=str(error))
         with store.edit_records() as records, suppress(KeyError):  # It may have been displaced.
             records[digest] = records[digest].model_copy(update=result)
 
-    def _install(self, digest: str, approval: Approval) -> ProjectEntry:
+    def _install(self, digest: str, approval: Approval, plan: PackagePlan) -> ProjectEntry:
         from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project
         from roost.proplet.runtimes.project import environments  # noqa: PLC0415
 
@@ -110,9 +176,8 @@ class ProjectInstaller:
                 "with `roost program forbid`"
             )
         manifest = read_bundle(bundle, digest).manifest
-        cache = environments.EnvironmentCache(store.root / "environments", self.max_mb, self.index)
         in_use = {Path(entry.folder) for entry in installed.values()}
-        folder, needed = cache.prepare(manifest, approval, in_use)
+        folder, needed = self._environments().prepare(plan, approval, in_use)
         store.root.chmod(0o711)  # Without a sandbox, the program's user passes through it.
         launcher = ("-m", manifest.launcher) if manifest.launcher else ()
         return ProjectEntry(
@@ -122,7 +187,7 @@ class ProjectInstaller:
                 manifest.entry,
             ),
             folder=str(folder),
-            env={"ROOST_PROJECT_DIGEST": f"sha256:{digest}"},
+            env={"ROOST_PROJECT_DIGEST": f"sha256:{digest}", "ROOST_PACKAGES_DIGEST": plan.digest},
             read=(str(folder), *paths_to_expose(needed, folder)),
             devices=(GPU,) if manifest.gpu else (),
             network=manifest.network,

@@ -10,7 +10,9 @@ from typing import Final
 
 from packaging.markers import default_environment
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
+from roost.projects.dependencies import Dependencies
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import is_roost_package
 
@@ -87,31 +89,34 @@ def list_packages(folders: Iterable[str]) -> dict[str, Distribution]:
 
 
 def find_unmet(
-    requirements: Iterable[str],
-    existing: Mapping[str, Distribution],
-    added: Mapping[str, Distribution],
-    markers: Mapping[str, str],
+    dependencies: Dependencies, existing: Mapping[str, Distribution], markers: Mapping[str, str]
 ) -> dict[str, str]:
     """Describe each direct or indirect requirement that is not met, by package name.
 
     Args:
-        requirements: The project's requirements.
+        dependencies: The project's requirements and constraints.
         existing: The owner's packages. Version conflicts among them are common, and are accepted.
-        added: The packages installed for the project, which take precedence.
         markers: The values of the environment markers.
     """
-    unmet, packages, owners = dict[str, str](), {**existing, **added}, existing.keys() - added
-    pending, seen = [("", "", text) for text in requirements], set[tuple[str, str]]()
+    unmet, seen, limits = dict[str, str](), set[tuple[str, str]](), dict[str, SpecifierSet]()
+    for limit in map(Requirement, dependencies.constraints):
+        if not limit.marker or limit.marker.evaluate(dict(markers)):
+            name = canonicalize_name(limit.name)
+            limits[name] = limit.specifier & limits.get(name, "")
+    pending = [("", "", text) for text in dependencies.requirements]
     while pending:
         parent, extra, text = pending.pop()
         requirement = Requirement(text)
         name, marker = canonicalize_name(requirement.name), requirement.marker
         if is_roost_package(name) or (marker and not marker.evaluate({**markers, "extra": extra})):
             continue
-        versions = requirement.specifier
-        if (package := packages.get(name)) is None:
+        is_among_owners = parent and name in existing
+        versions = limits.get(name, SpecifierSet()) & (
+            "" if is_among_owners else requirement.specifier
+        )
+        if (package := existing.get(name)) is None:
             unmet[name] = f"{name}{versions}"
-        elif {parent, name} <= owners or versions.contains(package.version, prereleases=True):
+        elif not versions or versions.contains(package.version, prereleases=True):
             for wanted in {(name, extra) for extra in ("", *requirement.extras)} - seen:
                 seen.add(wanted)
                 pending += [(*wanted, needed) for needed in package.requires or ()]

@@ -1,0 +1,64 @@
+"""Projects between this version and an author or device of 0.3.0."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.projects.conftest import pack
+from tests.support.package_index import serve_index, write_files
+from tests.support.releases import export_release
+
+pytestmark = pytest.mark.system
+INSTALL = """
+import json, os
+from pathlib import Path
+from roost.proplet.runtimes.program.project_store import ProjectStore
+from roost.proplet.runtimes.project import inbox, installer
+assert not hasattr(installer, "Proposal")
+store = ProjectStore(Path("device/state"))
+(receiver := inbox.ProjectInbox(store, tuple)).receive(Path("in"), "deliver", None)
+store.decisions_file.write_text(json.dumps({"approved": dict.fromkeys(store.records(), {})}))
+installer.ProjectInstaller(receiver, 100, os.environ["ROOST_PACKAGE_INDEX"]).poll()
+assert store.entries(), store.statuses()
+"""
+PACK = """
+from roost.client.projects.packing import Project, pack_project
+with open("in/bundle", "wb") as file:
+    file.write(pack_project(Project("study"), [], print).bundle)
+"""
+
+
+@pytest.fixture(scope="module")
+def run_released(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("release")
+    members = ("proplet", "libs/chassis", "libs/client", "libs/protocol", "libs/round-protocol")
+    path = export_release(folder, *members, release="800f087e")
+    return lambda code, cwd: subprocess.run(
+        [sys.executable, "-c", code], cwd=cwd, env=os.environ | {"PYTHONPATH": path}, check=True
+    )
+
+
+def test_released_installation_is_retained_without_the_index(run_released, roost, device, index):
+    index.add("alpha")
+    write_files(
+        device.root, {"study/main.py": "", "study/requirements.txt": "alpha", "in/bundle": ""}
+    )
+    run_released(PACK + INSTALL, device.root)
+    index.requests.clear()
+    assert (device.state(digest := device.send({})), index.requests) == ("ready", [])
+    with serve_index(device.root / "builds") as builds:
+        builds.add("alpha", "1.0+cpu")
+        assert "alpha==1.0+cpu" in roost("program", "approve", digest, "--index", builds.url).err
+
+
+def test_released_device_installs_constraints_and_private_packages(run_released, device, index):
+    """PROJ-026."""
+    index.add("alpha")
+    index.add("alpha", "2.0")
+    text = f"--extra-index-url {index.folder.as_uri()}\n-c limits\nalpha"
+    packed = pack(device.root / "study", {"requirements.txt": text, "limits": "alpha<2\nunused<1"})
+    assert b"private" in packed.bundle
+    run_released(INSTALL, write_files(device.root, {"in/bundle": packed.bundle}))
+    assert list(device.store.root.glob("environments/env-*/lib/*/*/alpha-1.0.dist-info"))
