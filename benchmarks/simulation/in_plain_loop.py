@@ -1,11 +1,10 @@
 """FedAvg in PyTorch, on Roost's clients: `python in_plain_loop.py CLIENTS PER_ROUND ROUNDS`.
 
-A fourth argument names a configuration file, with which Lightning trains each client.
+With a fourth argument, Lightning trains. Hydra then starts `once`, or for `each` client.
 """
 
 import json
 import sys
-from functools import partial
 
 import torch
 from fashion_task import ALPHA, create_model, load, train
@@ -14,11 +13,11 @@ from roost.train.datasets.partitioning import dirichlet_partition
 from torch.utils.data import TensorDataset
 
 clients, per_round, rounds = map(int, sys.argv[1:4])
-if sys.argv[4:]:
-    from lightning_task import fit
-    from omegaconf import OmegaConf
+if hydra_starts := sys.argv[4:]:
+    from lightning_task import create_train_function
 
-    train = partial(fit, OmegaConf.load(sys.argv[4]))
+    del sys.argv[1:]
+    train = create_train_function(starts_once=hydra_starts == ["once"])
 (x, y), model = load("train"), create_model()
 parts = {
     f"proplet-{n}": dirichlet_partition(TensorDataset(x, y), y, ALPHA, n, clients)

@@ -1,5 +1,10 @@
 """The benchmark's task with Lightning, which writes logs and a checkpoint for each client."""
 
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import hydra
 import lightning
 import torch
 from hydra.utils import instantiate
@@ -30,3 +35,13 @@ def fit(config: DictConfig, model: nn.Module, data: Dataset) -> None:
     """Train for one epoch."""
     loader = DataLoader(data, batch_size=config.batch_size, shuffle=True)
     instantiate(config.trainer).fit(Classifier(model, config.lr), loader)
+
+
+def create_train_function(*, starts_once: bool) -> Callable[[nn.Module, Dataset], None]:
+    """Return `fit` for a plain loop, with Hydra started now or in each call."""
+    start = hydra.main(str(Path(__file__).with_name("configs")), "train", version_base="1.3")
+    if not starts_once:
+        return lambda model, data: start(lambda config: fit(config, model, data))()
+    configs: list[DictConfig] = []
+    start(lambda config: configs.append(config))()  # noqa: PLW0108 - Hydra needs a Python function
+    return partial(fit, configs[0])

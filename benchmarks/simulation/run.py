@@ -30,8 +30,8 @@ METHOD = (
     "row. Times per round are means over all processes and include Roost's spot checks. Overhead "
     "is the time above the plain loop's, which for elapsed time is spread over the processors. "
     "Memory is the peak proportional set size of all processes, plus Roost's cache files. Each "
-    "simulator first runs one unmeasured round. In the Lightning row, both sides write logs and a "
-    f"checkpoint per client for {LIGHTNING_ROUNDS} rounds; the loop reads its settings once."
+    "simulator first runs one unmeasured round. In the Lightning rows, both sides write logs and a "
+    f"checkpoint per client for {LIGHTNING_ROUNDS} rounds."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
@@ -79,7 +79,7 @@ def measure() -> list[dict[str, Any]]:
         compare("CPU per round, unchanged script", "s", unchanged.cpu_s, plain.cpu_s, 4, loop),
         compare("CPU per round, `@fl.cache`", "s", roost.cpu_s, plain.cpu_s, 1.95, loop),
         compare("CPU per round, spawned workers", "s", spawned.cpu_s, plain.cpu_s, 2.07, loop),
-        measure_lightning(),
+        *measure_lightning(),
         compare("CPU overhead per round", "s", *cpu, 1),
         compare("overhead of a round after the first", "s", *elapsed, 1),
         compare("time to the end of round 1", "s", roost.round_ends[0], flower.round_ends[0], 1),
@@ -88,16 +88,26 @@ def measure() -> list[dict[str, Any]]:
     ]
 
 
-def measure_lightning(rounds: int = LIGHTNING_ROUNDS) -> dict[str, Any]:
+def measure_lightning(rounds: int = LIGHTNING_ROUNDS) -> list[dict[str, Any]]:
     """Compare a Lightning and Hydra script with a plain loop around the same training."""
     create_environment(HYDRA_VENV, "hydra-core==1.3.2")
     os.environ["FASHION_MNIST"] = str(fashion_mnist_folder())
     python = str(HYDRA_VENV / "bin/python")
-    loop = [python, "in_plain_loop.py", CLIENTS, PER_ROUND, rounds, "configs/train.yaml"]
-    plain = run(loop, rounds)
+    loop = [python, "in_plain_loop.py", CLIENTS, PER_ROUND, rounds]
+    each, once = (run([*loop, starts], rounds) for starts in ("each", "once"))
     roost = run_roost(CLIENTS, rounds, "in_roost_lightning.py", python=python)
     name = "CPU per round, Lightning and Hydra with `@fl.cache`"
-    return compare(name, "s", roost.cpu_s, plain.cpu_s, 2, "plain loop")
+    return [
+        compare(name, "s", roost.cpu_s, each.cpu_s, 2, "plain loop, Hydra for each client"),
+        compare(
+            "the same, counting Hydra as overhead",
+            "s",
+            roost.cpu_s,
+            once.cpu_s,
+            2,
+            "plain loop, Hydra once",
+        ),
+    ]
 
 
 def run_flower(clients: int, rounds: int) -> Run:

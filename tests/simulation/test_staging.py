@@ -81,3 +81,13 @@ def test_network_and_cached_models_must_be_requested(monkeypatch, settings, coun
     permissions.check_host("hub.invalid")
     permissions.check_file("/cache/models--org--base/refs/main", os.O_RDONLY)
     assert len(warnings) == count
+
+
+@pytest.mark.system
+def test_run_warns_if_a_lack_of_memory_resets_its_loop(roost, monkeypatch):
+    """PROG-072."""
+    monkeypatch.setattr("roost.simulation.workers.script_workers.total_memory_mb", lambda: 1)
+    loop = SCRIPT.replace("with fl.round", "for _ in fl.rounds")
+    Path("train.py").write_text(f'{loop}    model["w"] += 1')
+    result = roost("try", "--devices", 2, "--rounds", 1, "train.py")
+    assert "warning: 2 processes do not fit in this machine's memory" in result.err

@@ -139,3 +139,8 @@ def test_loop_stays_loaded_after_it_rewrites_a_file_that_it_read(tmp_path, task,
         shutil.rmtree(tmp_path / "one")
         assert train(process, task("two")) == [1, 1, 1]
         assert process.end()[0].count("setting up") == 1
+
+
+def test_unreadable_script_gets_no_advice_about_updates(task):
+    with loaded(("-m", "roost.train", "missing.py"), task("one")) as process:
+        assert process.end()[1] == "cannot read missing.py: No such file or directory\n"
