@@ -111,11 +111,11 @@ def unsupported_overlays(folders: Iterable[Path], disk: Path) -> dict[Path, str]
 
 def can_mount_over(folder: Path, disk: Path) -> bool:
     """Return whether an overlay can show all of a folder. See ``unsupported_overlays``."""
-    if sys.platform != "linux":
-        return False
-    from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
+    if sys.platform == "linux":
+        from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
 
-    return not (mounted_in([str(folder.resolve())]) or _probe((folder,), disk))
+        return not (mounted_in([str(folder.resolve())]) or _probe((folder,), disk))
+    return False
 
 
 def refresh_overlays(pid: int, folders: Sequence[Path]) -> bool:
