@@ -29,7 +29,7 @@ project_options = combine_options(
 
 
 def pop_project(
-    call: CommandContext, folder: str | None, options: dict[str, Any]
+    call: CommandContext, folder: str | None, options: dict[str, Any], args: tuple[str, ...] = ()
 ) -> Project | None:
     """Remove the project options from `options`, and return the project in `folder`, if any."""
     key, timeout_s = options.pop("signing_key"), options.pop("approval_timeout")
@@ -37,4 +37,4 @@ def pop_project(
         return None
     if key is None and (site_key := ca_key_path(call.state.broker)).exists():
         key = site_key
-    return Project(folder, None if key is None else load_key(key), timeout_s)
+    return Project(folder, None if key is None else load_key(key), timeout_s, args)

@@ -185,6 +185,7 @@ def create_program_runtime(
     settings: PropletSettings,
     guarded: Callable[[], tuple[str, ...]] = tuple,
     refresh_ca: Callable[[], object] = lambda: None,
+    transport: MqttTransport | None = None,
 ) -> ProgramRuntime:
     """Create the runtime for owner-approved programs, and clean up after earlier runs."""
     state, data = settings.state_dir.absolute(), settings.data_dir
@@ -208,7 +209,9 @@ def create_program_runtime(
         site_keys=lambda: site_keys(settings),
         refresh_ca=refresh_ca,
         guarded=guarded,
-        inbox=ProjectInbox(projects, lambda: site_keys(settings)),
+        inbox=ProjectInbox(
+            projects, lambda: site_keys(settings), transport, settings.fetch_timeout_s
+        ),
         layers=LayerStore(state / "programs" / LAYERS_DIR, settings.layers_mb),
     )
     programs.sweep()
@@ -227,7 +230,7 @@ def build(
     def guarded() -> tuple[str, ...]:
         return (*mounts.guarded(), *executor.streams.local.guarded())
 
-    programs = create_program_runtime(settings, guarded, context.refresh_ca)
+    programs = create_program_runtime(settings, guarded, context.refresh_ca, transport)
     egress_log = EgressLog(settings.state_dir, context.clock)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)

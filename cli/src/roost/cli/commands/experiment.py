@@ -85,6 +85,7 @@ group.add_command(experiment_results.report)
     },
 )
 @click.argument("project", required=False)
+@click.argument("args", nargs=-1)
 @experiment_options
 @round_options
 @project_options
@@ -97,9 +98,10 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
     """Start an experiment and watch it until it finishes.
 
     PROJECT is a folder of Python code to train with. It is sent to the devices, and the experiment
-    starts when enough owners have approved it, even if this command has exited.
+    starts when enough owners have approved it, even if this command has exited. Put -- before the
+    script's ARGS.
     """
-    options["project"] = pop_project(call, options["project"], options)
+    options["project"] = pop_project(call, options["project"], options, options.pop("args"))
     tracking = TrackingTargets(options.pop("tensorboard"), options.pop("mlflow"))
     if detach and tracking != TrackingTargets():
         raise UsageError(

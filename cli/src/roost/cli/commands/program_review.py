@@ -34,6 +34,11 @@ from roost.site.device.project_review import (
     reveal,
 )
 
+_proxy_password_option = click.option(
+    "--proxy-password",
+    is_flag=True,
+    help="Reveal the user and password of this device's proxy to a project with network access.",
+)
 _scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,
@@ -159,7 +164,7 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     "approve",
     cls=SectionedCommand,
     sections={
-        "Execution": "--same-data-policy --ranks --no-sandbox",
+        "Execution": "--same-data-policy --ranks --proxy-password --no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -175,6 +180,7 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     type=click.IntRange(0, 1024),
     help="Run it under torchrun with this many processes, one per GPU. 0 turns that off.",
 )
+@_proxy_password_option
 @_approval_options
 @_scope_options
 @with_local_options
@@ -230,7 +236,7 @@ def approve(
     "trust",
     cls=SectionedCommand,
     sections={
-        "Permissions": "--dataset --network --gpu --no-sandbox",
+        "Permissions": "--dataset --network --proxy-password --gpu --no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -245,6 +251,7 @@ def approve(
     help="Dataset that the projects may request.",
 )
 @click.option("--network", is_flag=True, help="Let the projects request network access.")
+@_proxy_password_option
 @click.option("--gpu", is_flag=True, help="Let the projects request the GPUs.")
 @_approval_options
 @_scope_options
@@ -258,6 +265,8 @@ def trust(
     the broker's machine. On a site without a certificate authority, `site` means anyone who may
     submit tasks. A project that requests more than the options grant still needs your approval.
     """
+    if options["proxy_password"] and not options["network"]:
+        raise UsageError("--proxy-password needs --network")
     is_site = signer == SITE_SIGNER
     name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
     devices = _devices(call, proplet, folder)
@@ -350,7 +359,12 @@ def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
 
 
 def _build_approval(
-    earlier: Approval, python: str | None, index: tuple[str, ...], *, add_missing: bool
+    earlier: Approval,
+    python: str | None,
+    index: tuple[str, ...],
+    *,
+    add_missing: bool,
+    proxy_password: bool = False,
 ) -> Approval:
     """Apply the command's options to a project's earlier approval."""
     if python is None:
@@ -374,6 +388,7 @@ def _build_approval(
         add_missing=add_missing,
         index=index[-1] if index else earlier.index,
         extra_indexes=index[:-1] if index else earlier.extra_indexes,
+        proxy_password=proxy_password,
     )
 
 

@@ -2,7 +2,6 @@
 
 import hashlib
 import io
-import json
 import re
 import stat
 import tokenize
@@ -14,6 +13,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from pydantic import ValidationError
+from roost.projects.attachments import CODE_SUFFIXES, Attachments
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import ProjectManifest
 from roost.protocol.task.projects import MAX_BUNDLE_BYTES, MAX_BUNDLE_FILES
@@ -48,22 +48,16 @@ class Bundle:
             _check_path(path)
             if path.lower().endswith((".py", ".pyw")):
                 _check_source(path, content)
-        taken = {
-            _fold(str(parent)) for path in self.files for parent in PurePosixPath(path).parents
-        }
-        for path in self.files:
-            if _fold(path) in taken:
-                raise ProjectError(
-                    f"{path!r} collides with another name on some systems; rename it"
-                )
-            taken.add(_fold(path))
+        attachments = self.manifest.attachments or Attachments()
+        check_attachments(attachments)
+        _check_distinct([*self.files, *(file.path for file in attachments.files)])
         entry = self.manifest.entry
         if entry not in self.files or not entry.endswith(".py") or entry.startswith("-"):
             raise ProjectError(f"the entry point {entry!r:.100} is not a script of the project")
 
     def encode(self) -> bytes:
         """Return the archive. It is uncompressed, because zlib's output varies between builds."""
-        manifest = json.dumps(self.manifest.model_dump(mode="json"), sort_keys=True).encode()
+        manifest = self.manifest.encode()
         members = {_MANIFEST: manifest} | {_FILES + p: self.files[p] for p in sorted(self.files)}
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as archive:
@@ -121,8 +115,22 @@ def check_size(files: int, size: int) -> None:
         actual = f"{files} files" if files > MAX_BUNDLE_FILES else f"{size / 2**20:.1f} MiB"
         raise ProjectError(
             f"a project may have {MAX_BUNDLE_FILES} files and {MAX_BUNDLE_BYTES // 2**20} MiB, got "
-            f"{actual}; list the files that devices do not need in .gitignore"
+            f"{actual}; list the files that devices do not need in .gitignore, and large "
+            "ones that they need in `large_files` under [tool.roost]"
         )
+
+
+def check_attachments(attachments: Attachments) -> None:
+    """Raise `ProjectError` if an attachment is code, or has a path that a bundle may not have."""
+    for _, file in attachments.walk():
+        _check_path(file.path)
+        if file.path.lower().endswith(CODE_SUFFIXES):
+            raise ProjectError(
+                f"{file.path!r} is code or configuration, which an owner must be able to review; "
+                "pack it with `include` instead of `large_files`"
+            )
+    _check_distinct([repository.folder for repository in attachments.repositories])
+    _check_distinct([path for path, _ in attachments.walk()])
 
 
 def is_compiled(name: str) -> bool:
@@ -142,6 +150,14 @@ def _read_member(archive: zipfile.ZipFile, member: zipfile.ZipInfo) -> bytes:
 
 def _fold(path: str) -> str:
     return unicodedata.normalize("NFC", path).casefold()
+
+
+def _check_distinct(paths: list[str]) -> None:
+    taken = {_fold(str(parent)) for path in paths for parent in PurePosixPath(path).parents}
+    for path in paths:
+        if _fold(path) in taken:
+            raise ProjectError(f"{path!r} collides with another name on some systems; rename it")
+        taken.add(_fold(path))
 
 
 def _check_path(path: str) -> None:

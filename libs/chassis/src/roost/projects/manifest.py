@@ -1,5 +1,6 @@
 """The manifest of a bundle: everything besides its files that decides what runs (PROJ-001)."""
 
+import json
 import re
 from typing import Annotated, Final, Literal
 
@@ -9,6 +10,8 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints
+from roost.projects.arguments import Arguments
+from roost.projects.attachments import Attachments
 from roost.wire.ids import Id
 
 NAME_PATTERN: Final = r"^[A-Za-z0-9][A-Za-z0-9-]{0,31}$"
@@ -65,6 +68,8 @@ class ProjectManifest(_Strict):
         datasets: The mounts that its tasks may read.
         network: Whether it requests network access.
         gpu: Whether it requests the GPUs.
+        arguments: The script's arguments, or None for the task's (under a launcher, for none).
+        attachments: The large files that it needs, or None.
     """
 
     v: Literal[1] = 1
@@ -79,3 +84,10 @@ class ProjectManifest(_Strict):
     datasets: tuple[Id, ...] = Field(default=(), max_length=16)
     network: bool = False
     gpu: bool = False
+    arguments: Arguments | None = None
+    attachments: Attachments | None = None
+
+    def encode(self) -> bytes:
+        """Return the JSON. Unused newer fields are omitted, so that earlier approvals hold."""
+        unused = {name for name in ("arguments", "attachments") if getattr(self, name) is None}
+        return json.dumps(self.model_dump(mode="json", exclude=unused), sort_keys=True).encode()

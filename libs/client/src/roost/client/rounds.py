@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
@@ -71,6 +71,7 @@ class Policy(TypedDict, total=False):
             model does not exist yet, the program creates its first version.
         project: A folder of Python code to train with. It is sent to the devices, and the call
             waits until enough owners have approved it.
+        args: The command-line arguments of the project's script.
         participants: The names of the proplets to invite. Defaults to all that are online.
         labels: Instead of `participants`, invite the online proplets that have all these labels.
         hyperparams: The hyperparameters for the guest, such as `{"lr": 0.05}`.
@@ -109,6 +110,7 @@ class Policy(TypedDict, total=False):
     image: str
     program: str
     project: str | os.PathLike[str] | Project
+    args: Sequence[str]
     participants: Sequence[str]
     labels: Mapping[str, str]
     hyperparams: Mapping[str, object]
@@ -160,6 +162,13 @@ def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -
         fields[name] = [fields[name]] if isinstance(fields[name], str) else list(fields[name])
     if (project := fields.pop("project", None)) is not None:
         fields["project"] = project if isinstance(project, Project) else Project(project)
+    if args := fields.pop("args", None):
+        if isinstance(args, str):
+            raise UsageError(f"args must be a list, such as {args.split()}, got {args!r}")
+        if project is None:
+            raise UsageError("args needs `project`; a program's owner sets its arguments")
+        words = (*fields["project"].args, *map(str, args))
+        fields["project"] = replace(fields["project"], args=words)
     return fields
 
 

@@ -14,6 +14,7 @@ import shlex
 import ssl
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -23,7 +24,7 @@ from roost.chassis.mqtt.macos_permission import permission_hint
 from roost.chassis.mqtt.tls import new_context
 from roost.chassis.network.connector import open_connection
 from roost.chassis.network.errors import TunnelError
-from roost.chassis.network.route import TUNNEL_VARIABLE, TunnelRoute, proxy_variables
+from roost.chassis.network.route import TUNNEL_VARIABLE, Proxy, TunnelRoute, proxy_variables
 from roost.chassis.one_time_tokens import digest
 from roost.client.errors import NoBroker, RoostError
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
@@ -214,14 +215,18 @@ WantedBy=multi-user.target
 
 
 def _route_settings(invitation: InvitationUrl, environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings with which a service, which has no shell, reaches the public URL."""
-    if not invitation.public_url:
-        return {}
-    settings = {TUNNEL_VARIABLE: invitation.public_url, **proxy_variables(environment)}
-    if (proxy := TunnelRoute(invitation.public_url, environment).find_proxy()) is not None:
-        settings["HTTPS_PROXY"] = proxy.secret_url
-    if "HTTPS_PROXY" in settings and (bundle := environment.get("SSL_CERT_FILE")):
-        settings["SSL_CERT_FILE"] = str(Path(bundle).absolute())  # for package installation
+    """Return the proxy and CA settings for a service, which has no shell, and for its projects."""
+    settings = proxy_variables(environment)
+    if invitation.public_url:
+        settings[TUNNEL_VARIABLE] = invitation.public_url
+    if url := settings.get("HTTPS_PROXY"):
+        with suppress(TunnelError):  # Other programs support more kinds of proxies.
+            settings["HTTPS_PROXY"] = Proxy(url).secret_url
+    for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE"):
+        if path := environment.get(name):
+            settings[name] = str(Path(path).absolute())
+    if mirror := environment.get("HF_ENDPOINT"):
+        settings["HF_ENDPOINT"] = mirror
     return {name: " ".join(value.splitlines()) for name, value in settings.items()}
 
 
@@ -230,8 +235,8 @@ def enroll(
 ) -> tuple[JoinResponse, dict[str, str]]:
     """Redeem an invitation, store the credentials and log in once.
 
-    It is safe to retry if a response was lost. With `stores_proxy`, a device that enrolls through
-    a public URL also stores this process's proxy settings.
+    It is safe to retry if a response was lost. With `stores_proxy`, the device also stores this
+    process's proxy and CA settings.
 
     Returns:
         The server's response and the proplet's settings.

@@ -72,6 +72,7 @@ def send_project(wire: BrokerConnection, project: PackedProject, progress: Appro
     require_possible(project, progress)
     task_id = generate_id("deliver")
     receivers = [name for name, device in progress.devices.items() if PROJECTS in device.runtimes]
+    _upload_attachments(wire, project, [progress.devices[name] for name in receivers])
     request = TaskRequest(
         task_id=task_id,
         image=DELIVERY_IMAGE,
@@ -85,6 +86,20 @@ def send_project(wire: BrokerConnection, project: PackedProject, progress: Appro
     next(task_changes(wire, task_id, _ACCEPT_TIMEOUT_S))
     wire.unsubscribe(STATE.format(task_id=task_id))
     return task_id
+
+
+def _upload_attachments(
+    wire: BrokerConnection, project: PackedProject, devices: Sequence[Presence]
+) -> None:
+    """Publish a project's attachments, unless all devices have them (PROJ-061)."""
+    if project.attachments is None:
+        return
+    digest = project.attachments.manifest.digest
+    if all(any(item.attachments == digest for item in d.projects or ()) for d in devices):
+        return
+    for sha256, file in project.attachments.paths.items():
+        if wire.upload_blob(file, expiry_s=MAX_DEADLINE_S).digest != sha256:
+            raise UsageError(f"{file} changed while it was being sent; repeat the request")
 
 
 def _upload(wire: BrokerConnection, project: PackedProject) -> tuple[TaskInput, ...]:
@@ -145,5 +160,11 @@ def _record(
 
 def require_possible(project: PackedProject, progress: ApprovalProgress) -> None:
     """Raise `RoostError` if too few devices can become ready."""
+    for name, device in progress.devices.items():
+        if (project.arguments or project.attachments) and (device.release or "").startswith("0.3."):
+            progress.failures[name] = (
+                "a project's arguments, models and large files need Roost 0.4.0; upgrade the "
+                "device with `roost proplet update`"
+            )
     if not progress.is_possible:
         raise RoostError(f"too few devices can run project {project}: {progress.describe()}")

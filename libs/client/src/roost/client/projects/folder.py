@@ -2,7 +2,7 @@
 
 import re
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -10,7 +10,14 @@ from typing import Any, Final
 from pydantic import BaseModel, ConfigDict, ValidationError
 from roost.chassis.toml import InvalidTomlError, read_toml
 from roost.client.errors import UsageError
+from roost.client.projects.attachments import (
+    LocalAttachments,
+    collect_attachments,
+    find_large_files,
+)
+from roost.client.projects.hub_models import HubModel
 from roost.client.projects.selection import NO_LONGER_PACKED, select_files
+from roost.client.state.service_faults import Notify
 from roost.protocol.task.projects import MAX_BUNDLE_FILES
 from roost.wire.ids import Id
 from roost.wire.message import summarize_validation_error
@@ -41,6 +48,10 @@ class ProjectSettings(BaseModel):
     datasets: tuple[Id, ...] = ()
     network: bool = False
     gpu: bool = False
+    args: tuple[str, ...] | None = None
+    vary: dict[str, Any] = {}
+    models: tuple[HubModel, ...] = ()
+    large_files: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -56,6 +67,7 @@ class ProjectFolder:
         is_training: Whether the project imports `roost.train`.
         settings: Its `[tool.roost]` table.
         pyproject: All of its pyproject.toml; empty if it has none.
+        large_files: The relative paths of the files that are sent by digest.
     """
 
     path: Path
@@ -66,6 +78,11 @@ class ProjectFolder:
     is_training: bool
     settings: ProjectSettings
     pyproject: Mapping[str, Any]
+    large_files: Sequence[str] = ()
+
+    def collect_attachments(self, note: Notify) -> LocalAttachments | None:
+        """Locate and hash the base models and large files. Return None if there are none."""
+        return collect_attachments(self.path, self.large_files, self.settings.models, note)
 
     @property
     def uses_data_folder(self) -> bool:
@@ -123,6 +140,7 @@ def read_project(folder: Path) -> ProjectFolder:
         check_fields(table, model_fields(ProjectSettings))
         settings = ProjectSettings.model_validate(table)
         files, left_out = select_files(path, settings.include)
+        large = find_large_files(path, settings.large_files, files)
     except InvalidTomlError as error:
         raise UsageError(f"{config}:{error.line}: {error.text}") from None
     except RejectedError as error:
@@ -140,7 +158,11 @@ def read_project(folder: Path) -> ProjectFolder:
     title = str(pyproject.get("project", {}).get("name") or path.name)
     title = unicodedata.normalize("NFKD", title).encode("ascii", "ignore").decode()
     name = re.sub(r"[^A-Za-z0-9]+", "-", title).strip("-")[:32] or "project"
-    return ProjectFolder(path, name, files, left_out, entry, bool(trainers), settings, pyproject)
+    sent = {*large, *(f"{parent.as_posix()}/" for file in large for parent in Path(file).parents)}
+    left_out = {file: reason for file, reason in left_out.items() if file not in sent}
+    return ProjectFolder(
+        path, name, files, left_out, entry, bool(trainers), settings, pyproject, large
+    )
 
 
 def _find_entry(sources: Mapping[str, bytes], trainers: list[str]) -> str:

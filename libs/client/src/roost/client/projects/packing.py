@@ -2,7 +2,7 @@
 
 import hashlib
 import os
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +18,8 @@ from roost.wire.message import summarize_validation_error
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+    from roost.client.projects.attachments import LocalAttachments
+    from roost.projects.arguments import Arguments
 
 
 @dataclass(frozen=True)
@@ -28,11 +30,13 @@ class Project:
         folder: The folder, which has a pyproject.toml or a requirements.txt.
         signing_key: The ECDSA P-256 key to sign it with, for devices that trust this signer.
         approval_timeout_s: How long to wait until enough owners have approved it.
+        args: The script's command-line arguments, after those in `[tool.roost]`.
     """
 
     folder: str | os.PathLike[str]
     signing_key: "EllipticCurvePrivateKey | None" = field(default=None, repr=False)
     approval_timeout_s: float = MAX_DEADLINE_S
+    args: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -47,6 +51,9 @@ class PackedProject:
         approval_timeout_s: How long to wait for the owners.
         uses_data_folder: Whether its code appears to call `fl.data_folder`.
         declares_objective: Whether its code appears to pass an objective to `fl.evaluate`.
+        arguments: The arguments that an approval covers, or None.
+        values: The request's hyperparameters, including the values of variable arguments.
+        attachments: Its base models and large files, or None.
     """
 
     name: str
@@ -56,6 +63,9 @@ class PackedProject:
     approval_timeout_s: float
     uses_data_folder: bool
     declares_objective: bool = False
+    arguments: "Arguments | None" = None
+    values: Mapping[str, object] = field(default_factory=dict)
+    attachments: "LocalAttachments | None" = None
 
     @property
     def image(self) -> str:
@@ -80,6 +90,8 @@ def pack_project(
     gpu: bool = False,
     must_train: bool = False,
     installed: Collection[str] = (),
+    hyperparams: Mapping[str, object] | None = None,
+    task_args: Sequence[str] = (),
 ) -> PackedProject:
     """Pack a project, and report its files.
 
@@ -90,10 +102,13 @@ def pack_project(
         gpu: Whether to request the GPUs, even if the project's settings do not.
         must_train: Whether to reject a project that does not use `roost.train`.
         installed: The digests that the devices can already run.
+        hyperparams: The hyperparameters of a training request.
+        task_args: The arguments of a task, which reach a script that has no launcher.
 
     Raises:
         UsageError: If the project is invalid, or its dependencies cannot be pinned.
     """
+    from roost.client.projects import arguments as command_line  # noqa: PLC0415
     from roost.client.projects.folder import read_project  # noqa: PLC0415 - slow, and rarely needed
     from roost.client.projects.lock_file import lock_dependencies  # noqa: PLC0415
     from roost.client.projects.requirements import describe_omitted_extras, read_requirements  # noqa: PLC0415
@@ -106,6 +121,12 @@ def pack_project(
             f"no script in {project.folder} joins a round: add `import roost.train as fl`, and "
             "`with fl.round(model, samples=n):` around the training loop"
         )
+    words = (*project.args, *(() if folder.is_training else task_args))
+    arguments, values = command_line.declare_arguments(
+        folder.settings.model_dump(), words, is_training=folder.is_training
+    )
+    values = command_line.merge_hyperparams(arguments, values, hyperparams or {})
+    attachments = folder.collect_attachments(note)
     python = str(folder.pyproject.get("project", {}).get("requires-python", ""))
     try:
         declared = read_requirements(folder)
@@ -122,6 +143,8 @@ def pack_project(
             datasets=tuple(sorted({*datasets, *folder.settings.datasets})),
             network=folder.settings.network,
             gpu=gpu or folder.settings.gpu,
+            arguments=arguments,
+            attachments=attachments.manifest if attachments else None,
         )
         bundle = Bundle(manifest, folder.files).encode()
         if lock.source_only and installed:  # 0.3.0 sent no pins then; its approvals stay valid.
@@ -143,9 +166,19 @@ def pack_project(
         project.approval_timeout_s,
         folder.uses_data_folder,
         folder.declares_objective,
+        arguments,
+        values,
+        attachments,
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")
-    for line in (*folder.describe(), *describe_omitted_extras(folder)):
+    for line in (
+        *folder.describe(),
+        *describe_omitted_extras(folder),
+        *command_line.describe_arguments(arguments),
+        *(attachments.describe() if attachments else ()),
+    ):
         note(f"  {line}")
+    for warning in command_line.warn_unread_hyperparams(folder.files, arguments, values):
+        note(warning)
     return packed

@@ -4,6 +4,7 @@ Only a `Project` object makes a request read a folder. JSON cannot express one, 
 arrives through the REST API cannot send the server's files to a device.
 """
 
+import json
 import sys
 from collections.abc import Mapping
 from typing import Final, NamedTuple
@@ -66,10 +67,21 @@ def deliver_for_task(
     datasets = [name.removesuffix("?") for name in request.mounts]
     note = tell or print_note
     packed = pack_project(
-        project, datasets, note, gpu=bool(request.gpu), installed=_list_programs(devices)
+        project,
+        datasets,
+        note,
+        gpu=bool(request.gpu),
+        task_args=request.args,
+        installed=_list_programs(devices),
     )
     deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
-    return request.model_copy(update={"image": packed.image})
+    args, env = (*project.args, *request.args), dict(request.env)
+    if (arguments := packed.arguments) and arguments.source:
+        args = request.args
+        env |= {arguments.source: json.dumps(packed.values)} if packed.values else {}
+    elif arguments:
+        args = arguments.model_copy(update={"fixed": ()}).render(packed.values)
+    return request.model_copy(update={"image": packed.image, "args": args, "env": env})
 
 
 def deliver_for_training(
@@ -115,7 +127,12 @@ def plan_training_delivery(
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
     note = progress_callback(tell, print_note)
     packed = pack_project(
-        given["project"], [str(dataset)], note, must_train=True, installed=_list_programs(devices)
+        given["project"],
+        [str(dataset)],
+        note,
+        must_train=True,
+        hyperparams=fields.get("hyperparams"),
+        installed=_list_programs(devices),
     )
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
@@ -124,6 +141,8 @@ def plan_training_delivery(
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     require_possible(packed, progress)
     fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
+    if packed.values:
+        fields["hyperparams"] = dict(packed.values)
     return TrainingDelivery(fields, packed, progress, list(trainers))
 
 

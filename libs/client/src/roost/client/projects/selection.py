@@ -52,7 +52,7 @@ def select_files(folder: Path, include: Sequence[str]) -> tuple[dict[str, bytes]
     files, left_out, size = dict[str, bytes](), dict[str, str](), 0
     for path, skipped in _walk(folder, IgnoreRules.read(folder)):
         name = path.relative_to(folder).as_posix()
-        if reason := skipped or _exclusion_reason(name, is_included=included.match_file(name)):
+        if reason := skipped or exclusion_reason(name, is_included=included.match_file(name)):
             left_out[name + "/" * path.is_dir()] = reason
             continue
         size += path.stat().st_size
@@ -71,7 +71,8 @@ def select_files(folder: Path, include: Sequence[str]) -> tuple[dict[str, bytes]
     return files, left_out
 
 
-def _exclusion_reason(name: str, *, is_included: bool) -> str | None:
+def exclusion_reason(name: str, *, is_included: bool) -> str | None:
+    """Return why a file is left out because of its path, or None."""
     path = name.lower()
     parts = path.split("/")
     if _SOURCE.fullmatch(path) and not parts[-1].startswith("."):

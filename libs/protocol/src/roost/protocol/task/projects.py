@@ -41,6 +41,10 @@ class ProjectStatus(MessagePart):
     )
     message: ShortText | None = Field(default=None, description="why the installation failed")
     delivery: ShortText | None = Field(default=None, description="task that last delivered it")
+    attachments: Digest | None = Field(
+        default=None,
+        description="digest of its list of large files, while the device stores them all",
+    )
 
 
 def project_digest(image: str) -> str | None:

@@ -140,7 +140,7 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
             _,
             "state",
             "projects",
-            "environments",
+            "environments" | "attachments",
         ):
             return True  # caches, a log, and the inputs of failed tasks
         case ("proplets", _, "state", "sums" | "spool"):

@@ -3,9 +3,11 @@
 import difflib
 import hashlib
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from roost.projects.attachments import PICKLE_SUFFIXES, Attachments, format_size
 from roost.projects.bundle import Bundle
 from roost.projects.dependencies import Dependencies
 from roost.projects.manifest import ProjectManifest
@@ -34,6 +36,10 @@ def describe_changes(bundle: Bundle, before: Bundle | None) -> Iterator[str]:
     old_packages = _dependencies(before.manifest) if before else []
     if (packages := _dependencies(bundle.manifest)) != old_packages:
         yield from ("", "=== dependencies", *_diff(old_packages, packages, context=0))
+    old_attached = _attachments(before.manifest) if before else []
+    if (attached := _attachments(bundle.manifest)) != old_attached:
+        yield from ("", "=== models and large files (content not shown)")
+        yield from _diff(old_attached, attached, context=0)
     for path in sorted({*old_files, *bundle.files}):
         old, new = old_files.get(path), bundle.files.get(path)
         if old != new:
@@ -65,9 +71,11 @@ def reveal(line: str) -> str:
 
 
 def _requests(manifest: ProjectManifest) -> dict[str, str]:
+    fixed = manifest.arguments.fixed if manifest.arguments else ()
     launcher = f"-m {manifest.launcher} " if manifest.launcher else ""
     return {
-        "Runs": f"python {launcher}{manifest.entry}",
+        "Runs": f"python {launcher}{manifest.entry} {shlex.join(fixed)}".rstrip(),
+        "May vary": _describe_variable(manifest),
         "Python": manifest.python or "any version",
         "Datasets": ", ".join(manifest.datasets) or "(none)",
         "Network": "yes" if manifest.network else "no",
@@ -84,6 +92,28 @@ def _dependencies(manifest: ProjectManifest) -> list[str]:
         hashes = hashlib.sha256("".join(pin.hashes).encode()).hexdigest()[:32]
         marker = f" if {pin.marker}" if pin.marker else ""
         lines.append(f"author pinned {pin.name}=={pin.version} (hashes {hashes}){marker}")
+    return lines
+
+
+def _describe_variable(manifest: ProjectManifest) -> str:
+    if manifest.arguments is None:
+        return "no argument" if manifest.launcher else "any argument, as free text"
+    rules = (f"{item.name} ({item.describe()})" for item in manifest.arguments.variable)
+    return "; ".join(rules) or "no argument"
+
+
+def _attachments(manifest: ProjectManifest) -> list[str]:
+    attachments, lines = manifest.attachments or Attachments(), []
+    files = [(file.path, file) for file in attachments.files]
+    for model in attachments.repositories:
+        lines.append(
+            f"Hugging Face model {model.name} ({format_size(model.files)}): the author's copy of "
+            f"{model.revision}, commit {model.commit}"
+        )
+        files += [(f"{model.name}: {file.path}", file) for file in model.files]
+    for name, file in files:
+        risk = "; may be a pickle, which can run code" * name.lower().endswith(PICKLE_SUFFIXES)
+        lines.append(f"{name} ({format_size([file])}{risk}) sha256:{file.sha256}")
     return lines
 
 

@@ -23,6 +23,7 @@ _NO_NETWORK: Final = (
     "Failed to connect to",
 )
 """Errors for unreachable local and remote services, including those of DNS, curl and ssh."""
+_HUB_OFFLINE: Final = re.compile(r"huggingface.*offline-mode|HF_HUB_OFFLINE|LocalEntryNotFound")
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
 """Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
@@ -74,6 +75,10 @@ def _program_hint(
 
 def _project_hint(error_line: str, entry: ProjectEntry, *, sandboxed: bool) -> str | None:
     """Return a hint for a project, to which the options of `roost program allow` do not apply."""
+    if entry.network and "Proxy Authentication Required" in error_line:
+        return "the owner can grant the proxy's login with `roost program approve --proxy-password`"
+    if _HUB_OFFLINE.search(error_line):
+        return 'to send a Hugging Face model, list it under [tool.roost]: models = ["ORG/MODEL"]'
     if _is_write_error(error_line):
         return "a project can always write to its working directory, HOME and /tmp"
     if os.strerror(errno.EACCES) in error_line:

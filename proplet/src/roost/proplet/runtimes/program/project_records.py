@@ -19,6 +19,7 @@ class Approval(_Stored):
     """The owner's consent to run a project, and the source of its dependencies.
 
     Attributes:
+        proxy_password: Whether a project with network access gets the proxy's credentials.
         at: The Unix time of the decision. A new decision repeats a failed installation.
         python: The interpreter of an existing environment, or None for a new one.
         add_missing: Whether to install what that environment lacks, without changing it.
@@ -27,6 +28,7 @@ class Approval(_Stored):
         runner: Python's arguments before the script, which replace the project's launcher.
     """
 
+    proxy_password: bool = False
     at: float = 0.0
     python: str | None = None
     add_missing: bool = False
@@ -74,6 +76,7 @@ class ProjectRecord(_Stored):
         datasets: The mounts that it requests.
         network: Whether it requests network access.
         gpu: Whether it requests the GPUs.
+        attachments: The digest of its attachments, or None.
         requested_by: The user who last sent it, as verified by the broker; None if unknown.
         delivery: The id of the task that last delivered it.
         signatures: Its unverified signatures, in base64.
@@ -89,6 +92,7 @@ class ProjectRecord(_Stored):
     datasets: tuple[str, ...] = ()
     network: bool = False
     gpu: bool = False
+    attachments: Digest | None = None
     requested_by: str | None = None
     delivery: str | None = None
     signatures: tuple[str, ...] = ()

@@ -3,8 +3,8 @@
 import os
 import shutil
 import threading
-from collections.abc import Sequence
 from importlib.util import find_spec
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +12,7 @@ from roost.chassis.files import sync
 from roost.projects.errors import ProjectError
 from roost.proplet.errors import ImageUnavailableError
 from roost.proplet.runtimes.program.config import ProjectEntry
+from roost.proplet.runtimes.program.project_launch import ProjectLaunch
 from roost.proplet.runtimes.program.workspace import Workspace
 
 LIBRARY_DIR: Final = "library"
@@ -29,7 +30,7 @@ def has_launcher(workspace: Workspace) -> bool:
 
 
 def stage_project(
-    entry: ProjectEntry, digest: str, workspace: Workspace, args: Sequence[str]
+    entry: ProjectEntry, digest: str, workspace: Workspace, launch: ProjectLaunch
 ) -> ProjectEntry:
     """Verify and unpack a project into a workspace, and return the entry that runs it there.
 
@@ -43,10 +44,13 @@ def stage_project(
     except (ProjectError, FileNotFoundError) as error:
         raise ImageUnavailableError(f"project {entry.project}: {error}") from None
     folder, library = workspace.files / "project", workspace.root / LIBRARY_DIR
+    attachments, view = bundle.manifest.attachments, launch.view
     with _UNPACKING:
         if not folder.exists():
             bundle.extract(unpacked := workspace.root / "unpacked")
-            for path in (*unpacked.rglob("*"), unpacked):
+            if attachments and view:
+                attachments.link_files(view, unpacked)
+            for path in filterfalse(Path.is_symlink, (*unpacked.rglob("*"), unpacked)):
                 workspace.chown(path)
                 if workspace.layer is not None:
                     sync(path)
@@ -63,10 +67,14 @@ def stage_project(
     for path in (library, *library.rglob("*")):
         workspace.chown(path)
     search_path = os.pathsep.join((str(library), *import_path(folder)))
+    env = launch.stage_network(entry, workspace.root)
+    if attachments and view:
+        env |= attachments.environment(view)
     changes = {
-        "command": entry.command if launcher else (*entry.command, *args),
+        "command": (*entry.command, *launch.args),
+        "read": (*entry.read, str(view)) if view else entry.read,
         "folder": str(folder),
         "write": (str(folder),),
-        "env": {**entry.env, "PYTHONPATH": search_path},
+        "env": {**env, **entry.env, "PYTHONPATH": search_path},
     }
     return entry.model_copy(update=changes)

@@ -12,6 +12,7 @@ from typing import Final, TypeVar, cast
 from pydantic import BaseModel, ValidationError
 from roost.chassis.files import write_atomic
 from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.program.attachment_store import AttachmentStore
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.project_records import (
     Decisions,
@@ -32,6 +33,7 @@ class ProjectStore:
 
     Attributes:
         root: The folder.
+        attachments: The projects' large files.
         records_file: The file with the received projects.
         decisions_file: The file with the owner's decisions.
     """
@@ -39,6 +41,7 @@ class ProjectStore:
     def __init__(self, state_dir: Path) -> None:
         """Locate the store in a proplet's state folder, without creating it."""
         self.root = state_dir.absolute() / "projects"
+        self.attachments = AttachmentStore(self.root / "attachments")
         self.records_file = self.root / "received.json"
         # Outside `root`, which an owner who uses sudo would otherwise create for the wrong user.
         self.decisions_file = state_dir.absolute() / "project-decisions.json"
@@ -75,6 +78,9 @@ class ProjectStore:
                 state=(state := decisions.state_of(digest, record)).value,
                 message=record.failure if state is ProjectState.FAILED else None,
                 delivery=record.delivery,
+                attachments=record.attachments
+                if self.attachments.has(record.attachments)
+                else None,
             )
             for digest, record in records.items()
         )

@@ -43,6 +43,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     prepare_overlays,
 )
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
+from roost.proplet.runtimes.program.project_launch import ProjectLaunch, plan_launch
 from roost.proplet.runtimes.program.project_staging import has_launcher, stage_project
 from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
@@ -351,13 +352,20 @@ class Program:
             )
 
     def _fingerprint(self, run: RunRequest) -> int:
-        """Return a value that changes when a running process would see outdated files."""
+        """Return a value that changes when a running process has outdated files or arguments."""
         inodes = set()
         for name, folder in run.mounts.items():
             with suppress(OSError):  # A sandbox keeps showing a folder that was replaced.
                 status = folder.stat()
                 inodes.add((name, status.st_dev, status.st_ino))
-        return hash((files_fingerprint(self.entry), frozenset(inodes)))
+        launch = (
+            self._plan_launch(self.entry, run) if isinstance(self.entry, ProjectEntry) else None
+        )
+        return hash((files_fingerprint(self.entry), frozenset(inodes), launch))
+
+    def _plan_launch(self, entry: ProjectEntry, run: RunRequest) -> ProjectLaunch:
+        assert self.programs.files.projects is not None
+        return plan_launch(self.programs.files.projects, entry, self.name, run)
 
     def _assign_worker(
         self, run: RunRequest, layer: Layer | None
@@ -416,7 +424,7 @@ class Program:
         if entry.script:
             entry = with_task_script(entry, task.inputs, run.args)
         if isinstance(entry, ProjectEntry):
-            entry = stage_project(entry, self.name, place, run.args)
+            entry = stage_project(entry, self.name, place, self._plan_launch(entry, run))
         sandbox = None if entry.unconfined else find_bubblewrap()
         binds = place.expose_mounts(mounts, linked=sandbox is None)
         direct_paths = (self.programs.folder, *mounts.values())

@@ -1,16 +1,22 @@
 """The built-in program that stores a delivered project for review, without unpacking it."""
 
 import base64
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from roost.chassis.errors import ChassisError
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.transfer.blobs import file_sha256
+from roost.chassis.transfer.transport import Transport
 from roost.images.signature import ImageDigests, Signature, TrustedKey, find_signer, parse_key
 from roost.projects.errors import ProjectError
+from roost.proplet.errors import TaskStoppedError
 from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.runtimes.interface import RunRequest
@@ -20,6 +26,11 @@ from roost.protocol.task.projects import BUNDLE_FILE, digest_to_sign, format_pro
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import DELIVERY_IMAGE
 from roost.protocol.task.script_names import SIGNATURE_FILE
+from roost.protocol.task.topics import OPERATOR
+from roost.wire.refusal import RejectedError
+
+if TYPE_CHECKING:
+    from roost.projects.attachments import AttachedFile, Attachments
 
 _MAX_SIGNATURES: Final = 4
 _MAX_SIGNATURE_BYTES: Final = 128
@@ -32,10 +43,15 @@ class ProjectInbox:
     Attributes:
         store: The device's projects.
         site_keys: Returns the keys that sign for the site, or None if the site has no CA.
+        transport: Downloads attachments, or None without a broker.
+        timeout_s: How long a download may make no progress.
     """
 
     store: ProjectStore
     site_keys: Callable[[], Sequence[TrustedKey] | None]
+    transport: Transport | None = None
+    timeout_s: float = 60.0
+    _storing: threading.Lock = field(default_factory=threading.Lock)
     identity = DELIVERY_IMAGE
     is_isolated = True
 
@@ -44,23 +60,27 @@ class ProjectInbox:
         return ()
 
     def run(
-        self, run: RunRequest, _stopper: Stopper, _on_progress: OnProgress | None
+        self, run: RunRequest, stopper: Stopper, _on_progress: OnProgress | None
     ) -> GuestOutcome:
         """Store the task's bundle."""
         try:
-            label = self.receive(run.inputs, run.task_id, run.requested_by)
+            label = self.receive(run.inputs, run.task_id, run.requested_by, stopper)
         except ProjectError as error:
+            if stopper.stopped:
+                raise TaskStoppedError("stopped while downloading a project") from error
             return GuestOutcome(FailureReason.IMAGE_REFUSED, str(error))
         get_logger().info("project.received", project=label, next="roost program review")
         run.out.mkdir(exist_ok=True)
         run.stdout.write_text(f"received {label}\n", encoding="utf-8")
         return GuestOutcome(None, "", exit_code=0)
 
-    def receive(self, inputs: Path, task_id: str, requested_by: str | None) -> str:
+    def receive(
+        self, inputs: Path, task_id: str, requested_by: str | None, stopper: Stopper | None = None
+    ) -> str:
         """Check and store the bundle in a task's inputs, and return its name and short digest.
 
         Raises:
-            ProjectError: If the bundle is missing or invalid.
+            ProjectError: If the bundle is missing or invalid, or an attachment cannot be stored.
         """
         from roost.projects.bundle import read_bundle  # noqa: PLC0415 - most devices get no project
 
@@ -71,12 +91,14 @@ class ProjectInbox:
         manifest = read_bundle(file, digest).manifest
         requests = manifest.model_dump(include={"name", "datasets", "network", "gpu"})
         self.store.root.mkdir(parents=True, exist_ok=True)
-        with self.store.edit_records() as records:
+        attachments = manifest.attachments
+        with self._store_attachments(attachments, stopper), self.store.edit_records() as records:
             write_atomic(self.store.bundle_file(digest), file.read_bytes())
             record = records.pop(digest, None) or ProjectRecord(**requests)
             signatures = self._retain(digest, (*_read_signature(inputs), *record.signatures))
             records[digest] = record.model_copy(
                 update={
+                    "attachments": attachments and attachments.digest,
                     "requested_by": requested_by,
                     "delivery": task_id,
                     "signatures": signatures,
@@ -85,6 +107,42 @@ class ProjectInbox:
                 }
             )
         return format_project(manifest.name, digest)
+
+    @contextmanager
+    def _store_attachments(
+        self, attachments: "Attachments | None", stopper: Stopper | None
+    ) -> Iterator[None]:
+        """Store a project's attachments, which the block must record, and delete unused ones."""
+        if not self._storing.acquire(blocking=attachments is not None):
+            yield  # A project without attachments does not wait for another's download.
+            return
+        try:
+            if attachments is not None:
+                in_use = self._list_attachments(self.store.decisions().rejected)
+                try:
+                    self.store.attachments.add(
+                        attachments, partial(self._download, stopper), in_use
+                    )
+                except OSError as error:
+                    raise ProjectError(
+                        f"cannot store the project's large files: {error.strerror}"
+                    ) from None
+            yield
+            self.store.attachments.sweep(self._list_attachments(()))
+        finally:
+            self._storing.release()
+
+    def _list_attachments(self, excluded: Sequence[str]) -> set[str]:
+        records = self.store.records().items()
+        return {r.attachments for digest, r in records if r.attachments and digest not in excluded}
+
+    def _download(self, stopper: Stopper | None, file: "AttachedFile", into: Path) -> None:
+        assert self.transport is not None
+        transport = self.transport.until(lambda: stopper is not None and stopper.stopped)
+        try:
+            transport.fetch_blob(OPERATOR, file.sha256, into, self.timeout_s, file.size)
+        except (ChassisError, RejectedError) as error:
+            raise ProjectError(f"cannot download {file.path!r}: {error}") from None
 
     def find_signers(self, digest: str, signatures: Sequence[str]) -> tuple[str, ...]:
         """Return the known signers of a project. A site without a CA signs all (PROG-051)."""
