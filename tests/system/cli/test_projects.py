@@ -8,9 +8,11 @@ from pathlib import Path
 import psutil
 import pytest
 from roost.client import WaitTimeoutError, connect
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.packing import Project
 from roost.client.state.queries import model_index
 from roost.site.mosquitto import find_mosquitto
+from safetensors.numpy import load_file
 
 from tests.support.cli import Roost
 from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
@@ -296,3 +298,117 @@ with fl.round([weights], samples=1):
     (weights,) = connect(state=site / "state").models.pull(name="sampled").values()
     assert weights.item() == 7
     assert "step 7" in task.out, task
+
+
+ARGUMENTS = """\
+import argparse, huggingface_hub, numpy as np
+import roost.train as fl
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--head", required=True)
+parser.add_argument("--lr", type=float, default=100)
+lr = parser.parse_args().lr
+base = float(open(huggingface_hub.hf_hub_download("lab/tiny", "config.json")).read())
+base += float(open("weights/base.pt").read())
+model = {"w": np.zeros(1, np.float32)}
+fl.evaluate(lambda: {"loss": abs(float(model["w"][0]) - 2)}, samples=1)
+with fl.round(model, samples=1):
+    model["w"] += lr * base
+"""
+DECLARATIONS = """\
+[tool.roost]
+args = ["--head", "linear"]
+models = ["lab/tiny"]
+large_files = ["weights/*.pt"]
+
+[tool.roost.vary]
+"--lr" = { min = 0, max = 1 }
+"""
+
+
+def test_arguments_and_base_model_need_one_review(
+    site: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PROJ-050, PROJ-060, PROJ-061."""
+    constants, commit = pytest.importorskip("huggingface_hub.constants"), "a" * 40
+    write_files(
+        Path("hub/models--lab--tiny"), {"refs/main": commit, f"snapshots/{commit}/config.json": "3"}
+    )
+    monkeypatch.setattr(constants, "HF_HUB_CACHE", str(Path("hub").absolute()))
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
+    write_files(
+        Path("tuned"),
+        {"train.py": ARGUMENTS, "pyproject.toml": DECLARATIONS, "weights/base.pt": "5"},
+    )
+    client, grid = connect(state=site / "state"), ("--vary", "lr=0.125,0.25", "--rounds", 1)
+    local = ("./tuned", "--devices", 1, "--python", sys.executable, "--state", "simulated")
+    real = ("./tuned", "--dataset", "scans", "--on", "south", "--state", site / "state")
+
+    tried = roost(
+        "try",
+        *local,
+        "--rounds",
+        1,
+        "-o",
+        "w.safetensors",
+        "--hyperparams",
+        '{"rate": 1}',
+        "--",
+        "--lr",
+        0.5,
+    )
+    assert tried.code == 0, tried
+    assert "ignores rate" in tried.err
+    assert "real device" not in tried.out + tried.err
+    start = ("experiment", "start", *real, "--rounds", 1, "--id", "tuned-1")
+    assert roost(*start, "--detach", "--", "--lr", 0.5).code == 0
+    with request(site, "south", "experiment", "watch", "tuned-1"):
+        review = review_and_approve(roost, site / "south", "--python", sys.prefix)
+    for text in (
+        "train.py --head linear",
+        "--lr (a number from 0",
+        "model lab/tiny",
+        "+weights/base",
+    ):
+        assert text in review
+    assert client.models.pull(name="tuned")["w"] == load_file("w.safetensors")["w"] == 4
+    assert roost(*start, "--", "--lr", 0.5).code == 0
+    assert "hyperparams" in roost(*start, "--", "--lr", 1).err
+
+    uploads, upload = [], BrokerConnection.upload_blob
+    monkeypatch.setattr(
+        BrokerConnection,
+        "upload_blob",
+        lambda *a, **k: uploads.append(a[1].name) or upload(*a, **k),
+    )
+    for lr in (0.25, 1):  # Single rounds would otherwise share a process.
+        client.rounds.start(
+            project="./tuned", args=["--lr", lr], data="scans", participants="south"
+        ).wait()
+    assert client.models.pull(name="tuned")["w"] == 14
+    assert set(uploads) == {"tuned"}
+    for target in (local, real):
+        assert "must be a number from 0" in roost("tune", *target, "--vary", "lr=1,2").err
+        tuned = roost("tune", *target, *grid, "--json")
+        assert [row.get("best loss") for row in tuned.json if "lr" in row] == [0, 1], tuned
+
+
+@pytest.mark.thorough
+def test_pretrained_model_loads_without_a_network(site: Path, roost: Roost) -> None:
+    """PROJ-060."""
+    pytest.importorskip("transformers")
+    name = "sentence-transformers/all-MiniLM-L6-v2"
+    script = f"""\
+from transformers import AutoModel, AutoTokenizer
+import sys
+tokens = AutoTokenizer.from_pretrained(sys.argv[1])("a hen", return_tensors="pt")
+print(AutoModel.from_pretrained({name!r})(**tokens)[0].shape)
+"""
+    write_files(
+        Path("embed"), {"main.py": script, "pyproject.toml": f"[tool.roost]\nmodels = [{name!r}]"}
+    )
+    run = ("task", "run", "./embed", "--on", "south")
+    with request(site, "south", *run, name) as output:
+        review_and_approve(roost, site / "south", "--python", sys.prefix)
+    assert "[1, 4, 384]" in "".join(output)
+    assert 'models = ["ORG/MODEL"]' in str(roost(*run, "lab/other", "--state", site / "state"))

@@ -53,6 +53,8 @@ from roost.train.tracebacks import print_script_traceback
 _USAGE = "usage: python -m roost.train SCRIPT [ARGUMENT …]"
 _PRELOAD_VARIABLE = "ROOST_IMPORT_AHEAD"
 """Variable that disables preloading when it is "0", so that each task does its own imports."""
+_ARGUMENTS_VARIABLE = "ROOST_ARGUMENTS"
+"""Variable with a simulated task's own command line as JSON, which differs between trials."""
 _FORK_SERVER_VARIABLE = "ROOST_FORK_SERVER"
 """Variable with the socket of `roost try`. It is empty in an interpreter that a fork executed."""
 
@@ -144,6 +146,8 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
 def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shards: bool) -> None:
     """Run the script as a reused worker, as a server of loaded forks, or for one device."""
     watch_site_permissions()
+    if arguments := os.environ.pop(_ARGUMENTS_VARIABLE, None):
+        sys.argv[1:] = json.loads(arguments)
     if REUSE_VARIABLE in os.environ:
         serve_devices(lambda: _run_as_main(script, source, shards=shards), _trainer, project)
     if TEMPLATE_VARIABLE in os.environ:

@@ -207,6 +207,8 @@ def try_script(
         sources=read_program(script, call.out.line),
         **options,
     )
+    for line in simulation.describe_arguments():
+        call.out.note(line)
     runs: dict[Any, SimulationConfig] = {None: simulation}
     if seeds is not None:
         runs = seeded_simulations(simulation, seeds)

@@ -11,6 +11,7 @@ from typing import Any
 import click
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.simulation.options import simulation_options
@@ -18,6 +19,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting import chart
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.projects.folder import read_project
 from roost.client.requests.defaults import RequestFields, select_trainers
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.device_rows import Row
@@ -31,12 +33,15 @@ from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import find_python
 from roost.simulation.runs.locks import lock_run
 from roost.simulation.runs.record import RunJournal
+from roost.simulation.sources import Sources
 from roost.simulation.tuning.ranking import Trial, TuningMetric, rank_trials, tuning_advice
 from roost.simulation.tuning.runner import TrialRun, Tuner
+from roost.simulation.tuning.script_arguments import check_grid
 from roost.simulation.tuning.search_grid import (
     DEFAULT_GRID,
     MAX_RUNS,
     STRATEGY,
+    Setting,
     apply_trial_setting,
     expand_grid,
     format_trial_setting,
@@ -58,6 +63,7 @@ _TUNING = frozenset({Feature.TUNING})
         "Search": "--vary --seeds --keep-all --picture",
         "Simulation": "--devices --workers --python",
         **TRAINING_SECTIONS,
+        **PROJECT_SECTION,
     },
 )
 @click.argument("script", required=False, type=click.Path(exists=True, path_type=Path))
@@ -86,6 +92,7 @@ _TUNING = frozenset({Feature.TUNING})
 @simulation_options
 @experiment_options
 @round_options
+@project_options
 @with_broker_options
 def tune(
     call: CommandContext,
@@ -103,18 +110,23 @@ def tune(
     or half of the rounds are pruned.
 
     With SCRIPT, the devices are simulated as in `roost try`, and no site has to be running. Put --
-    before the script's ARGS.
+    before the script's ARGS. A project folder with --dataset is sent to the real devices instead.
     """
     settings = expand_grid(vary or DEFAULT_GRID, seeds)
     simulated = {name: options.pop(name) for name in ("script", "args", *_SIMULATION_OPTIONS)}
+    script, args = simulated["script"], simulated["args"]
+    is_deployed = script is not None and script.is_dir() and options["data"] is not None
+    options["project"] = pop_project(call, str(script) if is_deployed else None, options, args)
     fields = merge_request_fields(file, options)
     if fields.get("promote"):
         raise UsageError(
             "cannot promote trials; omit --promote, and run `roost model promote` afterwards"
         )
     with ExitStack() as stack:
-        if simulated["script"] is not None:
-            call, fields = stack.enter_context(_simulate(call, fields, **simulated))
+        if is_deployed:
+            _check_project(call, script, args, settings)
+        elif script is not None:
+            call, fields = stack.enter_context(_simulate(call, fields, settings, **simulated))
         elif given := [name for name in _SIMULATION_OPTIONS if _is_given(name)]:
             raise UsageError(f"--{given[0]} needs a script to simulate: roost tune SCRIPT …")
         request = _base_request(call, fields, len(settings) * seeds)
@@ -133,9 +145,26 @@ def _is_given(option: str) -> bool:
     return source is not click.core.ParameterSource.DEFAULT
 
 
+def _check_project(
+    call: CommandContext, folder: Path, args: tuple[str, ...], grid: list[Setting]
+) -> None:
+    """Reject a search on real devices that is bound to fail, before any owner is asked."""
+    if given := [name for name in _SIMULATION_OPTIONS if _is_given(name)]:
+        raise UsageError(f"cannot combine --{given[0]} with --dataset, which selects real devices")
+    project = read_project(folder)
+    sources = Sources(
+        files=project.files, project=project.name, settings=project.settings.model_dump()
+    )
+    check_grid(sources, args, grid, call.out.note)
+
+
 @contextmanager
 def _simulate(
-    call: CommandContext, fields: RequestFields, python: str | None, **given: Any
+    call: CommandContext,
+    fields: RequestFields,
+    grid: list[Setting],
+    python: str | None,
+    **given: Any,
 ) -> Iterator[tuple[CommandContext, RequestFields]]:
     """Run a site with simulated devices; yield the context and request fields that address it.
 
@@ -154,14 +183,21 @@ def _simulate(
         raise UsageError("simulated devices need Linux or macOS: run `roost tune SCRIPT` in WSL")
     from roost.simulation.simulated_site import simulated_site  # noqa: PLC0415 - not on Windows
 
+    sources = read_program(given["script"], call.out.line)
     simulation = SimulationConfig(
         python=find_python(python),
         rounds=fields.get("rounds", DEFAULT_ROUNDS),
         update_type="sum" if fields.get("sum_of") else fields.get("update_type"),
         stay=False,  # Otherwise the trials would share the script's variables.
-        sources=read_program(given["script"], call.out.line),
+        sources=sources,
+        hyperparams=fields.get("hyperparams", {}),
+        isolate=check_grid(sources, given["args"], grid, call.out.note),
         **given,
     )
+    for line in simulation.describe_arguments():
+        call.out.note(line)
+    if simulation.hyperparams:
+        fields = {**fields, "hyperparams": simulation.hyperparams}
     site = StateDir(call.state.root / "tune")
     own: RequestFields = {"experiment_id": "tune", "timeout_s": ROUND_S}
     if "labels" not in fields:

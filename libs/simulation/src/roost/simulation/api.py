@@ -138,6 +138,8 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         cluster=RayCluster.from_options(ray, worker_cpus, worker_gpus),
         is_function=callable(program),
     )
+    for line in config.describe_arguments():
+        out.note(line)
     if seed is not None:
         (config,) = seeded_simulations(config, 1).values()
     name = generate_name(config) if name is None else name

@@ -2,13 +2,21 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final, Self
 
 from roost.client.errors import UsageError
+from roost.client.projects.arguments import (
+    declare_arguments,
+    describe_arguments,
+    merge_hyperparams,
+    warn_unread_hyperparams,
+)
 from roost.client.requests.defaults import RequestFields
+from roost.projects.arguments import Arguments
 from roost.proplet.cgroup import cpu_count
 from roost.simulation.python_interpreter import ScriptInterpreter
 from roost.simulation.sources import Sources
@@ -66,7 +74,7 @@ class SimulationConfig:
 
     Attributes:
         script: The training script.
-        args: The script's arguments.
+        args: The script's arguments. Those that a project lets vary move to `hyperparams`.
         python: The interpreter that runs the script.
         devices: The number of simulated devices.
         rounds: The number of rounds.
@@ -119,15 +127,38 @@ class SimulationConfig:
     local_baselines: bool | None = None
 
     def __post_init__(self) -> None:
-        """Raise `UsageError` for a feature that a cluster does not support."""
+        """Raise `UsageError` for arguments that a site refuses, or features that Ray lacks."""
+        if arguments := self.arguments:
+            others, values = arguments.split(self.args)
+            hyperparams = merge_hyperparams(arguments, values, self.hyperparams)
+            object.__setattr__(self, "args", tuple(others))
+            object.__setattr__(self, "hyperparams", hyperparams)
         local_features = {
             "--stay": self.stay,
+            "`models` or `large_files`": self.sources.attachments,
             "--debug": self.is_debugging,
             "secure aggregation": self.update_type == "sum",
         }
         for feature, is_used in local_features.items():
             if self.cluster and is_used:
                 raise UsageError(f"cannot use {feature} on a Ray cluster; simulate it locally")
+
+    @cached_property
+    def arguments(self) -> Arguments | None:
+        """The arguments that owners would approve; None for a lone script, or if there are none."""
+        return (
+            declare_arguments(self.sources.settings, self.args)[0] if self.sources.project else None
+        )
+
+    @property
+    def command_line(self) -> tuple[str, ...]:
+        """The script's complete arguments, as a device would pass them."""
+        return self.arguments.render(self.hyperparams) if self.arguments else self.args
+
+    def describe_arguments(self) -> Iterator[str]:
+        """Yield notes on the arguments that need a review, and on ignored hyperparameters."""
+        yield from describe_arguments(self.arguments)
+        yield from warn_unread_hyperparams(self.sources.files, self.arguments, self.hyperparams)
 
     @property
     def is_reusable(self) -> bool:

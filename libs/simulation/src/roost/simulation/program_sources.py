@@ -16,7 +16,8 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
     """
     if path.is_dir():
         project = read_project(path)
-        for line in project.describe():
+        attachments = project.collect_attachments(show)
+        for line in (*project.describe(), *(attachments.describe() if attachments else ())):
             show(line)
         sources = Sources(
             project.entry,
@@ -24,6 +25,7 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
             project=project.name,
             origin=project.path,
             settings=project.settings.model_dump(),
+            attachments=attachments,
         )
         if not sources.mention(rb"data_folder") and (name := _unpacked_path(sources, project)):
             show(
@@ -37,7 +39,9 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
 def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:
     """Return a string of the code that names a path which was left out, or None."""
     left_out = {Path(name) for name in project.left_out}
-    packed_folders = {folder for name in project.files for folder in Path(name).parents}
+    packed_folders = {
+        folder for name in (*project.files, *project.large_files) for folder in Path(name).parents
+    }
     left_out |= {folder for path in left_out for folder in path.parents} - packed_folders
     for text in sources.strings():
         if not left_out.isdisjoint((Path(text), *Path(text).parents)):

@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path, PurePosixPath
 
 from roost.client.errors import UsageError
+from roost.client.projects.attachments import LocalAttachments
 from roost.train.project.project_imports import imported_modules
 
 
@@ -24,6 +25,7 @@ class Sources:
         project: The name of the project, in whose folder the script runs, or None.
         origin: The project's original folder, which may contain data, or None.
         settings: The project's `[tool.roost]` table.
+        attachments: The project's base models and large files, or None.
     """
 
     entry: str = ""
@@ -32,6 +34,7 @@ class Sources:
     project: str | None = None
     origin: Path | None = None
     settings: Mapping[str, object] = field(default_factory=dict)
+    attachments: LocalAttachments | None = None
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

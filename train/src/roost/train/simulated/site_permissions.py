@@ -68,7 +68,7 @@ class SitePermissions:
         cuda = sys.modules.get("torch.cuda")
         if getattr(cuda, "_initialized", False) and not self._settings.get("gpu"):
             self._report("use the GPU", "set `gpu = true` under [tool.roost]")
-        if path.startswith(self._visible) or _CODE.search(path):
+        if f"{path}/".startswith(self._visible) or _CODE.search(path):
             return
         file, is_write = Path(path), flags & (os.O_WRONLY | os.O_RDWR)
         if any(map(file.is_relative_to, DATA_FOLDERS)):
@@ -76,7 +76,9 @@ class SitePermissions:
         if model := _HUB_MODEL.search(path):
             name = model[1].replace("--", "/")
             if not (self._settings.get("network") or name in json.dumps(self._settings)):
-                self._report(f"load {name} from your cache", "request it under [tool.roost]")
+                self._report(
+                    f"load {name} from your cache", "add it to `models` under [tool.roost]"
+                )
         elif any(folder in path for folder in _DOWNLOADS):
             self.check_host(f"the source of {file.name}")
         elif is_write:

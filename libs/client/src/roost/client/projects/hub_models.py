@@ -66,7 +66,8 @@ def locate_model(model: HubModel, note: Notify) -> tuple[str, dict[str, Path]]:
     from roost.client.modeling.hugging_face import loading, require_package  # noqa: PLC0415 - slow
 
     hub = require_package("huggingface_hub")
-    cache = Path(hub.constants.HF_HUB_CACHE, f"models--{model.name.replace('/', '--')}")
+    root = require_package("huggingface_hub.constants").HF_HUB_CACHE
+    cache = Path(root, f"models--{model.name.replace('/', '--')}")
     reference = cache / "refs" / model.revision
     with loading(model.name, "; check `models` in [tool.roost]"):
         commit = reference.read_text("ascii").strip() if reference.is_file() else model.revision

@@ -38,6 +38,14 @@ class Project:
     approval_timeout_s: float = MAX_DEADLINE_S
     args: Sequence[str] = ()
 
+    def add_variable_arguments(self, hyperparams: Mapping[str, object]) -> dict[str, object]:
+        """Return the hyperparameters with the values in `args` that the project lets vary."""
+        from roost.client.projects import arguments, folder  # noqa: PLC0415 - slow
+
+        settings = folder.read_project(Path(self.folder)).settings.model_dump()
+        declared, values = arguments.declare_arguments(settings, self.args)
+        return arguments.merge_hyperparams(declared, values, hyperparams)
+
 
 @dataclass(frozen=True)
 class PackedProject:

@@ -37,6 +37,8 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
             if is_configuration(file)
         },
     }
+    if attachments := simulation.sources.attachments:
+        settings["attachments"] = attachments.manifest.digest[:8]
     if simulation.local_baselines:
         settings["local_baselines"] = True
     if files := strategy_files(simulation):
@@ -81,7 +83,10 @@ def configuration_files(simulation: SimulationConfig) -> list[Path]:
 
 def _named_paths(simulation: SimulationConfig) -> list[tuple[str, Path]]:
     """Return each string of the code and the arguments, with the paths that it could mean."""
-    words = [*simulation.sources.strings(), *(arg.rpartition("=")[2] for arg in simulation.args)]
+    words = [
+        *simulation.sources.strings(),
+        *(arg.rpartition("=")[2] for arg in simulation.command_line),
+    ]
     origin = simulation.sources.origin
     folders = (origin,) if origin else (simulation.sources.folder or Path(), Path())
     return [

@@ -88,7 +88,7 @@ class RunStore:
         """
         root = self.latest.resolve()
         saved = (root / MODEL_FOLDER, *root.glob("*.safetensors"), *root.glob("seed-*"))
-        for argument in simulation.args:
+        for argument in simulation.command_line:
             path = Path(os.path.realpath(argument.rpartition("=")[2]))
             if any(path.is_relative_to(model) and model.exists() for model in saved):
                 raise UsageError(

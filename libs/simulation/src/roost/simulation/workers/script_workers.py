@@ -169,6 +169,8 @@ class ScriptWorkers:
             worker.stop()
             worker = None
         env = self.device_environment(device, paths)
+        if (arguments := self._simulation.arguments) and self._simulation.isolate:
+            env["ROOST_ARGUMENTS"] = json.dumps(arguments.for_task(run.args, run.env))  # for tuning
         worker = worker or self.start(env, layer, request_fork, stay=self.stays)
         outcome = self.supervise(worker, run, limits, on_progress)
         needed_mb = self._simulation.devices * ((outcome.usage.memory_mb or 0) + _PROPLET_MB)
@@ -305,6 +307,8 @@ def _describe_permissions(site: StateDir, simulation: SimulationConfig, journal:
     system = (*SYSTEM_DIR_NAMES, "dev", "proc", "run", "System", "Library")
     own = site.root, code_folder(site.root)
     visible = [*(f"/{name}" for name in system), *own, *(path.resolve() for path in own)]
+    if attached := simulation.sources.attachments:
+        visible += attached.paths.values()
     started, settings = journal.record.started, simulation.sources.settings
     return json.dumps({"visible": visible, "started": started, "settings": settings}, default=str)
 
@@ -332,12 +336,19 @@ def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> 
     if simulation.sources.project:
         paths = *import_path(folder), (environ | env).get("PYTHONPATH")
         env["PYTHONPATH"] = pathsep.join(filter(None, paths))
+    if attached := simulation.sources.attachments:
+        remove_tree(view := site.root / "attachments")
+        attached.manifest.create_view(
+            view, lambda sha256, at: at.symlink_to(attached.paths[sha256])
+        )
+        attached.manifest.link_files(view, folder)
+        env |= attached.manifest.environment(view)
     overlaid = {folder, script.parent, Path.home(), *writable_root_folders()}
     if (origin := simulation.sources.origin) and origin.is_dir():  # A Ray node may lack it.
         env[ORIGIN_VARIABLE] = str(origin)
         overlaid.add(origin)
     return ProgramEntry(
-        command=(str(python), "-m", "roost.train", str(script), *simulation.args),
+        command=(str(python), "-m", "roost.train", str(script), *simulation.command_line),
         folder=str(folder),
         env={
             "ROOST_KEPT": str(kept),

@@ -23,7 +23,9 @@ _NO_NETWORK: Final = (
     "Failed to connect to",
 )
 """Errors for unreachable local and remote services, including those of DNS, curl and ssh."""
-_HUB_OFFLINE: Final = re.compile(r"huggingface.*offline-mode|HF_HUB_OFFLINE|LocalEntryNotFound")
+_HUB_OFFLINE: Final = re.compile(
+    r"huggingface.*offline-mode|find them in the cached files|HF_HUB_OFFLINE|LocalEntryNotFound"
+)
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
 """Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
@@ -43,7 +45,9 @@ def permission_hint(
         own_user: Whether it runs as an automatically assigned user.
     """
     if isinstance(entry, ProjectEntry):
-        return _project_hint(error_line, entry, sandboxed=sandboxed)
+        return _download_hint(error_line, entry) or _project_hint(
+            error_line, entry, sandboxed=sandboxed
+        )
     return _program_hint(error_line, entry, sandboxed=sandboxed, own_user=own_user)
 
 
@@ -73,12 +77,16 @@ def _program_hint(
     )
 
 
-def _project_hint(error_line: str, entry: ProjectEntry, *, sandboxed: bool) -> str | None:
-    """Return a hint for a project, to which the options of `roost program allow` do not apply."""
+def _download_hint(error_line: str, entry: ProjectEntry) -> str | None:
     if entry.network and "Proxy Authentication Required" in error_line:
         return "the owner can grant the proxy's login with `roost program approve --proxy-password`"
     if _HUB_OFFLINE.search(error_line):
         return 'to send a Hugging Face model, list it under [tool.roost]: models = ["ORG/MODEL"]'
+    return None
+
+
+def _project_hint(error_line: str, entry: ProjectEntry, *, sandboxed: bool) -> str | None:
+    """Return a hint for a project, to which the options of `roost program allow` do not apply."""
     if _is_write_error(error_line):
         return "a project can always write to its working directory, HOME and /tmp"
     if os.strerror(errno.EACCES) in error_line:
