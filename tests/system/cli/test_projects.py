@@ -382,9 +382,10 @@ def test_arguments_and_base_model_need_one_review(
         lambda *a, **k: uploads.append(a[1].name) or upload(*a, **k),
     )
     for lr in (0.25, 1):  # Single rounds would otherwise share a process.
-        client.rounds.start(
+        started = client.rounds.start(
             project="./tuned", args=["--lr", lr], data="scans", participants="south"
-        ).wait()
+        )
+        list(client.rounds.watch(started))
     assert client.models.pull(name="tuned")["w"] == 14
     assert set(uploads) == {"tuned"}
     for target in (local, real):

@@ -23,9 +23,7 @@ _NO_NETWORK: Final = (
     "Failed to connect to",
 )
 """Errors for unreachable local and remote services, including those of DNS, curl and ssh."""
-_HUB_OFFLINE: Final = re.compile(
-    r"huggingface.*offline-mode|find them in the cached files|HF_HUB_OFFLINE|LocalEntryNotFound"
-)
+_HUB_OFFLINE: Final = re.compile(r"find them in the cached files|HF_HUB_OFFLINE|LocalEntryNotFound")
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
 """Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
