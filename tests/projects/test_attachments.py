@@ -9,6 +9,8 @@ from roost.projects.attachments import AttachedFile, Attachments
 from roost.projects.bundle import check_attachments
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.attachment_store import AttachmentStore
+from roost.proplet.runtimes.program.config import ProjectEntry
+from roost.proplet.runtimes.program.permission_hints import permission_hint
 
 from tests.projects.conftest import pack
 
@@ -64,6 +66,13 @@ def test_mistakes_are_named(tmp_path, pattern, message):
 def test_device_refuses_code_and_foreign_paths(path):
     with pytest.raises(ProjectError):
         check_attachments(Attachments(files=[AttachedFile(path=path, sha256="0" * 64, size=1)]))
+
+
+def test_undeclared_model_gets_a_hint():
+    error = "OSError: We couldn't connect to the Hub, and couldn't find them in the cached files."
+    assert "models = " in permission_hint(
+        error, ProjectEntry.model_construct(), sandboxed=True, own_user=False
+    )
 
 
 def test_weights_are_sent_in_one_format():

@@ -113,7 +113,9 @@ def test_a_direct_device_ignores_the_proxy(site: ProxiedNetwork) -> None:
     device, proxy = site.add_machine("nearby", "10.0.1.20"), "http://127.0.0.1:9"
     invitation = site.invite("nearby", "--direct")
     device.run(f"HTTPS_PROXY={proxy} roost proplet join '{invitation}' --dir proplet")
-    assert "PROXY" not in (device.home / "proplet/proplet.env").read_text()
+    settings = (device.home / "proplet/proplet.env").read_text()
+    assert f"HTTPS_PROXY={proxy}" in settings  # for packages and projects (PROJ-070)
+    assert "TUNNEL" not in settings
     site.start_proplet(device, HTTPS_PROXY=proxy)
     device.kill()
     site.server.run("roost proplet revoke nearby")

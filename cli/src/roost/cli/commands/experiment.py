@@ -114,6 +114,9 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
     experiment_id = fields["experiment_id"]
     with call.connect() as connection:
         if (earlier := _final_state(connection, experiment_id)) is not None:
+            project, given = options["project"], fields.get("hyperparams", {})
+            if project and project.args and (values := project.add_variable_arguments(given)):
+                fields = {**fields, "hyperparams": values}
             check_repeated_request(fields, earlier)
             call.out.note(f"experiment {experiment_id} was started before; showing its outcome")
             with tracking.open(call.out, connection.url, experiment_id, _hyperparams(earlier)):

@@ -12,7 +12,6 @@ from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.projects.packing import Project
 from roost.protocol.round.messages import (
     ExperimentStart,
     ExperimentState,
@@ -45,9 +44,6 @@ def check_repeated_request(
     """Raise `RoostError` unless a request repeats the one that led to an earlier outcome."""
     kind = "round" if isinstance(earlier, RoundComplete) else "experiment"
     original = original_request_fields(earlier)
-    if isinstance(project := fields.get("project"), Project) and project.args:
-        hyperparams = project.add_variable_arguments(fields.get("hyperparams", {}))
-        fields = {**fields, "hyperparams": hyperparams} if hyperparams else fields
     normalized = normalize_request(fields.get("data"), fields, original)
     reject_conflicting_request(kind, fields[f"{kind}_id"], normalized, original)
 
