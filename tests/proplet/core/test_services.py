@@ -16,7 +16,7 @@ from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason, Usage
-from roost.protocol.task.request import Restart, TaskSpec
+from roost.protocol.task.request import Restart, TaskInput, TaskSpec
 from roost.protocol.task.timeouts import TOMBSTONE_S
 
 JOB = TaskSpec(image="program:job")
@@ -152,3 +152,18 @@ def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(board:
 def test_a_refusal_names_its_code_once(board: Board) -> None:
     board.end("s", AttemptOutcome(FailureReason.DATA_REFUSED, "data_refused (209): no broker"))
     assert board.get("task", "s").said.endswith("last exit: data_refused: no broker")
+
+
+def test_replaced_version_is_stopped_only_after_the_next_inputs_arrive(board: Board) -> None:
+    """TASK-313."""
+
+    def awaited(event):
+        effects = board.core.handle(event, board).effects
+        board.handle(event)
+        return [effect.next_inputs for effect in effects if isinstance(effect, StopGuest)]
+
+    digest = "a" * 64
+    spec = SERVICE.model_copy(update={"inputs": (TaskInput(name="c", blob=f"manager/{digest}"),)})
+    assert awaited(StartRequested(board.at, "s", 2, 60.0, spec)) == [(digest,)]
+    assert awaited(Started(board.at)) == [(digest,)]
+    assert awaited(StopRequested(board.at, "s", 2, StopReason.CANCELLED)) == [()]

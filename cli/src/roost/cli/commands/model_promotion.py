@@ -3,9 +3,8 @@
 import click
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.model_storage import promote_version
-from roost.client.models import find_version, promotion_history
+from roost.client.models import find_version, list_serving_devices, promotion_history
 from roost.client.requests.task_placement import format_names
-from roost.client.state.serving_status import list_serving_devices
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 
 _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")

@@ -25,6 +25,7 @@ from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import (
     check_model_name,
     find_version,
+    list_serving_devices,
     promotion_history,
     publish_new_model,
     push_checkpoint,
@@ -36,7 +37,7 @@ from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
-from roost.client.state.serving_status import ServingDevice, list_serving_devices
+from roost.client.state.serving_status import ServingDevice
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary, load_site_mapping
 from roost.client.tabular.model_builder import (
     HIDDEN_SIZES,

@@ -15,8 +15,10 @@ from roost.client.mqtt.connection import (
     await_state,
     decode_received,
     get_retained,
+    list_retained,
 )
 from roost.client.state.queries import experiment_states, model_index
+from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
 from roost.protocol.round.floats import BF16
 from roost.protocol.round.messages import (
     MODEL_NAME_PATTERN,
@@ -44,6 +46,8 @@ from roost.protocol.round.topics import (
     PRODUCTION_MODEL,
     model_name,
 )
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import STATE
 from roost.wire.blob import INLINE_LIMIT
 
 _MAX_VERSIONS_SHOWN = 5
@@ -408,3 +412,19 @@ def check_model_name(name: str) -> None:
         raise UsageError(
             f"invalid model name {name!r}: use letters, digits and dashes, with _ between words"
         )
+
+
+def list_serving_devices(connection: BrokerConnection, name: str) -> list[ServingDevice]:
+    """Return the devices that serve a model, as they last reported.
+
+    Raises:
+        NotFound: If there is no such model.
+    """
+    promotion_history(connection, name)
+    tasks = list_retained(connection, STATE, TaskState)
+    index = model_index(connection) or ModelIndex()
+    return [
+        describe_serving_device(task, name, index)
+        for task in tasks
+        if task.proplet and follows_model(task, name)
+    ]

@@ -3,13 +3,9 @@
 from typing import Final
 
 from pydantic import BaseModel, ConfigDict, Field
-from roost.client.models import promotion_history
-from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.state.queries import model_index
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import STATE
 
 _COUNTS: Final = ("printed", "error_lines", "warning_lines")
 
@@ -57,22 +53,6 @@ def describe_serving_device(task: TaskState, name: str, index: ModelIndex) -> Se
         errors=errors if has_counts else None,
         outside_schema=warnings if has_counts else None,
     )
-
-
-def list_serving_devices(connection: BrokerConnection, name: str) -> list[ServingDevice]:
-    """Return the devices that serve a model, as they last reported.
-
-    Raises:
-        NotFound: If there is no such model.
-    """
-    promotion_history(connection, name)
-    tasks = list_retained(connection, STATE, TaskState)
-    index = model_index(connection) or ModelIndex()
-    return [
-        describe_serving_device(task, name, index)
-        for task in tasks
-        if task.proplet and follows_model(task, name)
-    ]
 
 
 def _alias(name: str) -> str:
