@@ -98,7 +98,7 @@ def test_last_valid_bindings_are_applied_after_a_failed_reload(tmp_path: Path) -
         BindingsRead(AT, load(tmp_path), "r1", (str(tmp_path),)),
     )
     (tmp_path / "a.toml").write_text("x = 1")
-    why = "a.toml:1: unknown key 'x'; known: launch, forward, schedule, service, extends"
+    why = "a.toml:1: unknown key 'x'; known: launch, forward, follow, schedule, service, extends"
     assert folder.read(ReadBindings("r2")) == (BindingsRefused(AT, why, "r2"),)
     effect = ApplyBindings(launches_gone=("l",), forwards_gone=("f",), reload_id="r1")
     assert folder.apply(effect) == (BindingsApplied(AT, "r1", "not authorized"),)

@@ -237,7 +237,7 @@ class ServiceRule:
 
 @dataclass(frozen=True, slots=True)
 class Binding:
-    """The launch, forward, schedule and service rules of one workload binding file.
+    """The launch, forward, follow, schedule and service rules of one workload binding file.
 
     Attributes:
         file: The file name.
