@@ -78,3 +78,14 @@ def test_next_run_gets_the_messages_that_no_run_has_begun_to_read(tmp_path, byte
     site.send("other", b"cancelled")
     site.streams.held.release("s")
     assert read_next_run(site, "other") == []
+
+
+def test_next_run_subscribes_if_the_previous_one_could_not(tmp_path):
+    site = Site(tmp_path)
+    (filters_file := tmp_path / "streams").mkdir()
+    with pytest.raises(OSError, match="streams"):
+        read_next_run(site)
+    filters_file.rmdir()
+    read_next_run(site)
+    site.send("in", b"reading")
+    assert read_next_run(site) == [b"reading"]

@@ -128,8 +128,9 @@ class TaskStreamManager:
             stdout = StdoutSplitter(publish, stream.lines, stats)
             if is_shared:
                 stack.enter_context(self._following_presences())
-            for link, filters in () if held else sources:
+            for link, filters in sources[stdin.subscribed :]:
                 stdin.subscriptions.enter_context(link.read(filters, receive))
+                stdin.subscribed += 1
                 _wait_subscribed(link.session, task_id)
             if is_shared:  # Only now may other devices leave a share of the messages to this one.
                 self.sharing.begin(task_id)
