@@ -100,6 +100,30 @@ def test_loaded_process_sees_the_owners_current_data(site):
     (site.data / "new").chmod(0o700)
 
 
+def test_owner_can_revoke_access_to_a_folder_with_a_cache(site):
+    """PROJ-041."""
+    read = "(data / 'sub/rows').read_text()"
+    assert site.run("a:0001") == [1, 1]
+    for folder in (site.data / "sub", site.data):
+        folder.chmod(0)
+        refusal = site.run("a:0002", read)
+        folder.chmod(0o755)
+        assert "Permission denied" in refusal
+        assert site.run("a:0003", read) == "1"
+
+
+def test_new_layer_replaces_only_one_loaded_process(site):
+    pool, tasks = site.programs.warm_pool, "count('/tmp/tasks')"
+    pool.max_idle = 2
+    site.run("a:0001", tasks)
+    program = site.programs.find(f"program:{site.digest}", 1)
+    busy = pool.acquire(program.name, program.entry, {"scans": site.data})
+    site.run("b:0001", tasks)
+    pool.release(busy)
+    site.run("b:0001.local", tasks, env={"ROOST_BRANCH": "alone"})
+    assert site.run("a:0002", tasks) == 2
+
+
 def test_layers_are_bounded_and_a_loss_is_reported(site):
     """PROJ-043."""
     site.restart(max_mb=1)

@@ -10,9 +10,11 @@ import sys
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
+from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, can_mount_over
 from roost.proplet.runtimes.program.workspace import Workspace
 
@@ -20,6 +22,7 @@ DATASETS_DIR: Final = "datasets"
 _MAX_SKELETON_FOLDERS: Final = 2000
 _MAX_SCANNED_ENTRIES: Final = 200_000
 _PUBLIC: Final = stat.S_IROTH | stat.S_IXOTH
+_PERMISSIONS: Final = attrgetter("st_mode", "st_uid", "st_gid")
 
 
 def prepare_data_overlays(place: Workspace, mounts: Mapping[str, Path]) -> OverlayMounts:
@@ -39,11 +42,17 @@ def prepare_data_overlays(place: Workspace, mounts: Mapping[str, Path]) -> Overl
 
 
 def follow_owner_changes(place: Workspace, mounts: Mapping[str, Path], since: float) -> list[Path]:
-    """Make the views show what the owner has changed since a Unix time, and return their paths."""
+    """Make the views show what the owner has changed since a Unix time, and return their paths.
+
+    Raises:
+        OSError: If that fails, or a dataset can no longer have a view.
+    """
     names = [name for name in mounts if _skeleton(place, name).exists()]
     for name in names:
+        if not _is_readable(place, mounts[name]):
+            raise PermissionError(f"the dataset '{name}' is no longer readable")
         _update_skeleton(place, mounts[name], _skeleton(place, name))
-        _drop_outdated_copies(mounts[name], place.files / DATASETS_DIR / name, since)
+        _drop_outdated_copies(place, mounts[name], place.files / DATASETS_DIR / name, since)
     return [place.data / name for name in names]
 
 
@@ -79,12 +88,30 @@ def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> None:
         place.chown(folder)
 
 
-def _drop_outdated_copies(source: Path, upper: Path, since: float) -> None:
-    """Delete the copies that hide a newer file. Merely opening a database makes such a copy."""
+def _drop_outdated_copies(place: Workspace, source: Path, upper: Path, since: float) -> None:
+    """Delete the copies that hide a newer file, or the permissions of a restricted folder.
+
+    Merely opening a database copies it, and creating a file copies its folder's permissions.
+    """
     if sys.platform != "win32":
-        for folder, _, files, descriptor in os.fwalk(upper):  # It follows no links.
+        for folder, folders, files, descriptor in os.fwalk(upper):  # It follows no links.
             original = source / Path(folder).relative_to(upper)
             for name in files:
                 with suppress(OSError):
                     if (original / name).lstat().st_ctime > since:
                         os.unlink(name, dir_fd=descriptor)
+            for name in folders[:]:
+                if _hides_restriction(place, os.lstat(name, dir_fd=descriptor), original / name):
+                    folders.remove(name)
+                    os.rename(name, revoked := place.root / "revoked", src_dir_fd=descriptor)
+                    remove_tree(revoked)
+
+
+def _hides_restriction(place: Workspace, copy: os.stat_result, original: Path) -> bool:
+    """Return whether a folder is restricted, and its copy has other permissions."""
+    try:
+        status = original.lstat()
+        is_restricted = stat.S_ISDIR(status.st_mode) and not _is_readable(place, original)
+    except OSError:
+        return False
+    return is_restricted and _PERMISSIONS(status) != _PERMISSIONS(copy)

@@ -383,6 +383,8 @@ class Program:
             started_with = worker.fingerprint, worker.policy, worker.layer
             if started_with != (fingerprint, policy, instance) or not worker.refresh_data():
                 worker.stop(immediately=False)
+                if layer is not None:
+                    break  # The remaining processes hold the state of other layers.
                 continue
             worker.tasks += 1
             task = worker.workspace.stage_task(run, worker.tasks)
