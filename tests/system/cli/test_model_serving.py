@@ -4,7 +4,6 @@ import json
 import re
 import shlex
 import sys
-import threading
 from pathlib import Path
 
 import psutil
@@ -15,6 +14,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import kill_outright, start, up
 from tests.support.enrolled_devices import kept_up, proplet
+from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -28,14 +28,6 @@ SECRET = 71.53125
 
 def printed(command: str) -> list[str]:
     return shlex.split(re.findall(f"^roost ({command} .*)", TEXT, re.MULTILINE)[0], comments=True)
-
-
-def eventually(check):
-    for _ in range(600):
-        if result := check():
-            return result
-        threading.Event().wait(0.1)
-    raise AssertionError("timed out")
 
 
 class _Site:

@@ -115,6 +115,7 @@ def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
         assert plant.night().outcome == "rejected"
         assert plant.client.models()["shuttle"][-1].parent == 2
         assert [plant.ask(device) for device in plant.ports] == [2, 2, 2]
+        plant.wait_until_all_serve(2)
         assert re.search(r" 2 +1 +bench, north, south +experiment", plant.tutorial.run("status"))
 
         central = payloads(plant.central)
