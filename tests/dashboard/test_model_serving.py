@@ -5,18 +5,22 @@ from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.request import TaskInput
+from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 
 from tests.support.model_versions import version
 
 from .messages import presence, task, told
 
 
-def service(id_, number, status="running", model="m", **fields):
+def inputs(number, model="m"):
     topic, digest = f"fl/models/{model}/production", str(number) * 64
-    inputs = (TaskInput(name="model", topic=topic, follow=True, followed_sha256=digest),)
+    return (TaskInput(name="model", topic=topic, follow=True, followed_sha256=digest),)
+
+
+def service(id_, number, status="running", model="m", **fields):
     group, _, device = id_.partition(":")
     place = {"group": group, "proplet": device} if device else {"deployment": Deployment(desired=3)}
-    return task(id_, status, followed_inputs=inputs, **place, **fields)
+    return task(id_, status, followed_inputs=inputs(number, model), **place, **fields)
 
 
 def rollout():
@@ -34,7 +38,7 @@ def rollout():
         service("s", 1),
         service("s:a", 2, progress={"printed": 9, "error_lines": 2, "warning_lines": 1}),
         service("s:b", 1, progress={"printed": "many"}),
-        service("s:c", 2, "dispatched"),
+        service("s:c", 2, "dispatched", replaced_inputs=inputs(1)),
         service("other", 1, model="n"),
         service("other:a", 1, model="n"),
     )
@@ -48,7 +52,10 @@ def test_each_device_has_its_own_version_evidence_and_counts(harness):
         ["a", 2, "promoted manually: <b>2</b>", 7, 2, 1],
         ["b", 1, "promoted manually: <b>1</b>", None, None, None],
     ]
-    assert (page["total"], page["services"], page["offline"]) == (3, ["s"], ["b"])
+    assert (page["total"], page["services"], page["items"][1]["is_online"]) == (3, ["s"], False)
     [last] = harness.get("models/m/serving", after=page["next"])["items"]
-    assert (last["device"], last["is_started"]) == ("c", False)
+    assert (last["device"], last["version"], last["next_version"]) == ("c", 1, 2)
+    update = UpdateStatus(state=UpdateState.ROLLED_BACK, devices=3, message="a: bad file")
+    harness.tell(service("s", 1, update=update))
+    assert harness.get("models/m/serving")["items"][0]["rollback"] == "a: bad file"
     assert harness.call("GET", "/api/v1/models/x/serving").status_code == 404

@@ -7,6 +7,7 @@ from roost.manager.bindings import InvalidBindingsError
 from roost.manager.core.bindings.topics import topics_of
 from roost.manager.core.effects import CopyInput, WatchInput, WithdrawInputs
 from roost.manager.core.events import InputChanged, InputCopied
+from roost.manager.core.handle import ManagerCore
 
 from tests.manager.core.test_service_membership import announce, declare, members, report, settle
 from tests.manager.world import bindings_of, make_world, starts
@@ -86,8 +87,10 @@ def test_change_reaches_one_device_at_a_time_and_the_old_copy_is_deleted(world):
 
 def test_bad_content_is_rolled_back_and_withheld_from_new_devices(world):
     """TASK-312."""
+    world.core = ManagerCore(alert_after_s=600)
     publish(world, "2")
     crash(world)
+    assert world.asked[-1].what == "rolled back an update"
     assert world.state("s")["update"]["state"] == "rolled_back"
     world.restart()
     world.connect()
@@ -99,6 +102,23 @@ def test_bad_content_is_rolled_back_and_withheld_from_new_devices(world):
     follow(world, "2")
     settle(world)
     assert contents(world) == "222"
+
+
+def test_state_names_the_previous_content_until_the_new_one_runs(world):
+    report(world, "a", service={"restarts": 0})
+    for digit in "23":
+        publish(world, digit)
+        assert world.state("s:a")["replaced_inputs"][0]["followed_sha256"] == "1" * 64
+    report(world, "a")
+    assert "replaced_inputs" not in world.state("s:a")
+
+
+def test_restart_begins_with_the_good_content_and_then_retries_the_latest(world):
+    publish(world, "2")
+    crash(world)
+    world.receive("tasks/s/cancel")
+    world.receive("tasks/s/rerun", {"task_id": "s"})
+    assert contents(world) == "21"
 
 
 def test_reverting_the_topic_stops_its_rollout_immediately(world):

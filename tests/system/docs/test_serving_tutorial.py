@@ -73,7 +73,7 @@ class _Plant:
     def wait_until_all_serve(self, version):
         def served():
             devices = self.client.models.serving("shuttle")
-            return {item.device: item.version for item in devices if item.is_started}
+            return {item.device: item.version for item in devices}
 
         assert any(served() == dict.fromkeys(self.ports, version) for _ in ticks(120))
 

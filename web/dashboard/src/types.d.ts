@@ -205,14 +205,15 @@ export interface Model {
 export interface ServingPage extends Page<ServingDevice> {
   why: string | null;
   services: string[];
-  offline: string[];
 }
 
 export interface ServingDevice {
   device: string;
   task_id: string;
   version: number | null;
-  is_started: boolean;
+  next_version: number | null;
+  is_online: boolean;
+  rollback: string | null;
   message: string | null;
   why: string | null;
   answers: number | null;

@@ -7,9 +7,9 @@ import { pluralize } from "../format.js";
 
 /** @import { Model, ServingDevice, ServingPage } from "../types.js" */
 
-/** @param {{ item: ServingDevice, model: Model, isOffline: boolean }} props */
-function DeviceRow({ item, model, isOffline }) {
-  const notes = [isOffline && "offline", !item.is_started && "not started yet", item.version !== model.production && "not the production version", item.message];
+/** @param {{ item: ServingDevice, model: Model }} props */
+function DeviceRow({ item, model }) {
+  const notes = [!item.is_online && "offline", item.next_version !== null && `switching to version ${item.next_version}`, item.version !== model.production && "not the production version", item.rollback && `rolled back: ${item.rollback}`, item.message];
   return (
     <li class="row wraps">
       <div>
@@ -26,12 +26,12 @@ function DeviceRow({ item, model, isOffline }) {
 export function Serving({ model }) {
   const { resource: { data }, pages } = usePagination(`models/${encodeId(model.name)}/serving`, {}, 20, ofKind("task", "model", "proplet"));
   if (!data) return null;
-  const { why, items, services, offline } = /** @type {ServingPage} */ (data);
+  const { why, items, services } = /** @type {ServingPage} */ (data);
   return (
     <Section id="serving" title="In production" aside={services.map((id) => <Link key={id} to={["services", id]} />)}>
       <div class="card">
         <p class="row text">{`Version ${model.production} · ${why}`}</p>
-        <ul class="rows">{items.map((item) => <DeviceRow key={item.task_id} item={item} model={model} isOffline={offline.includes(item.device)} />)}</ul>
+        <ul class="rows">{items.map((item) => <DeviceRow key={item.task_id} item={item} model={model} />)}</ul>
         {pages}
         <p class="row text quiet">{items.length > 0 ? "Counts restart with the service, and appear only if the device's owner allows reports." : "No device serves this model."}</p>
       </div>

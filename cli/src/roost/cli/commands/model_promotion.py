@@ -5,6 +5,7 @@ from roost.cli.options import CommandContext, with_broker_options
 from roost.client.model_storage import promote_version
 from roost.client.models import find_version, list_serving_devices, promotion_history
 from roost.client.requests.task_placement import format_names
+from roost.client.state.serving_status import ServingDevice
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 
 _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
@@ -34,15 +35,23 @@ def promotions(call: CommandContext, name: str) -> None:
     """List a model's recent promotions, and where each version is served."""
     with call.connect() as connection:
         history = promotion_history(connection, name)
-        devices = [item for item in list_serving_devices(connection, name) if item.is_started]
+        devices = list_serving_devices(connection, name)
     rows = [
         {**move.model_dump(mode="json"), "why": move.describe(), "serving": ""} for move in history
     ]
     for version, row in {row["version"]: row for row in rows}.items():
-        if names := [item.device for item in devices if item.version == version]:
+        if names := [_label(item) for item in devices if item.version == version]:
             row["serving"] = format_names(names)
     call.out.table(
         ("time", "version", "previous", "serving", "why"),
         rows,
         empty=f"no version of {name} is in production; see `roost model promote --help`",
     )
+    for reason in sorted({item.rollback for item in devices if item.rollback}):
+        call.out.note(f"warning: the devices rolled back their last update: {reason}")
+
+
+def _label(item: ServingDevice) -> str:
+    if not item.is_online:
+        return f"{item.device} (offline)"
+    return item.device + ("" if item.next_version is None else f" (next: {item.next_version})")

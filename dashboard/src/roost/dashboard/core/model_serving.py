@@ -12,7 +12,6 @@ class ServingPage(ResponseModel):
     why: str | None = Field(description="why the version in production was promoted")
     services: tuple[str, ...] = Field(description="the services that follow the model")
     items: tuple[ServingDevice, ...]
-    offline: tuple[str, ...] = Field(description="this page's devices that are not online")
     total: int
     next: str | None = Field(description="the value of `after` for the next page")
 
@@ -23,17 +22,19 @@ def build_serving_page(site: ReadModel, name: str, after: str, limit: int) -> Se
     services = {t.id for t in tasks if t.is_service and follows_model(site.task(t.id), name)}
     members = sorted(t.id for t in tasks if t.proplet and (t.group or t.id) in services)
     rest = [id_ for id_ in members if id_ > after]
-    items = [describe_serving_device(site.task(id_), name, site.index) for id_ in rest[:limit]]
-    devices, promotions = site.summaries(EntityKind.PROPLET), site.index.models[name].promotions
+    promotions = site.index.models[name].promotions
     return ServingPage(
         why=promotions[-1].describe() if promotions else None,
         services=tuple(sorted(services)),
-        items=tuple(items),
-        offline=tuple(
-            item.device
-            for item in items
-            if item.device not in devices or devices[item.device].status == "offline"
-        ),
+        items=tuple(_describe(site, id_, name) for id_ in rest[:limit]),
         total=len(members),
         next=rest[limit - 1] if len(rest) > limit else None,
     )
+
+
+def _describe(site: ReadModel, task_id: str, name: str) -> ServingDevice:
+    task = site.task(task_id)
+    device = site.summaries(EntityKind.PROPLET).get(task.proplet or "")
+    is_online = device is not None and device.status != "offline"
+    service = site.task(task.group or task_id)
+    return describe_serving_device(task, service, name, site.index, is_online=is_online)

@@ -17,7 +17,7 @@ from roost.client.mqtt.connection import (
     get_retained,
     list_retained,
 )
-from roost.client.state.queries import experiment_states, model_index
+from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
 from roost.protocol.round.floats import BF16
 from roost.protocol.round.messages import (
@@ -421,10 +421,13 @@ def list_serving_devices(connection: BrokerConnection, name: str) -> list[Servin
         NotFound: If there is no such model.
     """
     promotion_history(connection, name)
-    tasks = list_retained(connection, STATE, TaskState)
+    tasks = {task.task_id: task for task in list_retained(connection, STATE, TaskState)}
+    online = set(online_proplets(connection))
     index = model_index(connection) or ModelIndex()
     return [
-        describe_serving_device(task, name, index)
-        for task in tasks
+        describe_serving_device(
+            task, tasks.get(task.group or "", task), name, index, is_online=task.proplet in online
+        )
+        for task in tasks.values()
         if task.proplet and follows_model(task, name)
     ]

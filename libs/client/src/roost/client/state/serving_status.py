@@ -4,7 +4,10 @@ from typing import Final
 
 from pydantic import BaseModel, ConfigDict, Field
 from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.topics import PRODUCTION_MODEL
+from roost.protocol.task.request import TaskInput
+from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState, TaskStatus
 
 _COUNTS: Final = ("printed", "error_lines", "warning_lines")
@@ -22,7 +25,9 @@ class ServingDevice(BaseModel):
     device: str
     task_id: str
     version: int | None = Field(description="null if there is none yet, or it is no longer known")
-    is_started: bool = Field(description="false until the device has switched to this version")
+    next_version: int | None = Field(description="version to which the device is switching")
+    is_online: bool
+    rollback: str | None = Field(description="why the service's last update was rolled back")
     message: str | None = Field(description="why the service is waiting or has restarted")
     why: str | None = Field(description="why the version was promoted")
     answers: int | None = None
@@ -35,18 +40,28 @@ def follows_model(task: TaskState, name: str) -> bool:
     return any(item.topic == _alias(name) for item in task.followed_inputs or ())
 
 
-def describe_serving_device(task: TaskState, name: str, index: ModelIndex) -> ServingDevice:
+def describe_serving_device(
+    task: TaskState, service: TaskState, name: str, index: ModelIndex, *, is_online: bool
+) -> ServingDevice:
     """Describe one device's task of a service that follows the model `name`."""
-    digests = {item.topic: item.followed_sha256 for item in task.followed_inputs or ()}
-    line = index.models.get(name)
-    promotion = line.find_promotion(digests.get(_alias(name)) or "") if line else None
+
+    def find(inputs: tuple[TaskInput, ...] | None) -> Promotion | None:
+        digests = {item.topic: item.followed_sha256 for item in inputs or ()}
+        line = index.models.get(name)
+        return line.find_promotion(digests.get(_alias(name)) or "") if line else None
+
+    promotion, pending, update = find(task.followed_inputs), None, service.update
+    if task.state is not TaskStatus.RUNNING:
+        promotion, pending = find(task.replaced_inputs), promotion
     printed, errors, warnings = counts = [(task.progress or {}).get(key, 0) for key in _COUNTS]
     has_counts = "printed" in (task.progress or {}) and all(type(n) is int for n in counts)
     return ServingDevice(
         device=task.proplet or "",
         task_id=task.task_id,
         version=promotion.version if promotion else None,
-        is_started=task.state is TaskStatus.RUNNING,
+        next_version=pending.version if pending else None,
+        is_online=is_online,
+        rollback=update.message if update and update.state is UpdateState.ROLLED_BACK else None,
         message=task.message,
         why=promotion.describe() if promotion else None,
         answers=printed - errors if has_counts else None,

@@ -141,6 +141,9 @@ class TaskState(Message):
     followed_inputs: tuple[TaskInput, ...] | None = Field(
         default=None, description="inputs that a service follows, with the digests of its version"
     )
+    replaced_inputs: tuple[TaskInput, ...] | None = Field(
+        default=None, description="followed inputs of the previous version, until this one runs"
+    )
 
 
 def redact_task_state(state: dict[str, Any]) -> None:

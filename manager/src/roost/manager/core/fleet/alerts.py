@@ -7,6 +7,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import Alert
 from roost.manager.core.states import KNOWN_PROPLET, LINK, SINGLETON_ID, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.request import TaskRequest
 
 _MANAGER: Final = "the manager"
 # These three values are stored in `KnownProplet.alerted`. Never reword them.
@@ -52,6 +53,14 @@ def on_connected(changes: ManagerChanges, at: float) -> None:
     """Emit a recovery alert on reconnecting, if an alert reported the broker connection as lost."""
     if changes.link.alerted:
         changes.emit(Alert(_MANAGER, "has reconnected to the broker", at))
+
+
+def alert_rollback(changes: ManagerChanges, request: TaskRequest) -> None:
+    """Alert that a service with followed inputs was rolled back, since nobody watches those."""
+    if request.followed_inputs and changes.alert_after_s is not None:
+        id_ = request.task_id
+        fix = f"Run `roost task show {id_}` for the cause, and `roost task restart {id_}` to retry"
+        changes.emit(Alert(f"service {id_}", "rolled back an update", cure=fix))
 
 
 def _alert_broker_down(changes: ManagerChanges, before: float) -> None:

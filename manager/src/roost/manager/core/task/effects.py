@@ -176,6 +176,7 @@ def _state_message(task: Task, at: float) -> TaskState:
     if task.status in spent:
         spent[task.status] += max(0.0, at - task.since)
     rounded = {f"{name.value}_s": min(round(s, 6), MAX_SECONDS) for name, s in spent.items()}
+    is_starting = task.status in (TaskStatus.QUEUED, TaskStatus.DISPATCHED)
     return TaskState(
         task_id=task.id,
         state=task.status,
@@ -204,6 +205,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         stream=_stream(task, extended=False),
         extended_stream=_stream(task, extended=True),
         followed_inputs=task.request.followed_inputs or None,
+        replaced_inputs=(task.replaced_inputs or None) if is_starting else None,
     )
 
 

@@ -165,6 +165,7 @@ class Task:
         first_refusal_code: The `MessageCode` of `first_refusal`, if it has one.
         unconfirmed: Whether it needs a confirmation to run on a device with a privacy budget.
         deployment: For a service, its device counts as last published.
+        replaced_inputs: The followed inputs of the version that last ran before an update.
     """
 
     request: TaskRequest
@@ -204,6 +205,7 @@ class Task:
     first_refusal_code: str | None = None
     unconfirmed: bool = False
     deployment: Deployment | None = None
+    replaced_inputs: tuple[TaskInput, ...] = ()
 
     @property
     def number(self) -> int:

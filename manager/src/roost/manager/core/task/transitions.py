@@ -302,6 +302,7 @@ def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:
     return replace(
         task,
         request=event.request,
+        replaced_inputs=task.request.followed_inputs if task.service else task.replaced_inputs,
         launch=event.launch,
         proplet=None,
         image=None,
