@@ -33,7 +33,7 @@ PLANTED = [
     ("task-side", "protocol/phone/topics.py", "import roost.protocol.round.topics"),
     ("members", "wire/ids.py", "import roost.chassis.effects"),
     ("sdk", "client/requests/preflight.py", "import roost.coordinator.core.strategy_loader"),
-    ("train", "train/model_files.py", "import roost.wire.ids"),
+    ("train", "train/weights/model_files.py", "import roost.wire.ids"),
     ("chassis", "chassis/service.py", "import roost.model_server.settings"),
     ("inside", "coordinator/core/states.py", "import roost.coordinator.adapters.update_spool"),
     ("inside", "model_server/ports.py", "import roost.model_server.adapters.model_files"),
