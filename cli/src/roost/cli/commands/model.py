@@ -198,8 +198,9 @@ def init(  # noqa: PLR0913 - an option each
     initialized to zero.
     """
     check_model_name(name)
+    reference = sample.pop("dictionary")
     conversion = model_torch.pop_options(sample)
-    if (reference := sample.pop("dictionary")) is not None:
+    if reference is not None:
         others = (arch, layers, mount, table, sum_of, min_category_rows, participants, conversion)
         return model_dictionary.init(
             call, reference, name, parse_hidden(hidden), seed, sample, others
