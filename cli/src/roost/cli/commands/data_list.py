@@ -26,11 +26,21 @@ from roost.tables.folder import ANALYSIS, DESCRIPTION
     metavar="DIR",
     help="Data folder to show, instead of --on.",
 )
+@click.option(
+    "--dir", "device_dir", type=click.Path(path_type=Path), help="Folder of an enrolled device."
+)
 @with_local_options
-def list_(call: CommandContext, proplet: str | None, data: Path | None) -> None:
+def list_(
+    call: CommandContext, proplet: str | None, data: Path | None, device_dir: Path | None
+) -> None:
     """List the datasets of this machine's proplets."""
     folders = {local.name: local.data for local in local_proplets.find_local_proplets(call.state)}
-    if data is not None:
+    if device_dir is not None:
+        if proplet or data:
+            raise UsageError("--dir cannot be combined with --on or --data-dir")
+        device = local_proplets.require_enrolled_device(device_dir)
+        folders = {device.name: device.data}
+    elif data is not None:
         folders = {str(data): data}
     elif proplet is not None:
         if proplet not in folders:
