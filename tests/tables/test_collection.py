@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 from roost.tables import AppendSettings, TableError
-from roost.tables.appending.appender import inspect_table
+from roost.tables.appending.appender import drop_newest_rows, inspect_table
 from roost.tables.collecting.collector import Collector
 from roost.tables.collecting.inbox import Delivery, Inbox
 
@@ -109,3 +109,19 @@ def test_stray_labels_do_not_turn_classes_into_a_regression(collector):
     labels = [0, 1] * 50 + [n + 0.5 for n in range(12)]
     assert send(collector, [GOOD[0] | {"state": label} for label in labels]) == (100, 0, 12)
     assert table(collector).description["output"]["classes"] == ["0", "1"]
+
+
+@pytest.mark.parametrize("max_rows", [0, None])
+@pytest.mark.parametrize("amount", [{"count": 33}, {"since": 2.0**33}])
+def test_only_the_newest_rows_are_dropped(collector, amount, max_rows):
+    collector, good = replace(collector, max_rows=max_rows), [*GOOD, *GOOD[:27]]
+    send(collector, good)
+    with patch("time.time", return_value=2.0**33):
+        send(collector, [row | {"air": {"heat": 21}} for row in GOOD[:33]])
+    assert drop_newest_rows(collector.folder, **amount).removed == 33
+    with pytest.raises(TableError, match="none of its 67 rows"):
+        drop_newest_rows(collector.folder, count=67)
+    send(collector, GOOD)
+    assert sorted(table(collector).column("air.heat")) == sorted(
+        r["air"]["heat"] for r in good + GOOD
+    )

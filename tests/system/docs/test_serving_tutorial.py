@@ -118,6 +118,9 @@ def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
         plant.wait_until_all_serve(2)
         assert re.search(r" 2 +1 +bench, north, south +experiment", plant.tutorial.run("status"))
 
+        plant.on("north").run("drop")
+        assert "400 rows" in learner.run("roost data list --dir north")
+
         central = payloads(plant.central)
         assert re.search(rb'"south": ?"accepted"', central)
         assert not re.search(rb'"sensor1\\?": ?\d|predicted state', central)

@@ -72,15 +72,16 @@ def pop_settings(arguments: dict[str, Any], *, replaces: bool) -> AppendSettings
     return AppendSettings(
         key=[*filter(None, key)] if key else None,
         max_rows=max_rows,
-        max_age_s=None if age is None else _parse_age(age),
+        max_age_s=None if age is None else parse_age("--max-age", age),
         time_column=arguments.pop("time"),
     )
 
 
-def _parse_age(text: str) -> int:
+def parse_age(option: str, text: str) -> int:
+    """Parse an option's duration into seconds, or raise `UsageError`."""
     if match := re.fullmatch(r"([0-9]{1,9})(s|min|h|d)|0", text):
         return int(match[1]) * _SECONDS[match[2]] if match[1] else 0
-    raise UsageError(f"--max-age must be a duration such as 90d, 12h or 30min, got {text!r}")
+    raise UsageError(f"{option} must be a duration such as 90d, 12h or 30min, got {text!r}")
 
 
 def run(

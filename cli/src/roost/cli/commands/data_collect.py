@@ -1,5 +1,6 @@
 """`roost data collect`: append labeled readings from a local topic to a dataset."""
 
+import re
 import sqlite3
 import time
 from contextlib import suppress
@@ -11,6 +12,7 @@ from pydantic import ValidationError
 from roost.chassis.file_locks import try_lock
 from roost.chassis.files import write_atomic
 from roost.chassis.storage.store import open_readonly
+from roost.cli.commands.data_append import parse_age
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, parse_key_values, with_local_options
 from roost.client.errors import UsageError
@@ -25,7 +27,7 @@ from roost.site.collection.declaration import (
 )
 from roost.site.device import local_proplets, mount_rules
 from roost.tables import AppendSettings, TableError
-from roost.tables.appending.appender import inspect_table
+from roost.tables.appending.appender import drop_newest_rows, inspect_table
 from roost.tables.appending.versions import has_data
 from roost.tables.collecting.collector import DEFAULT_MAX_ROWS, MIN_FIRST_READINGS
 from roost.tables.collecting.inbox import Inbox
@@ -41,7 +43,7 @@ _POLL_S: Final = 0.1
     common="--range --stop",
     sections={
         "Collection": "--dataset --on --dir --interval --rejected --stop",
-        "Table": "--label --predict --leave-out --range --max-rows",
+        "Table": "--label --predict --leave-out --range --max-rows --drop-last",
     },
 )
 @click.argument("topic", required=False)
@@ -85,6 +87,11 @@ _POLL_S: Final = 0.1
     show_default="60",
     help="Time between appends.",
 )
+@click.option(
+    "--drop-last",
+    metavar="N|DURATION",
+    help="Delete the N rows stored last, or those stored within a duration such as 12h or 2d.",
+)
 @click.option("--rejected", is_flag=True, help="List the recently rejected readings.")
 @click.option("--stop", is_flag=True, help="Stop collecting, and keep the dataset.")
 @with_local_options
@@ -104,9 +111,12 @@ def collect(
     that becomes a row of the dataset. The proplet keeps collecting, also after a reboot. Each call
     replaces the dataset's declaration. Without TOPIC, show its status.
     """
+    drop_last = options.pop("drop_last")
     given = {name: value for name, value in options.items() if value not in (None, ())}
-    if given and (stop or rejected or "topic" not in given):
-        raise UsageError("specify either TOPIC with its options, or --stop, or --rejected")
+    if given and (stop or rejected or drop_last or "topic" not in given):
+        raise UsageError(
+            "specify either TOPIC with its options, or --stop, or --rejected, or --drop-last"
+        )
     device = _select_device(call, proplet, folder)
     files = CollectionFiles(device.data / require_id("dataset", dataset))
     try:
@@ -118,9 +128,24 @@ def collect(
             )
         elif stop:
             files.declaration.unlink(missing_ok=True)
+        if drop_last is not None:
+            _drop_rows(call, files.folder, drop_last)
         _show(call, files, lists_rejected=rejected)
     except (OSError, TableError) as error:
         raise UsageError(f"cannot collect into {dataset!r}: {error}") from error
+
+
+def _drop_rows(call: CommandContext, folder: Path, amount: str) -> None:
+    try:
+        if re.fullmatch("[0-9]{1,18}", amount):
+            result = drop_newest_rows(folder, count=int(amount))
+        else:
+            result = drop_newest_rows(folder, since=time.time() - parse_age("--drop-last", amount))
+    except (OSError, TableError) as error:
+        raise UsageError(f"cannot drop rows from {folder.name!r}: {error}") from error
+    for note in result.notes:
+        call.out.note(str(note))
+    call.out.note(f"rows dropped: {result.removed}; {folder.name!r} has {result.rows} rows")
 
 
 def _select_device(

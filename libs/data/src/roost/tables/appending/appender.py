@@ -13,7 +13,7 @@ from roost.tables import folder as files
 from roost.tables.appending import reading, schema_growth, versions
 from roost.tables.appending.keys import check_key, drop_repeats
 from roost.tables.appending.new_rows import NewRows
-from roost.tables.appending.row_plan import RowPlan, plan_rows
+from roost.tables.appending.row_plan import RowPlan, plan_rows, record_arrivals
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.appending.stored_visits import StoredVisits
@@ -104,6 +104,23 @@ def append_table(
             return append.store(Path(scratch), is_repeat=is_repeat)
 
 
+def drop_newest_rows(folder: Path, *, count: int = 0, since: float | None = None) -> AppendResult:
+    """Atomically remove the `count` rows stored last, or all stored from the Unix time `since` on.
+
+    Raises:
+        TableError: If the folder holds no table, or no row would remain. Nothing is changed.
+        OSError: If the folder cannot be written.
+    """
+    if not versions.has_data(folder):
+        raise TableError(f"{folder} has no table")
+    with files.naming_full_disk(folder), lock_table(folder):
+        versions.recover(folder)
+        append = _Append(folder, None, AppendSettings())
+        append.drop_newest(count, since)
+        with TemporaryDirectory(dir=files.history_directory(folder)) as scratch:
+            return append.store(Path(scratch), is_repeat=False)
+
+
 def inspect_table(folder: Path, settings: AppendSettings) -> StoredRows:
     """Return a table's description, or raise `TableError` if no rows can be appended to it."""
     with lock_table(folder):
@@ -141,6 +158,7 @@ class _Append:
         self._options = ReadOptions()
         self._new = NewRows(stored, self.history, self._options)
         self._notes: list[ImportNote] = []
+        self._is_drop = False
 
     @property
     def stored(self) -> StoredRows:
@@ -202,6 +220,16 @@ class _Append:
             self._notes += check_values(stored, new, exempt)
             self._mapping = reading.updated_mapping(mapped, dictionary)
 
+    def drop_newest(self, count: int, since: float | None) -> None:
+        record_arrivals(self._stored, self.history, 0, time.time())
+        arrivals, rows = self.history.arrivals, self._stored.rows
+        if since is not None:
+            count = sum(arrival >= since * 1e6 for arrival in arrivals)
+        if count >= rows:
+            raise TableError(f"none of its {rows} rows would remain; drop fewer")
+        self._new.ineligible = set(sorted(range(rows), key=arrivals.__getitem__)[rows - count :])
+        self._is_drop = True
+
     def _ask_for_key(self, file: str) -> None:
         """Ask whether a dictionary's primary key, unique until now, identifies rows or people."""
         id_, people = self._dictionary and self._dictionary.id, set(self._stored.people)
@@ -251,7 +279,7 @@ class _Append:
             yield ImportNote(
                 f"rows added to known people: {known}; without --key, none counts as a repeat"
             )
-        if count := len(self._new.ineligible):
+        if not self._is_drop and (count := len(self._new.ineligible)):
             yield ImportNote(f"stored rows that are no longer eligible: {count}")
         if plan.spared:
             yield ImportNote(

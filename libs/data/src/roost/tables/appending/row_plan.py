@@ -55,7 +55,7 @@ def plan_rows(
         TableError: If no row, or no labeled row, would remain.
     """
     total = stored.rows + len(new)
-    _record_arrivals(stored, history, len(new), now)
+    record_arrivals(stored, history, len(new), now)
     labeled = stored.labeled()
     labeled += bytes(map(is_present, new.values[stored.label])) if stored.label else bytes(len(new))
     split, prefix = Split(range(total), labeled, bytearray(total)), 0
@@ -65,7 +65,7 @@ def plan_rows(
     elif corrections:
         replaced = {row: old for old, row in corrections.items()}
         split.units = array("I", (replaced.get(row, row) for row in range(total)))
-    elif not settings.has_limit:
+    elif not (settings.has_limit or new.ineligible):
         prefix, split.sections = settled_prefix(labeled, stored.rows)
     split.record(range(prefix, stored.rows))
     rows = substitute(range(prefix, total), corrections)
@@ -89,7 +89,7 @@ def plan_rows(
     return RowPlan(prefix, split.arrange(rows), split, expired, len(spared))
 
 
-def _record_arrivals(stored: StoredRows, history: TableHistory, count: int, now: float) -> None:
+def record_arrivals(stored: StoredRows, history: TableHistory, count: int, now: float) -> None:
     """Give each row a later time than all before it, even if the clock was set back."""
     if not history.arrivals:
         imported = int(stored.modified * _MICROSECONDS)
