@@ -9,9 +9,10 @@ from roost.client.checkpoints.attachments import archive_model_of, is_archive_mo
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
-from roost.client.mqtt.connection import BrokerConnection, decode_received
+from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import FAULT_TOPICS, FaultTracker
+from roost.client.state.serving_status import follows_model
 from roost.protocol.round.messages import (
     ModelAction,
     ModelIndex,
@@ -21,6 +22,8 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.refusals import UNKNOWN_VERSION
 from roost.protocol.round.topics import MODEL, MODEL_INDEX, MODEL_PUBLISH, model_name
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import STATE
 from roost.wire.message import summarize_validation_error
 
 
@@ -40,6 +43,7 @@ def delete_model(
     numbers = None if versions is None else tuple(versions)
     archive = None
     if versions is None:
+        _refuse_served_model(connection, name)
         with suppress(RoostError):  # A model that cannot be read can still be deleted.
             archive = next(_archives_in_use(connection, timeout_s, name), None)
     outcome = _request(
@@ -49,6 +53,21 @@ def delete_model(
         if archive is not None and archive not in _archives_in_use(connection, timeout_s):
             _request(connection, timeout_s, action=ModelAction.DELETE, name=archive)
     return outcome
+
+
+def _refuse_served_model(connection: BrokerConnection, name: str) -> None:
+    services = sorted(
+        {
+            task.group or task.task_id
+            for task in list_retained(connection, STATE, TaskState)
+            if not task.state.final and follows_model(task, name)
+        }
+    )
+    if services:
+        commands = " and ".join(f"`roost task cancel {service}`" for service in services)
+        raise RoostError(
+            f"cannot delete {name}: it is served by {', '.join(services)}; run {commands} first"
+        )
 
 
 def _archives_in_use(
