@@ -10,6 +10,7 @@ import psutil
 import pytest
 from roost.client import connect
 from roost.client.mqtt.connection import BrokerConnection
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import kill_outright, start, up
@@ -109,6 +110,24 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     assert (answer["id"], answer["model"]) == (7, "fl/models/pumps_v0")
     counts = site.await_state(b'"printed":3')["progress"]
     assert (counts["error_lines"], counts["warning_lines"]) == (1, 1)
+
+    old = Presence(proplet_id="old", status=PresenceStatus.ONLINE, boot_id="b")
+    site.central.publish("proplets/old/presence", old)
+    site.central.await_message(lambda m: m.topic == "proplets/old/state", 60, "unknown device")
+    refused = site.roost(
+        "model", "serve", "pumps", "--on=old", "--id=o", "--state", site.state.root
+    )
+    assert refused.code == 1, refused
+    assert "'old' cannot run it" in refused.err
+    assert "no selected device can run o" in refused.err
+    site.central.await_message(lambda m: b'"then_at_once":10' in m.payload, 60, "no default step")
+    site.run("task", "cancel", "o")
+
+    delete = ("model", "delete", "pumps", "--yes")
+    assert "`roost task cancel serve-pumps`" in site.roost(*delete, "--state", site.state.root).err
+    site.run("task", "cancel", "serve-pumps")
+    site.await_state(b'"state":"cancelled"')
+    eventually(lambda: site.roost(*delete, "--state", site.state.root).code == 0)
 
 
 def test_a_project_is_handed_the_model(site, tmp_path):

@@ -8,11 +8,15 @@ from roost.cli.options import CommandContext, parse_key_values, with_broker_opti
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.spellings import split_devices
 from roost.cli.tasks.launch import launch_task
-from roost.client.errors import UsageError
-from roost.client.model_serving import serving_request
+from roost.client.errors import RoostError, UsageError
+from roost.client.model_serving import THEN_AT_ONCE, serving_request
+from roost.client.mqtt.connection import await_state, list_retained
 from roost.client.projects.packing import names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE
 from roost.client.tasks import parse_task
+from roost.protocol.task.rolling_update import UpdateState
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.topics import STATE
 
 
 @click.command(
@@ -22,7 +26,7 @@ from roost.client.tasks import parse_task
     common="--read --publish",
     sections={
         "Service": "--on --read --publish --id",
-        "Rolling updates": "--at-once --monitor --detach",
+        "Rolling updates": "--at-once --then-at-once --monitor --detach",
         **PROJECT_SECTION,
     },
 )
@@ -55,7 +59,14 @@ from roost.client.tasks import parse_task
     type=click.IntRange(min=1),
     default=1,
     metavar="N",
-    help="Number of devices that switch versions concurrently.",
+    help="Number of devices that switch versions first, as canaries.",
+)
+@click.option(
+    "--then-at-once",
+    type=click.IntRange(min=1),
+    metavar="N",
+    show_default=f"{THEN_AT_ONCE}, or --at-once if larger",
+    help="Number of devices that switch concurrently after a canary has passed.",
 )
 @click.option(
     "--monitor",
@@ -80,10 +91,11 @@ def serve(call: CommandContext, name: str, program: str | None, **options: Any) 
     if names and labels:
         raise UsageError("--on takes either names or labels, not both")
     project = pop_project(call, program if names_folder(program) else None, options)
+    options["then_at_once"] = options["then_at_once"] or max(THEN_AT_ONCE, options["at_once"])
     fields = {
         "proplets": names or "all",
         "selector": parse_key_values("--on", labels),
-        "update": {key: options[key] for key in ("at_once", "monitor_s")},
+        "update": {key: options[key] for key in ("at_once", "then_at_once", "monitor_s")},
         **({"task_id": options["task_id"]} if options["task_id"] else {}),
     }
     with call.connect() as connection:
@@ -99,7 +111,36 @@ def serve(call: CommandContext, name: str, program: str | None, **options: Any) 
     request = parse_task(fields)
     code = launch_task(call, request, project, detach=options["detach"])
     if code == 0 and (stream := request.stream):
+        _report_deployment(call, request.task_id)
         call.out.note(f"it reads {', '.join(stream.topics)}, and answers on {stream.to}")
         if stream.uses_local_broker:
             call.out.note("device owners allow local topics with `roost data local-broker`")
     return code
+
+
+def _report_deployment(call: CommandContext, task_id: str) -> None:
+    """Print the manager's reasons for devices that cannot serve; raise `RoostError` if none can."""
+    with call.connect() as connection:
+        connection.subscribe(STATE.format(task_id=task_id))
+        service = await_state(
+            connection,
+            STATE,
+            TaskState,
+            lambda state: state.deployment is not None,
+            call.timeout_s,
+            f"{task_id} is not deployed; see `roost task show {task_id}{call.target_flags}`",
+        )
+        if service.message:
+            call.out.note(f"warning: {service.message}")
+        if not (counts := service.deployment) or not counts.failed:
+            return
+        for task in list_retained(connection, STATE, TaskState):
+            if task.group == task_id and task.state is TaskStatus.FAILED:
+                call.out.note(f"{task.proplet}: {task.message or task.reason}")
+    if counts.failed == counts.desired and not (
+        service.update and service.update.state is UpdateState.UPDATING
+    ):
+        raise RoostError(
+            f"no selected device can run {task_id}; the manager retries until you run "
+            f"`roost task cancel {task_id}{call.target_flags}`"
+        )

@@ -21,6 +21,8 @@ from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Restart
 from roost.protocol.task.stream_topics import LOCAL_PREFIX
 
+THEN_AT_ONCE: Final = 10
+"""The default number of devices that switch versions concurrently after the canary."""
 _MAX_ID_LENGTH: Final = 64
 _LINES: Final = LineFormat.JSON_BASE64.value
 """The only format that keeps a message's topic and drops no payload."""
@@ -64,7 +66,7 @@ def serving_request(
         "proplets": None if fields.get("proplet") else "all",
         "deadline_s": MAX_DEADLINE_S,
         "limits": {"auto": True},
-        "update": {},
+        "update": {"then_at_once": THEN_AT_ONCE},
         **fields,
         "image": program or default_image(),
         "restart": Restart.ALWAYS.value,
