@@ -19,6 +19,7 @@ from roost.coordinator.core.effects import (
     FetchUpdate,
     FindLost,
     PublishModel,
+    SendAlert,
     SpooledUpdate,
     Tidy,
 )
@@ -70,7 +71,7 @@ def model_digest(content: bytes) -> str:
 def test_every_effect_has_a_lane_and_a_performer(harness: AdapterHarness) -> None:
     """The core must also list every effect for the journal."""
     assert (
-        set(harness.performers.table())
+        {*harness.performers.table(), SendAlert}  # The entry point adds the alert sender.
         == set(SERVICE_EFFECTS)
         == set(CoordinatorCore(RetentionLimits()).effects)
     )
