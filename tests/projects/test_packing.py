@@ -175,10 +175,9 @@ def test_used_package_without_a_wheel_is_left_to_the_owners(tmp_path, index) -> 
 def test_pin_that_differs_from_the_authors_version_is_reported(
     tmp_path: Path, index: PackageIndex
 ) -> None:
-    """PROJ-005. The resolver falls back to alpha 1.0, because 2.0 needs a source distribution."""
+    """PROJ-005. The resolver falls back to alpha 1.0, because 2.0 has no wheel."""
     index.add("alpha")
-    index.add("alpha", "2.0", requires=["legacy"])
-    index.add_archive("legacy", "legacy-1.0.zip", {"legacy-1.0/setup.py": ""})
+    index.add_archive("alpha", "alpha-2.0.zip", {"alpha-2.0/setup.py": ""})
     index.add("beta")
     used = 'name = "alpha"\nversion = "2.0"\nname = "beta"\nversion = "1.0+cpu"\n'
     folder = write_files(tmp_path / "study", {"uv.lock": used})
@@ -186,3 +185,20 @@ def test_pin_that_differs_from_the_authors_version_is_reported(
         notes: list[str] = []
         lock_dependencies(folder, Declaration(Dependencies(("Alpha", "beta>=1"))), "", notes.append)
         assert notes[-1].startswith("warning: devices will install alpha 1.0 (you use 2.0). ")
+
+
+@pytest.mark.parametrize(
+    ("requirement", "version", "source_only"),
+    [("alpha", "2.0", ("legacy",)), ("alpha>=2", "2.0", ("legacy",)), ("alpha<2", "1.0", ())],
+)
+def test_authors_version_is_kept_if_its_dependency_has_no_wheel(
+    tmp_path, index, requirement, version, source_only
+) -> None:
+    """PROJ-005."""
+    index.add("alpha")
+    index.add("alpha", "2.0", requires=["legacy"])
+    index.add("alpha", "3.0rc1")
+    index.add_archive("legacy", "legacy-1.0.zip", {"legacy-1.0/setup.py": ""})
+    folder = write_files(tmp_path / "study", {"uv.lock": 'name = "alpha"\nversion = "2.0"\n'})
+    lock = lock_dependencies(folder, Declaration(Dependencies((requirement,))), "", print)
+    assert ([pin.version for pin in lock.pins], lock.source_only) == ([version], source_only)

@@ -5,7 +5,8 @@ import os
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
@@ -79,7 +80,7 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
         pinned = {pin.name for pin in lock.pins}
         preferred = [(pin.name, pin.version) for pin in lock.pins]
         preferred += [(name, version) for name, version in used if name not in pinned]
-        lines = _resolve(folder, declared, python, preferred)
+        lines = _resolve_keeping_versions(folder, declared, python, preferred, used)
         lock = _parse(lines)
         write_atomic(file, "\n".join([header, *lines, ""]).encode())
     if lock.private:
@@ -118,6 +119,31 @@ def _used_versions(folder: Path) -> list[tuple[str, str]]:
         versions = [(str(package.name), str(package.version)) for package in distributions()]
     pairs = ((canonicalize_name(name), version.partition("+")[0]) for name, version in versions)
     return [pair for pair in pairs if _PLAIN_PIN.fullmatch("==".join(pair))]
+
+
+def _resolve_keeping_versions(
+    folder: Path,
+    declared: Declaration,
+    python: str,
+    preferred: Sequence[tuple[str, str]],
+    used: Sequence[tuple[str, str]],
+) -> list[str]:
+    """Resolve, and restore each used version that uv dropped because a dependency has no wheel."""
+    lines = _resolve(folder, declared, python, preferred)
+    names = set(map(package_name, declared.dependencies.requirements))
+    for name, version in sorted(pair for pair in used if pair[0] in names):
+        lock = _parse(lines)
+        pinned = {(name, pin.version.partition("+")[0]) for pin in lock.pins if pin.name == name}
+        if not pinned or pinned & {*preferred, *used}:
+            continue
+        limits = (*declared.dependencies.constraints, f"{name}=={version}")
+        exact = replace(declared, dependencies=replace(declared.dependencies, constraints=limits))
+        with suppress(ProjectError):  # The declaration excludes it; the caller warns of that.
+            retried = _resolve(folder, exact, python, preferred)
+            source_only = set(_parse(retried).source_only)
+            if source_only - set(lock.source_only) and name not in source_only:
+                declared, lines = exact, retried
+    return lines
 
 
 def _resolve(
