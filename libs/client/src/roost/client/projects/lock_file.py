@@ -4,7 +4,7 @@ import hashlib
 import os
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from importlib.metadata import distributions
@@ -14,9 +14,11 @@ from typing import Final
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
+from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
-from roost.client.projects.requirements import Declaration
+from roost.client.projects.requirements import Declaration, read_requirements
 from roost.client.projects.selection import LOCK_FILE
+from roost.client.projects.setup_files import find_setup_file
 from roost.client.state.service_faults import Notify
 from roost.projects.dependencies import package_name
 from roost.projects.errors import ProjectError
@@ -66,9 +68,7 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
     if not (requirements := declared.dependencies.requirements):
         return Lock()
     file = folder / LOCK_FILE
-    parts = [python, *declared.dependencies.encode(), *filter(None, [declared.sources])]
-    inputs = hashlib.sha256("\n".join(parts).encode()).hexdigest()[:16]
-    header = f"# Written by Roost for the requirements {inputs}. Delete it to resolve them again."
+    header = _format_header(declared, python)
     lines = read_lines(file) if file.exists() else []
     try:
         lock = _parse(lines)
@@ -98,6 +98,41 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
             "require yours; Roost then pins them or explains why it cannot"
         )
     return lock
+
+
+def choose_declaration(
+    project: ProjectFolder, python: str, is_installed: Callable[[Declaration], bool], note: Notify
+) -> Declaration:
+    """Return the dependencies to lock. Raise `ProjectError` if devices cannot honor them.
+
+    Roost 0.3.0 ignored `install_requires`. A project that is locked or installed without those
+    packages stays unchanged, so that its approvals remain valid.
+    """
+    if setup := find_setup_file(project):
+        earlier = read_requirements(project, with_setup=False)
+        with suppress(ProjectError):
+            if read_requirements(project) == earlier:
+                return earlier
+        needs_lock = earlier.dependencies.requirements
+        if _is_locked(project.path, earlier, python) if needs_lock else is_installed(earlier):
+            note(
+                f"warning: ignoring `install_requires` in {setup.name}, because this project was "
+                "already packed without it; list the packages that devices need in requirements.txt"
+            )
+            return earlier
+    return read_requirements(project)
+
+
+def _is_locked(folder: Path, declared: Declaration, python: str) -> bool:
+    """Return whether a project has a lock file that was written for this declaration."""
+    file = folder / LOCK_FILE
+    return file.exists() and read_lines(file)[:1] == [_format_header(declared, python)]
+
+
+def _format_header(declared: Declaration, python: str) -> str:
+    parts = [python, *declared.dependencies.encode(), *filter(None, [declared.sources])]
+    inputs = hashlib.sha256("\n".join(parts).encode()).hexdigest()[:16]
+    return f"# Written by Roost for the requirements {inputs}. Delete it to resolve them again."
 
 
 def _describe_differences(

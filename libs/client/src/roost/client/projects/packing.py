@@ -118,8 +118,8 @@ def pack_project(
     """
     from roost.client.projects import arguments as command_line  # noqa: PLC0415
     from roost.client.projects.folder import read_project  # noqa: PLC0415 - slow, and rarely needed
-    from roost.client.projects.lock_file import lock_dependencies  # noqa: PLC0415
-    from roost.client.projects.requirements import describe_omitted_extras, read_requirements  # noqa: PLC0415
+    from roost.client.projects.lock_file import choose_declaration, lock_dependencies  # noqa: PLC0415
+    from roost.client.projects.requirements import Declaration, describe_omitted_extras  # noqa: PLC0415
     from roost.projects.bundle import Bundle  # noqa: PLC0415
     from roost.projects.manifest import ProjectManifest  # noqa: PLC0415
 
@@ -136,8 +136,8 @@ def pack_project(
     values = command_line.merge_hyperparams(arguments, values, hyperparams or {})
     attachments = folder.collect_attachments(note)
     python = str(folder.pyproject.get("project", {}).get("requires-python", ""))
-    try:
-        declared = read_requirements(folder)
+
+    def encode(declared: Declaration) -> bytes:
         lock = lock_dependencies(folder.path, declared, python, note)
         private = (*lock.private, *lock.source_only)
         requirements = replace(declared.dependencies, private=private).encode()
@@ -159,6 +159,17 @@ def pack_project(
             unpinned = {"pins": (), "requirements": declared.dependencies.encode()}
             earlier = Bundle(manifest.model_copy(update=unpinned), folder.files).encode()
             bundle = earlier if hashlib.sha256(earlier).hexdigest() in installed else bundle
+        return bundle
+
+    try:
+        bundle = encode(
+            choose_declaration(
+                folder,
+                python,
+                lambda declared: hashlib.sha256(encode(declared)).hexdigest() in installed,
+                note,
+            )
+        )
     except (OSError, ValueError) as error:
         reason = summarize_validation_error(error) if isinstance(error, ValidationError) else error
         raise UsageError(f"cannot pack {project.folder}: {reason}") from None

@@ -12,6 +12,7 @@ from packaging.utils import canonicalize_name
 from roost.chassis.toml import InvalidTomlError, read_toml
 from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
+from roost.client.projects.setup_files import find_setup_file, read_install_requires
 from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import check_requirement
@@ -46,8 +47,8 @@ class Declaration:
     has_default_index: bool = False
 
 
-def read_requirements(project: ProjectFolder) -> Declaration:
-    """Return a project's declared dependencies.
+def read_requirements(project: ProjectFolder, *, with_setup: bool = True) -> Declaration:
+    """Return a project's declared dependencies, with those of setuptools if `with_setup` is set.
 
     Raises:
         ProjectError: If devices cannot honor one, such as a URL or a path (PROJ-004).
@@ -55,7 +56,11 @@ def read_requirements(project: ProjectFolder) -> Declaration:
     table, settings = _table(project.pyproject, "project"), list(_read_uv_settings(project))
     requirements = set(TRAIN_REQUIREMENTS if project.is_training else ())
     constraints, options = set[str](), []
-    for source, text, is_constraint in _declared(project, settings):
+    declared = list(_declared(project, settings))
+    if with_setup and (setup := find_setup_file(project)):
+        lines = (_IGNORED.sub("", line).strip() for line in read_install_requires(setup))
+        declared += [(setup.name, line, False) for line in lines if line]
+    for source, text, is_constraint in declared:
         if _SOURCE_OPTION.match(text):
             options.append(text)
         elif canonicalize_name(re.split(r"[^\w.-]", text)[0]) not in PROVIDED_PACKAGES:
