@@ -57,6 +57,7 @@ def test_run_resumes_with_its_checkpoints_and_its_original_configuration(capsys,
 def test_project_runs_but_reports_the_file_that_a_site_lacks(capsys, tmp_path):
     """PROG-097."""
     body = f"""
+    import packaging
     data = fl.data_folder("data")
     (data / "cache").write_text((data / "rows.csv").read_text())
     model["w"] += int(open("{tmp_path}/table").read())
@@ -67,7 +68,8 @@ def test_project_runs_but_reports_the_file_that_a_site_lacks(capsys, tmp_path):
     assert simulate("study", devices=1, rounds=1).model["w"] == 2
     notes = capsys.readouterr().err
     assert f"cannot read {tmp_path}/table" in notes
-    assert notes.count("on a real device") == 1
+    assert "train.py cannot import packaging; add packaging" in notes
+    assert notes.count("on a real device") == 2
 
 
 @pytest.mark.parametrize(
@@ -91,3 +93,10 @@ def test_run_warns_if_a_lack_of_memory_resets_its_loop(roost, monkeypatch):
     Path("train.py").write_text(f'{loop}    model["w"] += 1')
     result = roost("try", "--devices", 2, "--rounds", 1, "train.py")
     assert "warning: 2 processes do not fit in this machine's memory" in result.err
+
+
+def test_hint_for_the_model_hub_names_the_models_setting(monkeypatch):
+    """PROG-097."""
+    monkeypatch.setattr(site_permissions, "warn", (warnings := []).append)
+    site_permissions.SitePermissions([], 0, {}).check_host("huggingface.co")
+    assert "`models`" in warnings[0]

@@ -196,15 +196,16 @@ def try_script(
         )
     if cluster and options["stay"] is None:
         options["stay"] = False
+    interpreter = find_python(python)
     simulation = SimulationConfig(
         cluster=cluster,
         script=script,
         args=args,
-        python=find_python(python),
+        python=interpreter,
         hyperparams=parse_json("--hyperparams", hyperparams),
         strategy=parse_strategy(strategy) if strategy is not None else {},
         is_debugging=is_debugging,
-        sources=read_program(script, call.out.line),
+        sources=read_program(script, interpreter, call.out.line),
         **options,
     )
     for line in simulation.describe_arguments():

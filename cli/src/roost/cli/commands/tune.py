@@ -183,9 +183,10 @@ def _simulate(
         raise UsageError("simulated devices need Linux or macOS: run `roost tune SCRIPT` in WSL")
     from roost.simulation.simulated_site import simulated_site  # noqa: PLC0415 - not on Windows
 
-    sources = read_program(given["script"], call.out.line)
+    interpreter = find_python(python)
+    sources = read_program(given["script"], interpreter, call.out.line)
     simulation = SimulationConfig(
-        python=find_python(python),
+        python=interpreter,
         rounds=fields.get("rounds", DEFAULT_ROUNDS),
         update_type="sum" if fields.get("sum_of") else fields.get("update_type"),
         stay=False,  # Otherwise the trials would share the script's variables.

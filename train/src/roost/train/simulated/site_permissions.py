@@ -60,7 +60,9 @@ class SitePermissions:
         """Warn of a connection to another machine, unless the project requests the network."""
         is_local = _LOCAL_HOST.fullmatch(host) or host == socket.gethostname()
         if not (is_local or self._settings.get("network")):
-            self._report(f"connect to {host}", "set `network = true` under [tool.roost]")
+            is_hub = f".{host}".endswith((".huggingface.co", ".hf.co"))
+            models = "add the model to `models`, or " if is_hub else ""
+            self._report(f"connect to {host}", f"{models}set `network = true` under [tool.roost]")
 
     def check_file(self, path: str, flags: int) -> None:
         """Warn if a device could not open a file with these flags."""
