@@ -1,6 +1,7 @@
 """A project's writable layers, with real processes."""
 
 import json
+import shutil
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -9,7 +10,8 @@ import pytest
 from roost.proplet.errors import PropletError
 from roost.proplet.guest import Stopper
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
-from roost.proplet.runtimes.program.layers import LayerStore
+from roost.proplet.runtimes.program.layers import Layer, LayerRecord, LayerStore
+from roost.proplet.runtimes.program.workspace import Workspace
 
 from tests.proplet.programs import order, runtime, sandboxed
 from tests.support.package_index import write_files
@@ -82,6 +84,42 @@ def test_files_last_for_one_series_and_reach_only_the_owner(site, roost):
     assert Path("saved/clinic/project/log").read_text() == "xx"
     assert Path("saved/clinic.alone/datasets/scans/sub/cache").read_text() == "x"
     assert {row["experiment"] for row in roost("program", "files", "--json").json} == {"b"}
+
+
+def test_cached_paths_stay_valid_after_a_restart(site):
+    """PROJ-040."""
+    paths = site.run("a:0001", "[str((data / 'sub/rows').resolve()), os.path.abspath('main.py')]")
+    site.restart()
+    assert site.run("a:0002", f"[Path(path).read_text() for path in {paths}]") == ["1", MAIN]
+    assert site.run("b:0001", "os.listdir(data.parent)", mounts={}) == []
+
+
+def test_data_path_survives_a_moved_dataset_and_a_change_of_sandbox(tmp_path):
+    layer = Layer(tmp_path / "layer", LayerRecord(program="p", series="a", instance="1"))
+    for name, linked in (("a", True), ("a", True), ("b", True), ("b", False), ("a", True)):
+        mounts = {"scans": write_files(tmp_path / name, {name: ""})}
+        place = Workspace.create(tmp_path / "programs", "p", None, mounts, layer=layer)
+        place.expose_mounts(mounts, linked=linked)
+        assert [path.name for path in (place.data / "scans").iterdir()] == [name] * linked
+    layer.delete_files()
+    assert not place.data.exists()
+    assert (tmp_path / "a/a").exists()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_copy_vanishes_when_the_owner_deletes_the_original(site, restarts):
+    """PROJ-041."""
+    for file in write_files(site.data, {"moved": ""}).glob("*/rows"):
+        file.chmod(0o666)
+    write = "[count(data / name) for name in ('sub/rows', 'old/rows', 'sub/cache')]"
+    assert site.run("a:0001", f"os.rename(data / 'moved', data / 'new') or {write}") == [2, 1, 1]
+    (site.data / "sub/rows").unlink()
+    shutil.rmtree(site.data / "old")
+    if restarts:
+        site.restart()
+    read = "[sorted(path.name for path in data.rglob('*')), (data / 'sub/rows').exists()]"
+    assert site.run("a:0002", read) == [["cache", "new", "sub"], False]
+    assert [site.run(f"a:000{n}", "count(data / 'sub/rows')") for n in (3, 4)] == [1, 2]
 
 
 def test_loaded_process_sees_the_owners_current_data(site):

@@ -14,6 +14,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.files import write_atomic
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, can_mount_over
 from roost.proplet.runtimes.program.workspace import Workspace
@@ -51,8 +52,10 @@ def follow_owner_changes(place: Workspace, mounts: Mapping[str, Path], since: fl
     for name in names:
         if not _is_readable(place, mounts[name]):
             raise PermissionError(f"the dataset '{name}' is no longer readable")
-        _update_skeleton(place, mounts[name], _skeleton(place, name))
-        _drop_outdated_copies(place, mounts[name], place.files / DATASETS_DIR / name, since)
+        source, upper = mounts[name], place.files / DATASETS_DIR / name
+        paths = _update_skeleton(place, source, _skeleton(place, name))
+        _drop_outdated_copies(place, source, upper, since)
+        _drop_orphaned_copies(source, upper, paths, place.data.with_name(f"listing-{name}"))
     return [place.data / name for name in names]
 
 
@@ -67,8 +70,13 @@ def _is_readable(place: Workspace, folder: Path) -> bool:
     return folder.stat().st_mode & _PUBLIC == _PUBLIC
 
 
-def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> None:
-    """Mirror the readable folders of a dataset, or the outermost ones of a very large dataset."""
+def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> set[str]:
+    """Mirror the readable folders of a dataset, or the outermost ones of a very large dataset.
+
+    Returns:
+        The relative paths of the scanned files and folders.
+    """
+    paths = set[str]()
     wanted, pending, remaining = set[Path](), deque([Path()]), _MAX_SCANNED_ENTRIES
     while pending and remaining > 0 and len(wanted) < _MAX_SKELETON_FOLDERS:
         parent = pending.popleft()
@@ -77,6 +85,7 @@ def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> None:
                 remaining -= 1
                 if remaining < 0 or len(wanted) >= _MAX_SKELETON_FOLDERS:
                     break
+                paths.add(f"{parent}/{entry.name}")
                 if entry.is_dir(follow_symlinks=False) and _is_readable(place, Path(entry)):
                     pending.append(parent / entry.name)
                     wanted.add(skeleton / parent / entry.name)
@@ -86,6 +95,31 @@ def _update_skeleton(place: Workspace, source: Path, skeleton: Path) -> None:
     for folder in sorted(wanted - existing):
         folder.mkdir()
         place.chown(folder)
+    return paths
+
+
+def _drop_orphaned_copies(source: Path, upper: Path, paths: set[str], listing: Path) -> None:
+    """Delete the copies of files that the owner has deleted.
+
+    Args:
+        source: The dataset.
+        upper: The project's changes to it.
+        paths: The dataset's scanned paths. Those of any other copied files are added.
+        listing: The file that stores the paths until the next task, to tell copies from new files.
+    """
+    earlier = set(os.fsdecode(listing.read_bytes()).split("\0")) if listing.exists() else set()
+    if sys.platform != "win32":
+        for folder, folders, files, descriptor in os.fwalk(upper, topdown=False):
+            parent = Path(folder).relative_to(upper)
+            for name in (*files, *folders):
+                if os.path.lexists(source / (path := f"{parent}/{name}")):
+                    paths.add(path)
+                elif path in earlier:
+                    with suppress(OSError):  # A folder stays if it holds the project's own files.
+                        is_folder = stat.S_ISDIR(os.lstat(name, dir_fd=descriptor).st_mode)
+                        (os.rmdir if is_folder else os.unlink)(name, dir_fd=descriptor)
+    if paths != earlier:
+        write_atomic(listing, os.fsencode("\0".join(paths)), mode=0o600)
 
 
 def _drop_outdated_copies(place: Workspace, source: Path, upper: Path, since: float) -> None:

@@ -62,6 +62,11 @@ class Layer:
     folder: Path
     record: LayerRecord
 
+    @property
+    def mounts_folder(self) -> Path:
+        """The folder for its mount points, which is neither measured nor copied with its files."""
+        return self.folder.with_suffix(".mounts")
+
     def save(self) -> None:
         """Store the description."""
         write_atomic(self.folder.with_suffix(".json"), self.record.model_dump_json().encode())
@@ -71,6 +76,7 @@ class Layer:
         remove_tree(deleted := self.folder.with_name("deleted"))
         with suppress(FileNotFoundError):
             remove_tree(self.folder.rename(deleted))
+        remove_tree(self.mounts_folder)
 
 
 def read_layers(root: Path) -> list[Layer]:

@@ -110,11 +110,11 @@ class Workspace:
             transfer_ownership(home, user.uid, user.gid)
         place = cls(Path(mkdtemp(prefix=RUN_PREFIX, dir=folder)), home, user, layer)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
-            path.mkdir()
+            path.mkdir(parents=True, exist_ok=True)
         unlisted = (folder, folder / HOMES_DIR, home.parent, place.root, *place.root.iterdir())
         for path in unlisted:
             path.chmod(_MODE_TRAVERSE)
-        for path in (place.root, place.data):
+        for path in (place.root, place.data.parent, place.data):
             path.chmod(_MODE_LIST)
         for path in (home, place.temporary):
             path.chmod(_MODE_PRIVATE)
@@ -169,8 +169,8 @@ class Workspace:
 
     @property
     def data(self) -> Path:
-        """The directory with one subdirectory per mount."""
-        return self.root / "data"
+        """The directory with one subdirectory per mount. A layer's files may store its path."""
+        return (self.root if self.layer is None else self.layer.mounts_folder) / "data"
 
     @property
     def temporary(self) -> Path:
@@ -184,14 +184,13 @@ class Workspace:
 
     def expose_mounts(self, mounts: Mapping[str, Path], *, linked: bool) -> list[tuple[Path, Path]]:
         """Create a link or mount point for each data mount; return (source, target) bind pairs."""
-        binds = []
-        for name, source in mounts.items():
-            if linked:
-                _link(self.data / name, source)
-            else:
-                (self.data / name).mkdir()
-                binds.append((source, self.data / name))
-        return binds
+        binds = [(source, self.data / name) for name, source in mounts.items()]
+        with _RENAMING:
+            for source, target in binds:
+                _prepare_mount_point(target, source if linked else None)
+        if linked:
+            return []
+        return binds if self.layer is None else [(self.data, self.data), *binds]
 
     def stage_task(self, run: RunRequest, number: int) -> TaskPaths:
         """Set up an attempt's inputs, an empty output directory and its description file.
@@ -285,6 +284,21 @@ def move_checkpoint_to_attempt(root: Path) -> None:
         origin = os.fsdecode((root / _CHECKPOINT_ORIGIN).read_bytes())
         (root / _CHECKPOINT_ORIGIN).unlink()
         (root / _CHECKPOINT).rename(origin)
+
+
+def _prepare_mount_point(path: Path, source: Path | None) -> None:
+    """Make `path` a link to `source`, or an empty folder for None, unless it already is one."""
+    if os.path.lexists(path):
+        if path.resolve() == (source.resolve() if source else path.parent.resolve() / path.name):
+            return  # Another process of the layer may be using it.
+        if path.is_symlink():
+            path.unlink()
+        else:
+            path.rmdir()
+    if source is None:
+        path.mkdir()
+    else:
+        _link(path, source)
 
 
 def _link(link: Path, folder: Path) -> None:
