@@ -48,6 +48,16 @@ def test_approve_ignores_a_version_that_arrived_after_the_review(
         assert (device.state(reviewed), device.state(later)) == ("ready", "pending")
 
 
+def test_approve_by_name_ignores_reviews_of_other_projects(roost: Roost, device: Device) -> None:
+    """PROJ-012."""
+    digests = []
+    for number, name in enumerate(("gcn", "gcn", "other")):
+        digests.append(device.send({"pyproject.toml": f"project.name = '{name}' # {number}"}))
+        assert roost("program", "review", name).code == 0
+    assert roost("program", "approve", "gcn").code == 0
+    assert [device.state(digest) == "ready" for digest in digests] == [False, True, False]
+
+
 def test_review_shows_every_change(roost: Roost, device: Device) -> None:
     """PROJ-011."""
     roost("program", "approve", device.send({"gone.py": "a\n", "same.py": "b\n"})[:12])

@@ -95,6 +95,11 @@ class DeviceProjects:
             Version(self, d, record, decisions.state_of(d, record)) for d, record in records.items()
         ]
 
+    def find_last_reviewed(self, name: str | None) -> str | None:
+        """Return the digest reviewed last, if any. With a name, skip those of other projects."""
+        others = {v.digest for v in self.versions() if name not in (None, v.record.name)}
+        return next((d for d in reversed(self.decisions().reviewed) if d not in others), None)
+
     def mark_reviewed(self, digest: str) -> None:
         """Record that the owner was shown a version."""
         self._change(lambda old: {"reviewed": _append(old.reviewed, digest)})
@@ -212,7 +217,7 @@ def find_reviewed(devices: Sequence[DeviceProjects], wanted: str | None) -> list
     """
     versions = find_versions(devices, wanted)
     if not _DIGEST.fullmatch(wanted or ""):
-        versions = [v for v in versions if v.digest in v.device.decisions().reviewed[-1:]]
+        versions = [v for v in versions if v.digest == v.device.find_last_reviewed(wanted)]
         versions = [v for v in versions if v.state is not ProjectState.REJECTED]
     if not versions:
         raise UsageError(
