@@ -89,7 +89,6 @@ def payloads(log):
     return b"\n".join(map(bytes.fromhex, log.read_text().split("\n")[:-1]))
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("is_scheduled", [False, pytest.param(True, marks=pytest.mark.thorough)])
 def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
     """TASK-313, EXP-070. Without the schedule, each night is an experiment of its own."""
