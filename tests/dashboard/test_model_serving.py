@@ -1,7 +1,7 @@
 """The version that each device serves."""
 
 from roost.protocol.round.messages import ModelIndex, ModelLine
-from roost.protocol.round.promotion import Promotion
+from roost.protocol.round.promotion import Promotion, PromotionDecision
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.request import TaskInput
@@ -9,7 +9,7 @@ from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 
 from tests.support.model_versions import version
 
-from .messages import presence, task, told
+from .messages import experiment, presence, task, told
 
 
 def inputs(number, model="m"):
@@ -59,3 +59,12 @@ def test_each_device_has_its_own_version_evidence_and_counts(harness):
     harness.tell(service("s", 1, update=update))
     assert harness.get("models/m/serving")["items"][0]["rollback"] == "a: bad file"
     assert harness.call("GET", "/api/v1/models/x/serving").status_code == 404
+
+
+def test_only_a_rejected_candidate_raises_an_alert(harness):
+    for outcome in ("promoted", "rejected"):
+        decision = PromotionDecision(round=1, candidate="fl/models/m_v1", outcome=outcome, text="")
+        harness.tell(experiment(outcome, promotion=decision))
+    overview = str(harness.get("now"))
+    assert "Experiment rejected did not promote" in overview
+    assert "Experiment promoted did not" not in overview
