@@ -100,8 +100,8 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     )
 
     site.run("model", "init", "--dataset", "pumps", "--name", "pumps")
+    assert "no version in production yet" in site.run(*printed("model serve")).err
     site.run(*printed("model promote"))
-    site.run(*printed("model serve"))
     site.await_state(b'"state":"running"')
     assert site.ask({"temperature": f"{SECRET} K"})["error"] == "temperature must be a number"
     assert "warnings" in site.ask({"temperature": 500})

@@ -91,7 +91,7 @@ def payloads(log):
 
 @pytest.mark.parametrize("is_scheduled", [False, pytest.param(True, marks=pytest.mark.thorough)])
 def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
-    """TASK-313, EXP-070. Without the schedule, each night is an experiment of its own."""
+    """TASK-313, EXP-070. Without the schedule, each night is a separate experiment."""
     with ExitStack() as stack:
         plant = _Plant(learner, stack, is_scheduled)
         for device in ("north", "bench"):

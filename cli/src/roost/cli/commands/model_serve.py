@@ -10,6 +10,7 @@ from roost.cli.spellings import split_devices
 from roost.cli.tasks.launch import launch_task
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_serving import THEN_AT_ONCE, serving_request
+from roost.client.models import promotion_history
 from roost.client.mqtt.connection import await_state, list_retained
 from roost.client.projects.packing import names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE
@@ -108,10 +109,12 @@ def serve(call: CommandContext, name: str, program: str | None, **options: Any) 
             fields=fields,
             note=call.out.note,
         )
+        is_promoted = bool(promotion_history(connection, name))
     request = parse_task(fields)
     code = launch_task(call, request, project, detach=options["detach"])
     if code == 0 and (stream := request.stream):
-        _report_deployment(call, request.task_id)
+        if is_promoted:  # Otherwise the manager selects no devices yet.
+            _report_deployment(call, request.task_id)
         call.out.note(f"it reads {', '.join(stream.topics)}, and answers on {stream.to}")
         if stream.uses_local_broker:
             call.out.note("device owners allow local topics with `roost data local-broker`")
