@@ -14,7 +14,7 @@ from tests.model_server.test_system import MODEL
 def test_an_acl_without_the_alias_does_not_block_deletion(
     tmp_path: Path, start_mosquitto: Any
 ) -> None:
-    (tmp_path / "acl").write_text("topic readwrite #\ntopic deny fl/models/+/production\n")
+    (tmp_path / "acl").write_text("topic readwrite #\ntopic deny fl/models/production/+\n")
     for port in start_mosquitto(tmp_path, f"acl_file {tmp_path}/acl\n"):
         url = f"mqtt://127.0.0.1:{port}"
         with opened(url, tmp_path, "model_server") as stage:

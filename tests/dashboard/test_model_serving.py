@@ -13,7 +13,7 @@ from .messages import experiment, presence, task, told
 
 
 def inputs(number, model="m"):
-    topic, digest = f"fl/models/{model}/production", str(number) * 64
+    topic, digest = f"fl/models/production/{model}", str(number) * 64
     return (TaskInput(name="model", topic=topic, follow=True, followed_sha256=digest),)
 
 

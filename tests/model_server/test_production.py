@@ -13,7 +13,7 @@ from tests.support.audit import ADA
 from .test_operator_requests import request
 from .world import MB, CoreHarness
 
-NAME, ALIAS = "global_model", "fl/models/global_model/production"
+NAME, ALIAS = "global_model", "fl/models/production/global_model"
 IDS = itertools.count()
 
 

@@ -87,10 +87,10 @@ def test_the_production_topic_mirrors_its_version(stage: SystemHarness, broker: 
     def check() -> None:
         for name in ("global_model", "large"):
             alias, version = (
-                stage.retained(f"fl/models/{name}{x}") for x in ("/production", "_v0")
+                stage.retained(f"fl/models/{x}") for x in (f"production/{name}", f"{name}_v0")
             )
             assert (alias.payload, alias.content_type) == (version.payload, version.content_type)
-        assert stage.model("fl/models/large/production").tensors["w"][-1] == 399_999
+        assert stage.model("fl/models/production/large").tensors["w"][-1] == 399_999
 
     models.promote(0)
     models.promote("latest", "large")
@@ -104,4 +104,4 @@ def test_the_production_topic_mirrors_its_version(stage: SystemHarness, broker: 
     check()
     assert models.fetch("production")[1] == MODEL
     models.delete("large")
-    stage.wait("fl/models/large/production", lambda message: not message.payload)
+    stage.wait("fl/models/production/large", lambda message: not message.payload)

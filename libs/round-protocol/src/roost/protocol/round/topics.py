@@ -105,7 +105,7 @@ QUANTIZED_MODEL: Final = Topic(
     patterns=MODEL.patterns,
 )
 PRODUCTION_MODEL: Final = Topic(
-    "fl/models/{name}/production",
+    "fl/models/production/{name}",
     None,
     (MODEL_SERVER,),
     (ANYONE,),
