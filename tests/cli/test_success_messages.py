@@ -255,7 +255,7 @@ def test_doctor_reports_ok_only_for_components_that_respond(
 ) -> None:
     """Retained state outlives its publisher, so it does not prove liveness."""
     monkeypatch.setenv("ROOST_MDNS", "off")
-    monkeypatch.setattr(service_health, "PING_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("roost.site.broker.external_broker_checks.PING_TIMEOUT_S", 1.0)
     url = make_broker().url
 
     def found() -> dict[str, tuple[str, str]]:

@@ -25,13 +25,17 @@ class SlowQueue:
 
     def __init__(self) -> None:
         self._waiting: deque[object] = deque()
+        self._remaining_s = EACH_S
         self.put = self._waiting.append
 
     def get(self, timeout: float) -> object:
         """Return the next, if the time suffices for it."""
-        SlowQueue.now += min(timeout, EACH_S)
-        if timeout < EACH_S or not self._waiting:
+        if timeout < self._remaining_s or not self._waiting:
+            SlowQueue.now += timeout
+            self._remaining_s = max(0.0, self._remaining_s - timeout)
             raise queue.Empty
+        SlowQueue.now += self._remaining_s
+        self._remaining_s = EACH_S
         return self._waiting.popleft()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import queue
 import socket
 import socketserver
@@ -11,6 +12,9 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final
+
+from roost.site.broker.embedded.packets import frame
+from roost.wire.topic import matches
 
 _PUBLISH, _SUBSCRIBE, _SUBACK, _UNSUBSCRIBE, _DISCONNECT = 3, 8, 9, 10, 14
 _GOODBYE: Final = bytes([_DISCONNECT << 4, 0])
@@ -49,6 +53,21 @@ def forget_expiry(first: int, body: bytearray) -> tuple[int, bytearray]:
 def drop_content_types(first: int, body: bytearray) -> tuple[int, bytearray]:
     """Replace the content type that the feature probe sends."""
     return first, body.replace(b"text/plain", b"text/other")
+
+
+def impose_expiry(first: int, body: bytearray) -> tuple[int, bytearray]:
+    """Add an expiry of 300 s to a QoS 1 message without properties, as RMQTT does by default."""
+    if first >> 4 == _PUBLISH and body[at := 4 + int.from_bytes(body[:2])] == 0:
+        body[at : at + 1] = b"\x05\x02" + (300).to_bytes(4)
+    return first, body
+
+
+def split_at_dots(first: int, body: bytearray) -> tuple[int, bytearray]:
+    """Treat a dot in a published topic as a level separator, as Artemis and RabbitMQ do."""
+    if first >> 4 == _PUBLISH:
+        end = 2 + int.from_bytes(body[:2])
+        body[2:end] = body[2:end].replace(b".", b"/")
+    return first, body
 
 
 def leave_politely(first: int, body: bytearray) -> tuple[int, bytearray]:
@@ -156,6 +175,67 @@ def late_subscriptions(port: int, delay_s: float = 0.1) -> Iterator[str]:
         yield url
 
 
+class _ClusterRoutes:
+    """The times from which a cluster routes live messages to one connection's filters."""
+
+    def __init__(self, delay_s: float) -> None:
+        self._delay_s = delay_s
+        self._active_at: dict[str, float] = {}
+        self._removed_at: dict[str, float] = {}
+
+    def record(self, first: int, body: bytearray) -> tuple[int, bytearray]:
+        kind, now = first >> 4, time.monotonic()
+        at = 3 + body[2] if kind in (_SUBSCRIBE, _UNSUBSCRIBE) else len(body)
+        while at < len(body):
+            end = at + 2 + int.from_bytes(body[at : at + 2])
+            name, at = body[at + 2 : end].decode(), end + (kind == _SUBSCRIBE)
+            if kind == _UNSUBSCRIBE:
+                self._active_at.pop(name, None)
+                self._removed_at[name] = now
+            elif now < self._removed_at.get(name, -math.inf) + self._delay_s / 2:
+                self._active_at[name] = math.inf
+            else:
+                self._active_at[name] = min(
+                    self._active_at.get(name, math.inf), now + self._delay_s
+                )
+        return first, body
+
+    def filter(self, first: int, body: bytearray) -> tuple[int, bytearray]:
+        """Rename the topic of a lost message, so that the client still acknowledges it."""
+        if first >> 4 == _PUBLISH and not first & 1:
+            topic = body[2 : 2 + int.from_bytes(body[:2])].decode()
+            times = [at for name, at in self._active_at.copy().items() if matches(name, topic)]
+            if times and min(times) > time.monotonic():
+                body[2] = ord("$")
+        return first, body
+
+
+@contextmanager
+def lossy_subscriptions(port: int, delay_s: float = 1.0) -> Iterator[str]:
+    """Yield the URL of a broker whose subscriptions behave as on an RMQTT cluster, but always.
+
+    A new subscription gets no live messages for `delay_s` after its SUBACK. One that directly
+    follows an UNSUBSCRIBE of the same filter gets none until it is repeated.
+    """
+    routes: dict[socket.socket, _ClusterRoutes] = {}
+
+    def relay(source: socket.socket, target: socket.socket, alter: Alter) -> None:
+        with suppress(OSError, IndexError), source.makefile("rb") as stream:
+            for packet in _packets(stream, alter):
+                target.sendall(packet)
+        with suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
+
+    def forward(client: socket.socket, broker: socket.socket) -> None:
+        relay(client, broker, routes.setdefault(client, _ClusterRoutes(delay_s)).record)
+
+    def deliver(broker: socket.socket, client: socket.socket) -> None:
+        relay(broker, client, routes.setdefault(client, _ClusterRoutes(delay_s)).filter)
+
+    with _proxy(lambda: port, forward, deliver) as url:
+        yield url
+
+
 @contextmanager
 def round_robin(*ports: int) -> Iterator[str]:
     """Yield the URL of a balancer that passes each connection to the next of several brokers."""
@@ -253,14 +333,12 @@ def _serving(handler: type[socketserver.BaseRequestHandler]) -> Iterator[str]:
 def _packets(client: BinaryIO, alter: Alter) -> Iterator[bytes]:
     while head := client.read(1):
         length, shift, told = 0, 0, 0x80
-        header = bytearray()
         while told & 0x80:
             told = client.read(1)[0]
-            header.append(told)
             length |= (told & 0x7F) << shift
             shift += 7
         first, body = alter(head[0], bytearray(client.read(length)))
-        yield bytes([first]) + header + body
+        yield frame(first, bytes(body))
 
 
 def _copy(broker: socket.socket, client: socket.socket) -> None:

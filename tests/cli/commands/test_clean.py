@@ -43,7 +43,7 @@ THEIRS = [
 @pytest.fixture
 def nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """Wait for no answer: no service runs there."""
-    monkeypatch.setattr("roost.site.broker.retained_topics.PING_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("roost.site.broker.external_broker_checks.PING_TIMEOUT_S", 0.1)
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """`roost log`: change the log level of running services."""
 
 import re
+from functools import partial
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
@@ -60,16 +61,18 @@ def level(call: CommandContext, service: str, wanted: str, duration: str) -> int
     topic = LOG_LEVEL_NOW.format(service=service)
     with call.connect() as connection:
         connection.subscribe(topic)
-        connection.publish(LOG_LEVEL.format(service=service), request)
-        current = await_state(
-            connection,
-            LOG_LEVEL_NOW,
-            LogLevelNow,
-            lambda _: True,
-            call.timeout_s if call.timeout_is_explicit else _REPLY_TIMEOUT_S,
-            f"service {service!r} did not respond; run `roost doctor` or `roost proplet list` to "
-            "see what is running",
-        )
+        with connection.repeating(
+            partial(connection.publish, LOG_LEVEL.format(service=service), request)
+        ):
+            current = await_state(
+                connection,
+                LOG_LEVEL_NOW,
+                LogLevelNow,
+                lambda _: True,
+                call.timeout_s if call.timeout_is_explicit else _REPLY_TIMEOUT_S,
+                f"service {service!r} did not respond; run `roost doctor` or `roost proplet list` "
+                "to see what is running",
+            )
     until = f" for {duration}, then at its usual level" if current.for_s is not None else ""
     call.out.result(
         current.model_dump(exclude={"v", "place"}),

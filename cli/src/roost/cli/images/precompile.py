@@ -7,7 +7,7 @@ from roost.client.errors import RoostError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import list_retained
 from roost.client.state.queries import can_run_image
-from roost.client.state.watch import subscribe_task_group, task_group_changes
+from roost.client.state.watch import subscribe_new_task_group, task_group_changes
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import COMPILE_ONLY, COMPONENTS
@@ -44,7 +44,7 @@ def compile_on_proplets(call: CommandContext, image: str, *, is_component: bool)
             env={COMPILE_ONLY: "1"},
             deadline_s=_DEADLINE_S,
         )
-        subscribe_task_group(connection, retained=False)
+        subscribe_new_task_group(connection, task_id)
         connection.publish(LAUNCH.template, request)
         with call.hint_on_interrupt(f"task watch {task_id}", f"task cancel {task_id}"):
             changes = task_group_changes(connection, task_id, call.timeout_s, tell=call.out.note)

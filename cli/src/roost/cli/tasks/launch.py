@@ -5,7 +5,7 @@ from roost.cli.tasks.follow import follow_rolling_update, follow_task_group, rep
 from roost.cli.tasks.secure_sums import follow_sum_task
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.projects.packing import Project
-from roost.client.state.watch import subscribe_task, subscribe_task_group
+from roost.client.state.watch import subscribe_new_task_group, subscribe_task
 from roost.client.tasks import prepare_task
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.topics import LAUNCH
@@ -24,7 +24,7 @@ def launch_task(
             return follow_rolling_update(call, connection, request, detach=detach)
         detach = detach or request.is_service
         if several:
-            subscribe_task_group(connection, retained=False)
+            subscribe_new_task_group(connection, name)
         else:
             subscribe_task(connection, name, retained=False)
         connection.publish(LAUNCH.template, request)

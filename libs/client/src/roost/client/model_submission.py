@@ -4,6 +4,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
@@ -56,8 +57,8 @@ def submit_model(
     if size <= wire.inline_limit and len(content := encode_model(labelled)) <= wire.inline_limit:
         watch = _VerdictWatch(label, wanted)
         wire.subscribe(MODEL_INDEX.template)
-        wire.publish(MODEL_PUBLISH.template, content)
-        wire.await_message(watch.is_decided, timeout_s, NOT_LISTED)
+        with wire.repeating(partial(wire.publish, MODEL_PUBLISH.template, content), len(content)):
+            wire.await_message(watch.is_decided, timeout_s, NOT_LISTED)
         assert watch.verdict is not None
         return watch.verdict
     with scratch_directory(size, wire.scratch) as folder:

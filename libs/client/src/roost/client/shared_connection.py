@@ -86,6 +86,10 @@ class SharedConnection(BrokerConnection):
                 for received in self._cache.matching_messages(topic_filter):
                     self._inbox.put(received)
 
+    def subscribe_changes(self, *topics: str) -> None:
+        """Subscribe to the future changes of retained topics, which the process already follows."""
+        self.subscribe(*topics, retained=False)
+
     def unsubscribe(self, *topic_filters: str) -> None:
         """Stop delivering messages that match the filters."""
         for topic_filter in topic_filters:

@@ -225,12 +225,14 @@ def fetch_task_output(
         return received.topic == output_topic
 
     wire.subscribe(output_topic, WORKLOADS_STATE.template)
-    wire.publish(RESEND.format(task_id=task_id), b"")
-    received = wire.await_message(
-        has_come,
-        timeout_s,
-        f"no output arrived on {output_topic}: {state.proplet} must be online to resend it",
-    )
+    size = sum(output.size for output in state.outputs or ())
+    resend = partial(wire.publish, RESEND.format(task_id=task_id), b"")
+    with wire.repeating(resend, size):
+        received = wire.await_message(
+            has_come,
+            timeout_s,
+            f"no output arrived on {output_topic}: {state.proplet} must be online to resend it",
+        )
     return wire.resolve_payload(received, timeout_s)
 
 

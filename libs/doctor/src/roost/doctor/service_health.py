@@ -34,11 +34,7 @@ from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
 from roost.site.broker import parse_broker_url
-from roost.site.broker.external_broker_checks import (
-    PING_TIMEOUT_S,
-    collect_ping_replies,
-    ping_services,
-)
+from roost.site.broker.external_broker_checks import ping_services
 from roost.site.broker.feature_probe import FEATURES, find_missing_features
 from roost.site.context import SiteContext
 from roost.site.ports import PortOwner, find_port_owner
@@ -199,7 +195,8 @@ def _check_broker_features(url: str, *, is_external: bool) -> Iterator[Finding]:
         yield Finding("broker features", WARNING, f"not checked: {error}")
         return
     for feature in missing:
-        yield Finding("broker features", PROBLEM if feature.is_fatal else WARNING, str(feature))
+        level = PROBLEM if feature.is_fatal or feature.loses_data else WARNING
+        yield Finding("broker features", level, str(feature))
     if not missing:
         yield passed_finding(
             "broker features", success_messages.BROKER_FEATURES, features=", ".join(FEATURES)
@@ -246,12 +243,9 @@ def _last_rejections(last: Mapping[str, str | None]) -> Iterator[Finding]:
 def _responding_services(connection: BrokerConnection, known: set[str]) -> set[str] | None:
     """Return the known services that respond now, or None if this user may not query them."""
     try:
-        ping_services(connection, known)
+        replies = ping_services(connection, known)
     except RoostError:
         return None
-    replies = (
-        collect_ping_replies(connection, time.monotonic() + PING_TIMEOUT_S, known) if known else []
-    )
     return {reply.service for reply in replies}
 
 

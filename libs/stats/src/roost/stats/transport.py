@@ -163,7 +163,7 @@ class _BrokerSummer:
         pending = _PendingSum(
             wire, str(request["id"]), policies, self._presences, hashlib.sha256(payload).hexdigest()
         )
-        wire.subscribe(*pending.topics, retained=False)
+        wire.subscribe(*pending.topics)
         try:
             wire.publish(START_TOPIC if model is None else SCORE_TOPIC, payload)
             total = pending.wait(self._timeout_s)
@@ -198,7 +198,7 @@ class _BrokerSummer:
                     "restart `roost up`, or run one analysis with `roost stats` as an analyst"
                 ) from error
         wire.subscribe(*(PRESENCE.format(proplet_id=device) for device in policies.devices))
-        wire.subscribe(WORKLOADS_STATE.template, retained=False)
+        wire.subscribe_changes(WORKLOADS_STATE.template)
 
 
 class _PendingSum:

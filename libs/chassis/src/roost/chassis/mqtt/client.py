@@ -37,10 +37,12 @@ class Client(BufferedClient):
 
     Attributes:
         on_expired: Called with the packet ID of each message that expired before it was sent.
+        on_tick: Called on the network thread at least once a second while connected.
         resends: Whether a new connection resends the previous one's unacknowledged messages.
     """
 
     on_expired: Callable[[int], None] = staticmethod(lambda _mid: None)
+    on_tick: Callable[[], None] = staticmethod(lambda: None)
     resends = True
     _held_until: float | None = None
     _released_limit = SEND_MAXIMUM
@@ -64,7 +66,8 @@ class Client(BufferedClient):
                 self._update_inflight()
 
     def loop_misc(self) -> MQTTErrorCode:
-        """Release held messages after their timeout. paho calls this at least once a second."""
+        """Run the timers, such as that of held messages. paho calls this at least once a second."""
+        self.on_tick()
         if (until := self._held_until) is not None and time.monotonic() >= until:
             self.release_messages()
         return super().loop_misc()

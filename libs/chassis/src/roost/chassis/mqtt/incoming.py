@@ -6,6 +6,9 @@ All changes are sent under one lock, so the broker receives them in the order th
 
 A filter can be added twice, such as when fetching a topic that is already subscribed. The newer
 handler receives its messages until it is removed, and then the older handler is restored.
+
+A command often removes a filter and adds it again. A cluster can apply the two changes in the wrong
+order, so a command's removed filters linger at the broker for a moment (WIRE-084).
 """
 
 import re
@@ -16,15 +19,20 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
+from roost.chassis.mqtt.rereads import RereadSchedule
 from roost.chassis.mqtt.stale_retained import StaleRetainedFilter
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
+from roost.wire.topic_syntax import overlaps
 
 FILTERS_PER_PACKET: Final = 8
 """The most filters in one packet. Brokers do not announce their limit; this is the lowest known."""
 _RETAINED_WITHIN_S: Final = 60.0
 """How long after connecting a retained message may still be overtaken by a live one."""
 _MAX_STRAY_TOPICS: Final = 1000
+LINGER_S: Final = 2.0
+MAX_LINGERING: Final = 8
+_REPLIES: Final = "replies/"
 _SHARED: Final = "$share/"
 
 Subscribe: TypeAlias = Callable[[list[tuple[str, SubscribeOptions]]], int | None]
@@ -35,7 +43,12 @@ Unsubscribe: TypeAlias = Callable[[list[str]], int | None]
 class Subscriptions:
     """A thread-safe map of topic filters to handlers, kept in sync with the broker's session."""
 
-    def __init__(self, subscribe: Subscribe, unsubscribe: Unsubscribe) -> None:
+    def __init__(
+        self,
+        subscribe: Subscribe,
+        unsubscribe: Unsubscribe,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
         """Store the functions that send packets. They must not block on the network thread."""
         self._subscribe, self._unsubscribe = subscribe, unsubscribe
         self._lock = threading.RLock()
@@ -53,6 +66,14 @@ class Subscriptions:
         self._awaiting_retained: set[str] = set()
         self._rechecked: set[str] = set()
         self._opened_at = 0.0
+        self._clock = clock
+        self._rereads = RereadSchedule()
+        self._lingering: dict[str, float] = {}
+        self._lingers = False
+
+    def use_for_commands(self, *, lingers: bool) -> None:
+        """Reread state for as long as it is subscribed to, and let removed filters linger."""
+        self._rereads.is_continuous, self._lingers = True, lingers
 
     def add(self, names: Sequence[str], handler: Handler, options: SubscribeOptions) -> None:
         """Subscribe to topic filters now, if connected, and after every connect."""
@@ -63,7 +84,13 @@ class Subscriptions:
                     self._earlier[name] = previous
                 self._wanted[name] = (handler, options)
                 self._gone.pop(name, None)
+                self._lingering.pop(name, None)
+            self._release(
+                [old for old in self._lingering if any(overlaps(old, name) for name in names)]
+            )
             self._find_wild(names)
+            for name in filter(_has_wildcard, names):
+                self._rereads.expect_retained(self._overlapping(name))
             self._awaiting_retained.difference_update(names)
             self._stale.forget(names)
             if self._open:
@@ -82,8 +109,43 @@ class Subscriptions:
             self._find_wild(removed)
             if self._open and restored:
                 self._send(restored)  # Resubscribe with the earlier handler's options.
+            self._rereads.stop(removed)
             if self._open and removed:
-                self._leave(removed)
+                self._leave_or_linger(removed)
+
+    def _leave_or_linger(self, names: Sequence[str]) -> None:
+        if self._lingers and len(names) < MAX_LINGERING:
+            # An overlapping filter's handler would receive the lingering filter's copies.
+            alone = [name for name in names if not self._overlapping(name)]
+            self._lingering.update(dict.fromkeys(alone, self._clock() + LINGER_S))
+        self._release(
+            [
+                *(name for name in names if name not in self._lingering),
+                *list(self._lingering)[:-MAX_LINGERING],
+            ]
+        )
+
+    def _release(self, names: Sequence[str]) -> None:
+        for name in names:
+            self._lingering.pop(name, None)
+        self._leave(names)
+
+    def _overlapping(self, name: str) -> list[str]:
+        """Return the other wanted filters that share a topic with this one."""
+        others = self._wanted if _has_wildcard(name) else self._wild.names
+        return [other for other in others if other != name and overlaps(name, other)]
+
+    def tick(self) -> None:
+        """Send the repetitions and removals that are due. Call this about once a second."""
+        now = self._clock()
+        if now < self._rereads.due_at and not self._lingering:
+            return
+        with self._lock:
+            if not self._open:
+                return
+            self._release([name for name, until in self._lingering.items() if until <= now])
+            if now >= self._rereads.due_at:
+                self._join(self._rereads.take_due(now), retained=False)
 
     def opened(self) -> set[int]:
         """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
@@ -102,12 +164,15 @@ class Subscriptions:
             }
             self._leave(list(self._gone))
             self._send(list(self._wanted))
+            # No UNSUBSCRIBE precedes these, so only those with state need repeating.
+            self._rereads.stop(self._wanted.keys() - self._awaiting_retained)
             return set(self._joining)
 
     def closed(self) -> None:
         """Stop sending subscription changes until the next connection opens."""
         with self._lock:
             self._open = False
+            self._lingering.clear()
             self._answered.notify_all()
 
     def pending_filters(self, mid: int) -> Sequence[str]:
@@ -115,10 +180,18 @@ class Subscriptions:
         with self._lock:
             return self._joining.get(mid, ())
 
-    def on_suback(self, mid: int) -> None:
-        """Record the broker's response to a SUBSCRIBE."""
+    def on_suback(self, mid: int, refused: Iterable[str] = ()) -> None:
+        """Record the broker's response to a SUBSCRIBE, given the filters that it refused."""
         with self._lock:
-            self._joining.pop(mid, None)
+            self._rereads.stop(refused)
+            now = self._clock()
+            due = [
+                name for name in self._joining.pop(mid, ()) if self._rereads.acknowledge(name, now)
+            ]
+            # A wildcard's retained messages could reach a handler that has not requested any.
+            self._join(
+                [name for name in due if not (_has_wildcard(name) and self._overlapping(name))]
+            )
             self._answered.notify_all()
 
     def on_unsuback(self, mid: int) -> None:
@@ -164,6 +237,14 @@ class Subscriptions:
                 entry = self._wanted[name]
             return None if entry is None else entry[0]
 
+    def admit(self, received: ReceivedMessage) -> ReceivedMessage | None:
+        """Return a message as its handler should see it, or None if it is repeated or stale."""
+        with self._lock:
+            topic = received.topic
+            name = topic if topic in self._wanted else self._wild.find(topic)
+            admitted = self._rereads.admit(name or "", received, self._clock())
+            return None if admitted is None or self.is_stale(admitted) else admitted
+
     def is_stale(self, received: ReceivedMessage) -> bool:
         """Return whether a live message overtook this retained one after connecting (WIRE-026).
 
@@ -191,8 +272,20 @@ class Subscriptions:
             self._wild = _WildcardMatcher(filter(_has_wildcard, self._wanted))
 
     def _send(self, names: Sequence[str]) -> None:
+        for name in names:
+            # The retained message on a reply topic marks the end of a listing.
+            is_state = _is_state_subscription(self._wanted[name][1]) and not name.startswith(
+                _REPLIES
+            )
+            self._rereads.start(name, is_state=is_state, is_exact=not _has_wildcard(name))
+        self._join(names)
+
+    def _join(self, names: Sequence[str], *, retained: bool = True) -> None:
         for batch in _packets(names):
-            mid = self._subscribe([(name, self._wanted[name][1]) for name in batch])
+            filters = [(name, self._wanted[name][1]) for name in batch]
+            if not retained:
+                filters = [(name, _without_retained(options)) for name, options in filters]
+            mid = self._subscribe(filters)
             if mid is not None:
                 self._joining[mid] = batch
 
@@ -207,21 +300,29 @@ class _WildcardMatcher:
     """Wildcard filters compiled into one regex, since every incoming message is matched."""
 
     def __init__(self, names: Iterable[str]) -> None:
-        self._names = tuple(names)
+        self.names = tuple(names)
         self._one_of_them = re.compile(
-            "|".join(f"({_expression(name)})" for name in self._names), re.DOTALL
+            "|".join(f"({_expression(name)})" for name in self.names), re.DOTALL
         )
 
     def find(self, topic: str) -> str | None:
         """Return the first filter that matches a topic, or None."""
         match = self._one_of_them.fullmatch(topic)
-        return None if match is None or not match.lastindex else self._names[match.lastindex - 1]
+        return None if match is None or not match.lastindex else self.names[match.lastindex - 1]
 
 
 def _is_state_subscription(options: SubscribeOptions) -> bool:
     """Return whether a subscription reads retained state, as opposed to requests or events."""
     wants_retained = options.retainHandling == options.RETAIN_SEND_ON_SUBSCRIBE
     return wants_retained and not options.retainAsPublished
+
+
+def _without_retained(options: SubscribeOptions) -> SubscribeOptions:
+    return SubscribeOptions(
+        options.QoS,
+        retainAsPublished=options.retainAsPublished,
+        retainHandling=options.RETAIN_DO_NOT_SEND,
+    )
 
 
 def _has_wildcard(name: str) -> bool:

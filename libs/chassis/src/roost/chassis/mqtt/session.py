@@ -137,6 +137,7 @@ class Session(SessionBase):
         client.on_disconnect = self._on_disconnect
         client.on_socket_open = self._on_socket_open
         client.on_message = lambda _client, _userdata, message: self.dispatch_message(message)
+        client.on_tick = self._subscriptions.tick
         client.on_subscribe = self._on_subscribe
         client.on_unsubscribe = lambda _client, _userdata, mid, *_: self._subscriptions.on_unsuback(
             mid
@@ -256,7 +257,7 @@ class Session(SessionBase):
             self._outgoing.reset()
         self.generation += 1
         self._acks.restart(self.generation)
-        self._initial_subscribes = self._resubscribe()
+        self._initial_subscribes = self._resubscribe(properties)
         if self._initial_subscribes:  # A response to an earlier message could be lost (WIRE-029).
             self._client.hold_messages(SUBSCRIBE_TIMEOUT_S)
         self._connected.set()
@@ -336,11 +337,11 @@ class Session(SessionBase):
         received = self.copy_reader.substitute(from_paho_message(message, self._prefix))
         handler = None if received is None else self._subscriptions.handler_for(received.topic)
         if received is not None and handler is not None:
-            if self._subscriptions.is_stale(received):
+            if (admitted := self._subscriptions.admit(received)) is None:
                 self.ack(token)
                 self._log.debug("message.stale", topic=message.topic)
             else:
-                handler(received, token)
+                handler(admitted, token)
             return
         # An unacknowledged message would block the acks of all later ones.
         self.ack(token)
@@ -356,11 +357,13 @@ class Session(SessionBase):
         reasons: list[ReasonCode],
         _properties: Properties | None,
     ) -> None:
+        refused = []
         for topic, reason in zip(self._subscriptions.pending_filters(mid), reasons, strict=False):
             if reason.is_failure:
                 self._log.error("subscription.refused", topic=topic, reason=str(reason))
                 self.on_forbidden(topic, str(reason))
+                refused.append(topic)
         self._initial_subscribes.discard(mid)
         if not self._initial_subscribes:
             self._client.release_messages()
-        self._subscriptions.on_suback(mid)
+        self._subscriptions.on_suback(mid, refused)

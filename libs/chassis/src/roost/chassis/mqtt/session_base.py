@@ -4,6 +4,7 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.mqtt.incoming import Subscribe, Subscriptions, Unsubscribe, as_filter_list
 from roost.chassis.mqtt.redacted_copies import RedactedCopyReader
@@ -21,6 +22,7 @@ class SessionBase:
         on_disconnected: Called when the connection is lost.
         on_fatal: Called with the reason for an unrecoverable fault.
         copy_reader: Substitutes redacted copies for states; by default, for none.
+        is_command: Whether the session follows the rules for commands (WIRE-083, WIRE-084).
     """
 
     def __init__(self, subscribe: Subscribe, unsubscribe: Unsubscribe) -> None:
@@ -30,6 +32,7 @@ class SessionBase:
         self._subscriptions = Subscriptions(self._subscribe_tracked, self._unsubscribe_held)
         self._connected = threading.Event()
         self.generation = 0
+        self.is_command = False
         self.copy_reader = RedactedCopyReader()
         self.on_connected: Callable[[int], None] = lambda _generation: None
         self.on_disconnected: Callable[[], None] = lambda: None
@@ -85,9 +88,13 @@ class SessionBase:
         """
         return self._subscriptions.wait_acknowledged(timeout_s, topic_filter)
 
-    def _resubscribe(self) -> set[int]:
+    def _resubscribe(self, connack: Properties | None = None) -> set[int]:
         """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
         self._held.clear()
+        if self.is_command:
+            # 0.2.0's embedded broker, which runs until `roost up` restarts after an upgrade, sends
+            # retained messages only for a new subscription. It announces no Receive Maximum.
+            self._subscriptions.use_for_commands(lingers=hasattr(connack, "ReceiveMaximum"))
         return self._subscriptions.opened()
 
     def _subscribe_tracked(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:

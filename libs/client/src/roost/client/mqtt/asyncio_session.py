@@ -10,6 +10,7 @@ from typing import Any, Final
 import aiomqtt
 from aiomqtt.exceptions import MqttConnectError
 from paho.mqtt.client import MQTTMessage
+from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import SEND_MAXIMUM, apply_broker_limits
@@ -20,6 +21,7 @@ from roost.chassis.ports import AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
 
 _RECONNECT_DELAY_S: Final = 0.5
+_TICK_S: Final = 0.5
 _ACKED: Final = AckToken(0, 0, 0)
 _TRANSIENT_CODES: Final = (0x88, 0x89)
 """Transient reason codes: server unavailable and server busy (MQTT 5.0, section 3.2.2.2)."""
@@ -35,6 +37,7 @@ class _Client(aiomqtt.Client):
     """An aiomqtt client that also applies the broker's limits and records rejected publishes."""
 
     max_packet_bytes: int | None = None
+    connack: Properties | None = None
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -43,6 +46,7 @@ class _Client(aiomqtt.Client):
 
     def _on_connect(self, *told: Any) -> None:
         self.max_packet_bytes = apply_broker_limits(self._client, told[-1], self.max_packet_bytes)
+        self.connack = told[-1]
         super()._on_connect(*told)
 
     def _on_publish(self, *told: Any) -> None:
@@ -201,7 +205,8 @@ class AsyncioSession(SessionBase):
         client.timeout = float("inf")  # Each caller applies its own timeout.
         self.generation += 1
         try:
-            self._resubscribe()
+            self._resubscribe(client.connack)
+            self._start_job(self._run_timers)
             for number in list(
                 self._unacknowledged
             ):  # After subscribing, so that no reply is missed.
@@ -218,12 +223,17 @@ class AsyncioSession(SessionBase):
             self._subscriptions.closed()
             self.on_disconnected()
 
+    async def _run_timers(self, _client: aiomqtt.Client) -> None:
+        while True:
+            await asyncio.sleep(_TICK_S)
+            self._subscriptions.tick()
+
     def _dispatch(self, message: aiomqtt.Message) -> None:
         plain = MQTTMessage(topic=message.topic.value.encode())
         plain.payload, plain.retain = message.payload, message.retain
         plain.properties = message.properties
         received = self.copy_reader.substitute(from_paho_message(plain, self._prefix))
-        if received is None or self._subscriptions.is_stale(received):
+        if received is None or (received := self._subscriptions.admit(received)) is None:
             return
         if handler := self._subscriptions.handler_for(received.topic):
             handler(received, _ACKED)

@@ -50,6 +50,7 @@ from roost.chassis.transfer.server import BlobServer
 from roost.client.errors import ForbiddenError, NoBroker, RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.fleet_reader import FleetReader
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
+from roost.client.mqtt.repetition import Repetition
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY, PRESENCE
@@ -131,6 +132,8 @@ class BrokerConnection:
     requester: Requester | None = None
     _reader = OPERATOR
     _max_offline_s = math.inf
+    _repetition: Repetition | None = None
+    _skipped_states: tuple[str, ...] = ()
 
     def __init__(self, settings: BrokerSettings) -> None:
         self.url, self._settings = settings.broker, settings
@@ -138,8 +141,10 @@ class BrokerConnection:
         self.client = reply_topic_client_name(settings.username, connection)
         self.requester = _configured_requester(settings)
         self.session = self._session(connection)
-        if settings.username and self.requester is None and isinstance(self.session, SessionBase):
-            self.session.copy_reader = _viewer_copy_reader()
+        if isinstance(self.session, SessionBase):
+            self.session.is_command = True
+            if settings.username and self.requester is None:
+                self.session.copy_reader = _viewer_copy_reader()
         self.blob_server = BlobServer(self.session)
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
         self._subscriptions: set[str] = set()
@@ -341,6 +346,31 @@ class BrokerConnection:
             self._subscriptions.add(topic_filter)
             self.session.subscribe(topic_filter, self._receive, retained=retained)
 
+    def subscribe_changes(self, *topics: str) -> None:
+        """Subscribe to the future changes of retained topics.
+
+        Unlike `subscribe(retained=False)`, this recovers a change that the broker fails to deliver.
+        """
+        self._skipped_states = topics
+        try:
+            self.subscribe(*topics)
+            self.catch_up()
+        finally:
+            self._skipped_states = ()
+
+    @contextmanager
+    def repeating(self, send: Callable[[], None], size: int = 0) -> Iterator[None]:
+        """Send an idempotent request, and repeat it with backoff while the block waits.
+
+        `size` is the number of bytes in the request and its answer, if they can be large.
+        """
+        send()
+        self._repetition = Repetition(send, size)
+        try:
+            yield
+        finally:
+            self._repetition = None
+
     def unsubscribe(self, *topic_filters: str) -> None:
         """Stop delivering messages that match the filters."""
         for topic_filter in topic_filters:
@@ -356,6 +386,8 @@ class BrokerConnection:
         """
         if timeout_s is None:
             return self._await_next()
+        if self._repetition is not None:
+            return self._repetition.read(self._inbox, timeout_s)
         try:
             return self._inbox.get(timeout=max(0.0, timeout_s))
         except queue.Empty:
@@ -415,9 +447,7 @@ class BrokerConnection:
         take = partial(self._enqueue, inbox)
         filters = list(dict.fromkeys(topic_filters))
         subscribed = [name for name in filters if name in self._subscriptions]
-        # 0.2.0's embedded broker, which runs until `roost up` restarts after an upgrade, sends
-        # retained messages only for a new subscription.
-        self.session.unsubscribe(subscribed)
+        self.session.unsubscribe(subscribed)  # The broker keeps them meanwhile (WIRE-084).
         self._stale.forget(filters)
         self._marker.is_overlapped = any(
             matches(name, self._marker.topic) for name in (*filters, *self._subscriptions)
@@ -583,6 +613,8 @@ class BrokerConnection:
         """Queue a message, unless it is a retained one that a newer message has overtaken."""
         self.session.ack(token)
         self._marker.record(received)
+        if received.retain and received.topic in self._skipped_states:
+            return
         if not (self._stale.is_stale(received) and self._marker.is_late):
             inbox.put(received)
 

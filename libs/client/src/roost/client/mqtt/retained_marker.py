@@ -14,12 +14,14 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final, TypeAlias
 
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.ports import AckToken, Handler, SessionPort
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.mqtt.repetition import Repetition
 from roost.protocol.task.topics import LAUNCH_REPLY
 
 BATCH_SIZE: Final = 1000
@@ -110,7 +112,10 @@ class RetainedMarker:
 
         self._request(nonce + b"-0", take)
         publish(self.topic, nonce)
-        while (received := self._next(inbox, timeout_s)).payload != nonce:
+        live = Repetition(
+            partial(self._session.publish, Publish(self.topic, nonce, expiry_s=_EXPIRY_S))
+        )
+        while (received := self._next(inbox, live, timeout_s)).payload != nonce:
             if received.topic != self.topic:
                 yield received
             elif is_marker(received):
@@ -137,16 +142,15 @@ class RetainedMarker:
             before = self._received
             yield from _read_for(inbox, quiet_s)
 
-    def _next(self, inbox: Inbox, timeout_s: float) -> ReceivedMessage:
+    def _next(self, inbox: Inbox, live: Repetition, timeout_s: float) -> ReceivedMessage:
         while True:
             before = self._received
-            try:
-                return inbox.get(timeout=timeout_s)
-            except queue.Empty:
-                if self._received == before:
-                    raise FetchTimeoutError(
-                        f"timed out after {timeout_s:g} s waiting for retained messages"
-                    ) from None
+            if (received := live.read(inbox, timeout_s)) is not None:
+                return received
+            if self._received == before:
+                raise FetchTimeoutError(
+                    f"timed out after {timeout_s:g} s waiting for retained messages"
+                )
 
     def _request(self, payload: bytes, take: Handler) -> None:
         """Retain a marker and subscribe to it, without waiting in between."""

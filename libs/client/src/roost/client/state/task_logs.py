@@ -6,6 +6,7 @@ import heapq
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.ids import generate_id
@@ -70,8 +71,8 @@ def _read_device_log(
         request = ReadLog(
             request_id=generate_id("l"), since_s=since_s, task_id=task_id, after=after
         )
-        wire.publish(LOG.format(proplet_id=proplet), request)
-        page = _await_page(wire, reply_topic, request.request_id, proplet, timeout_s)
+        with wire.repeating(partial(wire.publish, LOG.format(proplet_id=proplet), request)):
+            page = _await_page(wire, reply_topic, request.request_id, proplet, timeout_s)
         now = time.time()
         for line in page.lines:
             source = line.source.value if line.task_id else Source.STDERR.value

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from roost.client._legacy_messages import NO_PARTICIPANTS
 from roost.client.errors import RoostError
-from roost.client.mqtt.connection import BrokerConnection, decode_received
+from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
 from roost.client.state.service_faults import (
     FAULT_TOPICS,
     ROUND_SERVICES,
@@ -215,8 +215,9 @@ def _check_rule_supported(wire: BrokerConnection, state: ExperimentState) -> Non
 
 def subscribe_task(wire: BrokerConnection, task_id: str, *, retained: bool = True) -> None:
     """Subscribe to the topics needed to follow a task, with its current state if `retained`."""
-    topics = (tasks.STATE.format(task_id=task_id), tasks.WORKLOADS_STATE.template, FAULT_TOPICS)
-    wire.subscribe(*topics, retained=retained)
+    subscribe = wire.subscribe if retained else wire.subscribe_changes
+    subscribe(tasks.STATE.format(task_id=task_id), tasks.WORKLOADS_STATE.template)
+    wire.subscribe(FAULT_TOPICS, retained=retained)
 
 
 def task_changes(
@@ -313,13 +314,19 @@ def subscribe_task_group(wire: BrokerConnection, *, retained: bool = True) -> No
     wire.subscribe(*topics, retained=retained)
 
 
+def subscribe_new_task_group(wire: BrokerConnection, task_id: str) -> None:
+    """Subscribe to the states of a multi-device task that is about to be launched."""
+    subscribe_task(wire, task_id, retained=False)
+    wire.subscribe(tasks.STATE.filter, retained=False)
+
+
 def task_group_changes(
     wire: BrokerConnection, task_id: str, answer_s: float, *, tell: Notify = noop_notify
 ) -> Iterator[TaskState]:
     """Yield each new state of a multi-device task and its members, the group's final one last.
 
     Args:
-        wire: A connection prepared with `subscribe_task_group`.
+        wire: A connection prepared with `subscribe_task_group` or `subscribe_new_task_group`.
         task_id: The ID of the group task.
         answer_s: The timeout for the first state.
         tell: Receives faults that block the manager or one of the group's proplets.
@@ -331,15 +338,19 @@ def task_group_changes(
     news = StatusReader(wire, f"task {task_id}", answer_s, TASK_SERVICES, tell=tell)
     ended: set[str] = set()
     final: TaskState | None = None
+    previous: TaskState | None = None
     while final is None or (final.tally is not None and len(ended) < final.tally.proplets):
         received = news.next() if final is None else wire.next(_STRAGGLERS_S)
         if received is None:
+            yield from _missed_members(wire, task_id, ended)
             break
         topic_id = (tasks.STATE.match(received.topic) or {}).get("task_id", "")
         if topic_id == task_id or topic_id.startswith(f"{task_id}{DERIVED_SEPARATOR}"):
             state = decode_received(tasks.STATE, received, TaskState)
-            if state is None or task_id not in {topic_id, state.group}:
+            # The group's state matches two filters, so it may arrive twice.
+            if state is None or state == previous or task_id not in {topic_id, state.group}:
                 continue
+            previous = state
             news.answered = True
             news.troubles.track([state.proplet] if state.proplet else ())
             if topic_id != task_id and state.state.final:
@@ -352,3 +363,13 @@ def task_group_changes(
             news.check_refusal(task_id, workloads.last_refusal, was_there=received.retain)
     if final is not None:
         yield final
+
+
+def _missed_members(wire: BrokerConnection, task_id: str, ended: set[str]) -> list[TaskState]:
+    """Read the final states of a group's members that have not arrived."""
+    states = list_retained(wire, tasks.STATE, TaskState)
+    return [
+        state
+        for state in states
+        if state.group == task_id and state.state.final and state.task_id not in ended
+    ]

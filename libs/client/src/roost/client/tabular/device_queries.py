@@ -21,10 +21,18 @@ from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskRequest
-from roost.protocol.task.state import TaskState
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.sums import PrivateSum, SumState, SumStatus
-from roost.protocol.task.topics import LAUNCH, PRESENCE, STATE, SUM_RESEND, SUM_SERVER, SUM_STATE
+from roost.protocol.task.topics import (
+    LAUNCH,
+    PRESENCE,
+    RESEND,
+    STATE,
+    SUM_RESEND,
+    SUM_SERVER,
+    SUM_STATE,
+)
 from roost.wire.json import InvalidJsonError, read_json
 
 SCHEMA_INPUT: Final = "schema"
@@ -161,7 +169,10 @@ def _collect(
             except InvalidJsonError as problem:
                 replies.problems[name] = str(problem)
         elif (state := decode_received(STATE, received, TaskState)) and state.task_id in tasks:
-            _record_failure(replies, tasks[state.task_id], state, sites)
+            name = tasks[state.task_id]
+            _record_failure(replies, name, state, sites)
+            if state.state is TaskStatus.SUCCEEDED and name in pending:  # Its reply was lost.
+                wire.publish(RESEND.format(task_id=state.task_id), b"")
 
 
 def _images(query: TableQuery) -> str:

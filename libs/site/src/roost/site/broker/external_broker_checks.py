@@ -3,6 +3,7 @@
 import socket
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -32,13 +33,13 @@ def check_external_broker(
         NoBroker: If another Roost uses the broker, or the broker lacks a required feature.
     """
     settings = broker_settings(broker=url)
-    with BrokerConnection.connect_as(settings) as connection:
-        was_used = _was_used(connection, proplets)
-        if was_used:
-            ping_services(connection, (*service_names(always_started_services()), *proplets))
-        deadline = time.monotonic() + PING_TIMEOUT_S
+    with BrokerConnection.connect_as(settings) as connection, ThreadPoolExecutor(1) as pool:
+        names = (*service_names(always_started_services()), *proplets)
+        ping = pool.submit(
+            ping_services, connection, names if _was_used(connection, proplets) else ()
+        )
         missing = find_missing_features(settings)
-        answered = collect_ping_replies(connection, deadline) if was_used else []
+        answered = ping.result()
     others = {
         answer.service: answer.place for answer in answered if not _belongs_to(state_root, answer)
     }
@@ -80,30 +81,25 @@ def _was_used(connection: BrokerConnection, proplets: Sequence[str]) -> bool:
     )
 
 
-def ping_services(connection: BrokerConnection, services: Iterable[str]) -> None:
-    """Ping the services with a log-level query, which has no side effects."""
-    connection.subscribe(LOG_LEVEL_NOW.filter)
-    for name in services:
-        connection.publish(
-            LOG_LEVEL.format(service=name), SetLogLevel(ask=True), expiry_s=PING_TIMEOUT_S
-        )
+def ping_services(connection: BrokerConnection, services: Iterable[str]) -> list[LogLevelNow]:
+    """Ping services with a log-level query, which has no side effects; return their responses.
 
-
-def collect_ping_replies(
-    connection: BrokerConnection, deadline: float, awaited: Iterable[str] = ()
-) -> list[LogLevelNow]:
-    """Collect the services' responses to `ping_services`.
-
-    Args:
-        connection: The connection on which they were asked.
-        deadline: The time at which to stop, on the monotonic clock.
-        awaited: Return early once these services have responded. If empty, wait for the deadline.
+    This waits until all have responded, or for `PING_TIMEOUT_S`.
     """
-    responses, missing = [], set(awaited) or {""}
-    while missing and (received := connection.next(deadline - time.monotonic())) is not None:
-        answer = decode_received(LOG_LEVEL_NOW, received, LogLevelNow)
-        if answer is not None:
-            responses.append(answer)
-            missing.discard(answer.service)
+    responses: dict[str, LogLevelNow] = {}
+    missing = set(services)
+
+    def ping() -> None:
+        for name in sorted(missing):
+            topic = LOG_LEVEL.format(service=name)
+            connection.publish(topic, SetLogLevel(ask=True), expiry_s=PING_TIMEOUT_S)
+
+    connection.subscribe(LOG_LEVEL_NOW.filter)
+    with connection.repeating(ping):
+        deadline = time.monotonic() + PING_TIMEOUT_S
+        while missing and (received := connection.next(deadline - time.monotonic())) is not None:
+            if (answer := decode_received(LOG_LEVEL_NOW, received, LogLevelNow)) is not None:
+                responses[answer.service] = answer
+                missing.discard(answer.service)
     connection.unsubscribe(LOG_LEVEL_NOW.filter)
-    return responses
+    return list(responses.values())

@@ -19,11 +19,13 @@ class MissingBrokerFeature:
         problem: The missing behaviour and its consequence.
         fix: The suggested fix.
         is_fatal: Whether Roost cannot work without the feature.
+        loses_data: Whether Roost starts, but then loses states or results.
     """
 
     problem: str
     fix: str
     is_fatal: bool = False
+    loses_data: bool = False
 
     def __str__(self) -> str:
         return f"{self.problem}: {self.fix}"
@@ -60,6 +62,24 @@ NO_EXPIRY: Final = MissingBrokerFeature(
     "it ignores message expiry, so old requests may run late and old states accumulate",
     f"{_USE_ANOTHER_BROKER}; `roost clean` removes old states",
 )
+NO_DOTS: Final = MissingBrokerFeature(
+    "it treats a dot in a topic as a separator, so an experiment loses its final evaluation, and "
+    "devices, tasks and models with a dot in their names are not found",
+    "make `/` its only separator (Artemis: the `delimiter` in `wildcard-addresses`), "
+    f"or {_USE_ANOTHER_BROKER}",
+    loses_data=True,
+)
+
+
+def imposed_expiry(expiry_s: float) -> MissingBrokerFeature:
+    """Describe a broker that adds an expiry to messages that were published without one."""
+    return MissingBrokerFeature(
+        f"it imposes an expiry of about {expiry_s:.0f} s on messages, so models, images and "
+        "devices disappear after that time",
+        'turn off its default expiry (RMQTT: message_expiry_interval = "0s" on each listener), '
+        "then restart it",
+        loses_data=True,
+    )
 
 
 def few_subscriptions(granted: int, needed: int) -> MissingBrokerFeature:
@@ -137,7 +157,7 @@ def capped_wildcards(cap: int, truncated: list[str]) -> MissingBrokerFeature:
     return MissingBrokerFeature(
         f"it sends at most {cap} retained messages to a wildcard subscription, so {effect}",
         "remove that limit (ejabberd: match_retained_limit: infinity; mosquitto: "
-        "max_queued_messages 1000000)",
+        "max_queued_messages 1000000; RMQTT: max_mqueue_len = 1000000)",
         is_fatal=bool(truncated),
     )
 

@@ -1,6 +1,5 @@
 """Finding Roost's retained topics on a broker, and the clients that would republish them."""
 
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -11,11 +10,7 @@ from roost.client.state.queries import list_proplets
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
-from roost.site.broker.external_broker_checks import (
-    PING_TIMEOUT_S,
-    collect_ping_replies,
-    ping_services,
-)
+from roost.site.broker.external_broker_checks import ping_services
 from roost.site.service_registry import service_names, singleton_services
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
@@ -67,11 +62,10 @@ def _row_of(topic: str) -> Topic | None:
 def find_online_clients(connection: BrokerConnection) -> list[str]:
     """Ping all services and proplets; return those that respond or whose presence is online."""
     known = list_proplets(connection)
-    ping_services(
+    responses = ping_services(
         connection, (*service_names(singleton_services()), *(proplet.name for proplet in known))
     )
     online = {proplet.name for proplet in known if proplet.online}
-    responses = collect_ping_replies(connection, time.monotonic() + PING_TIMEOUT_S)
     return sorted(online | {answer.service for answer in responses})
 
 
