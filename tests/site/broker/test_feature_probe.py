@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterator
 import pytest
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
 from roost.site.broker import BrokerLaunchPlan
+from roost.site.broker.external_broker_checks import check_external_broker
 from roost.site.broker.feature_probe import find_missing_features
 from roost.site.broker.missing_features import (
+    NO_DOTS,
     NO_EXPIRY,
     NO_PROPERTIES,
     NO_RETAINED,
@@ -66,6 +68,22 @@ def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, ro
     assert (told.code, found[str(NO_WILDCARDS)]) == (1, "problem")
     assert (refused.code, refused.out) == (3, "")
     assert str(NO_WILDCARDS) in refused.err
+
+
+def test_doctor_fails_but_up_starts_on_a_broker_that_loses_data(make_broker, roost, tmp_path):
+    """Regression: the doctor approved RMQTT's default expiry and Artemis's dots (BROKER-060)."""
+
+    def alter(first, body):
+        return limited_brokers.impose_expiry(*limited_brokers.split_at_dots(first, body))
+
+    with limited_brokers.altered(make_broker().port, alter) as url:
+        doctor = roost("doctor", "--json", "--broker", url)
+        dots, expiry = check_external_broker(url, tmp_path, [])
+    assert dots == NO_DOTS
+    assert 'message_expiry_interval = "0s"' in expiry.fix
+    problems = [finding["found"] for finding in doctor.json if finding["level"] == "problem"]
+    assert str(NO_DOTS) in problems
+    assert any("imposes an expiry" in problem for problem in problems)
 
 
 def test_managed_brokers_pass_the_probe_with_no_topics_left_behind(

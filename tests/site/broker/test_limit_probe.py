@@ -71,7 +71,7 @@ def test_reached_wildcard_cap_is_fatal_and_names_the_truncated_list(
     assert found[0].is_fatal
 
 
-@pytest.mark.parametrize("dropped", [range(1000, 1100), range(0, 1100, 4)], ids=["last", "spread"])
+@pytest.mark.parametrize("dropped", [range(1000, 1500), range(0, 1500, 4)], ids=["last", "spread"])
 def test_dropped_retained_messages_are_not_reported_as_a_wildcard_cap(
     make_broker: MakeBroker, dropped: range
 ) -> None:
@@ -87,7 +87,7 @@ def test_dropped_retained_messages_are_not_reported_as_a_wildcard_cap(
         BrokerConnection.connect(url) as connection,
     ):
         (finding,) = limit_probe.probe_wildcard_cap(connection)
-    assert f"stored only {1100 - len(dropped)} of 1100 retained messages" in finding.problem
+    assert f"stored only {1500 - len(dropped)} of 1500 retained messages" in finding.problem
     assert "retainer.max_publish_rate" in finding.fix
     assert not finding.is_fatal
 

@@ -2,23 +2,25 @@
 
 A broker may implement only part of MQTT 5, and announces only some of the gaps on connection. Probe
 messages go to topics that operators may write to and nobody subscribes to. Retained probe messages
-are removed afterwards, and expire within a minute.
+are removed afterwards, and all but one expire within a minute.
 """
 
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import make_client
+from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.client.errors import NoBroker
+from roost.client.errors import ForbiddenError, NoBroker
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.topics import LAUNCH_REPLY
 from roost.site.broker import limit_probe
 from roost.site.broker.limit_probe import DELIVERY_TIMEOUT_S, PROBE_EXPIRY_S
 from roost.site.broker.missing_features import (
+    NO_DOTS,
     NO_EXPIRY,
     NO_PROPERTIES,
     NO_RETAINED,
@@ -26,11 +28,12 @@ from roost.site.broker.missing_features import (
     NO_WILDCARDS,
     NO_WILLS,
     MissingBrokerFeature,
+    imposed_expiry,
 )
 
 FEATURES: Final = (
     "retained messages on every connection", "wildcards", "message properties", "last wills",
-    "messages of 1 MB", "message expiry", "one-day sessions",
+    "messages of 1 MB", "message expiry", "one-day sessions", "dots in topics",
 )  # fmt: skip
 """The features that are probed."""
 
@@ -39,6 +42,8 @@ _READ_BACK_CONNECTIONS: Final = 8
 _REPLICATION_S: Final = 2.0
 _SHORT_EXPIRY_S: Final = 1.0
 _EXPIRED_S: Final = 3.0
+_FOREVER_S: Final = 10 * 365 * 86_400
+"""An expiry this long is how some brokers represent none."""
 _POLL_S: Final = 0.1
 _CONTENT_TYPE: Final = "text/plain"
 _PROPERTY: Final = ("probe", "1")
@@ -84,6 +89,8 @@ def _probe(
         missing = [] if connection.collect(retained.replace("/launch", "/+")) else [NO_WILDCARDS]
         if lists_many and not missing:
             missing += limit_probe.probe_wildcard_cap(connection)
+        missing += _probe_dots(connection, retained, LAUNCH_REPLY.format(client=f"{client}.dot"))
+        missing += _probe_imposed_expiry(connection, retained)
         will = Publish(will_topic, b"1", retain=True, expiry_s=PROBE_EXPIRY_S)
         _drop_connection(settings, client, will)
         if not _poll_until(DELIVERY_TIMEOUT_S, lambda: connection.collect(will_topic)):
@@ -128,6 +135,42 @@ def _probe_retained(
             if not _poll_until(_REPLICATION_S, lambda: other.retained(topic)):
                 return NO_SHARED_RETAINED
     return None
+
+
+def _probe_dots(
+    connection: BrokerConnection, plain: str, dotted: str
+) -> Iterator[MissingBrokerFeature]:
+    """Check that `+` matches a level with a dot, if it matches the retained topic `plain`."""
+
+    def is_listed() -> bool:
+        topics = {received.topic for received in connection.collect(LAUNCH_REPLY.filter)}
+        return dotted in topics or plain not in topics
+
+    try:
+        connection.publish(dotted, b"1", retain=True, expiry_s=PROBE_EXPIRY_S)
+    except ForbiddenError:  # The ACL's `+` matched the plain topic.
+        yield NO_DOTS
+        return
+    if not _poll_until(_REPLICATION_S, is_listed):
+        yield NO_DOTS
+    connection.publish(dotted, b"", retain=True)
+
+
+def _probe_imposed_expiry(
+    connection: BrokerConnection, topic: str
+) -> Iterator[MissingBrokerFeature]:
+    """Retain a message without an expiry, and check that it is delivered without one."""
+    payload = b"permanent"
+    copies: list[ReceivedMessage] = []
+
+    def has_arrived() -> bool:
+        copies.extend(copy for copy in connection.collect(topic) if copy.payload == payload)
+        return bool(copies)
+
+    connection.publish(topic, payload, retain=True, expiry_s=None)
+    expiry_s = copies[0].expiry_s if _poll_until(_REPLICATION_S, has_arrived) else None
+    if expiry_s and expiry_s < _FOREVER_S:
+        yield imposed_expiry(expiry_s)
 
 
 def _poll_until(seconds: float, condition: Callable[[], object]) -> bool:

@@ -5,6 +5,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from roost.chassis.effects import Publish
@@ -35,8 +36,8 @@ PROBE_EXPIRY_S: Final = 60.0
 DELIVERY_TIMEOUT_S: Final = 5.0
 NEEDED_SUBSCRIPTIONS: Final = 40
 """The coordinator's filters, plus the chunks of one download."""
-WILDCARD_TOPICS: Final = 1100
-"""The number of retained messages in the wildcard probe, which exceeds the common cap of 1,000."""
+WILDCARD_TOPICS: Final = 1500
+"""The number of retained messages in the wildcard probe. A queue of 1,000 drains as it fills."""
 _WILDCARD_PUBLISH_S: Final = 10.0
 """The time after which the wildcard probe makes do with the messages published so far."""
 _WILDCARD_COUNTS: Final = 4
@@ -138,6 +139,9 @@ def _delivers(settings: BrokerSettings, topic: str, size: int, *, retain: bool) 
         if not retain:
             connection.subscribe(topic, retained=False)
             connection.catch_up()
+            # On a cluster, the subscription may take effect later.
+            with connection.repeating(partial(connection.publish, topic, b"ready")):
+                connection.await_message(bool, _ACK_TIMEOUT_S, "a small message did not arrive")
         started = time.monotonic()
         message = Publish(topic, payload, retain=retain, expiry_s=PROBE_EXPIRY_S)
         connection.session.publish(message, answers.put)
@@ -191,16 +195,17 @@ def probe_wildcard_cap(connection: BrokerConnection) -> Iterator[MissingBrokerFe
 
 
 def _find_unlisted(connection: BrokerConnection, wildcard: str, topics: list[str]) -> list[str]:
-    """Return the topics that a wildcard omits, if it repeatedly gets the same number of others.
+    """Return the topics that a wildcard omits, if it repeatedly gets only some of them.
 
     The count changes while the last messages are being stored, or another probe clears them.
+    It also varies if the cap is the length of a queue.
     """
     previous = None
     for _ in range(_WILDCARD_COUNTS):
         listed = retained_sizes(connection, [wildcard])
         if len(listed) >= len(topics):
-            break
+            return []
         if listed and len(listed) == previous:
-            return [topic for topic in topics if topic not in listed]
+            break
         previous = len(listed)
-    return []
+    return [topic for topic in topics if topic not in listed] if listed else []
