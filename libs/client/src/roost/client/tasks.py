@@ -225,9 +225,8 @@ def fetch_task_output(
         return received.topic == output_topic
 
     wire.subscribe(output_topic, WORKLOADS_STATE.template)
-    size = sum(output.size for output in state.outputs or ())
     resend = partial(wire.publish, RESEND.format(task_id=task_id), b"")
-    with wire.repeating(resend, size):
+    with wire.repeating(resend):  # A device ignores repetitions while it is sending.
         received = wire.await_message(
             has_come,
             timeout_s,
