@@ -68,6 +68,14 @@ def site(device, index, roost):
     created.restart()
 
 
+def test_files_last_for_a_series_that_a_child_site_relays(site):
+    """PROJ-040."""
+    assert site.run("above:a:0001:1") == [1, 1]
+    assert site.run("above:b:0001:1") == [1, 1]
+    site.restart()
+    assert site.run("above:a:0001.evaluation:1") == [2, 2]
+
+
 def test_files_last_for_one_series_and_reach_only_the_owner(site, roost):
     """PROJ-040, PROJ-041, PROJ-042, PROJ-044."""
     assert site.run("a:0001") == [1, 1]

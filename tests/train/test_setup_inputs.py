@@ -77,6 +77,18 @@ def test_loop_lasts_for_one_experiment_or_for_equal_single_rounds(tmp_path, task
         assert process.end()[0].count("Zen of Python") == (1 if "-m" in command else 5)
 
 
+def test_loop_at_a_child_site_lasts_for_one_upstream_experiment(tmp_path, task):
+    """Regression: all relayed rounds counted as one experiment (CODE-012)."""
+    script = SCRIPT.replace("with fl.round(", "count = 0\nfor _ in fl.rounds(")
+    (tmp_path / "train.py").write_text(script + '    model["w"][1] = count = count + 1\n')
+    with loaded(("train.py",), task("above:a:0001:1")) as process:
+        process.await_done()
+        assert train(process, task("above:a:0002:1")) == [1, 2, 1]
+        assert train(process, task("above:b:0001:1", lr=5)) == [5, 1, 1]
+        assert train(process, task("above:one:1")) == [1, 1, 1]
+        assert train(process, task("above:two:1")) == [1, 2, 1]
+
+
 LOOP = """
 import os, pathlib, sqlite3
 import numpy as np

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -29,6 +30,8 @@ DIAGNOSED_VARIABLE = "ROOST_DIAGNOSED"
 """Set in a simulation whose earlier tasks have already checked the script for common mistakes."""
 LOCAL_BASELINE = "roost.local_baseline"
 """The hyperparameter that requests a step of a local baseline, and the metric that confirms it."""
+_RELAYED_ROUND = re.compile(r"above:(.+):\d+")
+"""The id of a round that a child site runs for its parent's round."""
 
 
 @dataclass(frozen=True)
@@ -170,7 +173,10 @@ class Task:
     @property
     def experiment(self) -> str | None:
         """The id of the task's experiment; None if it belongs to none."""
-        experiment, separator, _ = self.env.get("ROUND_ID", "").partition(":")
+        round_id = self.env.get("ROUND_ID", "")
+        while relayed := _RELAYED_ROUND.fullmatch(round_id):
+            round_id = relayed[1]
+        experiment, separator, _ = round_id.partition(":")
         return experiment if separator else None
 
     @property

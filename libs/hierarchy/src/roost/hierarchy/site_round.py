@@ -376,6 +376,8 @@ class SiteRound:
         with self.roost.wire() as connection:
             cancel_closed_rounds(connection, self._upstream_env["ROUND_ID"])
         fields = {**round_options_to_fields(policy), **more, "round_id": round_id}
+        if branch := self._upstream_env.get("ROOST_BRANCH"):
+            fields["branch"] = branch
         self.roost.rounds.submit(fields, lambda _: None)  # Notes name devices; logs go upstream.
 
     def _trainers(self) -> list[str]:

@@ -28,7 +28,7 @@ BRANCH_VARIABLE: Final = "ROOST_BRANCH"
 SEPARATE_VARIABLE: Final = "ROOST_SEPARATE_FILES"
 """The process variable that confirms that a branch cannot see the files of other tasks."""
 MAX_LAYERS: Final = 256
-_SERIES: Final = re.compile(r"([^:]+):\d+[.:].+")
+_SERIES: Final = re.compile(r"(.+(?=:\d{4})|[^:]+):\d+[.:].+")
 _MB: Final = 1024 * 1024
 _MODE_TRAVERSE: Final = 0o711
 
@@ -38,7 +38,7 @@ class LayerRecord(BaseModel):
 
     Attributes:
         program: The name of the project or program.
-        series: The first component of its tasks' ids.
+        series: The part of its tasks' ids that precedes their number.
         branch: The branch within the series; empty for the main one.
         instance: A random value, which changes if the layer is created again.
         first_task: The id of the first task that succeeded in it, or None.
