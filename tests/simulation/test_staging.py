@@ -68,7 +68,7 @@ def test_project_runs_but_reports_the_file_that_a_site_lacks(capsys, tmp_path):
     assert simulate("study", devices=1, rounds=1).model["w"] == 2
     notes = capsys.readouterr().err
     assert f"cannot read {tmp_path}/table" in notes
-    assert "train.py cannot import packaging; add packaging" in notes
+    assert "fails without packaging; add the line `packaging` to requirements.txt" in notes
     assert notes.count("on a real device") == 2
 
 

@@ -205,7 +205,7 @@ def try_script(
         hyperparams=parse_json("--hyperparams", hyperparams),
         strategy=parse_strategy(strategy) if strategy is not None else {},
         is_debugging=is_debugging,
-        sources=read_program(script, interpreter, call.out.line),
+        sources=read_program(script, call.out.line),
         **options,
     )
     for line in simulation.describe_arguments():

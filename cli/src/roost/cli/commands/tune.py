@@ -184,7 +184,7 @@ def _simulate(
     from roost.simulation.simulated_site import simulated_site  # noqa: PLC0415 - not on Windows
 
     interpreter = find_python(python)
-    sources = read_program(given["script"], interpreter, call.out.line)
+    sources = read_program(given["script"], call.out.line)
     simulation = SimulationConfig(
         python=interpreter,
         rounds=fields.get("rounds", DEFAULT_ROUNDS),

@@ -110,7 +110,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
     script, sources = (
         function_sources(program)
         if callable(program)
-        else (program, read_program(Path(program), ScriptInterpreter(sys.executable, {}), out.note))
+        else (program, read_program(Path(program), out.note))
     )
     for warning in changed_constants(sources.files) if callable(program) else ():
         out.note(f"warning: {warning}")

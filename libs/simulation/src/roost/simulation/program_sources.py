@@ -1,24 +1,21 @@
 """Reading the program that a simulation is given as a path."""
 
-import os
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from roost.client.projects.folder import ProjectFolder, read_project
 from roost.simulation.notebooks import read_notebook
-from roost.simulation.python_interpreter import ScriptInterpreter
 from roost.simulation.sources import Sources, read_script
 
 
-def read_program(path: Path, python: ScriptInterpreter, show: Callable[[str], None]) -> Sources:
+def read_program(path: Path, show: Callable[[str], None]) -> Sources:
     """Read a script, a notebook or a project. `show` receives a project's files and warnings.
 
     Raises:
         UsageError: If it cannot be simulated.
     """
     if path.is_dir():
-        from roost.client.projects.undeclared_imports import warn_undeclared_imports  # noqa: PLC0415 - slow, and only for projects
-
         project = read_project(path)
         attachments = project.collect_attachments(show)
         for line in (*project.describe(), *(attachments.describe() if attachments else ())):
@@ -36,10 +33,22 @@ def read_program(path: Path, python: ScriptInterpreter, show: Callable[[str], No
                 f"{name!r} is not packed, so the script cannot read it, here or on a device; "
                 'locate data with `fl.data_folder("FOLDER")`'
             )
-        for line in warn_undeclared_imports(project, python.path, {**os.environ, **python.env}):
-            show(line)
-        return sources
+        return _add_dependencies(sources, project, show)
     return read_notebook(path) if path.suffix.lower() == ".ipynb" else read_script(path)
+
+
+def _add_dependencies(
+    sources: Sources, project: ProjectFolder, show: Callable[[str], None]
+) -> Sources:
+    from roost.client.projects import lock_file, requirements  # noqa: PLC0415 - slow, and only for projects
+
+    try:
+        declared = lock_file.preview_dependencies(project, show)
+    except (OSError, ValueError) as error:
+        show(f"warning: real devices cannot install this project's dependencies: {error}")
+        return sources
+    hint = requirements.describe_how_to_require(project)
+    return replace(sources, dependencies=declared, requirement_hint=hint)
 
 
 def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:

@@ -54,7 +54,7 @@ def simulated_site(
     devices = format_count(simulation.devices, "device")
     out.line(f"{simulation.script} on {devices} (logs in {site.logs})")
     out.step(f"starting {devices} …")
-    with ExitStack() as stack:
+    with _checking_dependencies(out, site, simulation) as record, ExitStack() as stack:
         if not simulation.is_debugging:
             stack.callback(remove_tree, code_folder(site.root))
         folder = simulation.working_folder(site.root)
@@ -72,8 +72,26 @@ def simulated_site(
             if isinstance(workers, LocalWorkers):
                 observer.workers = workers.scripts
                 stack.callback(_warn_of_edits, out, workers.scripts)
+                workers = record(workers)
             driver = local_site(site, simulation, observer.wrap(workers), observer.device)
             yield stack.enter_context(driver).connect
+
+
+@contextmanager
+def _checking_dependencies(
+    out: Reporter, site: StateDir, simulation: SimulationConfig
+) -> Iterator[Callable[[Workers], Workers]]:
+    """Yield a wrapper for the workers, and check a project's dependencies after they stop."""
+    if (declared := simulation.sources.dependencies) is None or simulation.is_debugging:
+        yield lambda workers: workers
+        return
+    from roost.simulation.dependency_check import DependencyCheck  # noqa: PLC0415 - slow, and only for projects
+
+    with closing(DependencyCheck(simulation, declared, site.root / "dependencies")) as check:
+        yield check.record
+        out.step("checking the project with only its declared packages …")
+        for line in check.run():
+            out.note(line)
 
 
 def _warn_of_edits(out: Reporter, scripts: ScriptWorkers) -> None:

@@ -8,10 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
 
 from roost.client.errors import UsageError
 from roost.client.projects.attachments import LocalAttachments
 from roost.train.project.project_imports import imported_modules
+
+if TYPE_CHECKING:
+    from roost.projects.dependencies import Dependencies
 
 
 @dataclass(frozen=True)
@@ -26,6 +30,8 @@ class Sources:
         origin: The project's original folder, which may contain data, or None.
         settings: The project's `[tool.roost]` table.
         attachments: The project's base models and large files, or None.
+        dependencies: The project's dependencies, or None if they are unknown.
+        requirement_hint: The instruction to declare another dependency, with `{}` for its name.
     """
 
     entry: str = ""
@@ -35,6 +41,8 @@ class Sources:
     origin: Path | None = None
     settings: Mapping[str, object] = field(default_factory=dict)
     attachments: LocalAttachments | None = None
+    dependencies: "Dependencies | None" = None
+    requirement_hint: str = ""
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

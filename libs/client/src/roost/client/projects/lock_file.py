@@ -20,7 +20,7 @@ from roost.client.projects.requirements import Declaration, read_requirements
 from roost.client.projects.selection import LOCK_FILE
 from roost.client.projects.setup_files import find_setup_file
 from roost.client.state.service_faults import Notify
-from roost.projects.dependencies import package_name
+from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin
 from roost.projects.resolution import PYTHON_MINORS, is_unsatisfiable, parse_pins, resolve
@@ -86,12 +86,7 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
     if lock.private:
         names = ", ".join(lock.private)
         note(f"owners must add your index for {names}, with `roost program review --index URL`")
-    if lock.source_only:
-        note(
-            f"warning: the required version of {', '.join(lock.source_only)} has no wheel. Each "
-            "owner must install it in an environment, and run `roost program approve --python "
-            "ENVIRONMENT --add-missing`"
-        )
+    _note_source_only(lock, note)
     if differences := ", ".join(_describe_differences(requirements, lock.pins, used)):
         note(
             f"warning: devices will install {differences}. Test with the pinned versions, or "
@@ -121,6 +116,24 @@ def choose_declaration(
             )
             return earlier
     return read_requirements(project)
+
+
+def preview_dependencies(project: ProjectFolder, note: Notify) -> Dependencies:
+    """Return the dependencies that packing would lock, with the notes that need no index."""
+    python = str(project.pyproject.get("project", {}).get("requires-python", ""))
+    declared = choose_declaration(project, python, lambda _: False, note)
+    if _is_locked(project.path, declared, python):
+        _note_source_only(_parse(read_lines(project.path / LOCK_FILE)), note)
+    return declared.dependencies
+
+
+def _note_source_only(lock: Lock, note: Notify) -> None:
+    if lock.source_only:
+        note(
+            f"warning: the required version of {', '.join(lock.source_only)} has no wheel. Each "
+            "owner must install it in an environment, and run `roost program approve --python "
+            "ENVIRONMENT --add-missing`"
+        )
 
 
 def _is_locked(folder: Path, declared: Declaration, python: str) -> bool:

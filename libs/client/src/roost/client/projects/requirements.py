@@ -96,6 +96,15 @@ def describe_omitted_extras(project: ProjectFolder) -> Iterator[str]:
         )
 
 
+def describe_how_to_require(project: ProjectFolder) -> str:
+    """Return the instruction to declare another dependency, with `{}` for its name."""
+    if _table(project.pyproject, "project").get("dependencies"):
+        return 'add "{}" to `dependencies` in pyproject.toml'
+    if (setup := find_setup_file(project)) and read_install_requires(setup):
+        return f"add {{}} to `install_requires` in {setup.name}"
+    return "add the line `{}` to requirements.txt"
+
+
 def _validate(source: str, text: str) -> str:
     if text.startswith("-"):
         raise ProjectError(

@@ -18,11 +18,12 @@ def have_same_tensors(first: ClientResult, second: ClientResult) -> bool:
 
     Metrics are ignored, since they may include timings.
     """
-    summary = _summarize(first)
-    return summary is not None and summary == _summarize(second)
+    summary = summarize_update(first)
+    return summary is not None and summary == summarize_update(second)
 
 
-def _summarize(result: ClientResult) -> tuple[int, bytes] | None:
+def summarize_update(result: ClientResult) -> tuple[int, bytes] | None:
+    """Return the weight of an update and the digest of its tensors; None for another result."""
     update = result.outputs.get("update", b"")
     with map_readonly(update) if isinstance(update, Path) else nullcontext(update) as content:
         return _digest(content)
