@@ -1,9 +1,12 @@
 """Declared sources, and each device's plan. `engine` and `vision` stand for PyTorch's packages."""
 
 import hashlib
+import re
 import subprocess
 import sys
+from unittest.mock import Mock
 
+import click
 import pytest
 from roost.client.projects.packing import Project, pack_project
 from roost.projects.bundle import Bundle, read_bundle
@@ -145,6 +148,65 @@ def test_owner_supplies_only_the_package_without_a_wheel(roost, device, index):
     released = hashlib.sha256(Bundle(unpinned, bundle.files).encode()).hexdigest()
     project = Project(device.root / "study")
     assert pack_project(project, [], print, installed=[released]).digest == released
+
+
+def test_owner_builds_a_wheel_once_with_the_printed_command(roost, device, index, other):
+    """PROJ-027."""
+    index.add("alpha", requires=["legacy<2"])
+    index.add("beta")
+    other.add("legacy", requires=["beta"])
+    wheel, marker = next(other.folder.glob("*/*.whl")), device.root / "has run"
+    files = {
+        "legacy/pyproject.toml": "[build-system]\nrequires = []\nbuild-backend = 'own'\n"
+        "backend-path = ['.']",
+        "legacy/own.py": f"import shutil\nopen('{marker}', 'w').close()\n"
+        f"def build_wheel(to, *_, **__): return shutil.copy('{wheel}', to).split('/')[-1]",
+    }
+    for version in ("1.0", "2.0"):
+        index.add_archive("legacy", f"legacy-{version}.zip", files)
+    digest = device.send({"requirements.txt": "alpha"})
+    assert "--build legacy" in roost("program", "approve", digest).err
+    assert roost("program", "review", digest, "--build", ":all:").code == 2
+    (command,) = re.findall("`roost (.*?)`", roost("program", "review", digest).err)
+    assert not marker.exists()
+    assert re.search("installs legacy==1.0 .* wheel folder", roost(*command.split()).out)
+    marker.unlink()
+    assert roost("program", "approve").code == 0
+    assert versions(device, digest, "legacy", "beta") == ["1.0", "1.0"]
+    index.add("gamma", requires=["legacy"])
+    assert roost("program", "approve", device.send({"requirements.txt": "gamma"})).code == 0
+    assert not marker.exists()
+
+
+def test_other_options_than_the_reviews_show_their_plan_first(roost, device, index, monkeypatch):
+    """PROJ-024."""
+    index.add("alpha")
+    digest = device.send({"requirements.txt": "alpha"})
+    roost("program", "review", *create_environment(device.root / "env", alpha="1.0"))
+    with monkeypatch.context() as terminal:
+        terminal.setattr("roost.cli.commands.program_review.sys", Mock())
+        terminal.setattr(click, "confirm", Mock(side_effect=click.Abort))
+        assert "installs alpha==1.0" in roost("program", "approve", "--python", "none").err
+    assert device.state(digest) == "pending"
+    assert "installs alpha==1.0" in roost("program", "approve", "--python", "none").err
+    assert versions(device, digest, "alpha") == ["1.0"]
+
+
+def test_later_review_does_not_widen_an_approval(roost, device, index):
+    """PROJ-024."""
+    index.add("alpha")
+    digest = device.send({"requirements.txt": "alpha"})
+    roost("program", "approve", digest, *create_environment(device.root / "env", alpha="1.0"))
+    roost("program", "review", digest, "--python", "none")
+    next(device.root.glob("env/lib/*/*/*.dist-info")).rename(device.root / "removed")
+    assert device.state(device.send({})) == "failed"
+
+
+def test_older_version_is_listed_as_superseded(roost, device):
+    older = device.send({})
+    notes = roost("program", "approve", device.send({"main.py": ""})).err
+    assert "awaiting" not in notes
+    assert re.search(f"Superseded.* study {older[:12]}", notes)
 
 
 def test_omitted_extras_are_named(tmp_path):

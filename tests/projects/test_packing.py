@@ -169,7 +169,7 @@ def test_used_package_without_a_wheel_is_left_to_the_owners(tmp_path, index) -> 
         folder, Declaration(Dependencies(("alpha",))), "", notes.append
     ).source_only == ("legacy",)
     assert "legacy" in notes[-1]
-    assert "approve --python" in notes[-1]
+    assert "review --build legacy" in notes[-1]
 
 
 def test_pin_that_differs_from_the_authors_version_is_reported(

@@ -1,9 +1,11 @@
 """`roost program review|approve|trust|distrust`: the owner's decisions about delivered projects."""
 
+import re
 import shlex
 import shutil
+import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -70,13 +72,20 @@ _approval_options = combine_options(_package_options, no_sandbox_option)
     cls=SectionedCommand,
     sections={
         "Display": "--full",
-        "Dependencies": "--python --add-missing --index",
+        "Dependencies": "--python --add-missing --index --build",
         "Scope": "--on --dir",
     },
 )
 @click.argument("project", required=False)
 @click.option("--full", is_flag=True, help="Show all files instead of the changes.")
 @_package_options
+@click.option(
+    "--build",
+    metavar="PACKAGE",
+    multiple=True,
+    help="Build a wheel of this package from your index, for this and later projects. Its build "
+    "code runs as the proplet, outside the sandbox.",
+)
 @_scope_options
 @with_local_options
 def review(
@@ -94,6 +103,7 @@ def review(
     as a diff against the last approved version. PROJECT is a name or a digest, and defaults to the
     newest request. The review ends with the packages that an approval installs on this device.
     """
+    options["build"] = tuple(map(_parse_package_name, options["build"]))
     versions = project_approvals.find_versions(_devices(call, proplet, folder), project)
     pending = [version for version in versions if version.state is ProjectState.PENDING]
     if project is None and not pending:
@@ -104,31 +114,55 @@ def review(
     version = (pending or versions)[-1]
     lines = list(_format_review(version, None if full else version.find_last_approved()))
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
-    packages = {}
+    packages, missing = {}, set[str]()
     for copy in versions:
         if copy.digest == version.digest and copy.read().manifest.requirements:
-            name, last = copy.device.proplet.name, None if full else copy.find_last_approved()
+            name = copy.device.proplet.name
             call.out.status(f"planning the packages on {name}")
             proposal = _plan_packages(copy, options)
+            lines += ["", *_format_proposal(copy, proposal, full=full)]
+            missing.update(proposal.missing_wheels if proposal else ())
             if proposal and proposal.plan:
                 packages[name] = proposal.plan.requirements
-                lines += [
-                    "",
-                    *describe_plan(name, proposal.plan, last.record.plan if last else None),
-                ]
-            else:
-                reason = proposal.failure if proposal else "the proplet is stopped or busy"
-                lines += ["", reveal(f"=== cannot plan the packages on {name}: {reason}")]
     call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
     for copy in versions:
         if copy.digest == version.digest:
             copy.device.mark_reviewed(copy.digest)
-    scope = [*(("--on", proplet) if proplet else ()), *(("--dir", str(folder)) if folder else ())]
-    target = shlex.join([version.digest[:SHORT_DIGITS], *scope])
-    call.out.note(f"\nRun `roost program approve {target}`, or `roost program forbid {target}`.")
+    target = _format_target(version, proplet, folder)
+    decision = f"Run `roost program approve {target}`, or `roost program forbid {target}`."
+    call.out.note(f"\n{_format_build_hint(target, missing) if missing else decision}")
     _note_data_policy(call, version)
-    if others := sorted({str(other) for other in pending if other.digest != version.digest}):
-        call.out.note(f"Also awaiting approval: {', '.join(others)}")
+    others = [other for other in pending if other.digest != version.digest]
+    _note_pending(call, "Also awaiting approval", others)
+
+
+def _parse_package_name(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", text):
+        raise UsageError(f"--build must be a package's name without a version, got {text!r}")
+    return re.sub(r"[-_.]+", "-", text).lower()
+
+
+def _format_target(version: Version, proplet: str | None, folder: Path | None) -> str:
+    scope = [*(("--on", proplet) if proplet else ()), *(("--dir", str(folder)) if folder else ())]
+    return shlex.join([version.digest[:SHORT_DIGITS], *scope])
+
+
+def _format_build_hint(target: str, packages: Iterable[str]) -> str:
+    options = " ".join(f"--build {name}" for name in sorted(packages))
+    return (
+        "Building runs the package's code from your index outside the sandbox, and Roost cannot "
+        "compare it with the author's copy. If you trust the package, run "
+        f"`roost program review {target} {options}`, and then approve."
+    )
+
+
+def _note_pending(call: CommandContext, title: str, versions: list[Version]) -> None:
+    """List the pending versions. A device cannot know whether an older one is still needed."""
+    pending = [version for version in versions if version.state is ProjectState.PENDING]
+    if newest := {str(version) for version in pending if not version.is_superseded}:
+        call.out.note(f"{title}: {', '.join(sorted(newest))}")
+    if older := set(map(str, pending)) - newest:
+        call.out.note(f"Superseded (review only if the author asks): {', '.join(sorted(older))}")
 
 
 def _plan_packages(version: Version, options: dict[str, Any]) -> Proposal | None:
@@ -141,10 +175,42 @@ def _plan_packages(version: Version, options: dict[str, Any]) -> Proposal | None
     return version.device.request_plan(version.digest, request)
 
 
-def _note_unreviewed_packages(call: CommandContext, version: Version) -> None:
-    """Show the installed packages if the review had other options, or there was none."""
-    plan, proposal = version.record.plan, version.record.proposal
-    if plan and plan.packages and not (proposal and proposal.plan == plan):
+def _format_proposal(version: Version, proposal: Proposal | None, *, full: bool) -> Iterator[str]:
+    name, last = version.device.proplet.name, None if full else version.find_last_approved()
+    if proposal and proposal.plan:
+        yield from describe_plan(name, proposal.plan, last.record.plan if last else None)
+    else:
+        reason = proposal.failure if proposal else "the proplet is stopped or busy"
+        yield reveal(f"=== cannot plan the packages on {name}: {reason}")
+
+
+def _show_plan(call: CommandContext, version: Version, approval: Approval) -> str | None:
+    """Print the plan that an approval installs, and return its digest, or None without a plan.
+
+    Raises:
+        click.Abort: If it differs from the review's, and the owner declines it at a terminal.
+    """
+    if not version.read().manifest.requirements:
+        return None
+    proposal = reviewed = version.find_reviewed_plan()
+    if reviewed is None or reviewed.request.package_options != approval.package_options:
+        call.out.status(f"planning the packages on {version.device.proplet.name}")
+        proposal = version.device.request_plan(version.digest, approval)
+    if proposal and not proposal.plan:  # The installation reports it, also to the author.
+        return None
+    call.out.note("\n".join(_format_proposal(version, proposal, full=proposal is not reviewed)))
+    digest = proposal.plan.digest if proposal and proposal.plan else None
+    if reviewed and reviewed.plan and reviewed.plan.digest != digest:
+        call.out.note("With these options, the review's list of packages does not apply.")
+        if sys.stdin.isatty() and not call.out.as_json:
+            click.confirm("Approve?", abort=True, err=True)
+    return digest
+
+
+def _note_late_plan(call: CommandContext, version: Version) -> None:
+    """Show the installed packages if the proplet could not plan them before the approval."""
+    plan, approval = version.record.plan, version.record.attempted
+    if plan and plan.packages and approval and approval.plan is None:
         call.out.note("\n".join(describe_plan(version.device.proplet.name, plan, None)))
 
 
@@ -202,9 +268,9 @@ def approve(
     for version in versions:
         earlier, last = version.find_last_options(), version.find_last_approved()
         approval, rules = _build_approval(earlier, **options), version.device.proplet.rules
-        approval = approval.model_copy(
-            update={"runner": choose_runner(version, ranks, earlier.runner)}
-        )
+        runner = choose_runner(version, ranks, earlier.runner)
+        plan = _show_plan(call, version, approval)
+        approval = approval.model_copy(update={"runner": runner, "plan": plan})
         if same_policy and last is not None:
             grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
             copy_grants(rules, grants, [f"sha256:{version.digest}"])
@@ -216,18 +282,22 @@ def approve(
         result = version.device.await_installation(version.digest)
         if result is not None and result.state is ProjectState.FAILED:
             failures.append(f"cannot install {version} on {name}: {result.record.failure}")
+            if (proposal := result.record.proposal) and proposal.missing_wheels:
+                target = _format_target(version, proplet, folder)
+                failures.append(_format_build_hint(target, proposal.missing_wheels))
             continue
         state = ProjectState.INSTALLING if result is None else result.state
-        _note_unreviewed_packages(call, result or version)
+        if result is not None:
+            _note_late_plan(call, result)
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
             f"{version} is approved, and {outcome}",
         )
         _note_data_policy(call, version)
-    stored = project_approvals.find_versions(devices, None)
-    if pending := sorted({str(other) for other in stored if other.state is ProjectState.PENDING}):
-        call.out.note(f"Still awaiting your review: {', '.join(pending)}")
+    _note_pending(
+        call, "Still awaiting your review", project_approvals.find_versions(devices, None)
+    )
     if failures:
         raise RoostError("\n".join(failures))
 
@@ -365,6 +435,7 @@ def _build_approval(
     *,
     add_missing: bool,
     proxy_password: bool = False,
+    build: tuple[str, ...] = (),
 ) -> Approval:
     """Apply the command's options to a project's earlier approval."""
     if python is None:
@@ -389,6 +460,7 @@ def _build_approval(
         index=index[-1] if index else earlier.index,
         extra_indexes=index[:-1] if index else earlier.extra_indexes,
         proxy_password=proxy_password,
+        build=build,
     )
 
 

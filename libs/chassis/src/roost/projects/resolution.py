@@ -14,6 +14,7 @@ PROVIDED_PACKAGES: Final = ("roost", "roost-board", "roost-train")
 """The names under which a project may require `roost.train`, which every device provides."""
 PYTHON_MINORS: Final = range(11, 18)
 """The minor versions of Python 3 to try when a resolution depends on the version."""
+_NO_WHEELS: Final = re.compile(r"Wheels are required for `([\w.-]+)`")
 _PIN: Final = re.compile(r"([\w.-]+)==([^\s;]+)(?:\s*;\s*(.+))?")
 
 
@@ -59,6 +60,11 @@ def resolve(
 def is_unsatisfiable(error: ProjectError) -> bool:
     """Return whether uv found no solution, as opposed to failing to read an index."""
     return "No solution found" in str(error)
+
+
+def find_source_only(error: ProjectError) -> set[str]:
+    """Return the packages that uv could not use because they have no wheel."""
+    return set(_NO_WHEELS.findall(str(error)))
 
 
 def parse_pins(text: str) -> tuple[Pin, ...]:

@@ -23,12 +23,17 @@ from roost.client.state.service_faults import Notify
 from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
 from roost.projects.manifest import Pin
-from roost.projects.resolution import PYTHON_MINORS, is_unsatisfiable, parse_pins, resolve
+from roost.projects.resolution import (
+    PYTHON_MINORS,
+    find_source_only,
+    is_unsatisfiable,
+    parse_pins,
+    resolve,
+)
 from roost.projects.uv import split_indexes
 
 _UV_LOCK_ENTRY: Final = re.compile(r'^name = "(.+)"\nversion = "(.+)"$', re.MULTILINE)
 _PLAIN_PIN: Final = re.compile(r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?==\d+(\.\d+)*(\.post\d+)?")
-_NO_WHEELS: Final = re.compile(r"Wheels are required for `([\w.-]+)`")
 _NEWER_PYTHON: Final = re.compile(r"does not satisfy Python|requires Python|Python version tag")
 _ORIGIN: Final = re.compile(r"^([\w.-]+)==.*\n(?: +--hash.*\n)* +# from (.+)", re.MULTILINE)
 _DEFAULT_INDEX: Final = re.compile(r"^--index-url (.+)", re.MULTILINE)
@@ -131,8 +136,8 @@ def _note_source_only(lock: Lock, note: Notify) -> None:
     if lock.source_only:
         note(
             f"warning: the required version of {', '.join(lock.source_only)} has no wheel. Each "
-            "owner must install it in an environment, and run `roost program approve --python "
-            "ENVIRONMENT --add-missing`"
+            "owner must build one from their index, once; the review prints the command, "
+            f"`roost program review --build {' --build '.join(lock.source_only)}`"
         )
 
 
@@ -216,12 +221,12 @@ def _resolve(
                 preferred=map("==".join, preferred), excluded=source_only, folder=folder,
             )  # fmt: skip
         except ProjectError as error:
-            if names := set(_NO_WHEELS.findall(str(error))) - untested - set(source_only):
+            if names := find_source_only(error) - untested - set(source_only):
                 source_only += sorted(names)
             elif is_unsatisfiable(error) and _NEWER_PYTHON.search(str(error)) and pythons[1:]:
                 pythons, source_only = pythons[1:], []
             else:
-                raise ProjectError(_explain(str(error), declared)) from None
+                raise ProjectError(_explain(error, declared)) from None
         else:
             return [
                 *(_PRIVATE + name for name in _find_private(text)),
@@ -230,8 +235,8 @@ def _resolve(
             ]
 
 
-def _explain(failure: str, declared: Declaration) -> str:
-    if names := ", ".join(_NO_WHEELS.findall(failure)):
+def _explain(failure: ProjectError, declared: Declaration) -> str:
+    if names := ", ".join(sorted(find_source_only(failure))):
         return f"{names} has no wheels, and you have not installed it; remove or install it"
     for build in map(_LOCAL_BUILD.match, declared.dependencies.requirements):
         if build and not declared.sources:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -63,6 +64,26 @@ class Version:
         }
         approved = reversed(self.device.decisions().approved)
         return next((others[digest] for digest in approved if digest in others), None)
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether its requester has since sent another version, which the owner did not reject."""
+        versions = self.device.versions()
+        later = takewhile(lambda other: other.digest != self.digest, reversed(versions))
+        return (self.record.name, self.record.requested_by) in {
+            (other.record.name, other.record.requested_by)
+            for other in later
+            if other.state is not ProjectState.REJECTED
+        }
+
+    def find_reviewed_plan(self) -> Proposal | None:
+        """Return the plan of the last review, or None if it has none or an approval followed."""
+        decisions, proposal = self.device.decisions(), self.record.proposal
+        if not (proposal and proposal.plan) or self.digest not in decisions.reviewed:
+            return None
+        approval = decisions.approved.get(self.digest)
+        is_approved = approval and approval.at >= proposal.request.at
+        return None if is_approved else proposal
 
     def find_last_options(self) -> Approval:
         """Return the project's last approval, with the package options of any later review."""

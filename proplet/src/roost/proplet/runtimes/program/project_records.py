@@ -26,6 +26,8 @@ class Approval(_Stored):
         index: The URL of the package index, or None for the proplet's.
         extra_indexes: The URLs of the indexes that take precedence over it.
         runner: Python's arguments before the script, which replace the project's launcher.
+        build: The packages whose build code may run. Only the request of a review has any.
+        plan: The digest of the plan that the owner was shown, or None if there was none.
     """
 
     proxy_password: bool = False
@@ -35,6 +37,8 @@ class Approval(_Stored):
     index: str | None = None
     extra_indexes: tuple[str, ...] = ()
     runner: tuple[str, ...] = ()
+    build: tuple[str, ...] = ()
+    plan: str | None = None
 
     @property
     def package_options(self) -> dict[str, object]:
@@ -48,6 +52,7 @@ class Proposal(_Stored):
     request: Approval
     plan: PackagePlan | None = None
     failure: str | None = None
+    missing_wheels: tuple[str, ...] = ()
 
 
 class TrustedSigner(_Stored):

@@ -30,9 +30,11 @@ from roost.proplet.runtimes.project.interpreter import (
     run_python,
 )
 from roost.proplet.runtimes.project.planner import Planner, is_owners_build, select_pins
+from roost.proplet.runtimes.project.wheel_folder import WheelFolder
 
 PYTHON: Final = "Scripts/python.exe" if sys.platform == "win32" else "bin/python"
 _COMPLETE: Final = "complete"
+_OWN_WHEEL: Final = "from your wheel folder"
 _MAX_UNUSED: Final = 2
 
 
@@ -49,6 +51,10 @@ class EnvironmentCache:
     root: Path
     max_mb: int
     index: str | None = None
+
+    @property
+    def _wheels(self) -> WheelFolder:
+        return WheelFolder(self.root.with_name("wheels"))
 
     def plan(
         self,
@@ -77,7 +83,7 @@ class EnvironmentCache:
         ]
         key = _digest([*base, manifest.model_dump(include={"requirements", "pins"})])
         inputs = _digest([key, approval.package_options])
-        if plan := next((plan for plan in known if plan.inputs == inputs), None):
+        if plan := next((p for p in known if p.inputs == inputs and self._is_available(p)), None):
             return plan
         pins, folder = select_pins(manifest, python), f"env-{key}"
         wheels = None if self.root / folder in taken else self._adopt(folder, pins, existing)
@@ -89,8 +95,18 @@ class EnvironmentCache:
             inputs=inputs,
             folder=folder,
             python=python.version,
-            packages=tuple(_compare(w, pins.get(w.name), existing.get(w.name)) for w in wheels),
+            packages=tuple(
+                _compare(w, pins.get(w.name), existing.get(w.name), self._wheels) for w in wheels
+            ),
             existing={name: existing[name].version for name in sorted(named & existing.keys())},
+        )
+
+    def _is_available(self, plan: PackagePlan) -> bool:
+        """Return whether a plan is installed, or the wheel folder still has its files."""
+        return (self.root / plan.folder / _COMPLETE).exists() or all(
+            self._wheels.find_hashes(package.name, package.version) & set(package.hashes)
+            for package in plan.packages
+            if _OWN_WHEEL in package.remark
         )
 
     def _adopt(
@@ -119,12 +135,15 @@ class EnvironmentCache:
             raise ProjectError(
                 f"the environment lacks {unmet}; install that, or approve with --add-missing"
             )
-        if unmet and not manifest.pins:  # Without the author's hashes, a namesake would pass.
+        if unmet and not (manifest.pins or declared.private):  # A namesake would pass.
             raise ProjectError(
                 f"the project has no pins for {unmet}; approve it with --python and an "
                 "environment that has that"
             )
-        return Planner(manifest, python, existing, self._indexes(approval)).choose_wheels()
+        planner = Planner(manifest, python, existing, self._indexes(approval), self._wheels)
+        if approval.build:
+            planner.build_wheels(approval.build)
+        return planner.choose_wheels()
 
     def _indexes(self, approval: Approval) -> list[str]:
         if approval.index:
@@ -168,7 +187,7 @@ class EnvironmentCache:
         run_uv_pip(
             "install", "--require-hashes", "--no-deps", "--compile-bytecode",
             "--python", python.path, "--target", target, "--cache-dir", self.root / "downloads",
-            "--requirements", requirements,
+            "--requirements", requirements, *self._wheels.uv_options,
             indexes=self._indexes(approval),
         )  # fmt: skip
         if hasattr(os, "sync"):
@@ -207,9 +226,13 @@ def _site_packages(environment: Path) -> Path:
     return next(environment.glob("[Ll]ib/**/site-packages"))
 
 
-def _compare(wheel: Pin, pin: Pin | None, hidden: Distribution | None) -> PlannedPackage:
+def _compare(
+    wheel: Pin, pin: Pin | None, hidden: Distribution | None, folder: WheelFolder
+) -> PlannedPackage:
     """Describe how a chosen package differs from the author's and the owner's."""
     remarks = [f"instead of your {hidden.version}"] if hidden else []
+    if folder.find_hashes(wheel.name, wheel.version) & set(wheel.hashes):
+        remarks.append(_OWN_WHEEL)
     if pin is None:
         remarks.append("not pinned by the author")
     elif set(pin.hashes).isdisjoint(wheel.hashes):

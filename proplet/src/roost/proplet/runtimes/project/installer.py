@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from roost.chassis.logs import get_logger
 from roost.chassis.service import PeriodicTask
-from roost.projects.errors import ProjectError
+from roost.projects.errors import MissingWheelsError, ProjectError
 from roost.proplet.runtimes.program.config import GPU, ProjectEntry
 from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.proplet.runtimes.program.project_records import (
@@ -104,7 +104,8 @@ class ProjectInstaller:
         try:
             proposal = Proposal(request=request, plan=self._plan(digest, request, record.plan))
         except Exception as error:  # noqa: BLE001 - a wheel's metadata can be anything
-            proposal = Proposal(request=request, failure=_summarize(error))
+            missing = error.names if isinstance(error, MissingWheelsError) else ()
+            proposal = Proposal(request=request, failure=_summarize(error), missing_wheels=missing)
         with self.inbox.store.edit_records() as records, suppress(KeyError):
             records[digest] = records[digest].model_copy(update={"proposal": proposal})
 
@@ -123,14 +124,16 @@ class ProjectInstaller:
         return self._environments().plan(manifest, approval, filter(None, known), taken)
 
     def _plan_approved(self, digest: str, record: ProjectRecord, approval: Approval) -> PackagePlan:
-        """Return the plan to install: the reviewed one, if the approval has the same options."""
+        """Return the plan to install: it has no package that the owner was not shown."""
         proposal, reviewed = record.proposal, None
         if proposal and proposal.request.package_options == approval.package_options:
             reviewed = proposal.plan if proposal.request.at <= approval.at else record.plan
         plan = self._plan(digest, approval, reviewed or record.plan)
-        if reviewed and (
-            new := [p for p in plan.packages if p.requirement not in reviewed.requirements]
-        ):
+        if approval.plan == plan.digest or not (approval.plan or reviewed):
+            return plan
+        # A later review may have replaced the approved plan.
+        shown = earlier.requirements if (earlier := reviewed or record.plan) else []
+        if new := [package for package in plan.packages if package.requirement not in shown]:
             raise ProjectError(
                 "the environment has changed since the review; review and approve the project "
                 f"again to install {', '.join(package.name for package in new)}"

@@ -15,10 +15,17 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 from roost.projects.dependencies import Dependencies
-from roost.projects.errors import ProjectError
+from roost.projects.errors import MissingWheelsError, ProjectError
 from roost.projects.manifest import Pin, ProjectManifest, is_roost_package
-from roost.projects.resolution import PYTHON_MINORS, is_unsatisfiable, parse_pins, resolve
+from roost.projects.resolution import (
+    PYTHON_MINORS,
+    find_source_only,
+    is_unsatisfiable,
+    parse_pins,
+    resolve,
+)
 from roost.proplet.runtimes.project.interpreter import Interpreter
+from roost.proplet.runtimes.project.wheel_folder import WheelFolder
 
 _HARDWARE_SPECIFIC: Final = re.compile(r"torch(vision|audio)?|jaxlib|tensorflow")
 _STUB: Final = re.compile(r"^[\w.-]+ @ file:.*(\n +--hash.*)*", re.MULTILINE)
@@ -40,7 +47,7 @@ def select_pins(manifest: ProjectManifest, python: Interpreter) -> dict[str, Pin
 
 
 class Planner:
-    """The resolution of one project's dependencies. It runs no code of any package."""
+    """The resolution of one project's dependencies. Only `build_wheels` runs a package's code."""
 
     def __init__(
         self,
@@ -48,11 +55,27 @@ class Planner:
         python: Interpreter,
         existing: Mapping[str, Distribution],
         indexes: Sequence[str],
+        folder: WheelFolder,
     ) -> None:
         """Prepare to plan for an interpreter, its packages, and the owner's indexes by priority."""
         self._declared = Dependencies.decode(manifest.requirements)
         self._pins = select_pins(manifest, python)
         self._python, self._existing, self._indexes = python, existing, indexes
+        self._folder = folder
+        self._source_only = set(self._declared.private) - {pin.name for pin in manifest.pins}
+
+    def build_wheels(self, names: Collection[str]) -> None:
+        """Build the required versions of the packages that the owner named into the wheel folder.
+
+        Raises:
+            ProjectError: If there is no solution, or a build fails.
+        """
+        if private := set(names) & set(self._declared.private) - self._source_only:
+            raise ProjectError(f"cannot build a private package; {self._advise((), private)}")
+        with tempfile.TemporaryDirectory(prefix="roost-") as scratch:
+            for package in self._relax(Path(scratch), names):
+                if package.name in names:
+                    self._folder.build(package, self._python.path, self._indexes, Path(scratch))
 
     def choose_wheels(self) -> list[Pin]:
         """Return the packages to install.
@@ -64,27 +87,32 @@ class Planner:
         with tempfile.TemporaryDirectory(prefix="roost-") as name:
             return [self._verify(wheel, Path(name)) for wheel in self._relax(Path(name))]
 
-    def _relax(self, scratch: Path) -> tuple[Pin, ...]:
+    def _relax(self, scratch: Path, buildable: Collection[str] = ()) -> tuple[Pin, ...]:
         """Resolve, giving up the author's versions and then the owner's only as uv objects."""
         private = set(self._declared.private)
         builds = {name for name, p in self._existing.items() if is_owners_build(name, p)}
         # An installed package has no hash, so it could be a private package's namesake.
         retained = self._existing.keys() - ((private & self._pins.keys()) - builds)
         pinned = self._pins.keys() - retained
+        stored = {name for name, _ in self._folder.list_wheels().values()}
         while True:
             try:
-                return self._resolve(retained, pinned, scratch)
+                return self._resolve(retained, pinned, buildable, scratch)
             except ProjectError as error:
                 if not is_unsatisfiable(error):
                     raise
                 named = set(_WORD.findall(str(error)))
-                if missing := (named & private) - retained - self._pins.keys():
-                    raise _no_wheel_error(min(missing)) from None
+                unbuilt = find_source_only(error) - set(buildable)
+                absent = self._source_only - retained - stored - set(buildable)
+                if missing := (unbuilt & self._source_only) | (named & absent):
+                    raise MissingWheelsError({*missing, *absent, *buildable}) from None
                 if conflicting := (named & pinned) - private:
                     pinned -= conflicting
                 elif conflicting := (named & retained) - builds - private:
                     retained -= conflicting
                     pinned = self._pins.keys() - retained
+                elif buildable and unbuilt - private:  # The author could not see this dependency.
+                    raise MissingWheelsError({*buildable, *(unbuilt - private)}) from None
                 else:
                     advice = self._advise(named & builds, named & private)
                     raise ProjectError(f"{advice}. {error}") from None
@@ -97,25 +125,34 @@ class Planner:
             return f"add the author's index for {', '.join(sorted(private))} with --index"
         return f"found no wheels for Python {self._python.version}; try another --index or --python"
 
-    def _resolve(self, retained: set[str], pinned: set[str], scratch: Path) -> tuple[Pin, ...]:
+    def _resolve(
+        self, retained: set[str], pinned: set[str], buildable: Collection[str], scratch: Path
+    ) -> tuple[Pin, ...]:
         # `==2.0` also matches the owner's build `2.0+cpu`, which a mere preference would not.
         versions = (f"{name}=={Version(self._pins[name].version).public}" for name in pinned)
         stubs = _write_stubs({name: self._existing[name] for name in retained}, scratch)
+        preferred = [(pin.name, pin.version) for pin in self._pins.values()]
+        preferred += [w for w in self._folder.list_wheels().values() if w[0] not in self._pins]
         output = resolve(
             self._declared.requirements,
             "--python", self._python.path, "--cache-dir", scratch / "cache",
+            *self._folder.uv_options, *(f"--no-binary={name}" for name in buildable),
             indexes=self._indexes,
             constraints=[*self._declared.constraints, *sorted(versions), *sorted(stubs)],
-            preferred=[f"{pin.name}=={pin.version}" for pin in self._pins.values()],
+            preferred=map("==".join, preferred),
         )  # fmt: skip
         return parse_pins(_STUB.sub("", output))
 
     def _verify(self, wheel: Pin, scratch: Path) -> Pin:
         """Return a package with its acceptable hashes, unless it may be a stranger's namesake."""
         pin, is_private = self._pins.get(wheel.name), wheel.name in self._declared.private
+        stored = self._folder.find_hashes(wheel.name, wheel.version)
+        if stored and not (pin and is_private):
+            hashes = stored | (set(wheel.hashes) & set(pin.hashes if pin else ()))
+            return wheel.model_copy(update={"hashes": tuple(sorted(hashes))})
         if pin is None:
             if is_private:
-                raise _no_wheel_error(wheel.name)
+                raise MissingWheelsError([wheel.name])
             return wheel
         if shared := sorted(set(wheel.hashes) & set(pin.hashes)):
             return wheel.model_copy(update={"hashes": tuple(shared)})
@@ -148,13 +185,6 @@ class Planner:
             else:
                 return any(digest in output for digest in pin.hashes)
         return False
-
-
-def _no_wheel_error(name: str) -> ProjectError:
-    return ProjectError(
-        f"the required version of {name} has no wheel; install it in an environment, and use "
-        "--python ENVIRONMENT --add-missing"
-    )
 
 
 def _write_stubs(packages: Mapping[str, Distribution], scratch: Path) -> Iterator[str]:
