@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import click
 import pytest
+from roost.client.errors import UsageError
 from roost.client.projects.packing import Project, pack_project
 from roost.projects.bundle import Bundle, read_bundle
 
@@ -207,6 +208,28 @@ def test_older_version_is_listed_as_superseded(roost, device):
     notes = roost("program", "approve", device.send({"main.py": ""})).err
     assert "awaiting" not in notes
     assert re.search(f"Superseded.* study {older[:12]}", notes)
+
+
+def test_overrides_and_other_tools_sources_are_refused_only_if_they_matter(tmp_path, index, other):
+    """PROJ-005."""
+
+    def lock(setting):
+        pack(tmp_path / "study", {"requirements.txt": "alpha", "pyproject.toml": f"tool.{setting}"})
+        return re.findall(r"\w+==\S+", (tmp_path / "study/roost.lock").read_text())
+
+    index.add("alpha", requires=["beta<3"])
+    for version in ("1.0", "2.0", "3.0"):
+        index.add("beta", version)
+    assert lock("uv.override-dependencies = ['unused<1']") == ["alpha==1.0", "beta==2.0"]
+    assert "beta==1.0" in lock("uv.override-dependencies = ['beta<2']")
+    with pytest.raises(UsageError, match=r"cannot apply uv's `override.* differ: beta"):
+        lock("uv.override-dependencies = ['beta==3.0']")
+    other.add("beta")  # as a mirror would
+    assert lock(f"pdm.source = [{{url = '{other.url}'}}]") == ["alpha==1.0", "beta==1.0"]
+    other.add("beta", files={"beta.py": "private"})
+    assert lock(f"poetry.source = [{{name = 'a', url = '{other.url}', priority = 'explicit'}}]")
+    with pytest.raises(UsageError, match=r"uv does not read.* differ: beta"):
+        lock(f"poetry.source = [{{url = '{other.url}'}}]")
 
 
 def test_omitted_extras_are_named(tmp_path):

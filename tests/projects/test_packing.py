@@ -80,7 +80,6 @@ def test_entry_point(tmp_path: Path, files: dict[str, str], entry: str) -> None:
             for setting, message in {
                 "uv.sources.mine = {path = '..'}": "takes mine from a path",
                 "uv.sources.mine = {index = 'own'}": "source of mine only if",
-                "uv.override-dependencies = ['a']": "cannot apply uv's `override",
                 "poetry.dependencies.Mine = {path = '..'}": "takes Mine from a path",
                 "poetry.source = [{url = 'file:///own'}]": "uv does not read",
                 "roost.extras = ['cpu']": "unknown extra 'cpu'",

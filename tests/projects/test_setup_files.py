@@ -1,7 +1,6 @@
 """Dependencies that only setup.py or setup.cfg declares (PROJ-005)."""
 
 import pytest
-from roost.client.errors import UsageError
 from roost.client.projects.folder import read_project
 from roost.client.projects.packing import Project, pack_project
 from roost.client.projects.requirements import read_requirements
@@ -28,16 +27,18 @@ def test_install_requires_is_the_last_choice(tmp_path, files, expected):
     assert read_requirements(project).dependencies.requirements == expected
 
 
-def test_computed_list_is_refused(tmp_path):
-    with pytest.raises(UsageError, match=r"setup\.py: .* create requirements\.txt"):
-        pack(tmp_path, PROJECT | {"setup.py": COMPUTED})
+def test_computed_list_is_reported(tmp_path):
+    notes = []
+    pack_project(Project(write_files(tmp_path, PROJECT | {"setup.py": COMPUTED})), [], notes.append)
+    assert "in setup.py, because it is not a plain list" in notes[0]
 
 
 @pytest.mark.parametrize("script", ["", "import roost.train"])
 def test_project_that_was_sent_without_them_keeps_its_digest(tmp_path, index, monkeypatch, script):
     for name in ("msgpack", "numpy", "safetensors"):
         index.add(name, "9.0")
-    folder = write_files(tmp_path / "study", PROJECT | {"setup.py": COMPUTED, "main.py": script})
+    setup = "setup(install_requires=['alpha'])"
+    folder = write_files(tmp_path / "study", PROJECT | {"setup.py": setup, "main.py": script})
     with monkeypatch.context() as released:
         released.setattr("roost.client.projects.requirements.read_install_requires", lambda _: [])
         digest = pack(folder, {}).digest

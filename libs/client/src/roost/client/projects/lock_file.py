@@ -18,7 +18,7 @@ from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
 from roost.client.projects.requirements import Declaration, read_requirements
 from roost.client.projects.selection import LOCK_FILE
-from roost.client.projects.setup_files import find_setup_file
+from roost.client.projects.setup_files import find_setup_file, read_install_requires
 from roost.client.state.service_faults import Notify
 from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
@@ -38,6 +38,9 @@ _NEWER_PYTHON: Final = re.compile(r"does not satisfy Python|requires Python|Pyth
 _ORIGIN: Final = re.compile(r"^([\w.-]+)==.*\n(?: +--hash.*\n)* +# from (.+)", re.MULTILINE)
 _DEFAULT_INDEX: Final = re.compile(r"^--index-url (.+)", re.MULTILINE)
 _LOCAL_BUILD: Final = re.compile(r"([\w.-]+==[\w.]+)\+\w+")
+_OTHER_INDEXES: Final = (
+    "uv does not read the sources of Poetry or PDM; also declare them in [[tool.uv.index]]"
+)
 _PRIVATE: Final = "# From another index: "
 _SOURCE_ONLY: Final = "# Without a wheel: "
 
@@ -87,6 +90,7 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
         preferred += [(name, version) for name, version in used if name not in pinned]
         lines = _resolve_keeping_versions(folder, declared, python, preferred, used)
         lock = _parse(lines)
+        _check_local_settings(declared, python, lock)
         write_atomic(file, "\n".join([header, *lines, ""]).encode())
     if lock.private:
         names = ", ".join(lock.private)
@@ -110,6 +114,11 @@ def choose_declaration(
     """
     if setup := find_setup_file(project):
         earlier = read_requirements(project, with_setup=False)
+        if read_install_requires(setup) is None:
+            note(
+                f"warning: ignoring `install_requires` in {setup.name}, because it is not a plain "
+                "list; list the packages that devices need in requirements.txt"
+            )
         with suppress(ProjectError):
             if read_requirements(project) == earlier:
                 return earlier
@@ -199,8 +208,40 @@ def _resolve_keeping_versions(
     return lines
 
 
+def _check_local_settings(declared: Declaration, python: str, lock: Lock) -> None:
+    """Raise `ProjectError` if a setting that devices cannot apply changes uv's resolution."""
+    if declared.overrides and (change := _find_change(declared, python, lock, ())):
+        raise ProjectError(
+            f"devices cannot apply uv's `{'`, `'.join(declared.overrides)}`; remove it, or use "
+            f"`constraint-dependencies`. Without it, {change}"
+        )
+    indexes = [f"--extra-index-url {url}" for url in declared.other_indexes]
+    if indexes and (change := _find_change(declared, python, lock, indexes)):
+        raise ProjectError(f"{_OTHER_INDEXES}. With them, {change}")
+
+
+def _find_change(
+    declared: Declaration, python: str, lock: Lock, options: Sequence[str]
+) -> str | None:
+    """Resolve with options instead of the project's uv settings; describe any change of pins."""
+    plain = replace(declared, options=(*declared.options, *options), arguments=(), other_indexes=())
+    pinned = [(pin.name, pin.version) for pin in lock.pins]
+    try:
+        pins = _parse(_resolve(None, plain, python, pinned, lock.source_only)).pins
+    except ProjectError as error:
+        return f"uv fails: {error}"
+    hashes = {digest for pin in lock.pins for digest in pin.hashes}
+    changed = {pin.name for pin in pins if hashes.isdisjoint(pin.hashes)}
+    changed |= {pin.name for pin in lock.pins} - {pin.name for pin in pins}
+    return f"these packages differ: {', '.join(sorted(changed))}" if changed else None
+
+
 def _resolve(
-    folder: Path, declared: Declaration, python: str, preferred: Sequence[tuple[str, str]]
+    folder: Path | None,
+    declared: Declaration,
+    python: str,
+    preferred: Sequence[tuple[str, str]],
+    excluded: Sequence[str] = (),
 ) -> list[str]:
     """Return the lock file's lines, for the oldest Python that can work and all newer ones."""
     supported, requirements = SpecifierSet(python), declared.dependencies.requirements
@@ -209,7 +250,7 @@ def _resolve(
         raise ProjectError(f"requires-python is {python}, but devices have Python 3.11 or newer")
     # A name without wheels that the author has not installed is probably misspelled.
     untested = set(map(package_name, requirements)) - {name for name, _ in preferred}
-    indexes, source_only = split_indexes(os.environ.get("ROOST_PACKAGE_INDEX")), list[str]()
+    indexes, source_only = split_indexes(os.environ.get("ROOST_PACKAGE_INDEX")), list(excluded)
     while True:
         try:
             text = resolve(
@@ -224,7 +265,7 @@ def _resolve(
             if names := find_source_only(error) - untested - set(source_only):
                 source_only += sorted(names)
             elif is_unsatisfiable(error) and _NEWER_PYTHON.search(str(error)) and pythons[1:]:
-                pythons, source_only = pythons[1:], []
+                pythons, source_only = pythons[1:], list(excluded)
             else:
                 raise ProjectError(_explain(error, declared)) from None
         else:
@@ -241,7 +282,8 @@ def _explain(failure: ProjectError, declared: Declaration) -> str:
     for build in map(_LOCAL_BUILD.match, declared.dependencies.requirements):
         if build and not declared.sources:
             return f"write {build[1]} instead of {build[0]}, or declare its index: {failure}"
-    return f"cannot resolve the dependencies: {failure}"
+    hint = f" ({_OTHER_INDEXES})" if declared.other_indexes else ""
+    return f"cannot resolve the dependencies{hint}: {failure}"
 
 
 def _find_private(output: str) -> list[str]:

@@ -24,7 +24,7 @@ _IGNORED: Final = re.compile(r"(^|\s)#.*|\s--hash[= ]\S+|^\s*(-e\s+)?\./?(?=\s|$
 _INCLUDE: Final = re.compile(r"(?:-r\s*|--requirement[=\s]+|(-c\s*|--constraint[=\s]+))(.+)")
 _SOURCE_OPTION: Final = re.compile(r"-[if]|--(index-url|extra-index-url|find-links|no-index)")
 _SOURCE_SETTINGS: Final = ("sources", "index", "index-url", "extra-index-url", "find-links", "pip")
-_UNSUPPORTED: Final = ("override-dependencies", "exclude-dependencies", "dependency-metadata")
+_OVERRIDES: Final = ("override-dependencies", "exclude-dependencies", "dependency-metadata")
 _Table = Mapping[str, Any]
 
 
@@ -38,6 +38,8 @@ class Declaration:
         arguments: The arguments that make uv read pyproject.toml, if it lists the requirements.
         sources: A text that changes whenever the sources do; empty if none are declared.
         has_default_index: Whether the project replaces the machine's default index.
+        overrides: The names of the uv settings in use that change what packages require.
+        other_indexes: The URLs of Poetry's and PDM's sources, which uv does not read.
     """
 
     dependencies: Dependencies
@@ -45,6 +47,8 @@ class Declaration:
     arguments: tuple[str, ...] = ()
     sources: str = ""
     has_default_index: bool = False
+    overrides: tuple[str, ...] = ()
+    other_indexes: tuple[str, ...] = ()
 
 
 def read_requirements(project: ProjectFolder, *, with_setup: bool = True) -> Declaration:
@@ -58,7 +62,7 @@ def read_requirements(project: ProjectFolder, *, with_setup: bool = True) -> Dec
     constraints, options = set[str](), []
     declared = list(_declared(project, settings))
     if with_setup and (setup := find_setup_file(project)):
-        lines = (_IGNORED.sub("", line).strip() for line in read_install_requires(setup))
+        lines = (_IGNORED.sub("", line).strip() for line in read_install_requires(setup) or ())
         declared += [(setup.name, line, False) for line in lines if line]
     for source, text, is_constraint in declared:
         if _SOURCE_OPTION.match(text):
@@ -74,15 +78,22 @@ def read_requirements(project: ProjectFolder, *, with_setup: bool = True) -> Dec
     names = set(map(package_name, requirements))
     _check_uv_settings(settings, names, is_static=is_static)
     sources = [*options, *({key: s[key]} for s in settings for key in _SOURCE_SETTINGS if key in s)]
-    _check_other_tools(_table(project.pyproject, "tool"), names, has_indexes=bool(options))
+    tools = _table(project.pyproject, "tool")
+    _check_poetry_paths(tools, names)
+    is_repeated = options or "index" in _table(tools, "uv")
+    other_indexes = () if is_repeated else tuple(_list_other_indexes(tools, names))
+    overrides = [(key, uv[key]) for uv in settings for key in _OVERRIDES if uv.get(key)]
     extras = [f"--extra={extra}" for extra in project.settings.extras]
+    inputs = [*sources, *overrides, *other_indexes]
     return Declaration(
         Dependencies(tuple(sorted(requirements)), tuple(sorted(constraints))),
         tuple(options),
         ("pyproject.toml", *extras) if is_static else (),
-        json.dumps([*sources, *extras], sort_keys=True, default=str) if sources else "",
+        json.dumps([*inputs, *extras], sort_keys=True, default=str) if inputs else "",
         any(line.startswith(("-i", "--index-url")) for line in options)
         or any(map(_sets_default_index, settings)),
+        tuple(dict(overrides)),
+        other_indexes,
     )
 
 
@@ -174,11 +185,6 @@ def _read_uv_settings(project: ProjectFolder) -> Iterator[_Table]:
 
 
 def _check_uv_settings(settings: list[_Table], names: Collection[str], *, is_static: bool) -> None:
-    for key in _UNSUPPORTED:
-        if names and any(uv.get(key) for uv in settings):
-            raise ProjectError(
-                f"devices cannot apply uv's `{key}`; remove it, or use `constraint-dependencies`"
-            )
     sources = {name: s for uv in reversed(settings) for name, s in _table(uv, "sources").items()}
     for name, source in sources.items():
         if canonicalize_name(name) not in names:
@@ -193,20 +199,28 @@ def _check_uv_settings(settings: list[_Table], names: Collection[str], *, is_sta
             )
 
 
-def _check_other_tools(tools: _Table, names: Collection[str], *, has_indexes: bool) -> None:
+def _check_poetry_paths(tools: _Table, names: Collection[str]) -> None:
     """Refuse sources that uv does not read, since it would take a public namesake instead."""
     for name, source in _table(tools, "poetry", "dependencies").items():
         for entry in source if isinstance(source, list) else [source]:
             is_direct = isinstance(entry, dict) and entry.keys() & {"path", "git", "url", "file"}
             if is_direct and canonicalize_name(name) in names:
                 raise _path_error("tool.poetry.dependencies", name)
-    is_repeated = has_indexes or "index" in _table(tools, "uv")
-    for tool in ("poetry", "pdm") if names and not is_repeated else ():
-        if any(isinstance(s, dict) and "url" in s for s in _list(_table(tools, tool), "source")):
-            raise ProjectError(
-                f"pyproject.toml: uv does not read [[tool.{tool}.source]]; also declare those "
-                "indexes in [[tool.uv.index]]"
-            )
+
+
+def _list_other_indexes(tools: _Table, names: Collection[str]) -> Iterator[str]:
+    """Yield the URLs of the sources that Poetry or PDM may prefer to PyPI for these packages."""
+    selected = [
+        entry.get("source")
+        for name, source in _table(tools, "poetry", "dependencies").items()
+        for entry in (source if isinstance(source, list) else [source])
+        if isinstance(entry, dict) and canonicalize_name(name) in names
+    ]
+    for source in (s for tool in ("poetry", "pdm") for s in _list(_table(tools, tool), "source")):
+        if isinstance(source, dict) and "url" in source and "//pypi.org/" not in str(source["url"]):
+            is_fallback = source.get("priority") in ("explicit", "supplemental")
+            if not is_fallback or source.get("name") in selected:
+                yield str(source["url"])
 
 
 def _path_error(table: str, name: str) -> ProjectError:

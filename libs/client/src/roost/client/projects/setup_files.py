@@ -8,7 +8,6 @@ from typing import Final
 
 from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
-from roost.projects.errors import ProjectError
 
 _KEY: Final = "install_requires"
 
@@ -24,18 +23,16 @@ def find_setup_file(project: ProjectFolder) -> Path | None:
     )
 
 
-def read_install_requires(file: Path) -> list[str]:
-    """Return the lines of `install_requires`. Raise `ProjectError` if they are computed."""
+def read_install_requires(file: Path) -> list[str] | None:
+    """Return the lines of `install_requires`, or None if they are computed."""
     with suppress(SyntaxError, TypeError, ValueError, configparser.Error):
         if file.suffix == ".py":
             return _read_literal(file.read_bytes())
         config = configparser.ConfigParser(interpolation=None)
         config.read_file(read_lines(file))
-        return config.get("options", _KEY, fallback="").splitlines()
-    raise ProjectError(
-        f"{file.name}: `{_KEY}` is not a plain list, and Roost does not run setup.py; create "
-        "requirements.txt with those packages, one per line"
-    )
+        listed = config.get("options", _KEY, fallback="")
+        return None if listed.strip().startswith("file:") else listed.splitlines()
+    return None
 
 
 def _read_literal(source: bytes) -> list[str]:
