@@ -146,6 +146,7 @@ nav:
           - guides/operations/monitoring.md
           - guides/operations/backup.md
           - guides/operations/high-availability.md
+          - guides/operations/cluster.md
           - guides/operations/broker-pair.md
           - guides/operations/upgrading.md
           - guides/operations/sizing.md

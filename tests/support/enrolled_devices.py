@@ -37,9 +37,9 @@ def answer(*args: object, **more: Any) -> dict[str, Any]:
 
 
 @contextmanager
-def up(*args: object) -> Iterator[None]:
+def up(*args: object, **more: Any) -> Iterator[None]:
     """`roost up` until it says that it is ready, and then for the length of a block."""
-    process = command("up", "--json", *args)
+    process = command("up", "--json", *args, **more)
     said = []
     assert process.stdout is not None
     try:

@@ -25,6 +25,7 @@ _LIBRARY_PATHS = (
 _RELEASE_PATHS = {
     "failover": ("system/failover/", "system/test_standby_", "system/docs/test_cloud_vm_guide.py"),
     "proxies": ("system/proxies/",),
+    "cluster": ("system/cluster/",),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),
     "deploy": ("deploy/",),
     "examples": ("examples/", "streaming/", "system/docs/"),

@@ -106,12 +106,14 @@ def running_cluster(cluster: Cluster, nodes: Sequence[int] = NODES) -> Iterator[
     for port in cluster.ports:
         lines += [f"listen mqtt-{port}", f"bind 127.0.0.1:{port}", "balance roundrobin"]
         lines += [f"server n{node} {node_host(node)}:{port} check inter 1s" for node in nodes]
-    config = cluster.root / "balancer.cfg"
-    config.write_text("\n".join(lines) + "\n")
+    config = cluster.root / "haproxy.cfg"
+    if not cluster.token:  # Otherwise, `roost broker cluster` has written it.
+        config.write_text("\n".join(lines) + "\n")
+    argv = [haproxy, "-q", "-db", "-n", "4000", "-f", str(config)]
     try:
         for node in nodes:
             cluster.start(node)
-        with subprocess.Popen([haproxy, "-q", "-db", "-n", "4000", "-f", config]) as balancer:
+        with subprocess.Popen(argv, env={"ROOST_BALANCER_ADDRESS": "127.0.0.1"}) as balancer:
             try:
                 assert wait_open("127.0.0.1", cluster.ports[0], DEADLINE_S)
                 yield cluster

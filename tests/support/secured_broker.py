@@ -161,6 +161,7 @@ class Client:
         broker: SecuredBroker,
         user: str | None,
         *,
+        host: str = "127.0.0.1",
         port: int | None = None,
         password: str | None = None,
         client_id: str | None = None,
@@ -192,6 +193,7 @@ class Client:
             self.paho.tls_set(
                 ca_certs=str(authority or broker.authority), tls_version=ssl.PROTOCOL_TLS_CLIENT
             )
+            self.paho.tls_insecure_set(host != "127.0.0.1")  # A cluster node has no own name.
         if will is not None:
             self.paho.will_set(will, b"forged", qos=1, retain=True)
         self.paho.on_message = lambda _c, _u, message: self.inbox.put(message)
@@ -200,7 +202,7 @@ class Client:
         self.paho.on_subscribe = lambda _c, _u, _m, reasons, _p: self._answers.put(reasons)
         self.paho.on_publish = lambda _c, _u, mid, reason, _p: self._acks.put((mid, reason.value))
         more = {"clean_start": clean} if version == paho.MQTTv5 else {}
-        self.paho.connect("127.0.0.1", port, keepalive=30, properties=properties, **more)
+        self.paho.connect(host, port, keepalive=30, properties=properties, **more)
         self.paho.loop_start()
         self.reason, self.properties = self._answers.get(timeout=DEADLINE_S)
 

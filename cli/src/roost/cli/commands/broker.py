@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import click
-from roost.cli.commands import user
+from roost.cli.commands import broker_cluster, user
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import (
     CommandContext,
@@ -102,6 +102,8 @@ def setup(
     Clients on this machine need neither.
     """
     broker = _broker_folder(call, folder)
+    if broker.has_cluster:
+        raise UsageError("this site uses a cluster: run `roost broker cluster` instead")
     requested = SiteOptions(loopback_port=loopback, **options)  # type: ignore[arg-type]
     if workloads is not None:  # a manager that `roost up` did not start reads only this folder
         requested = replace(requested, workloads=require_bindings_folder(workloads))
@@ -191,8 +193,12 @@ def show(call: CommandContext, folder: Path | None) -> None:
         "site": site.name,
         "seen": [asdict(sighting) for sighting in sightings],
     }
+    status = f"running with pid {pid}" if pid else "not running"
+    if site.cluster is not None:
+        summary["cluster"] = asdict(site.cluster)
+        status = f"{site.cluster.kind} cluster on {', '.join(site.cluster.nodes)}"
     lines = [
-        f"{broker.paths.root}: " + (f"running with pid {pid}" if pid else "not running"),
+        f"{broker.paths.root}: {status}",
         f"devices    {site.url} (also {', '.join(site.hosts[1:]) or 'no other name'})",
         f"operators  {site.operator_url}",
         *(
@@ -231,6 +237,8 @@ def renew(call: CommandContext, folder: Path | None, *, authority: bool) -> None
         expiry.what: f"{expiry.at:%Y-%m-%d}" for expiry in certificate_expiries(broker.paths)
     }
     effect = "the running broker now uses it" if running else "it takes effect on the next start"
+    if site.cluster is not None:
+        effect = "run `roost broker cluster`, then update and restart the nodes one at a time"
     text = "; ".join(f"{certificate} expires {at}" for certificate, at in expires_at.items())
     call.out.result({"running": running, "certificates_end": expires_at}, f"{text}; {effect}")
 
@@ -270,6 +278,7 @@ def serve(call: CommandContext, listen: str) -> int:
     return serve_broker(call.out, call.state, listen)
 
 
+group.add_command(broker_cluster.cluster)
 group.add_command(user.group)
 
 

@@ -9,6 +9,7 @@ import click
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, broker_hosts_option, slow_option, with_local_options
 from roost.client.errors import UsageError
+from roost.site.broker_folder import BrokerFolder
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 from roost.supervisor.public_port import parse_public_options
@@ -159,9 +160,10 @@ def up(call: CommandContext, **options: Any) -> int:
     if call.state.site is not None:
         _reject_site_options(options)
         options["proplets"] = options["proplets"] or 0
+    folder = BrokerFolder(call.state.broker)
     public = parse_public_options(
         *(options.pop(f"public_{name}") for name in ("url", "listen", "cert", "key")),
-        site=options["listen"],
+        site=folder.site().listen if folder.has_cluster else options["listen"],
     )
     plan = LocalRoost.plan(call.state, **options, alerts=alerts, public=public)
     raise_open_file_limit()

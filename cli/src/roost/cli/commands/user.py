@@ -101,6 +101,8 @@ def revoke(call: CommandContext, name: str, folder: Path | None) -> None:
         raise RoostError(f"no such user: {name}; run `roost broker show` to list users")
     broker.remove_user(name)
     call.out.result({"removed": name}, f"removed user {name}")
+    for error in broker.close_stale_sessions():
+        call.out.note(f"{name} may still be connected to one node: {error}; `roost up` retries")
     if (member := broker.membership) is not None:
         from roost.site.shared.status import have_brokers_applied  # noqa: PLC0415 - a driver
 

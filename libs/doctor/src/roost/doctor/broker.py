@@ -49,7 +49,7 @@ def check_config(call: SiteContext) -> Iterator[Finding]:
     """Check that the installed Mosquitto accepts the broker's configuration."""
     program, folder = find_mosquitto(), BrokerFolder(call.state.broker)
     config = folder.paths.config
-    if program is None or not config.exists() or folder.membership is not None:
+    if program is None or not config.exists() or folder.membership or folder.has_cluster:
         return
     yield from _check_manual_edits(folder, detect_release(program), call.state.option)
     error = find_config_error(program, config)
@@ -95,7 +95,7 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
         texts = [file.read_text(errors="replace") for file in changed if file.exists()]
     except OSError:
         return  # They belong to another user.
-    if folder.exists and not folder.paths.is_team:
+    if folder.exists and not folder.paths.is_team and not folder.has_cluster:
         yield from _check_per_device_rules(folder)
     if changed:
         # An ACL with patterns admits devices that it does not name.
@@ -103,11 +103,12 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
         mentioned = [set(re.findall(r"[\w.-]+", text)) for text in listings]
         devices = folder.users().names_with_role(Role.DEVICE)
         names = [name for name in devices if any(name not in words for words in mentioned)]
+        command = "cluster" if folder.has_cluster else "setup"
         locked_out = f", and locks out {abbreviate_names(names, _MAX_NAMES_SHOWN)}" if names else ""
         yield fault_finding(
             "broker",
             f"has the wrong passwords or permissions{locked_out},",
-            f"Run `roost broker setup{call.state.option}` to rewrite them, then restart the "
+            f"Run `roost broker {command}{call.state.option}` to rewrite them, then restart the "
             "proplets that it rejected",
             since=max(map(modified_at, changed)),
             why=f"{', '.join(map(str, changed))} do not match its users and workloads",
@@ -152,7 +153,7 @@ def check_broker_disk_space(call: SiteContext) -> Iterator[Finding]:
 def check_invitation_address(call: SiteContext) -> Iterator[Finding]:
     """Check that this machine still has the IP address that invitations point to."""
     folder = BrokerFolder(call.state.broker)
-    if not folder.exists or folder.membership is not None:  # A load balancer has the address.
+    if not folder.exists or folder.membership or folder.has_cluster:  # A balancer has the address.
         return
     site = folder.site()
     try:

@@ -6,6 +6,7 @@ from itertools import chain
 
 from roost.doctor import (
     broker,
+    cluster,
     connectivity,
     enrolled_device,
     host_checks,
@@ -93,6 +94,7 @@ def _check_site(call: SiteContext) -> Iterator[Finding]:
         broker.check_broker_disk_space(call),
         broker.check_certificates(call),
         broker.check_invitation_address(call),
+        cluster.check_nodes(call.state),
         public_url.check_public_url(call.state),
         broker.check_key_certificates(call),
         broker.check_local_network(),

@@ -1,13 +1,14 @@
 """Render the password files and the ACL of a site or a team from its users."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
 from roost.manager.core.bindings.topics import USER, WorkloadTopics
 from roost.site import acl, role_acl
+from roost.site.cluster_access.accounts import AccountFile
 from roost.site.paths import SitePaths
 from roost.site.settings import SiteSettings
 from roost.site.users import REQUESTERS, BrokerUsers, Role
@@ -46,6 +47,8 @@ class AuthFiles:
 
     def render(self) -> dict[Path, str]:
         """Return the text of each file, in the order in which the files must be written."""
+        if self.site.cluster is not None:
+            return {self.paths.accounts: self._render_accounts()}
         passwords = {
             self.paths.passwords(name): self.users.password_file(
                 *roles, user_prefix=self.user_prefix
@@ -68,7 +71,7 @@ class AuthFiles:
         """
         devices, phones = self.users.names_with_role(Role.DEVICE), self.site.phones
         denials = acl.compact_bridge_permissions(self.workloads, [USER], phones).deny
-        if len(denials) * len(devices) > MAX_BRIDGE_DENIALS:
+        if self.site.cluster is None and len(denials) * len(devices) > MAX_BRIDGE_DENIALS:
             remedy = "run `roost phone restrict`" if phones is None else "use a second site"
             raise UsageError(
                 f"Mosquitto cannot deny the phone bridge access to {len(devices):,} devices "
@@ -79,6 +82,21 @@ class AuthFiles:
         """Return the filters of the device permissions that cannot be patterns in a large site."""
         listed = self._plan_device_role(devices=[])[0].per_device
         return sorted({*listed.read, *listed.write})
+
+    def _render_accounts(self) -> str:
+        """Render a cluster's accounts. A cluster cannot confine the phone bridge, so omit it."""
+        users, devices = self.users.by_name, self.users.names_with_role(Role.DEVICE)
+        return AccountFile(
+            prefix=self.site.prefix,
+            user_prefix=self.user_prefix,
+            device_permissions=_sorted(acl.proplet_permissions(self.workloads)),
+            devices={name: users[name].password_hash for name in devices},
+            others={
+                name: (users[name].password_hash, _sorted(permissions))
+                for name, permissions in self._permissions(devices=[]).items()
+                if name in users and users[name].role is not Role.BRIDGE
+            },
+        ).model_dump_json()
 
     def _render_acl(self) -> str:
         site, is_team = self.site, self.paths.is_team
@@ -132,6 +150,10 @@ class AuthFiles:
             sensors=names(Role.SENSOR),
             user_prefix=self.user_prefix,
         )
+
+
+def _sorted(permissions: acl.Permissions) -> acl.Permissions:
+    return acl.Permissions(*(sorted(set(filters)) for filters in astuple(permissions)))
 
 
 def _names_with_password(folders: Iterable[SitePaths]) -> list[str]:

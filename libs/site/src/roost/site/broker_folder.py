@@ -31,6 +31,7 @@ from roost.site import service_topics
 from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, REDACTING_SERVICES
 from roost.site.auth_files import AuthFiles
 from roost.site.certificate_renewal import ensure_certificates, needs_renewal
+from roost.site.cluster_access.revocation import close_stale_sessions, queuing_disconnects
 from roost.site.dashboard_users import update_dashboard
 from roost.site.invitations import InvitationStore
 from roost.site.mosquitto import BASELINE_RELEASE, MosquittoRelease
@@ -84,6 +85,14 @@ class BrokerFolder:
     def exists(self) -> bool:
         """Whether the site has been set up."""
         return self.paths.site.exists()
+
+    @property
+    def has_cluster(self) -> bool:
+        """Whether the site is declared to use an external cluster. False if that is unreadable."""
+        try:
+            return self.site().cluster is not None
+        except (RoostError, OSError, UnicodeError):
+            return False
 
     @property
     def membership(self) -> Membership | None:
@@ -261,6 +270,11 @@ class BrokerFolder:
         """
         with self.edit_users() as store:
             store(self.users())
+        self.close_stale_sessions()
+
+    def close_stale_sessions(self) -> list[str]:
+        """Apply changed accounts to a cluster's sessions, and return each failed node's error."""
+        return close_stale_sessions(self.paths, self.site()).errors
 
     def update_service_topics(self, released: Mapping[str, Collection[str]]) -> None:
         """Permit the services' topics, and withdraw the `released` kinds of earlier ones."""
@@ -490,8 +504,9 @@ class BrokerFolder:
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
     ) -> None:
         self._record_service_topics(site, {})
-        for file, text in self.auth_files(site, users, workloads).render().items():
-            write_private(file, text, owner=site.run_as)
+        with queuing_disconnects(self.paths, site):
+            for file, text in self.auth_files(site, users, workloads).render().items():
+                write_private(file, text, owner=site.run_as)
         if self.paths.is_team:
             parent = BrokerFolder(self.paths.site_root)
             parent._write_auth_files(parent.site(), parent.users(), workload_topics(parent.site()))

@@ -3,7 +3,7 @@
 import io
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from datetime import datetime, timedelta
 from enum import Enum
 from itertools import count
@@ -12,7 +12,7 @@ import segno
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.oneshot_publish import publish_once
 from roost.chassis.settings import BrokerSettings
-from roost.client.errors import RoostError, UsageError
+from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.mqtt.retained_cleanup import clear_retained, retained_sizes
@@ -21,6 +21,7 @@ from roost.protocol.task.topics import KEYS, PRESENCE, PROPLET_STATE, TELEMETRY
 from roost.site import certificates
 from roost.site.acl import proplet_owned_topics
 from roost.site.broker_folder import BrokerFolder, workload_topics
+from roost.site.cluster.maintenance import clear_device_messages
 from roost.site.invitations import Invitation, InvitationStore, InvitationUrl
 from roost.site.login_check import log_in
 from roost.site.mosquitto_process import running_pid, wait_for_reload
@@ -131,6 +132,10 @@ class RevocationOutcome(Enum):
         "is revoked, but a broker has not applied the change yet and may still accept it; "
         "`roost doctor` shows which"
     )
+    UNCLEARED = (
+        "disconnected, and can no longer connect; to clear its retained messages, repeat this "
+        "command while `roost up` runs"
+    )
     FORGOTTEN = "was already revoked; its retained state is now cleared"
     UNINVITED = "had not enrolled yet; its invitation is withdrawn"
 
@@ -159,6 +164,8 @@ def revoke(folder: BrokerFolder, name: str) -> RevocationOutcome:
         folder.remove_user(name)  # Each broker then runs `apply_user_changes`.
         is_applied = have_brokers_applied(member)
         return RevocationOutcome.DISCONNECTED if is_applied else RevocationOutcome.PENDING
+    if folder.has_cluster:
+        return _revoke_on_cluster(folder, name)
     _end_session(folder, name)
     password = new_password()
     with folder.edit_users() as store:
@@ -174,6 +181,16 @@ def revoke(folder: BrokerFolder, name: str) -> RevocationOutcome:
         return RevocationOutcome.DISCONNECTED
     finally:
         folder.remove_user(name)
+
+
+def _revoke_on_cluster(folder: BrokerFolder, name: str) -> RevocationOutcome:
+    folder.remove_user(name)
+    errors, outcome = folder.close_stale_sessions(), RevocationOutcome.DISCONNECTED
+    try:
+        clear_device_messages(folder, name)
+    except NoBroker:
+        outcome = RevocationOutcome.UNCLEARED
+    return RevocationOutcome.PENDING if errors else outcome
 
 
 def apply_user_changes(folder: BrokerFolder, before: BrokerUsers) -> None:
@@ -238,6 +255,9 @@ def _clear_revoked(folder: BrokerFolder, name: str) -> bool:
         Whether anything was cleared.
     """
     site = folder.site()
+    if site.cluster is not None:
+        with suppress(NoBroker):
+            return clear_device_messages(folder, name)
     if running_pid(folder.paths) is None or site.loopback_port is None:
         return False
     presence, telemetry, keys, state = (

@@ -9,7 +9,8 @@ It serves HTTPS with the broker's certificate, and has only these routes:
 * `POST /v1/leave`: remove the calling device.
 
 Untrusted clients can reach this port, so a connection is limited to 10 s, a request to 4 KiB,
-and the server to 16 concurrent connections.
+and the server to 16 concurrent connections. For a site on a cluster, the process also runs
+`roost.site.cluster.login_endpoint`.
 """
 
 import json
@@ -32,6 +33,7 @@ from roost.chassis.mqtt.fallback_addresses import MAX_ADDRESSES
 from roost.chassis.settings import BrokerSettings
 from roost.client.errors import RoostError
 from roost.site.broker_folder import BrokerFolder
+from roost.site.cluster.login_endpoint import LoginEndpoint
 from roost.site.enrollment import (
     CA_PATH,
     JOIN_PATH,
@@ -98,7 +100,7 @@ class JoinServer(ThreadingHTTPServer):
         """Serve a connection and always release its slot afterwards."""
         try:
             with request:
-                encrypted = self._context().wrap_socket(
+                encrypted = self.tls_context().wrap_socket(
                     request, server_side=True, do_handshake_on_connect=False
                 )
             self._serve(encrypted, client_address)
@@ -121,7 +123,7 @@ class JoinServer(ThreadingHTTPServer):
         finally:
             timer.cancel()
 
-    def _context(self) -> ssl.SSLContext:
+    def tls_context(self) -> ssl.SSLContext:
         """Build a TLS context, rereading the certificate in case it has been renewed."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -240,7 +242,9 @@ def serve(folder: BrokerFolder) -> None:
     # A shared site has one fixed address, which is not this machine's.
     # A loopback address would direct other devices to themselves.
     site = folder.site()
-    if site.name and folder.membership is None and not is_loopback(site.listen):
+    if site.cluster is not None:
+        LoginEndpoint(folder, server.tls_context).start()
+    elif site.name and folder.membership is None and not is_loopback(site.listen):
         Advertiser(lambda: build_advertisement(folder), BrokerSettings().mdns).start()
     with server:
         server.serve_forever()

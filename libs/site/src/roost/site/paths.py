@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+CLUSTER_KEY = "cluster.key"
 _TEAMS = "teams"
 
 
@@ -61,6 +62,21 @@ class SitePaths:
     def acl(self) -> Path:
         """The access control list."""
         return self.root / "acl"
+
+    @property
+    def accounts(self) -> Path:
+        """The generated password hashes and permissions of a site on a cluster."""
+        return self.root / "accounts.json"
+
+    @property
+    def cluster_key(self) -> Path:
+        """The key from which the secrets shared with a cluster's nodes are derived."""
+        return self.site_root / CLUSTER_KEY
+
+    @property
+    def cluster_settings(self) -> Path:
+        """The directory with the generated settings of a cluster's nodes and load balancer."""
+        return self.site_root / "cluster"
 
     @property
     def store(self) -> Path:

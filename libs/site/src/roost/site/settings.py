@@ -9,6 +9,7 @@ import socket
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 from pydantic import TypeAdapter, ValidationError
 from roost.chassis.settings import SITE_PATTERN, format_url_host
@@ -20,6 +21,14 @@ _NAME_CHARS = 48
 _MAX_HOSTS = 16
 WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - recognised, not bound
 _ROUTE_PROBES = (("192.0.2.1", socket.AF_INET), ("2001:db8::1", socket.AF_INET6))
+
+
+@dataclass(frozen=True)
+class ClusterSettings:
+    """An external MQTT cluster: the broker that it runs, and its nodes' private addresses."""
+
+    kind: Literal["rmqtt", "emqx"]
+    nodes: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -43,6 +52,7 @@ class SiteSettings:
         builtin_workloads: The directory of the bindings that `workloads` extends, or empty.
         public_url: The HTTPS URL through which all ports can be reached, or empty.
         phones: The names under which the phone bridge may act, or None for any but a device's.
+        cluster: The cluster behind the load balancer at `hosts`, or None for Mosquitto.
     """
 
     listen: str
@@ -60,11 +70,23 @@ class SiteSettings:
     builtin_workloads: str = ""
     public_url: str = ""
     phones: tuple[str, ...] | None = None
+    cluster: ClusterSettings | None = None
 
     @property
     def names(self) -> tuple[str, ...]:
         """All names and addresses that the broker's certificate must cover."""
-        return tuple(dict.fromkeys(filter(None, (*self.hosts, self.name))))
+        login_host = self.listen if self.cluster else ""
+        return tuple(dict.fromkeys(filter(None, (*self.hosts, self.name, login_host))))
+
+    @property
+    def login_port(self) -> int:
+        """The HTTPS port on this machine at which a cluster's nodes check logins."""
+        return self.port + 3
+
+    @property
+    def node_api_port(self) -> int:
+        """The port of the management API on each node of a cluster."""
+        return self.port + 4
 
     @property
     def url(self) -> str:
@@ -88,7 +110,8 @@ class SiteSettings:
 
     def dump(self) -> str:
         """Serialize the settings as the contents of `site.json`."""
-        return _SITE.dump_json(self, indent=1).decode() + "\n"
+        unused = None if self.cluster else {"cluster"}
+        return _SITE.dump_json(self, indent=1, exclude=unused).decode() + "\n"
 
     @classmethod
     def parse(cls, text: str) -> SiteSettings:

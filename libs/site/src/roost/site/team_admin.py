@@ -8,6 +8,7 @@ from pathlib import Path
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.retained_cleanup import clear_retained, retained_sizes
 from roost.site.broker_folder import BrokerFolder
+from roost.site.cluster.maintenance import connect_for_maintenance
 from roost.site.device_admin import connect_anonymously
 from roost.site.mosquitto_process import running_pid
 from roost.site.secret_files import make_private_folder, write_private
@@ -104,12 +105,17 @@ def _finish_removal(site: BrokerFolder, name: str, store: Callable[[BrokerUsers]
 
 
 def _clear_messages(site: BrokerFolder, name: str) -> None:
-    """Clear a removed team's retained messages, if the broker has a loopback listener."""
+    """Clear a removed team's retained messages, unless Mosquitto has no loopback listener."""
     settings = replace(site.site(), prefix=f"{TEAMS_PREFIX}{name}/")
-    if settings.loopback_port is None:
+    if settings.loopback_port is None and settings.cluster is None:
         return
+    site.close_stale_sessions()
     try:
-        with connect_anonymously(settings) as connection:
+        with (
+            connect_for_maintenance(site, settings.prefix)
+            if settings.cluster
+            else connect_anonymously(settings)
+        ) as connection:
             clear_retained(connection, retained_sizes(connection, ["#"]))
     except RoostError as error:
         raise RoostError(

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
+from roost.site.paths import CLUSTER_KEY
 from roost.site.shared.membership import SERVER, Membership
 from roost.site.state_dir import StateDir
 
@@ -33,7 +34,7 @@ def team_context(state: StateDir, team: str | None) -> Iterator[StateDir]:
 
 
 def shared_site_login(state: StateDir, broker: str | None) -> AbstractContextManager[None]:
-    """Use the operator's credentials on a shared site's server, which has no loopback broker.
+    """Use the operator's credentials where a standby or a cluster rules out a loopback broker.
 
     The user's own choice of a broker or a user takes precedence.
     """
@@ -41,6 +42,10 @@ def shared_site_login(state: StateDir, broker: str | None) -> AbstractContextMan
         return nullcontext()
     member = Membership.read(state.broker)
     is_server = member is not None and member.role == SERVER and member.listen is not None
+    if not is_server and os.access(state.broker / CLUSTER_KEY, os.R_OK):
+        from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - not for plain sites
+
+        is_server = BrokerFolder(state.broker).has_cluster
     return _as_operator(state.broker) if is_server else nullcontext()
 
 

@@ -56,8 +56,10 @@ from roost.supervisor.public_port import (
 from roost.supervisor.remote_access import (
     RemoteAccessSetup,
     enable_remote_access,
+    plan_cluster,
     plan_team_broker,
     remote_access_warning,
+    set_up_cluster_access,
     set_up_team_access,
 )
 from roost.supervisor.site_options import SiteOptions
@@ -169,9 +171,13 @@ class LocalRoost:
             roost = self if shared is None else replace(self, workloads=shared.workloads)
             return LocalRoost._start(roost, out, upstream, shared)
 
+    @property
+    def _has_cluster(self) -> bool:
+        return self.state.site is None and BrokerFolder(self.state.broker).has_cluster
+
     def _join_shared_site(self, out: Reporter, upstream: UpstreamLink) -> SharedSite | None:
         """Join the site in PostgreSQL, or return None if this Roost can have no standby."""
-        if not _is_shared(self.broker, self.listen):
+        if self._has_cluster or not _is_shared(self.broker, self.listen):
             if (url := os.environ.get("ROOST_STORE_URL")) and self.state.site is None:
                 from roost.site.shared.status import require_only_server  # noqa: PLC0415 - a driver
 
@@ -194,13 +200,23 @@ class LocalRoost:
             proplets=self.proplets,
         )
 
+    def _plan_broker(self, upstream: UpstreamLink) -> BrokerLaunchPlan:
+        if self._has_cluster:
+            is_linked = self.upstream != "off" and (self.upstream or upstream.name_and_broker())
+            conflicts = {
+                "--broker": self.broker != "auto",
+                "--listen": self.listen,
+                "--host": self.hosts,
+                "--phones": self.phones,
+                "--upstream": is_linked,
+            }
+            return plan_cluster(self.state.broker, conflicts)
+        if self.state.site is None:
+            return plan_broker(self.broker, self.port, self.state, proplets=self.proplets)
+        return plan_team_broker(self.state.broker)
+
     def _start(self, out: Reporter, upstream: UpstreamLink, shared: SharedSite | None) -> int:
-        if shared is not None:
-            plan = shared.plan
-        elif self.state.site is None:
-            plan = plan_broker(self.broker, self.port, self.state, proplets=self.proplets)
-        else:
-            plan = plan_team_broker(self.state.broker)
+        plan = self._plan_broker(upstream) if shared is None else shared.plan
         upstream.configure(self.upstream, self.site)
         hosted = self._remote_access(plan) if shared is None else shared.access
         last = self.state.read_instance()
@@ -280,6 +296,8 @@ class LocalRoost:
         states = {name: self.state.proplet(name) / "state" for name in self.proplets}
         if self.state.site is not None:
             return set_up_team_access(self.state.broker, self.workloads, states)
+        if self._has_cluster:
+            return set_up_cluster_access(self.state.broker, self.workloads, states)
         if self.listen is None:
             for folder in states.values():
                 SumKeys(
@@ -328,6 +346,9 @@ class LocalRoost:
         services += extra_programs
         preload_modules(module for service in services if (module := service.forked_module))
         names = (["broker"] if broker else []) + [p.name for p in services]
+        address = plan.host, plan.port
+        if has_cluster := self._has_cluster:  # Logins need `join`: it starts first and stops last.
+            broker, address = services.pop(names.index("join")), (site.listen, site.login_port)
         sink = LogSink(self.state.logs, None if out.as_json else sys.stdout, names)
 
         def on_event(event: str, name: str, fields: dict[str, object]) -> None:
@@ -352,12 +373,13 @@ class LocalRoost:
             public_url = self.public.url if self.public else None
             page = [] if listener is None else listener.access_hints(self.state, public_url)
             lines = [format_startup_message(report, plan.url, self.state), *page]
-            if shared is None or hosted is None:  # Mosquitto's clients would need credentials.
+            # Otherwise, Mosquitto's clients would need credentials.
+            if (shared is None or hosted is None) and not has_cluster:
                 lines += format_next_steps(plan, report, self.state)
             out.result({"event": "ready", "dashboard": url, **report}, "\n" + "\n".join(lines))
 
         stop_signal = Supervisor(
-            broker, services, (plan.host, plan.port), sink, on_event=on_event, on_report=on_report
+            broker, services, address, sink, on_event=on_event, on_report=on_report
         ).run()
         return 128 + signal.SIGINT if stop_signal == signal.SIGINT else 0  # as shells expect
 

@@ -132,7 +132,7 @@ def configure_gateway(
     if public.address[1] in (*ports, site.loopback_port):
         raise UsageError(f"Roost already uses port {public.address[1]}: choose another public port")
     local = local_connect_address(site.listen)
-    broker = local if folder.membership is None else site.hosts[0]
+    broker = local if folder.membership is None and site.cluster is None else site.hosts[0]
     external = (paths.certificate, paths.certificate_key) if site.given_certificate else None
     config = GatewayConfig(
         url=public.url,

@@ -1,5 +1,7 @@
 """`roost up --listen`: a local Roost whose broker also accepts remote devices."""
 
+import os
+import socket
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -9,7 +11,7 @@ from pathlib import Path
 from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.manager.binding_layers import BindingLayers
-from roost.site.acl import BRIDGE, SERVICES
+from roost.site.acl import BRIDGE, OPERATOR, SERVICES
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.broker_folder import BrokerFolder
 from roost.site.key_certificate_issuer import certify_local_proplets
@@ -57,6 +59,7 @@ def enable_remote_access(
             "--listen requires a mosquitto started by Roost: the embedded broker has neither TLS "
             "nor an ACL, and Roost cannot configure an external one. Install mosquitto "
             f"(`{install_command()}`), or use `roost broker setup` for one that runs elsewhere. "
+            "For RMQTT or EMQX, see `roost broker cluster`. "
             "For a site with a standby, set ROOST_STORE_URL"
         )
     folder = BrokerFolder(root)
@@ -70,6 +73,49 @@ def enable_remote_access(
     return RemoteAccessSetup(
         site.url, about, _credentials(folder, proplets, now), [join_program(folder)]
     )
+
+
+def plan_cluster(root: Path, conflicts: Mapping[str, object]) -> BrokerLaunchPlan:
+    """Return the connection plan for a site's cluster, which admits nobody before `join` runs.
+
+    Args:
+        root: The broker's folder.
+        conflicts: The value of each option that a cluster rules out, by flag.
+
+    Raises:
+        UsageError: If one of those options is set.
+    """
+    site = BrokerFolder(root).site()
+    if flags := [flag for flag, value in conflicts.items() if value]:
+        raise UsageError(
+            f"this site uses the cluster at {site.url}, so it cannot use {', '.join(flags)}; "
+            "`roost broker cluster` changes its addresses, and with --off returns to Mosquitto"
+        )
+    about = f"broker: the cluster at {site.url}, not started by Roost"
+    return BrokerLaunchPlan(
+        "external", site.operator_url, site.hosts[0], site.people_port, (), about
+    )
+
+
+def set_up_cluster_access(
+    root: Path, workloads: BindingLayers, proplets: Mapping[str, Path]
+) -> RemoteAccessSetup:
+    """Update the accounts of a site on a cluster. The arguments are as for a team."""
+    folder, now = BrokerFolder(root), datetime.now(UTC)
+    builtin = str(workloads.builtin or "")
+    site = replace(folder.site(), workloads=str(workloads.folder), builtin_workloads=builtin)
+    try:
+        for port in (site.join_port, site.login_port):
+            socket.create_server((site.listen, port)).close()
+    except OSError as error:
+        raise NoBroker(
+            f"cannot listen on {site.listen}:{port}: {os.strerror(error.errno or 0)}; free the "
+            "port, or run `roost broker cluster --listen ADDRESS` and update the nodes"
+        ) from error
+    folder.setup(site, now)
+    credentials = _credentials(folder, proplets, now)
+    credentials["readiness"] = folder.read_environment("people", OPERATOR)
+    return RemoteAccessSetup(site.url, _describe_site(site), credentials, [join_program(folder)])
 
 
 def plan_team_broker(root: Path) -> BrokerLaunchPlan:
@@ -145,7 +191,7 @@ def _describe_site(site: SiteSettings) -> str:
         f"remote devices: {site.url}, operators: {site.operator_url}; "
         "`roost proplet invite` enrolls a device"
     )
-    if is_loopback(site.listen):
+    if is_loopback(site.listen) and site.cluster is None:
         text += (
             f"\nOnly this machine can reach {site.listen}. For other devices, use --listen 0.0.0.0"
         )

@@ -1,0 +1,1 @@
+"""A site on an external MQTT cluster, which asks the join server who may connect."""

@@ -1,0 +1,1 @@
+"""Access control on an external MQTT cluster: accounts, client ids and revocation."""
