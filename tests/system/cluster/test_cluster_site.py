@@ -14,6 +14,7 @@ from roost.chassis.transfer.fetcher import publish_all
 from roost.client.mqtt.retained_cleanup import retained_sizes
 from roost.site.broker_folder import BrokerFolder
 from roost.site.cluster.maintenance import connect_for_maintenance
+from roost.site.cluster_access.node_api import node_apis
 from roost.site.state_dir import StateDir
 from safetensors.numpy import load_file
 
@@ -24,6 +25,7 @@ from tests.support.environment import minimal_environment
 from tests.support.loopback_site import DEADLINE_S, eventually
 from tests.support.releases import RELEASES, export_release
 from tests.support.rmqtt import NODES, Cluster
+from tests.support.secured_broker import WORKLOADS
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -118,7 +120,7 @@ def test_secure_aggregation_is_exact_while_each_node_is_killed(site: _Site) -> N
         training = site.training("disturbed", f"disturbed{turn}", rounds=4)
         with command(*training, "--json", "--state", site.state) as experiment:
             assert experiment.stdout is not None
-            next(line for line in experiment.stdout if '"version"' in line)
+            next(line for line in experiment.stdout if f"disturbed{turn}:0001" in line)
             site.cluster.kill(node)
             out = experiment.stdout.read()
         site.cluster.start(node)
@@ -164,6 +166,15 @@ def test_team_is_added_and_removed(site: _Site) -> None:
         eventually(lambda: not retained_sizes(connection, ["#"]))
 
 
+def test_reloaded_bindings_reach_connected_clients(site: _Site) -> None:
+    binding = (WORKLOADS / "word-count.toml").read_text().replace("word", "letter")
+    (site.root / "workloads/letter-count.toml").write_text(binding)
+    site.run("workload", "reload")
+    eventually(lambda: "letters/count" in str(site.cluster.get(1, "routes")))
+    eventually(lambda: site.online() == DEVICES)
+    site.train_new_model("reloaded")
+
+
 def test_doctor_names_outdated_nodes_until_a_renewal_is_applied(site: _Site) -> None:
     site.run("broker", "renew", "--authority")
     assert str(site.run("doctor", code=None)).count("has an outdated certificate") == len(NODES)
@@ -179,10 +190,13 @@ def test_doctor_names_outdated_nodes_until_a_renewal_is_applied(site: _Site) -> 
 
 def test_restored_site_starts_on_the_running_cluster(site: _Site) -> None:
     site.server.close()
+    for node in node_apis(site.folder.paths, site.folder.site()):
+        node.close_session("attic")  # It must keep retrying while no login can be checked.
     site.run("backup", site.root / "backup.tar.gz")
     site.state = site.root / "restored"
     site.run("restore", site.root / "backup.tar.gz")
     site.start()
+    eventually(lambda: site.online() == DEVICES)
     site.train_new_model("restored")
 
 

@@ -78,6 +78,8 @@ def _rmqtt_files(
             "raft_peer_addrs": [f"{peer.number}@{peer.host}:{raft_port}" for peer in nodes],
             "leader_id": 1,
             "raft.grpc_reuseaddr": True,
+            # By default, each filter of a subscription waits 200 ms for a batch to fill.
+            "raft.proposal_batch_size": 1,
         },
     }
     main: dict[str, object] = {
@@ -156,7 +158,7 @@ def _haproxy_config(site: SiteSettings, nodes: Sequence[NodeApi]) -> str:
         "  default-server check inter 1s rise 1 fall 2",
         "listen join",
         f'  bind "{address}:{site.join_port}"',
-        f"  server roost {site.listen}:{site.join_port} port {site.login_port}",
+        f"  server roost {site.listen}:{site.join_port} port {site.login_port} downinter 100ms",
     ]
     for name, port in (("devices", site.port), ("people", site.people_port)):
         lines += [
