@@ -359,7 +359,7 @@ def test_arguments_and_base_model_need_one_review(
     )
     assert tried.code == 0, tried
     assert "ignores rate" in tried.err
-    assert "cannot import huggingface_hub" in tried.out + tried.err  # The owner provides it below.
+    assert "fails without huggingface-hub" in tried.out + tried.err  # The owner provides it below.
     assert (tried.out + tried.err).count("real device") == 1
     start = ("experiment", "start", *real, "--rounds", 1, "--id", "tuned-1")
     assert roost(*start, "--detach", "--", "--lr", 0.5).code == 0
