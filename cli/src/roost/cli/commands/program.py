@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.chassis.secret_arguments import has_secret
 from roost.cli import platform_guards
 from roost.cli.commands import program_files, program_review
 from roost.cli.help_sections import SectionedCommand
@@ -154,15 +155,24 @@ def allow(
     isolated = allowed_programs.isolate_writes_per_device(entry)
     for path in files:
         allowed_programs.allow_program(
-            path, name, isolated if path == call.state.programs else entry
+            path,
+            name,
+            isolated if path == call.state.programs else entry,
+            is_private=path.is_relative_to(call.state.root),
         )
     _wait_until_advertised(call, name, proplet, file)
+    shown = entry.without_secrets()
     call.out.result(
-        {"program": name, "image": f"program:{name}", **entry.model_dump(mode="json"),
+        {"program": name, "image": f"program:{name}", **shown.model_dump(mode="json"),
          "files": list(map(str, files))},
-        f"program:{name} is allowed here: {shlex.join(entry.command)} in {entry.folder} "
+        f"program:{name} is allowed here: {shlex.join(shown.command)} in {entry.folder} "
         f"({', '.join(map(str, files))})",
     )  # fmt: skip
+    if any(map(has_secret, command)):
+        call.out.note(
+            "While the program runs, other users can see its secret in the process list. Pass it "
+            "in a file instead; `roost kafka` has --config FILE"
+        )
     if isolated != entry and call.state.programs in files:
         call.out.note(
             f"Each simulated device on this machine gets a private overlay of "
@@ -268,7 +278,8 @@ def list_(
 
 
 def _rows(file: Path, proplets: str) -> Iterator[dict[str, object]]:
-    for name, entry in allowed_programs.read_programs(file).items():
+    for name, stored in allowed_programs.read_programs(file).items():
+        entry = stored.without_secrets()
         yield {
             "program": name,
             "proplets": proplets,

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import stat
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -28,6 +29,7 @@ from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets
 from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.private_files import write_private
 from roost.site.device.toml_editing import Table, edit_toml, set_table
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
@@ -184,8 +186,11 @@ def _is_training_script(entry: ProgramEntry) -> bool:
     return any(script.is_file() and _TRAIN.encode() in script.read_bytes() for script in scripts)
 
 
-def allow_program(file: Path, name: str, entry: ProgramEntry) -> None:
+def allow_program(file: Path, name: str, entry: ProgramEntry, *, is_private: bool = True) -> None:
     """Add a program to an allowed-programs file, replacing any entry with the same name.
+
+    Clear `is_private` if the proplet may run as an unknown user. The file then stays readable,
+    unless it holds a secret.
 
     Raises:
         UsageError: If the file is invalid or cannot be written.
@@ -198,7 +203,7 @@ def allow_program(file: Path, name: str, entry: ProgramEntry) -> None:
             document["program"][name] = {}
         set_table(document["program"][name], entry.model_dump(mode="json", exclude_defaults=True))
 
-    _edit(file, change)
+    _edit(file, change, is_private=is_private)
 
 
 def forbid_program(file: Path, name: str) -> bool:
@@ -213,13 +218,17 @@ def forbid_program(file: Path, name: str) -> bool:
     return True
 
 
-def _edit(file: Path, change: Callable[[Table], None]) -> None:
+def _edit(file: Path, change: Callable[[Table], None], *, is_private: bool = False) -> None:
     with lock_for_edit(file) as target:
         read_programs(target)
         content = edit_toml(target, change)
         try:
-            parse_programs_file(str(file), content)
-            write_atomic(target, content)
+            entries = parse_programs_file(str(file), content).values()
+            was_private = target.exists() and not target.stat().st_mode & stat.S_IRWXO
+            if is_private or was_private or any(entry.holds_secret() for entry in entries):
+                write_private(target, content)
+            else:
+                write_atomic(target, content)
         except InvalidProgramsFileError as error:
             raise UsageError(str(error)) from error
         except OSError as error:

@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -84,11 +85,24 @@ def _read(path: Path) -> Mapping[str, ProgramEntry]:
     try:
         with path.open("rb") as file:
             content = file.read(MAX_BYTES + 1)
-            world_writable = os.fstat(file.fileno()).st_mode & stat.S_IWOTH
+            mode = os.fstat(file.fileno()).st_mode
     except FileNotFoundError:
         return {}
     if len(content) > MAX_BYTES:
         raise InvalidProgramsFileError(f"{path}: the file is larger than {MAX_BYTES} bytes")
-    if world_writable and sys.platform != "win32":  # Windows sets this bit on every file
+    if mode & stat.S_IWOTH and sys.platform != "win32":  # Windows sets this bit on every file
         raise InvalidProgramsFileError(f"{path}: the file is world-writable; run `chmod o-w` on it")
-    return parse_programs_file(str(path), content)
+    entries = parse_programs_file(str(path), content)
+    is_public = mode & stat.S_IROTH and sys.platform != "win32"
+    if is_public and any(entry.holds_secret() for entry in entries.values()):
+        try:  # An editor or an earlier release wrote the file.
+            path.chmod(mode & stat.S_IRWXU)
+        except OSError:
+            _warn_of_public_secret(path)
+    return entries
+
+
+@cache
+def _warn_of_public_secret(path: Path) -> None:
+    fix = "make the proplet's user its owner, and run `chmod 600` on it"
+    get_logger().warning("programs.secret_exposed", file=str(path), fix=fix)

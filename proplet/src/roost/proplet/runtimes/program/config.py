@@ -13,6 +13,7 @@ from pydantic import (
     ValidationError,
     model_validator,
 )
+from roost.chassis.secret_arguments import HIDDEN, has_secret, hide_secret
 from roost.chassis.toml import InvalidTomlError, find_line, read_toml
 from roost.protocol.task.field_types import EnvName
 from roost.wire.ids import Id
@@ -98,6 +99,20 @@ class ProgramEntry(BaseModel):
                 "a program that runs task-supplied scripts cannot stay loaded; remove `stay`"
             )
         return self
+
+    def without_secrets(self) -> Self:
+        """Return a copy for display, with passwords in its command and environment hidden."""
+        env = {
+            name: HIDDEN if has_secret(f"{name}={value}") else value
+            for name, value in self.env.items()
+        }
+        command = tuple(map(hide_secret, self.command))
+        return self.model_copy(update={"command": command, "env": env})
+
+    def holds_secret(self) -> bool:
+        """Return whether its command or environment contains a password."""
+        variables = (f"{name}={value}" for name, value in self.env.items())
+        return any(map(has_secret, (*self.command, *variables)))
 
 
 class ProjectEntry(ProgramEntry):
