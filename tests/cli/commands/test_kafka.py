@@ -42,6 +42,8 @@ def test_unavailable_kafka_is_retried_but_a_rejection_is_fatal(
     [
         (["copy", "a/#/b", "--topic", "t"], "'a/#/b' is not an MQTT topic filter"),
         (["work", "--node", "n", "--", "pyton", "train.py"], "command not found: 'pyton'"),
+        (["copy", "a", "--topic", "t", "-F", "absent"], "cannot read absent: No such file"),
+        (["copy", "a", "--topic", "t", "--set", "sasl.password:a=b"], "must be NAME=VALUE\n"),
     ],
 )
 def test_invalid_arguments_are_rejected_immediately(
@@ -49,3 +51,15 @@ def test_invalid_arguments_are_rejected_immediately(
 ) -> None:
     assert main(["kafka", said[0], "--servers", "127.0.0.1:9", *said[1:]]) == 2
     assert problem in capsys.readouterr().err
+
+
+def test_options_override_a_properties_file_which_must_be_private(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    call, file = CommandContext(CommandOutput(as_json=False), StateDir.at(tmp_path)), tmp_path / "f"
+    file.write_text("bootstrap.servers=stored\nsasl.username=ann\nsasl.password=hunter")
+    file.chmod(0o644)
+    log = kafka._create_client(call, "n", "given", file, ("sasl.username=bob",))
+    assert (log.servers, log.more) == ("given", {"sasl.username": "bob", "sasl.password": "hunter"})
+    assert "hunter" not in repr(log)
+    assert "world-readable; run `chmod 600`" in capsys.readouterr().err

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
+import stat
+import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from roost.chassis.secret_arguments import has_secret
 from roost.cli import success_messages
 from roost.cli.options import (
     CommandContext,
@@ -34,18 +39,25 @@ def group() -> None:
 _server_options = combine_options(
     click.option(
         "--servers",
-        required=True,
         envvar="ROOST_KAFKA_SERVERS",
         show_envvar=True,
         metavar="HOST:PORT,…",
-        help="Kafka bootstrap servers.",
+        help="Kafka bootstrap servers. Required unless --config sets bootstrap.servers.",
+    ),
+    click.option(
+        "--config",
+        "-F",
+        type=click.Path(path_type=Path, readable=False),
+        metavar="FILE",
+        help="Read librdkafka options, such as sasl.password, from a properties file.",
     ),
     click.option(
         "--set",
         "settings",
         multiple=True,
         metavar="K=V",
-        help="Set a librdkafka option, such as security.protocol=ssl. Can be repeated.",
+        help="Set a librdkafka option, such as security.protocol=ssl, overriding --config. "
+        "Can be repeated.",
     ),
 )
 _topic_options = combine_options(
@@ -54,14 +66,45 @@ _topic_options = combine_options(
 )
 
 
-def _create_client(servers: str, name: str, settings: tuple[str, ...]) -> Kafka:
+def _read_settings(
+    call: CommandContext, config: Path | None, overrides: tuple[str, ...]
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the settings of --config and of --set, and warn if other users can see a secret."""
+    from roost.streaming import kafka_properties  # noqa: PLC0415 - not installed on every device
+
+    if not all(re.match(r"[\w.-]+=", override) for override in overrides):
+        raise UsageError("--set must be NAME=VALUE")  # The text may be a secret.
+    try:
+        stored = {} if config is None else kafka_properties.read_properties(config)
+        given = kafka_properties.translate_jaas(parse_key_values("--set", overrides))
+    except kafka_properties.InvalidPropertiesError as error:
+        raise UsageError(str(error)) from error
+    if any(map(has_secret, overrides)):
+        call.out.note("other users can see --set in the process list; put secrets in --config FILE")
+    is_public = config and sys.platform != "win32" and config.stat().st_mode & stat.S_IROTH
+    if is_public and any(has_secret(f"{name}={value}") for name, value in stored.items()):
+        call.out.note(f"{config} holds a secret but is world-readable; run `chmod 600` on it")
+    return stored, given
+
+
+def _create_client(
+    call: CommandContext,
+    name: str,
+    servers: str | None,
+    config: Path | None,
+    settings: tuple[str, ...],
+) -> Kafka:
     try:
         from roost.streaming.kafka import Kafka  # noqa: PLC0415 - an extra
     except ImportError as error:
         raise UsageError(
             "Kafka support is not installed; run `pip install confluent-kafka`"
         ) from error
-    return Kafka(servers, f"roost-{name}", parse_key_values("--set", settings))
+    stored, given = _read_settings(call, config, settings)
+    stored_servers = stored.pop("bootstrap.servers", stored.pop("metadata.broker.list", None))
+    if not (servers := given.get("bootstrap.servers") or servers or stored_servers):
+        raise UsageError("specify --servers HOST:PORT, or bootstrap.servers in --config FILE")
+    return Kafka(servers, f"roost-{name}", stored | given)
 
 
 def _run_forever(call: CommandContext, log: Kafka, job: Callable[[], None]) -> None:
@@ -94,7 +137,8 @@ def _run_forever(call: CommandContext, log: Kafka, job: Callable[[], None]) -> N
 @with_local_options
 def ask(
     call: CommandContext,
-    servers: str,
+    servers: str | None,
+    config: Path | None,
     settings: tuple[str, ...],
     tasks: str,
     answers: str,
@@ -105,12 +149,11 @@ def ask(
     A proplet runs this command as a program. Allow it with `roost program allow NAME --network
     --stay -- roost kafka ask --servers HOST:PORT`.
     """
-    del call
     if "ROOST_TASK" not in os.environ:
         raise UsageError(
             "this command must be run by a proplet; allow it with `roost program allow`"
         )
-    log = _create_client(servers, f"ask-{node}", settings)
+    log = _create_client(call, f"ask-{node}", servers, config, settings)
     from roost.chassis.program_task_reader import iter_tasks  # noqa: PLC0415
     from roost.streaming.record_log import LogUnavailableError  # noqa: PLC0415
     from roost.streaming.task_delegation import RemoteTaskError, delegate_task  # noqa: PLC0415
@@ -131,7 +174,8 @@ def ask(
 @with_local_options
 def work(
     call: CommandContext,
-    servers: str,
+    servers: str | None,
+    config: Path | None,
     settings: tuple[str, ...],
     tasks: str,
     answers: str,
@@ -145,7 +189,7 @@ def work(
     """
     if shutil.which(command[0]) is None:
         raise UsageError(f"command not found: {command[0]!r}")
-    log = _create_client(servers, f"work-{node}", settings)
+    log = _create_client(call, f"work-{node}", servers, config, settings)
     from roost.streaming.worker import run_worker  # noqa: PLC0415
 
     def on_done(task: str, problem: str | None) -> None:
@@ -153,7 +197,7 @@ def work(
         text = f"{task}: {problem}" if problem else success_messages.KAFKA_TASK(task=task)
         call.out.result(summary, text)
 
-    call.out.note(f"{node} is waiting for tasks on {tasks} at {servers}")
+    call.out.note(f"{node} is waiting for tasks on {tasks} at {log.servers}")
     _run_forever(
         call, log, lambda: run_worker(log, node, (tasks, answers), command, on_done=on_done)
     )
@@ -171,7 +215,8 @@ def work(
 @with_broker_options
 def copy(
     call: CommandContext,
-    servers: str,
+    servers: str | None,
+    config: Path | None,
     settings: tuple[str, ...],
     topic: str,
     name: str | None,
@@ -189,14 +234,14 @@ def copy(
         if problem := find_filter_error(topic_filter):
             raise UsageError(f"{topic_filter!r} is not an MQTT topic filter: {problem}")
     name = name or f"kafka-copy-{topic}"
-    log = _create_client(servers, name, settings)
+    log = _create_client(call, name, servers, config, settings)
     from roost.streaming.mqtt_forwarder import forward_messages  # noqa: PLC0415
 
     with call.connect():
         pass  # Fail early, with a readable error, if the broker is unusable.
     broker = broker_settings(broker=call.broker_url)
 
-    call.out.note(f"copying {', '.join(filters)} to {topic} at {servers}")
+    call.out.note(f"copying {', '.join(filters)} to {topic} at {log.servers}")
     try:
         _run_forever(call, log, lambda: forward_messages(broker, log, name, filters, topic))
     except (BrokerRejectedError, OSError) as error:

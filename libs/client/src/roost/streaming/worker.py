@@ -14,7 +14,7 @@ from typing import Any
 
 from roost.streaming.command_runner import CommandRunner
 from roost.streaming.file_encoding import pack_files, parse_record, unpack_file
-from roost.streaming.record_log import LogUnavailableError, Record, RecordLog
+from roost.streaming.record_log import LogRejectedError, LogUnavailableError, Record, RecordLog
 
 _POLL_INTERVAL_S = 1.0
 _FIELD_TYPES = {"task_id": str | int, "until": float | int, "args": list, "env": dict, "in": dict}
@@ -107,4 +107,7 @@ def _run(
         }
         if failed := command.run_task(paths, left_s):
             return {"failed": failed}
-        return {"out": pack_files(log, (path for path in outputs.iterdir() if path.is_file()))}
+        try:
+            return {"out": pack_files(log, (path for path in outputs.iterdir() if path.is_file()))}
+        except LogRejectedError as problem:
+            return {"failed": f"cannot send the task's outputs: {problem}"}
