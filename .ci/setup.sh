@@ -47,12 +47,17 @@ setup_python() {
 # Debian 12's Node is too old to build the web pages.
 has_recent_node() { has npm && printf 'v20.19\n%s\n' "$(node --version)" | sort --version-sort -C; }
 
+install_servers() {
+    apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
+        iproute2 ivy libc6-dev mosquitto mosquitto-clients nginx pgbouncer postgresql procps \
+        prometheus squid-openssl systemd webkit2gtk-driver xvfb zbar-tools
+    "$PYTHON" examples/edge-fog-cloud/local_kafka.py
+}
+
 install_test_dependencies() {
     need_micromamba
     setup_python
-    apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
-        iproute2 libc6-dev mosquitto mosquitto-clients nginx pgbouncer postgresql procps \
-        prometheus squid-openssl systemd webkit2gtk-driver xvfb zbar-tools &
+    install_servers &
     local apt=$!
     target frameworks --quiet
     target servers seaweedfs kubernetes-helm

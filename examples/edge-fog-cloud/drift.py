@@ -10,10 +10,10 @@ import json
 from functools import reduce
 from pathlib import Path
 
-from confluent_kafka import Producer
-from fog import read, start_spark
+from fog import prepare_checkpoint, read, start_spark
 from pyspark.sql import DataFrame
 from pyspark.sql.functions import avg, col, count, explode, expr, from_json, stddev, window
+from roost.streaming.kafka import Kafka
 
 BASELINE_WINDOWS = 5
 """The number of initial windows that form the baseline."""
@@ -76,16 +76,13 @@ def main():
     parser.add_argument("topics", nargs="+")
     args = parser.parse_args()
     args.folder.mkdir(parents=True, exist_ok=True)
-    drift, producer = (
-        Drift(args.folder / "usual.json"),
-        Producer({"bootstrap.servers": args.servers}),
-    )
+    drift, log = Drift(args.folder / "usual.json"), Kafka(args.servers, "drift")
+    log.ensure_topic("drift")
 
     def report(frame, _batch):
         for finding in drift.detect(frame.collect()):
             print(json.dumps(finding), flush=True)
-            producer.produce("drift", json.dumps(finding), finding["source"])
-        producer.flush()
+            log.send("drift", [(finding["source"], json.dumps(finding).encode())])
 
     spark = start_spark()
     topics = [read(spark, args.servers, topic) for topic in args.topics]
@@ -95,7 +92,8 @@ def main():
         .foreachBatch(report)
         .trigger(processingTime="2 seconds")
     )
-    stream.option("checkpointLocation", str(args.folder / "checkpoints")).start().awaitTermination()
+    checkpoint = prepare_checkpoint(args.folder)
+    stream.option("checkpointLocation", str(checkpoint)).start().awaitTermination()
 
 
 if __name__ == "__main__":

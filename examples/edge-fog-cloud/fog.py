@@ -7,32 +7,41 @@ and publishes the weights on `model-weights`.
 import argparse
 import json
 import os
+import sys
 import threading
 import time
 import traceback
 from pathlib import Path
 
 import detector
-import kafka_source
+import pyspark
+from java_runtime import QUICK_START, download
 from node import SAMPLES_PER_UPDATE, Node
 from pyspark.sql import SparkSession
 from pyspark.sql.functions import col, from_json, timestamp_seconds
 from roost.streaming.kafka import Kafka
 
 READING = "id long, at double, temperature double, vibration double"
-QUICK_START = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-"""JVM options that halve the startup work. They do not suit streams that saturate a core."""
 CHECKPOINTS = (
     "org.apache.spark.sql.execution.streaming.checkpointing.FileSystemBasedCheckpointFileManager"
 )
 """Spark's default checkpoint manager spawns about 20 processes per batch to resolve symlinks."""
 
 
+def download_connector():
+    """Return the class path of Spark's Kafka connector, without the libraries that PySpark has."""
+    return download(
+        f"org.apache.spark:spark-sql-kafka-0-10_2.13:{pyspark.__version__}",
+        exclude=("org.apache.hadoop", "org.scala-lang", "org.slf4j", "org.xerial.snappy"),
+    )
+
+
 def start_spark():
     """Return a single-core Spark session bound to loopback."""
     spark = (
         SparkSession.builder.master("local[1]")
-        .config("spark.driver.extraJavaOptions", QUICK_START)
+        .config("spark.driver.extraJavaOptions", " ".join(QUICK_START))
+        .config("spark.driver.extraClassPath", download_connector())
         .config("spark.sql.shuffle.partitions", 1)
         .config("spark.sql.streaming.checkpointFileManagerClass", CHECKPOINTS)
         .config("spark.driver.host", "127.0.0.1")
@@ -46,12 +55,27 @@ def start_spark():
     return spark
 
 
-def read(spark, servers, topic, source="topic"):
-    """Return a streaming DataFrame of a topic's records."""
-    if source == "topic":
-        return kafka_source.read(spark, servers, topic)
-    stream = spark.readStream.format(source).option("kafka.bootstrap.servers", servers)
-    return stream.option("subscribe", topic).option("startingOffsets", "earliest").load()
+def read(spark, servers, topic):
+    """Return a streaming DataFrame of a topic's records, creating the topic if necessary."""
+    Kafka(servers, "spark").ensure_topic(topic)
+    return (
+        spark.readStream.format("kafka")
+        .option("kafka.bootstrap.servers", servers)
+        .option("subscribe", topic)
+        .option("startingOffsets", "earliest")
+        .option("maxOffsetsPerTrigger", 50_000)
+        .option("failOnDataLoss", "false")  # Readings may expire while a node is offline.
+        .load()
+    )
+
+
+def prepare_checkpoint(folder):
+    """Return Spark's checkpoint folder, after moving away one that the connector did not write."""
+    checkpoint = folder / "checkpoints"
+    if any(checkpoint.glob("offsets/[0-9]*")) and not (checkpoint / "sources/0/0").exists():
+        checkpoint.rename(folder / "checkpoints.old")
+        print(f"{checkpoint} is from an earlier release; rereading the stream", file=sys.stderr)
+    return checkpoint
 
 
 def clean(records):
@@ -69,18 +93,21 @@ def main():
     parser.add_argument("--servers", required=True)
     parser.add_argument("--node", required=True, help="1 or 2")
     parser.add_argument("--folder", required=True, type=Path, help="checkpoint folder")
-    parser.add_argument("--source", default="topic", help="`kafka` uses Spark's connector")
+    parser.add_argument("--source", help=argparse.SUPPRESS)  # Earlier releases had two sources.
     args = parser.parse_args()
     args.folder.mkdir(parents=True, exist_ok=True)
     node, name = Node(args.folder), f"fog-{args.node}"
+    checkpoint = prepare_checkpoint(args.folder)
+    if not checkpoint.exists():
+        node.batch = -1  # Spark numbers its batches from 0 again.
 
     def learn(frame, batch):
         node.learn([(row.temperature, row.vibration) for row in frame.collect()], batch)
 
     topic = f"sensor-data-node-{args.node}"
-    readings = clean(read(start_spark(), args.servers, topic, args.source))
+    readings = clean(read(start_spark(), args.servers, topic))
     stream = readings.writeStream.foreachBatch(learn).trigger(processingTime="2 seconds")
-    stream = stream.option("checkpointLocation", str(args.folder / "checkpoints"))
+    stream = stream.option("checkpointLocation", str(checkpoint))
     run_in_background(stream.start().awaitTermination)
     print(f"{name} is training", flush=True)
 

@@ -8,6 +8,7 @@ from itertools import count
 
 from confluent_kafka import Producer
 from detector import readings
+from roost.streaming.kafka import Kafka
 
 RANGES = {"1": (0.0, 0.6), "2": (0.4, 1.0)}
 """The machines of one hall are colder than those of the other."""
@@ -17,6 +18,8 @@ BUFFERED = 500
 
 def main(servers):
     """Send readings until terminated."""
+    for node in RANGES:
+        Kafka(servers, "sensors").ensure_topic(f"sensor-data-node-{node}")
     producer = Producer({"bootstrap.servers": servers, "linger.ms": 100})
     rng = random.Random(7)
     streams = {node: readings(f"hall {node}", *between) for node, between in RANGES.items()}

@@ -5,6 +5,7 @@ import importlib
 import importlib.util
 import json
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -16,10 +17,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 from urllib.request import urlopen
 
+import numpy as np
 import pytest
 
+from tests.support.kafka import kafka_cluster
 from tests.support.ports import free_port
 
 HERE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
@@ -89,6 +93,18 @@ def test_missing_or_old_java_is_reported_with_the_install_command(
     assert cure in done.stderr
 
 
+@pytest.mark.parametrize(
+    ("model", "message"), [(None, "3 rounds in a row failed"), ("v1", "8 rounds in a row missed")]
+)
+def test_repeated_failures_stop_the_example(model: str | None, message: str) -> None:
+    roost = Mock()
+    outcome = Mock(model_topic=model, duration_s=1.0, verdicts={"proplet-2": "late"})
+    roost.rounds.watch.side_effect = [[outcome]] * 8
+    roost.models.pull.return_value = {"w": np.zeros((1, 9)), "b": np.zeros(1)}
+    with pytest.raises(SystemExit, match=message):
+        runpy.run_path(str(HERE / "run.py"))["train"](roost, [Mock(), Mock()], 4, 2, Mock())
+
+
 TELEMETRY = """
 import datetime, json, pathlib, drift
 spark = drift.start_spark()
@@ -133,6 +149,16 @@ def folder() -> Iterator[Path]:
         yield Path(name)
 
 
+@pytest.fixture(params=["three-nodes", "own-kafka"])
+def options(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[str]]:
+    """Provide the options for a running cluster, or none, so that the example starts Kafka."""
+    if request.param == "own-kafka":
+        yield []
+        return
+    with kafka_cluster(tmp_path, nodes=3) as servers:
+        yield ["--servers", servers]
+
+
 def three_rounds(page: str) -> Any:
     """The model's curve on Roost's page, which hears of the third round perhaps a moment later."""
     deadline, pause = time.monotonic() + 60, threading.Event()
@@ -147,11 +173,13 @@ def three_rounds(page: str) -> Any:
 @pytest.mark.slow
 @pytest.mark.thorough
 @NEEDS_SPARK
-def test_training_converges_when_a_node_is_killed_and_restarted(folder: Path) -> None:
+def test_training_converges_when_a_node_is_killed_and_restarted(
+    folder: Path, options: list[str]
+) -> None:
     told, curve = [], {}
     with subprocess.Popen(
         # `timeout` lets it end what it started, which would outlive a process that is killed.
-        ["timeout", "900", *RUN],
+        ["timeout", "900", *RUN, *options],
         cwd=folder,
         env={**os.environ, "ROOST_DASHBOARD_PORT": str(free_port())},
         stdout=subprocess.PIPE,
@@ -159,6 +187,7 @@ def test_training_converges_when_a_node_is_killed_and_restarted(folder: Path) ->
     ) as run:
         assert run.stdout is not None
         for line in run.stdout:
+            sys.stdout.write(line)
             told.append(line.strip())
             if told[-1] == BACK:
                 page = next(each for each in told if "dashboard:" in each).split()[-1]
@@ -170,4 +199,5 @@ def test_training_converges_when_a_node_is_killed_and_restarted(folder: Path) ->
     assert curve["loss"][2] < curve["loss"][1] < curve["loss"][0]
     rows = list(csv.DictReader((folder / "edge-fog-cloud/loss.csv").read_text().splitlines()))
     last, *alone = rows[-3:]
+    assert float(last["faults found"]) > 0.95
     assert float(last["false alarms"]) < 0.1 < min(float(each["false alarms"]) for each in alone)

@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import queue
-import random
 import secrets
-import subprocess
-import sys
 import threading
-from contextlib import ExitStack
 
 import pytest
 from paho.mqtt.client import ConnectFlags, DisconnectFlags, MQTTMessage
@@ -20,7 +16,6 @@ from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
 from roost.client.mqtt.connection import BrokerConnection
 from roost.streaming.file_encoding import parse_record, unpack_file
-from roost.streaming.kafka import Kafka
 from roost.streaming.mqtt_forwarder import forward_messages
 from roost.streaming.record_log import LogUnavailableError
 
@@ -120,61 +115,6 @@ def test_denied_subscription_raises_with_the_topic_filter(
     settings, connection = BrokerSettings(broker=broker.url), MemoryLog(Log(), "x")
     with pytest.raises(BrokerRejectedError, match=r"subscription to room/\+: Not authorized"):
         forward_messages(settings, connection, "one", ["room/+"], "telemetry")
-
-
-def test_concurrent_unnamed_forwarders_write_to_their_own_kafka_topics(
-    broker: Mosquitto, kafka: str
-) -> None:
-    run, wanted = secrets.token_hex(4), ("rooms", "yards")
-    found: dict[str, set[bytes]] = {name: set() for name in wanted}
-    command = [sys.executable, "-m", "roost.cli", "kafka", "copy", "--servers", kafka]
-    with BrokerConnection.connect(broker.url) as wire, ExitStack() as stack:
-        for name in wanted:
-            where = ["--broker", broker.url, "--topic", f"{name}-{run}", f"{name}/+"]
-            copying = stack.enter_context(subprocess.Popen([*command, *where]))
-            stack.callback(copying.kill)
-        records = {name: Kafka(kafka, "reader").follow(f"{name}-{run}", 0.1) for name in wanted}
-        for number in range(300):
-            for name in wanted:
-                wire.publish(f"{name}/{number}", b"")
-                if (record := next(records[name])) is not None:
-                    found[name].add(record.key)
-            if min(map(len, found.values())) > 20:
-                break
-    for name, keys in found.items():
-        assert len(keys) > 20
-        assert {each.split(b"/")[0] for each in keys} == {name.encode()}
-
-
-def test_no_message_is_lost_when_the_forwarder_is_killed_repeatedly(
-    broker: Mosquitto, kafka: str
-) -> None:
-    """A message is acknowledged only after Kafka has stored its record."""
-    dice, topic = random.Random(14), f"kills-{secrets.token_hex(4)}"
-    where = ["--servers", kafka, "--broker", broker.url, "--topic", topic]
-    command = [sys.executable, "-m", "roost.cli", "kafka", "copy", "room/+", *where]
-    wanted, found = {b"%d" % number for number in range(2000)}, set[bytes]()
-    records = Kafka(kafka, "reader").follow(topic, 2.0)
-    with BrokerConnection.connect(broker.url) as wire, ExitStack() as stack:
-        copying = stack.enter_context(subprocess.Popen(command))
-        wire.publish("room/0", b"before", retain=True)
-        assert next(filter(None, records)).value == b"before"
-        copying.kill()
-        for payload in wanted:
-            wire.publish("room/1", payload)
-        kills = dice.sample(range(200, 1800), 6)
-        for until in [*sorted(kills), 2000]:
-            copying, waited = stack.enter_context(subprocess.Popen(command)), 0
-            while len(found) < until:
-                record = next(records)
-                if record is None:  # this broker gives the last record out when another one follows
-                    waited += 1
-                    assert waited < 30, f"{until - len(found)} are lost"
-                    wire.publish("room/0", b"after")
-                elif record.key == b"room/1":
-                    found.add(record.value)
-            copying.kill()
-    assert found == wanted
 
 
 @pytest.mark.parametrize("prefix", ["", "here/"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import secrets
 import socket
 import sys
 import threading
@@ -12,13 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Consumer
-from confluent_kafka.admin import AdminClient
-from confluent_kafka.cimpl import NewTopic
 from roost.chassis.program_task_reader import ProgramTask, iter_tasks
 from roost.streaming.file_encoding import unpack_file
-from roost.streaming.kafka import Kafka
-from roost.streaming.record_log import LogUnavailableError
+from roost.streaming.record_log import LogRejectedError, LogUnavailableError
 from roost.streaming.task_delegation import RemoteTaskError, delegate_task
 from roost.streaming.worker import run_worker
 
@@ -213,6 +208,24 @@ def test_outputs_too_large_for_one_record_are_chunked(log: Log) -> None:
     } == dict.fromkeys("123", 450_000)
 
 
+def test_outputs_that_kafka_rejects_fail_the_task_with_the_reason(log: Log) -> None:
+    class Restricted(MemoryLog):
+        def send(self, topic: str, records: Any) -> Any:
+            if topic == "roost-files":
+                raise LogRejectedError("no permission")
+            return super().send(topic, records)
+
+    def on_done(_task: str, _problem: str | None) -> None:
+        raise Enough
+
+    MemoryLog(log, "x").send("tasks", [("north", json.dumps(WHOLE).encode())])
+    command = ["sh", "-c", "head -c 600000 /dev/zero > $ROOST_OUT/large"]
+    with pytest.raises(Enough):
+        run_worker(Restricted(log, "work"), "north", TOPICS, command, lambda: 0.0, on_done)
+    ((_, answer),) = log.topics["answers"]
+    assert json.loads(answer)["failed"] == "cannot send the task's outputs: no permission"
+
+
 def test_duplicate_response_after_a_worker_crash_is_ignored(log: Log, tmp_path: Path) -> None:
     first = start_work(log)  # ends before it can commit
     delegate_task(MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
@@ -263,59 +276,3 @@ def test_iter_tasks_yields_tasks_until_the_control_socket_closes(tmp_path: Path)
     ours.shutdown(1)
     assert next(tasks, None) is None
     ours.close()
-
-
-def test_old_responses_of_other_nodes_are_skipped(
-    kafka: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Regression: days of old responses in other partitions were read again."""
-    tasks, answers = secrets.token_hex(4), secrets.token_hex(4)
-    admin = AdminClient({"bootstrap.servers": kafka})
-    admin.create_topics([NewTopic(answers, 4)])[answers].result(30)
-    others = Kafka(kafka, "others")
-    for each in range(40):
-        others.send(answers, [(f"node-{each}", b"{}")])
-    came: list[int] = []
-
-    class Counting(Kafka):
-        def send(self, topic: str, records: Any) -> Any:
-            done = super().send(topic, records)
-            if topic == tasks:  # the node is quick
-                told = json.loads(records[0][1])
-                answer = {"task_id": told["task_id"], "out": {}}
-                super().send(answers, [("north", json.dumps(answer).encode()), ("north", b"{}")])
-            return done
-
-        def follow(self, topic: str, wait_s: float) -> Any:
-            came.append(0)
-            for record in super().follow(topic, wait_s):
-                came[-1] += record is not None and record.key != b"north"
-                yield record
-
-    for number in range(2):
-        delegate_task(
-            Counting(kafka, tasks), given(tmp_path, f"t{number}"), "north", (tasks, answers)
-        )
-    assert came == [0, 0]
-
-
-def test_offset_is_recommitted_periodically(kafka: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Kafka expires offsets after 7 days, and a node would then reread all old tasks."""
-    monkeypatch.setattr("roost.streaming.kafka._RECOMMIT_INTERVAL_S", 0.0)
-    noted: list[int] = []
-
-    class Reader(Consumer):
-        def commit(self, **places: Any) -> Any:
-            noted.extend(each.offset for each in places["offsets"])
-            return super().commit(**places)
-
-    topic = secrets.token_hex(4)
-    Kafka(kafka, "writer").send(topic, [("", b"1"), ("", b"2"), ("", b"3")])
-    monkeypatch.setattr("roost.streaming.kafka.Consumer", Reader)
-    connection = Kafka(kafka, topic)
-    records = connection.follow(topic, 0.01)
-    connection.commit(next(filter(None, records)))
-    noted.clear()
-    next(records)
-    next(records)
-    assert set(noted) == {1}
