@@ -188,7 +188,7 @@ def _show_plan(call: CommandContext, version: Version, approval: Approval) -> st
     """Print the plan that an approval installs, and return its digest, or None without a plan.
 
     Raises:
-        click.Abort: If it differs from the review's, and the owner declines it at a terminal.
+        click.Abort: If it adds to the review's plan, and the owner declines it at a terminal.
     """
     if not version.read().manifest.requirements:
         return None
@@ -199,12 +199,14 @@ def _show_plan(call: CommandContext, version: Version, approval: Approval) -> st
     if proposal and not proposal.plan:  # The installation reports it, also to the author.
         return None
     call.out.note("\n".join(_format_proposal(version, proposal, full=proposal is not reviewed)))
-    digest = proposal.plan.digest if proposal and proposal.plan else None
-    if reviewed and reviewed.plan and reviewed.plan.digest != digest:
-        call.out.note("With these options, the review's list of packages does not apply.")
+    if not (proposal and proposal.plan):
+        return None
+    wheels = {package.requirement for package in proposal.plan.packages}
+    if reviewed and reviewed.plan and not wheels.issubset(reviewed.plan.requirements):
+        call.out.note("These options install packages that the review did not show.")
         if sys.stdin.isatty() and not call.out.as_json:
             click.confirm("Approve?", abort=True, err=True)
-    return digest
+    return proposal.plan.digest
 
 
 def _note_late_plan(call: CommandContext, version: Version) -> None:
