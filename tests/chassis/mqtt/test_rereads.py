@@ -149,3 +149,14 @@ def test_few_filters_linger_and_none_that_overlaps_a_filter_in_use():
     assert client.sent[len(names) :] == [("unsubscribe", names[0])]
     client.add("states/+")
     assert [name for action, name in client.sent if action == "unsubscribe"] == names
+
+
+def test_a_temporarily_failed_subscription_is_retried_with_backoff():
+    client = Client(is_command=False)
+    client.subscriptions.add(["state", "denied", "removed"], HANDLER, SubscribeOptions(1))
+    client.subscriptions.remove(["removed"])
+    for delay_s in (1, 2, 4):
+        client.subscriptions.on_suback(client.unanswered.pop(), ["denied"], ["state", "removed"])
+        assert client.wait(delay_s - 1) == []
+        assert client.wait(1, is_answered=False) == [("read", "state")]
+    assert client.wait(3600) == [("restore", "state"), ("read", "state")] * 2

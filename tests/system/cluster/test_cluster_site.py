@@ -68,7 +68,7 @@ class _Site:
 
     def online(self, *team: str) -> list[str]:
         rows = self.run("proplet", "list", *team)
-        return [row["proplet"] for row in rows if row["status"] == "online"]
+        return [row["proplet"] for row in rows if row.get("status") == "online"]
 
     def training(self, model: str, experiment: str, rounds: int = 1) -> tuple[object, ...]:
         return (
@@ -135,7 +135,7 @@ def test_people_use_their_own_logins(site: _Site) -> None:
         site.run("user", "add", role, "--role", role)
         env = minimal_environment() | site.folder.read_environment("people", role)
         assert "people" in str(run(*arguments, env=env))
-        assert set(DEVICES) <= {row["proplet"] for row in run("proplet", "list", env=env)}
+        assert set(DEVICES) <= {row.get("proplet") for row in run("proplet", "list", env=env)}
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -21,6 +21,7 @@ from typing import Final, TypeAlias
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.mqtt.rereads import RereadSchedule
 from roost.chassis.mqtt.stale_retained import StaleRetainedFilter
+from roost.chassis.mqtt.subscription_retries import SubscriptionRetries
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.topic_syntax import overlaps
@@ -68,6 +69,7 @@ class Subscriptions:
         self._opened_at = 0.0
         self._clock = clock
         self._rereads = RereadSchedule()
+        self._retries = SubscriptionRetries()
         self._lingering: dict[str, float] = {}
         self._lingers = False
 
@@ -138,12 +140,13 @@ class Subscriptions:
     def tick(self) -> None:
         """Send the repetitions and removals that are due. Call this about once a second."""
         now = self._clock()
-        if now < self._rereads.due_at and not self._lingering:
+        if now < self._rereads.due_at and not self._lingering and not self._retries.failed:
             return
         with self._lock:
             if not self._open:
                 return
             self._release([name for name, until in self._lingering.items() if until <= now])
+            self._join(self._retries.take_due(now, self._wanted))
             if now >= self._rereads.due_at:
                 self._join(self._rereads.take_due(now), retained=False)
 
@@ -180,14 +183,18 @@ class Subscriptions:
         with self._lock:
             return self._joining.get(mid, ())
 
-    def on_suback(self, mid: int, refused: Iterable[str] = ()) -> None:
-        """Record the broker's response to a SUBSCRIBE, given the filters that it refused."""
+    def on_suback(self, mid: int, refused: Iterable[str] = (), failed: Sequence[str] = ()) -> None:
+        """Record a SUBACK, given the filters that were refused and those to try again."""
         with self._lock:
             self._rereads.stop(refused)
             now = self._clock()
-            due = [
-                name for name in self._joining.pop(mid, ()) if self._rereads.acknowledge(name, now)
-            ]
+            due = []
+            for name in self._joining.pop(mid, ()):
+                self._retries.record(name, now, has_failed=name in failed)
+                if name in failed:
+                    self._rereads.expect_repetition(name)
+                elif self._rereads.acknowledge(name, now):
+                    due.append(name)
             # A wildcard's retained messages could reach a handler that has not requested any.
             self._join(
                 [name for name in due if not (_has_wildcard(name) and self._overlapping(name))]

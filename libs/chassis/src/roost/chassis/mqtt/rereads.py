@@ -111,6 +111,11 @@ class RereadSchedule:
             if subscription := self._subscriptions.get(name):
                 subscription.was_reread = False
 
+    def expect_repetition(self, name: str) -> None:
+        """Recognize the retained messages that the retry of a failed repetition delivers again."""
+        if (subscription := self._subscriptions.get(name)) and subscription.seen:
+            subscription.was_reread = True
+
     def take_due(self, now: float) -> list[str]:
         """Return the filters to subscribe to again now, without their retained messages."""
         names = []

@@ -42,6 +42,7 @@ from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
 from roost.chassis.mqtt.redacted_copies import make_redacted_copy
 from roost.chassis.mqtt.session_base import SessionBase
+from roost.chassis.mqtt.subscription_retries import UNSPECIFIED_ERROR
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
@@ -357,13 +358,17 @@ class Session(SessionBase):
         reasons: list[ReasonCode],
         _properties: Properties | None,
     ) -> None:
-        refused = []
+        refused, failed = [], []
         for topic, reason in zip(self._subscriptions.pending_filters(mid), reasons, strict=False):
-            if reason.is_failure:
+            if reason.value == UNSPECIFIED_ERROR:
+                self._log.warning("subscription.failed", topic=topic, reason=str(reason))
+                self.on_forbidden(topic, str(reason))
+                failed.append(topic)
+            elif reason.is_failure:
                 self._log.error("subscription.refused", topic=topic, reason=str(reason))
                 self.on_forbidden(topic, str(reason))
                 refused.append(topic)
         self._initial_subscribes.discard(mid)
         if not self._initial_subscribes:
             self._client.release_messages()
-        self._subscriptions.on_suback(mid, refused)
+        self._subscriptions.on_suback(mid, refused, failed)

@@ -86,7 +86,9 @@ def _probe(
     try:
         if (fatal := _probe_retained(connection, settings, retained)) is not None:
             return [fatal]
-        missing = [] if connection.collect(retained.replace("/launch", "/+")) else [NO_WILDCARDS]
+        # A cluster denies any filter that is wider than the operator's permissions.
+        filters = (LAUNCH_REPLY.filter, retained.replace("/launch", "/+"))
+        missing = [] if any(map(connection.collect, filters)) else [NO_WILDCARDS]
         if lists_many and not missing:
             missing += limit_probe.probe_wildcard_cap(connection)
         missing += _probe_dots(connection, retained, LAUNCH_REPLY.format(client=f"{client}.dot"))

@@ -79,13 +79,19 @@ def _rmqtt_files(
             "leader_id": 1,
             "raft.grpc_reuseaddr": True,
             # By default, each filter of a subscription waits 200 ms for a batch to fill.
-            "raft.proposal_batch_size": 1,
+            "raft.proposal_batch_timeout": "5ms",
+            "raft.proposal_batch_size": 500,
+            "raft.heartbeat": "10ms",  # The length of a tick, which also flushes a batch.
+            "raft.heartbeat_tick": 20,
+            "raft.election_tick": 150,
         },
     }
     main: dict[str, object] = {
         "node.id": node.number,
         "node.busy.check_enable": False,
         "rpc.server_addr": f"{node.host}:{grpc_port}",
+        # By default, peers withhold messages from a restarted node for up to 30 s.
+        "circuit_breaker.wait_duration_in_open": "500ms",
         "log.to": "console",
         "log.level": "info",
         "plugins.dir": "plugins",
