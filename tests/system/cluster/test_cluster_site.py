@@ -3,7 +3,7 @@
 import json
 import shutil
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
+from roost.client.errors import NoBroker
 from roost.client.mqtt.retained_cleanup import retained_sizes
 from roost.site.broker_folder import BrokerFolder
 from roost.site.cluster.maintenance import connect_for_maintenance
@@ -61,6 +62,19 @@ class _Site:
     def run(self, *args: object, code: int | None = 0) -> list[dict[str, Any]]:
         return run(*args, "--state", self.state, code=code, cwd=self.root)
 
+    def restart_node(self, node: int) -> None:
+        """Start a killed node, and wait until the balancer sends clients to it."""
+        self.cluster.leader()
+        self.cluster.start(node)
+        api = node_apis(self.folder.paths, self.folder.site())[node - 1]
+
+        def is_used() -> bool:
+            with suppress(NoBroker), connect_for_maintenance(self.folder, "") as connection:
+                return connection.session.client_id in api.sessions()
+            return False
+
+        eventually(is_used)
+
     def enroll(self, name: str, *team: str) -> Path:
         line = self.run("proplet", "invite", "--name", name, *team)[-1]["line"]
         run("proplet", "join", line, "--dir", self.root / name)
@@ -82,6 +96,7 @@ class _Site:
 
     def tensors(self, model: str) -> dict[str, bytes]:
         file = self.root / f"{model}.safetensors"
+        file.unlink(missing_ok=True)
         self.run("model", "pull", "--name", model, "-o", file)
         return {name: tensor.tobytes() for name, tensor in load_file(file).items()}
 
@@ -115,6 +130,8 @@ def test_secure_aggregation_is_exact_while_each_node_is_killed(site: _Site) -> N
         site.run("model", "init", "--name", model, *MODEL)
     for turn in range(len(NODES)):
         site.run(*site.training("calm", f"calm{turn}", rounds=4))
+    site.run("model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,20000,10")
+    large = site.tensors("large")
     leader = site.cluster.leader()
     for turn, node in enumerate([leader, *(node for node in NODES if node != leader)]):
         training = site.training("disturbed", f"disturbed{turn}", rounds=4)
@@ -123,9 +140,10 @@ def test_secure_aggregation_is_exact_while_each_node_is_killed(site: _Site) -> N
             next(line for line in experiment.stdout if f"disturbed{turn}:0001" in line)
             site.cluster.kill(node)
             out = experiment.stdout.read()
-        site.cluster.start(node)
+        site.restart_node(node)
         assert experiment.returncode == 0, out
     assert site.tensors("disturbed") == site.tensors("calm")
+    assert site.tensors("large") == large
 
 
 def test_people_use_their_own_logins(site: _Site) -> None:
@@ -168,6 +186,7 @@ def test_team_is_added_and_removed(site: _Site) -> None:
 
 def test_reloaded_bindings_reach_connected_clients(site: _Site) -> None:
     binding = (WORKLOADS / "word-count.toml").read_text().replace("word", "letter")
+    binding += '[[forward]]\nfrom = "letters/+/counts"\nto = "letters/all"\n'
     (site.root / "workloads/letter-count.toml").write_text(binding)
     site.run("workload", "reload")
     eventually(lambda: "letters/count" in str(site.cluster.get(1, "routes")))
@@ -176,13 +195,12 @@ def test_reloaded_bindings_reach_connected_clients(site: _Site) -> None:
 
 
 def test_doctor_names_outdated_nodes_until_a_renewal_is_applied(site: _Site) -> None:
-    site.run("broker", "renew", "--authority")
+    site.run("broker", "renew")
     assert str(site.run("doctor", code=None)).count("has an outdated certificate") == len(NODES)
     site.run("broker", "cluster")
     for node in NODES:
         site.cluster.kill(node)
-        site.cluster.leader()
-        site.cluster.start(node)
+        site.restart_node(node)
     eventually(lambda: site.online() == DEVICES)
     site.train_new_model("renewed")
     assert "cluster node" not in str(site.run("doctor"))

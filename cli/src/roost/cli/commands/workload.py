@@ -1,5 +1,6 @@
 """`roost workload`: check, reload and list the manager's workload bindings."""
 
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -178,6 +179,9 @@ def reload(call: CommandContext, settle_s: int) -> int:
     if broker.exists:  # A new version needs its topics as soon as it starts.
         with suppress(UsageError):  # The manager reports invalid bindings.
             broker.update_service_topics({})
+            if broker.has_cluster:  # It checks the manager's new subscriptions only once.
+                broker.regenerate_acl()
+                _await_manager(call)
     request = ReloadWorkloads(reload_id=generate_id("reload"))
     with call.connect() as connection:
         connection.subscribe(WORKLOADS_STATE.template)
@@ -209,6 +213,16 @@ def reload(call: CommandContext, settle_s: int) -> int:
     for result in results:
         call.out.note(format_service_result(*result))
     return int(any(has_failed(*result) for result in results))
+
+
+def _await_manager(call: CommandContext) -> None:
+    """Wait until the manager has reconnected with its new permissions, or for the timeout."""
+    from roost.site.broker.external_broker_checks import ping_services  # noqa: PLC0415 - rare
+
+    deadline = time.monotonic() + call.timeout_s
+    with call.connect() as connection:
+        while not ping_services(connection, ["manager"]) and time.monotonic() < deadline:
+            continue
 
 
 def _show_folders(call: CommandContext, state: WorkloadsState) -> None:

@@ -173,6 +173,7 @@ def _haproxy_config(site: SiteSettings, nodes: Sequence[NodeApi]) -> str:
             "  balance roundrobin",
             "  # A device retries a closed connection, but treats a denied login as a revocation.",
             "  tcp-request connection reject if { nbsrv(join) eq 0 }",
-            *(f"  server node-{node.number} {node.host}:{port}" for node in nodes),
+            "  # A restarted node listens before it has copied the retained messages.",
+            *(f"  server node-{node.number} {node.host}:{port} rise 10" for node in nodes),
         ]
     return _HEADER + "\n".join(lines) + "\n"
