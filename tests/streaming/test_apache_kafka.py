@@ -321,6 +321,8 @@ def test_missing_topic_and_group_permissions_are_named(kafka: SecuredKafka) -> N
     for topic in ("readonly", "hidden"):
         with pytest.raises(LogRejectedError, match=f"'{topic}': user 'south' needs the Write"):
             log.send(topic, [("", b"")])
+    with pytest.raises(LogRejectedError, match="'hidden': user 'south' needs the Read"):
+        next(log.fetch("hidden", 0, [0]))
     with pytest.raises(LogRejectedError, match="Read permission on the consumer group 'other'"):
         some(log.follow("readonly", 0.1))
 
@@ -331,6 +333,11 @@ def test_wrong_password_is_reported_as_a_rejected_login(kafka: SecuredKafka, roo
     assert result.code == 1
     assert "rejected the login of user 'north'" in result.err
     assert "mistyped" not in result.out + result.err
+
+
+def test_missing_login_is_suggested_as_the_cause(kafka: SecuredKafka) -> None:
+    with pytest.raises(LogUnavailableError, match="may require TLS or a SASL login"):
+        Kafka(kafka.servers, "any", {"reconnect.backoff.ms": "200"}).check()
 
 
 ADD_ONE = """

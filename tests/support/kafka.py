@@ -95,4 +95,5 @@ def secured_kafka(folder: Path) -> Iterator[SecuredKafka]:
         yield kafka
         # Close all clients, which would otherwise log reconnection attempts during later tests.
         del kafka.admin
-        gc.collect()
+        for _ in range(3):  # Freeing one cycle can expose another.
+            gc.collect()

@@ -172,6 +172,7 @@ class Kafka:
 
     def fetch(self, topic: str, partition: int, offsets: Sequence[int]) -> Iterator[bytes]:
         """Yield the values of the Kafka records at the given offsets; see `RecordLog`."""
+        self._open_topic(topic, "Read")  # Without permission, the consumer would only time out.
         reader = self._new_consumer()
         try:
             reader.assign([TopicPartition(topic, partition, offsets[0])])

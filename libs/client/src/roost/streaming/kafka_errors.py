@@ -103,9 +103,10 @@ class ErrorTranslator:
             )
         if cause.code() == KafkaError._SSL:
             return LogUnavailableError(f"cannot use TLS with Kafka at {self.servers}: {reason}")
-        if "Disconnected" in reason and not self.has_connected:
+        # A SASL listener drops a client without a login, for which librdkafka reports no cause.
+        if not self.has_connected and (cause is timeout or "Disconnected" in reason):
             return LogUnavailableError(
-                f"Kafka at {self.servers} closed the connection; check that security.protocol "
-                f"matches its listener, which may require TLS or a SASL login ({reason})"
+                f"Kafka at {self.servers} is not responding to this client, and may require TLS or "
+                f"a SASL login; check the address and security.protocol ({reason})"
             )
         return LogUnavailableError(f"Kafka at {self.servers} is not responding: {reason}")
