@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import getpass
 import json
 import random
@@ -52,6 +53,13 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredKafka]:
         yield node
 
 
+@pytest.fixture(autouse=True)
+def _close_clients() -> Iterator[None]:
+    """Free clients that tracebacks hold, before a command's `gc.freeze` makes them permanent."""
+    yield
+    gc.collect()
+
+
 @pytest.fixture(params=["memory", "kafka"])
 def connections(request: pytest.FixtureRequest) -> Connections:
     """Connect by name to Kafka, or to the log in memory, which must behave like it."""
@@ -63,7 +71,7 @@ def connections(request: pytest.FixtureRequest) -> Connections:
 
 def some(records: Iterator[Record | None]) -> Record:
     """Return the next record."""
-    return next(each for each in records if each is not None)
+    return next(record for record in records if record is not None)
 
 
 def test_reader_resumes_after_its_committed_offset(connections: Connections) -> None:
@@ -74,7 +82,7 @@ def test_reader_resumes_after_its_committed_offset(connections: Connections) -> 
     reader = connections(name)
     records = reader.follow(topic, 1.0)
     one, two = some(records), some(records)
-    assert [(each.key, each.value) for each in (one, two)] == [(b"a", b"1"), (b"b", b"2")]
+    assert [(record.key, record.value) for record in (one, two)] == [(b"a", b"1"), (b"b", b"2")]
     reader.commit(one)
     assert some(connections(name).follow(topic, 1.0)).value == b"2"
     assert some(connections(f"{name}-other").follow(topic, 1.0)).value == b"1"
@@ -85,23 +93,23 @@ def test_files_of_any_size_round_trip(connections: Connections, size: int) -> No
     """Large files are split into chunks."""
     content = secrets.token_bytes(size)
     connection = connections("writer")
-    told = pack_file(connection, content)
-    assert ("sha256" in told) == (size > 500_000)
+    packed = pack_file(connection, content)
+    assert ("sha256" in packed) == (size > 500_000)
     pack_file(connection, secrets.token_bytes(600_000))
-    assert unpack_file(connections("reader"), told) == content
+    assert unpack_file(connections("reader"), packed) == content
 
 
 def test_json_file_is_packed_as_plain_json(connections: Connections) -> None:
-    told = pack_file(connections("writer"), b'{"w": [0.1, 1e-7], "name": "\xc3\xa4"}')
-    assert told == {"json": {"w": [0.1, 1e-7], "name": "ä"}}
-    assert unpack_file(connections("reader"), told) == '{"w":[0.1,1e-07],"name":"ä"}'.encode()
+    packed = pack_file(connections("writer"), b'{"w": [0.1, 1e-7], "name": "\xc3\xa4"}')
+    assert packed == {"json": {"w": [0.1, 1e-7], "name": "ä"}}
+    assert unpack_file(connections("reader"), packed) == '{"w":[0.1,1e-07],"name":"ä"}'.encode()
 
 
 def test_unpack_rejects_a_checksum_mismatch_or_unknown_encoding(connections: Connections) -> None:
     connection = connections("writer")
-    told = pack_file(connection, secrets.token_bytes(500_001))
+    packed = pack_file(connection, secrets.token_bytes(500_001))
     with pytest.raises(ValueError, match="no longer match their checksum"):
-        unpack_file(connection, {**told, "offsets": told["offsets"][:1]})
+        unpack_file(connection, {**packed, "offsets": packed["offsets"][:1]})
     with pytest.raises(ValueError, match="a file must have json, base64 or sha256"):
         unpack_file(connection, {"text": ""})
 
@@ -120,7 +128,7 @@ def test_reader_gets_all_partitions_of_a_concurrently_created_topic(
     records = kafka.connect("reader").follow(topic, 0.01)
     next(records)
     kafka.connect("writer").send(topic, [(str(key), b"") for key in range(9)])
-    found = {each.key for each in islice(filter(None, records), 9)}
+    found = {record.key for record in islice(filter(None, records), 9)}
     assert found == {str(key).encode() for key in range(9)}
 
 
@@ -132,8 +140,8 @@ def test_reader_picks_up_new_partitions_without_duplicates(
     class Admin(AdminClient):
         def describe_topics(self, *asked: Any, **more: Any) -> Any:
             found = super().describe_topics(*asked, **more)
-            told = found[topic].result()
-            told.partitions = told.partitions[: next(first, None)]
+            description = found[topic].result()
+            description.partitions = description.partitions[: next(first, None)]
             return found
 
     kafka.create_topic(topic, 3)
@@ -175,16 +183,16 @@ def test_old_responses_of_other_nodes_are_skipped(
     tasks, answers = secrets.token_hex(4), secrets.token_hex(4)
     kafka.create_topic(answers, 4)
     others = kafka.connect("others")
-    for each in range(40):
-        others.send(answers, [(f"node-{each}", b"{}")])
+    for node in range(40):
+        others.send(answers, [(f"node-{node}", b"{}")])
     came: list[int] = []
 
     class Counting(Kafka):
         def send(self, topic: str, records: Any) -> Any:
             done = super().send(topic, records)
             if topic == tasks:  # the node is quick
-                told = json.loads(records[0][1])
-                answer = {"task_id": told["task_id"], "out": {}}
+                request = json.loads(records[0][1])
+                answer = {"task_id": request["task_id"], "out": {}}
                 super().send(answers, [("north", json.dumps(answer).encode()), ("north", b"{}")])
             return done
 
@@ -213,7 +221,7 @@ def test_offset_is_recommitted_periodically(
 
     class Reader(Consumer):
         def commit(self, **places: Any) -> Any:
-            noted.extend(each.offset for each in places["offsets"])
+            noted.extend(position.offset for position in places["offsets"])
             return super().commit(**places)
 
     topic = secrets.token_hex(4)
@@ -249,7 +257,7 @@ def test_concurrent_unnamed_forwarders_write_to_their_own_kafka_topics(
                 break
     for name, keys in found.items():
         assert len(keys) > 20
-        assert {each.split(b"/")[0] for each in keys} == {name.encode()}
+        assert {key.split(b"/")[0] for key in keys} == {name.encode()}
 
 
 def test_no_message_is_lost_when_the_forwarder_is_killed_repeatedly(

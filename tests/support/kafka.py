@@ -1,6 +1,5 @@
 """Apache Kafka for tests, started by the fog example's launcher."""
 
-import gc
 import importlib
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -93,7 +92,4 @@ def secured_kafka(folder: Path) -> Iterator[SecuredKafka]:
         # starts the group coordinator.
         kafka.connect("setup").pass_over("setup", "setup")
         yield kafka
-        # Close all clients, which would otherwise log reconnection attempts during later tests.
-        del kafka.admin
-        for _ in range(3):  # Freeing one cycle can expose another.
-            gc.collect()
+        del kafka.admin  # It would keep reconnecting during later tests.
