@@ -11,6 +11,7 @@ from roost.client.projects.folder import read_project
 from roost.client.projects.lock_file import lock_dependencies
 from roost.client.projects.requirements import TRAIN_REQUIREMENTS, Declaration, read_requirements
 from roost.projects.dependencies import Dependencies
+from roost.projects.errors import ProjectError
 
 from tests.projects.conftest import pack
 from tests.support.package_index import PackageIndex, write_files
@@ -169,6 +170,22 @@ def test_used_package_without_a_wheel_is_left_to_the_owners(tmp_path, index) -> 
     ).source_only == ("legacy",)
     assert "legacy" in notes[-1]
     assert "review --build legacy" in notes[-1]
+
+
+@pytest.mark.parametrize(
+    ("requirements", "message"),
+    [
+        (("alpha==1.0",), "require the version that you use"),
+        (("numpy==1.15.1", "numpy>=1.26"), "Roost itself requires numpy>=1.26"),
+    ],
+)
+def test_obsolete_pin_is_refused_before_any_owner_is_asked(tmp_path, index, requirements, message):
+    """PROJ-005."""
+    index.add("alpha", "2.0")
+    index.add_archive("alpha", "alpha-1.0.zip", {"alpha-1.0/setup.py": ""})
+    folder = write_files(tmp_path / "study", {"uv.lock": 'name = "alpha"\nversion = "2.0"\n'})
+    with pytest.raises(ProjectError, match=message):
+        lock_dependencies(folder, Declaration(Dependencies(requirements)), "", print)
 
 
 def test_pin_that_differs_from_the_authors_version_is_reported(

@@ -25,7 +25,7 @@ def solve(): return """
     ("expression", "requirement", "warning"),
     [
         ("import_module('beta').X", "alpha", "fails without py-beta; add the line `py-beta` to"),
-        ("import_module('beta').X", "alpha[all]\npy-beta<2", "environment: py-beta<2 (it has 2)"),
+        ("import_module('beta').X", "alpha[all]\npy-beta<2", "install: py-beta<2 (it has 2)"),
         *(
             pytest.param(*case, marks=pytest.mark.thorough)
             for case in (

@@ -272,7 +272,8 @@ def list_(
     call.out.table(
         ("program", "proplets", "command", "folder", "may"),
         [row for path, proplets in files.items() for row in _rows(path, proplets)],
-        empty="no programs are allowed; add one with `roost program allow NAME -- COMMAND`",
+        empty="no programs are allowed, apart from any projects; "
+        "add one with `roost program allow NAME -- COMMAND`",
     )
     program_review.list_projects(call, find_devices(call.state, proplet, file))
 

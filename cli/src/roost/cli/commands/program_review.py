@@ -114,7 +114,7 @@ def review(
     version = (pending or versions)[-1]
     lines = list(_format_review(version, None if full else version.find_last_approved()))
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
-    packages, missing = {}, set[str]()
+    packages, missing, has_failed = {}, set[str](), False
     for copy in versions:
         if copy.digest == version.digest and copy.read().manifest.requirements:
             name = copy.device.proplet.name
@@ -122,6 +122,7 @@ def review(
             proposal = _plan_packages(copy, options)
             lines += ["", *_format_proposal(copy, proposal, full=full)]
             missing.update(proposal.missing_wheels if proposal else ())
+            has_failed |= bool(proposal and proposal.failure)
             if proposal and proposal.plan:
                 packages[name] = proposal.plan.requirements
     call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
@@ -130,6 +131,8 @@ def review(
             copy.device.mark_reviewed(copy.digest)
     target = _format_target(version, proplet, folder)
     decision = f"Run `roost program approve {target}`, or `roost program forbid {target}`."
+    if has_failed:
+        decision = "Review again with another --index or --python, or send the error to the author."
     call.out.note(f"\n{_format_build_hint(target, missing) if missing else decision}")
     _note_data_policy(call, version)
     others = [other for other in pending if other.digest != version.digest]

@@ -109,7 +109,10 @@ class DependencyCheck:
 
     def _check(self, packages: InstalledPackages) -> Iterator[str]:
         for text in packages.find_excluded_versions(self._declared):
-            yield f"warning: real devices use another version than your environment: {text}"
+            yield (
+                "warning: this run did not test the required version, which devices may be "
+                f"unable to install: {text}. Require the version that you use"
+            )
         if not (hidden := packages.find_undeclared(self._declared.requirements)):
             return
         if self._recorder is None:

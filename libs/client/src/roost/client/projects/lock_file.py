@@ -11,12 +11,13 @@ from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
 
+from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
 from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
-from roost.client.projects.requirements import Declaration, read_requirements
+from roost.client.projects.requirements import TRAIN_REQUIREMENTS, Declaration, read_requirements
 from roost.client.projects.selection import LOCK_FILE
 from roost.client.projects.setup_files import find_setup_file, read_install_requires
 from roost.client.state.service_faults import Notify
@@ -248,8 +249,10 @@ def _resolve(
     series = (supported.filter(f"3.{minor}.{n}" for n in range(30)) for minor in PYTHON_MINORS)
     if not (pythons := [oldest for versions in series for oldest in list(versions)[:1]]):
         raise ProjectError(f"requires-python is {python}, but devices have Python 3.11 or newer")
-    # A name without wheels that the author has not installed is probably misspelled.
-    untested = set(map(package_name, requirements)) - {name for name, _ in preferred}
+    # A requirement without wheels that the author does not meet is probably misspelled or obsolete.
+    untested = _find_untested(
+        requirements, [*preferred, *(_used_versions(folder) if folder else ())]
+    )
     indexes, source_only = split_indexes(os.environ.get("ROOST_PACKAGE_INDEX")), list(excluded)
     while True:
         try:
@@ -276,13 +279,29 @@ def _resolve(
             ]
 
 
+def _find_untested(requirements: Sequence[str], used: Sequence[tuple[str, str]]) -> set[str]:
+    """Return the required packages of which the author uses no permitted version."""
+    tested = {
+        name
+        for requirement in map(Requirement, requirements)
+        for name, version in used
+        if name == canonicalize_name(requirement.name) and version in requirement.specifier
+    }
+    return set(map(package_name, requirements)) - tested
+
+
 def _explain(failure: ProjectError, declared: Declaration) -> str:
     if names := ", ".join(sorted(find_source_only(failure))):
-        return f"{names} has no wheels, and you have not installed it; remove or install it"
+        return (
+            f"{names} has no wheels in the required version, and you have not installed that "
+            "version; require the version that you use, or remove or install it"
+        )
     for build in map(_LOCAL_BUILD.match, declared.dependencies.requirements):
         if build and not declared.sources:
             return f"write {build[1]} instead of {build[0]}, or declare its index: {failure}"
     hint = f" ({_OTHER_INDEXES})" if declared.other_indexes else ""
+    if own := [text for text in TRAIN_REQUIREMENTS if text in str(failure)]:
+        hint += f" (Roost itself requires {', '.join(own)}, so relax any pin that excludes it)"
     return f"cannot resolve the dependencies{hint}: {failure}"
 
 
