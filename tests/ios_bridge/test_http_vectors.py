@@ -32,7 +32,7 @@ VECTORS = json.loads(
 CASES: list[dict[str, Any]] = VECTORS["cases"]
 MINE = [
     each
-    for each in CASES
+    for each in CASES + VECTORS["proxy_cases"]
     if each["call"] in ("pair", "fetch", "hand_in") and "headers" not in each["request"]
 ]
 """The simulated phone asks for whole files only, and for nothing else."""
@@ -107,6 +107,18 @@ def test_simulated_phone_interprets_responses_as_the_vectors_specify(
         reply = httpx.Response(wanted["status"], content=FILE)
     monkeypatch.setattr(httpx, "request", lambda *_args, **_more: reply)
     assert understood(case, tmp_path) == case["means"]
+
+
+@pytest.mark.parametrize(("header", "wait_s"), [("7", 7), ("86400", 120), ("soon", 0)])
+def test_simulated_phone_reads_retry_after(
+    header: str, wait_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PHONE-040."""
+    reply = httpx.Response(429, headers={"retry-after": header}, text="<html>")
+    monkeypatch.setattr(httpx, "request", lambda *_args, **_more: reply)
+    with pytest.raises(BridgeUnreachableError) as caught:
+        pair("http://bridge", "T" * 22)
+    assert caught.value.retry_after_s == wait_s
 
 
 def understood(case: dict[str, Any], folder: Path) -> str:

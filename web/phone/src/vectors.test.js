@@ -61,12 +61,12 @@ for (const { name, steps } of read("traces.json").cases) {
 }
 
 /** Return how the phone classifies an HTTP response. */
-async function understand({ call, request: { path, body }, means }) {
+async function understand({ call, request: { method, path, body }, means }) {
   try {
     if (call === "pair") {
       const credentials = await pair(body.token);
       assert.deepEqual([credentials.device, credentials.prefix], ["phone", "p/"]);
-    } else await request(path, {});
+    } else await request(path, { method });
   } catch (error) {
     if (error instanceof BridgeUnavailableError) return "away";
     assert.ok(error instanceof RequestRejectedError);
@@ -77,10 +77,12 @@ async function understand({ call, request: { path, body }, means }) {
   return ["away", "refused", "too_large"].includes(means) ? "taken" : means;
 }
 
-for (const vector of read("http.json").cases.filter((vector) => vector.request.headers === undefined)) {
+const http = read("http.json");
+for (const vector of [...http.cases, ...http.proxy_cases].filter((vector) => vector.request.headers === undefined)) {
   test(`http: ${vector.name}`, async (context) => {
     const { status, headers = {}, body } = vector.reply;
     const text = body === undefined ? null : JSON.stringify(body);
+    context.mock.timers.enable({ apis: ["setTimeout"] }); // a pending timeout would delay the exit
     context.mock.method(globalThis, "fetch", async () => new Response(text, { status, headers }));
     assert.equal(await understand(vector), vector.means);
   });

@@ -5,6 +5,10 @@ import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } fro
 /** @import { Credentials } from "../types.js" */
 
 const TIMEOUT_MS = 30_000;
+const MAX_RETRY_AFTER_S = 120;
+
+/** The last transfer that got a `Retry-After`, and the time until which it is not repeated. */
+let postponed = { url: "", untilMs: 0 };
 
 /**
  * Start a timeout for a request and its body. AbortSignal.timeout cannot restart, and needs Safari 16.
@@ -21,10 +25,12 @@ export function startTimeout(ms) {
 }
 
 /**
+ * Send a request. Throw BridgeUnavailableError if a retry may succeed, and RequestRejectedError if not.
  * @param {string} url
  * @param {RequestInit & { timeoutMs?: number }} options a `signal` replaces the timeout
  */
 export async function request(url, { timeoutMs = TIMEOUT_MS, signal = startTimeout(timeoutMs).signal, ...options }) {
+  if (url === postponed.url && performance.now() < postponed.untilMs) throw new BridgeUnavailableError(`${url}: the server is busy`);
   let response;
   try {
     response = await fetch(url, {
@@ -36,10 +42,17 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = startTimeo
     throw new BridgeUnavailableError(`cannot reach ${url}: ${error}`);
   }
   if (response.ok) return response;
-  if (response.status >= 500) throw new BridgeUnavailableError(`${url}: ${response.status}`);
-  const body = await response.json().catch(() => ({}));
-  const ErrorClass = response.status === 413 ? OutputTooLargeError : RequestRejectedError;
-  throw new ErrorClass(String(body.name ?? response.status), String(body.reason ?? response.statusText));
+  const { status } = response;
+  const isTransfer = ["GET", "PUT"].includes(options.method ?? "GET");
+  const body = (await response.json().catch(() => null)) ?? {};
+  const isRefusal = typeof body.name === "string" || status === 413 || status === 416;
+  if (status >= 500 || status === 408 || status === 429 || (isTransfer && !isRefusal)) {
+    const waitS = Math.min(Number(response.headers.get("retry-after")), MAX_RETRY_AFTER_S);
+    if (isTransfer && waitS > 0) postponed = { url, untilMs: performance.now() + 1000 * waitS };
+    throw new BridgeUnavailableError(`${url}: ${status}`);
+  }
+  const ErrorClass = status === 413 ? OutputTooLargeError : RequestRejectedError;
+  throw new ErrorClass(String(body.name ?? status), String(body.reason ?? response.statusText));
 }
 
 /**

@@ -35,6 +35,7 @@ from roost.wire.topic import Topic
 WILL_DELAY_S: Final = 15
 SESSION_S: Final = 60
 _TIMEOUT_S: Final = 30.0
+_MAX_RETRY_AFTER_S: Final = 120
 _KEEPALIVE_S: Final = 15
 _TOPICS: Final[dict[type, Topic]] = {
     PhoneState: topics.STATE,
@@ -45,7 +46,15 @@ _TOPICS: Final[dict[type, Topic]] = {
 
 
 class BridgeUnreachableError(BridgeError):
-    """The bridge is unreachable. A later retry may succeed."""
+    """The bridge is unreachable. A later retry may succeed.
+
+    Attributes:
+        retry_after_s: The delay that the server requested, or 0.
+    """
+
+    def __init__(self, message: str, retry_after_s: float = 0) -> None:
+        super().__init__(message)
+        self.retry_after_s = retry_after_s
 
 
 class BridgeRejectedError(BridgeError):
@@ -142,13 +151,26 @@ def _request(
         reply = httpx.request(method, url, auth=auth, timeout=_TIMEOUT_S, **more)
     except httpx.HTTPError as error:
         raise BridgeUnreachableError(f"{method} {url}: {error!r}") from error
-    if reply.is_server_error:
-        raise BridgeUnreachableError(f"{method} {url}: {reply.status_code}")
     if reply.status_code == httpx.codes.REQUEST_ENTITY_TOO_LARGE:
         raise OutputTooLargeError(f"{method} {url}: {reply.text:.300}")
+    if reply.is_error and _is_retryable(method, reply):
+        header = reply.headers.get("retry-after", "")
+        wait_s = min(float(header), _MAX_RETRY_AFTER_S) if header.isdecimal() else 0
+        raise BridgeUnreachableError(f"{method} {url}: {reply.status_code}", wait_s)
     if reply.is_error:
         raise BridgeRejectedError(f"{method} {url}: {reply.status_code} {reply.text:.300}")
     return reply
+
+
+def _is_retryable(method: str, reply: httpx.Response) -> bool:
+    """Return whether an error is temporary, or a proxy's answer to a transfer (PHONE-040)."""
+    busy = (httpx.codes.REQUEST_TIMEOUT, httpx.codes.TOO_MANY_REQUESTS)
+    if reply.is_server_error or reply.status_code in busy:
+        return True
+    with suppress(ValueError, LookupError, TypeError):
+        if isinstance(reply.json()["name"], str):
+            return False
+    return method in ("GET", "PUT")
 
 
 class BridgeConnection:

@@ -67,6 +67,7 @@ class TaskExecutor:
     clock: Callable[[], float] = time.time
     sums: PhoneSecureSums = field(init=False)
     _running: CancelToken | None = None
+    _upload_after_s: float = 0
     _outputs: dict[Key, Mapping[str, Path]] = field(default_factory=dict)
     _work_dirs: dict[Key, Path] = field(default_factory=dict)
 
@@ -172,8 +173,8 @@ class TaskExecutor:
         while not stop.is_requested:
             try:
                 return self._prepare(task, wall_s, place)
-            except BridgeUnreachableError:
-                stop.wait(RETRY_S)
+            except BridgeUnreachableError as error:
+                stop.wait(max(RETRY_S, error.retry_after_s))
         return None
 
     def _prepare(self, task: PhoneTask, wall_s: float, place: Path) -> GuestRunRequest:
@@ -217,6 +218,9 @@ class TaskExecutor:
 
     def _upload(self, task: PhoneTask) -> None:
         key = (task.task_id, task.attempt)
+        if self.clock() < self._upload_after_s:
+            self.post(HandInDelayed(self.clock(), key))
+            return
         try:
             for name, path in self._outputs.get(key, {}).items():
                 upload_output(self.credentials, key, name, path)
@@ -225,7 +229,10 @@ class TaskExecutor:
             self.post(HandedIn(self.clock(), key, wanted=False, reason=reason, message=str(error)))
         except BridgeRejectedError:
             self.post(HandedIn(self.clock(), key, wanted=False))
-        except (BridgeUnreachableError, OSError):
+        except BridgeUnreachableError as error:
+            self._upload_after_s = self.clock() + error.retry_after_s
+            self.post(HandInDelayed(self.clock(), key))
+        except OSError:
             self.post(HandInDelayed(self.clock(), key))
         else:
             self.post(HandedIn(self.clock(), key))
