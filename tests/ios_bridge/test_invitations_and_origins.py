@@ -12,7 +12,7 @@ from roost.ios_bridge.adapters.file_stores import FileCache
 from roost.ios_bridge.core.events import InviteArrived
 from roost.ios_bridge.invitation import build_invite
 from roost.ios_bridge.settings import BridgeSettings
-from roost.protocol.phone.messages import PhoneFeed
+from roost.protocol.phone.messages import PhoneActivity, PhoneFeed
 
 from .test_http_api import TOKEN, House
 from .websocket import WebSocketClient
@@ -20,7 +20,7 @@ from .websocket import WebSocketClient
 APP = "https://app.example"
 FILE = b"newest"
 ENTRY = {"topic": "maps/2", "sha256": hashlib.sha256(FILE).hexdigest(), "size": len(FILE)}
-INDEX = {"maps": [{}, {**ENTRY, "private": 1}], "huge": {**ENTRY, "size": 10**9}}
+INDEX = {"maps": [{}, {**ENTRY, "private": 1}], "huge": {**ENTRY, "size": 10**9}, "open": ["a"]}
 
 
 class RetainedTopics:
@@ -74,6 +74,22 @@ def test_feed_reveals_only_its_entry_and_fetches_an_evicted_file_again(house: Ho
     house.cache.find(ENTRY["sha256"]).unlink()
     assert house.http.post("/feed", auth=phone).status_code == 200
     assert house.http.get(download, auth=phone).content == FILE
+
+
+@pytest.mark.parametrize(
+    ("key", "answers"), [("open", [True, False]), ("missing", [None, None]), (None, [None, None])]
+)
+def test_activity_reveals_only_whether_a_name_is_listed(
+    house: House, key: str | None, answers: list[bool | None]
+) -> None:
+    """PHONE-069."""
+    activity = key and PhoneActivity(topic="index", key=key)
+    invite = build_invite(TOKEN, "phone", 60).model_copy(update={"activity": activity})
+    house.world.do(InviteArrived(5.0, invite))
+    phone = "phone", house.http.post("/pair", json={"token": TOKEN}).json()["secret"]
+    assert house.http.post("/activity/a", auth=("phone", "wrong")).status_code == 401
+    replies = [house.http.post(f"/activity/{name}", auth=phone).json() for name in "ab"]
+    assert replies == [{"active": answer} for answer in answers]
 
 
 @pytest.mark.parametrize(

@@ -21,3 +21,5 @@ def test_recorded_invitation_and_phone_are_read(recorded: Path) -> None:
     )
     assert json.loads(invite.details) == {"organizer": "Garden club", "model": "leaves"}
     assert invite.feed.path == phone.feed.path == ("models", "leaves", "versions", -1)
+    keys = {state.activity and state.activity.key for state in (invite, phone)}
+    assert keys == {None if recorded.stem == "1" else "active_models"}

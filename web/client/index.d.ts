@@ -40,6 +40,8 @@ export interface Status {
   progress: number | null;
   /** The topic of the model version that `predict` uses, or null if none has arrived. */
   model: string | null;
+  /** Whether training has ended for the model of this device's last experiment. A later experiment resets it. */
+  hasEnded: boolean;
   /** The size of a newer version that waits for `updateModel`, or null. */
   updateBytes: number | null;
 }

@@ -86,6 +86,7 @@ def test_each_round_trains_on_the_previous_version() -> None:
         assert (start.participants, start.k_of_n, start.hyperparams) == (("a", "b"), 1, {"lr": 0.1})
         assert world.experiment("e").current_round == start.round_id
         assert world.status().running_experiments == ("e",)
+        assert world.status().active_models == ("global_model",)
         update = world.arrival("a", start.round_id)
         effects = world.happen_update(replace(update, base_model_uri=start.model_uri))
         assert world.experiment("e").rounds_completed == number
@@ -95,7 +96,7 @@ def test_each_round_trains_on_the_previous_version() -> None:
         ExperimentStatus.COMPLETED,
         "fl/models/global_model_v3",
     )
-    assert world.status().running_experiments == ()
+    assert world.status().running_experiments == world.status().active_models == ()
     assert "experiment/e" not in world.timers
 
 

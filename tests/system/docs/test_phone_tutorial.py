@@ -82,9 +82,13 @@ def test_phone_trains_on_drawings_and_recognizes_a_new_one(learner, chromium, pi
         chromium.await_phase("waiting")
         tutorial.run("list", "train", "contribution")
         await_text(chromium, "trial-text", "version 5")
+        await_text(chromium, "status", "Training has ended")
+        assert "accuracy" not in chromium.text("last-round")
         capture(chromium, "status", pictures / "phone-trained.png")
         draw(chromium, "trial-pad", NEW_THREE)
         await_text(chromium, "trial-answer", "3, ")
         assert re.match(r"\d \(\d+%\) · ", chromium.text("trial-others"))  # "9 0%" reads as 90%.
         capture(chromium, "trial-pad", pictures / "phone-prediction.png")
+        chromium.call("POST", "/refresh", {})
+        await_text(chromium, "status-detail", "To take part in later training, tap Start")
     assert tutorial.printed.keys() >= tutorial.page.outputs.keys()

@@ -17,6 +17,7 @@ import { ModelFeed } from "./phone/model_feed.js";
 import { loadKeys } from "./phone/secure_aggregation.js";
 import { Sensors } from "./phone/sensors.js";
 import { makeSession } from "./phone/session_factory.js";
+import { TrainingEnd } from "./phone/training_end.js";
 import { evaluateReadiness, mergeReading } from "./policy.js";
 import { LEFT_OFFLINE, WIPE_FAILED, initialStatus, phaseOf, progressFraction, statusOf } from "./ui/messages.js";
 
@@ -46,6 +47,12 @@ export class Client {
       newest: () => new Bridge(this.requireCredentials()).feed(),
       missingBytes: (entry) => this.model.missingBytes(entry),
       download: () => this.downloadModel(),
+      setTimer: setTimeout.bind(window),
+      clearTimer: clearTimeout.bind(window),
+      onChange: () => this.emit(),
+    });
+    this.trainingEnd = new TrainingEnd({
+      bridge: () => new Bridge(this.requireCredentials()),
       setTimer: setTimeout.bind(window),
       clearTimer: clearTimeout.bind(window),
       onChange: () => this.emit(),
@@ -100,6 +107,8 @@ export class Client {
     const { session } = this;
     if (subject === "data") session?.setMounts(this.datasets.mountNames);
     this.feed.setIdle(this.invitation?.model !== undefined && session?.link === "online" && session.handset.job === null);
+    const isIdle = session === null ? this.enrollment.credentials !== null : session.link === "online" && session.handset.job === null;
+    this.trainingEnd.follow(isIdle ? this.history[0]?.model : undefined);
     this.events.dispatchEvent(new CustomEvent("change", { detail: subject }));
   }
 
@@ -243,7 +252,7 @@ export class Client {
   get state() {
     const { session, isRemoved, left, enrollment: { credentials, pending } } = this;
     const verdict = session?.isAwake ? session.verdict : evaluateReadiness(mergeReading({}, this.sensors.read(new Date()), 0), 0, false);
-    const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict };
+    const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded: this.trainingEnd.hasEnded };
     if (session === null) return state;
     const { isAwake, link, progress, handset: { job, pause, model } } = session;
     return { ...state, wasAwake: true, isAwake, link, progress, job, pause, isFetching: session.deps.runner.isFetching, lacksData: model.mounts.length === 0 };
@@ -256,9 +265,10 @@ export class Client {
     return {
       phase,
       // The other details refer to the page's controls.
-      message: this.notice || (["working", "failed", "standby", "resting"].includes(phase) ? `${headline}. ${detail}` : headline),
+      message: this.notice || (!state.hasEnded && ["working", "failed", "standby", "resting"].includes(phase) ? `${headline}. ${detail}` : headline),
       progress: phase === "working" ? progressFraction(state.progress) : null,
       model: this.model.stored?.uri ?? null,
+      hasEnded: this.trainingEnd.hasEnded,
       updateBytes: this.feed.updateBytes,
     };
   }

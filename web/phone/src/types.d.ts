@@ -162,5 +162,7 @@ export type HistoryEntry = {
   isMasked?: boolean;
   /** Whether the round requested differential privacy. */
   isPrivate?: boolean;
+  /** The model's name, if the task belonged to an experiment. */
+  model?: string;
   wallS: number;
 };

@@ -1,8 +1,9 @@
 // Follows the newest version of the invitation's model while the phone is idle (PHONE-069).
 
+import { BackoffPoll } from "./backoff_poll.js";
+
 /** @import { FeedEntry } from "../types.js" */
 
-const FIRST_CHECK_MS = 1000, LONGEST_WAIT_MS = 60_000;
 const MAX_AUTOMATIC_BYTES = 2e6;
 
 /**
@@ -19,25 +20,17 @@ export class ModelFeed {
   /** @param {ModelFeedDeps} deps */
   constructor(deps) {
     this.deps = deps;
-    this.timer = null;
+    this.poll = new BackoffPoll(deps, (isStillIdle) => this.check(isStillIdle));
     /** @type {number | null} the size of a newer version that is too large to download without asking */
     this.updateBytes = null;
   }
 
   /** Start or stop checking for new versions. @param {boolean} isIdle */
   setIdle(isIdle) {
-    if (isIdle === (this.timer !== null)) return;
-    this.deps.clearTimer(this.timer);
-    this.timer = this.updateBytes = null;
-    if (isIdle) this.schedule(FIRST_CHECK_MS);
-  }
-
-  /** @param {number} waitMs */
-  schedule(waitMs) {
-    const timer = (this.timer = this.deps.setTimer(async () => {
-      await this.check(() => this.timer === timer).catch(() => {}); // the next check tries again
-      if (this.timer === timer) this.schedule(Math.min(1.5 * waitMs, LONGEST_WAIT_MS));
-    }, waitMs));
+    if (isIdle === this.poll.isRunning) return;
+    this.poll.stop();
+    this.updateBytes = null;
+    if (isIdle) this.poll.start();
   }
 
   /** @param {() => boolean} isStillIdle */

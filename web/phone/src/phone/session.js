@@ -3,6 +3,7 @@
 import { makeHandset, step } from "../handset.js";
 import { evaluateReadiness, displayedVerdict } from "../policy.js";
 import { failureDetail } from "../ui/messages.js";
+import { experimentModel } from "./training_end.js";
 
 /** @import { HistoryEntry, Handset, Job, AttemptKey, DeviceInfo, Order, PhoneAnswer, PhoneAsk, PhoneEvent, Progress, Reading, Verdict, Effect } from "../types.js" */
 /** @import { ConnectionEvents } from "./mqtt_connection.js" */
@@ -225,6 +226,7 @@ export class Session {
     this.deps.record({
       id: `${task.task_id}#${task.attempt}`,
       title: task.env.ROUND_ID ?? task.task_id,
+      model: experimentModel(task.env),
       atMs: this.deps.now(),
       outcome,
       reason,

@@ -1,6 +1,6 @@
 // Text that describes finished rounds. Pure functions, with no clock or DOM access.
 
-import { formatPercent, formatSize } from "./number_format.js";
+import { formatSize } from "./number_format.js";
 import { failureText } from "./messages.js";
 
 /** @import { HistoryEntry } from "../types.js" */
@@ -11,8 +11,7 @@ export function entryText(entry) {
   if (entry.outcome === "dropped") return "Stopped before completion";
   const fetched = entry.fetched ? ` · downloaded ${formatSize(entry.fetched)}` : "";
   if (entry.isMasked) return `Sent masked for secure aggregation${fetched}`;
-  const accuracy = typeof entry.progress?.accuracy === "number" ? ` · ${formatPercent(entry.progress.accuracy)} accuracy` : "";
-  return `Sent ${formatSize(entry.bytes)}${fetched}${accuracy}`;
+  return `Sent ${formatSize(entry.bytes)}${fetched}`;
 }
 
 /** Summarize the traffic and run time of the history; empty if it has no entries. @param {HistoryEntry[]} entries */

@@ -1,6 +1,6 @@
 // UI text derived from the app's state. Pure functions, with no clock or DOM access.
 
-import { formatPercent, formatSize } from "./number_format.js";
+import { formatSize } from "./number_format.js";
 
 /** @import { Job, Progress, Reading, Verdict } from "../types.js" */
 
@@ -21,6 +21,7 @@ import { formatPercent, formatSize } from "./number_format.js";
  * @property {Job | null} job
  * @property {boolean} isFetching
  * @property {boolean} [lacksData]
+ * @property {boolean} [hasEnded] whether training has ended; only set while the phone is idle
  * @property {string | null} pause the pause reason in the current order
  * @property {Verdict} verdict the readiness to display, from the bridge or the local policy
  * @property {Progress | null} progress
@@ -126,7 +127,6 @@ export function progressText(progress) {
   else if (typeof progress?.step === "number") parts.push(`Step ${progress.step}`);
   else if (typeof progress?.sample === "number") parts.push(`Analyzing sample ${progress.sample} of ${progress.samples ?? "?"}`);
   if (typeof progress?.batch === "number") parts.push(`batch ${progress.batch} of ${progress.batches ?? "?"}`);
-  if (typeof progress?.accuracy === "number") parts.push(`${formatPercent(progress.accuracy)} accuracy`);
   return parts.join(" · ");
 }
 
@@ -138,6 +138,10 @@ export function progressText(progress) {
  * @returns {[headline: string, detail: string]}
  */
 export function statusOf(phase, state, device) {
+  if (state.hasEnded && ["ready", "waiting", "standby"].includes(phase)) {
+    const next = { ready: "tap Start", standby: "keep it open and connect the charger" }[/** @type {string} */ (phase)] ?? "keep it open";
+    return ["Training has ended", `Thank you. You can close this page. To take part in later training, ${next}.`];
+  }
   const title = state.job === null ? "" : taskTitle(state.job.task);
   const offlineNote = state.link === "online" ? "" : " Continuing offline.";
   /** @type {Record<Phase, [string, string]>} */

@@ -66,7 +66,7 @@ test("the hold reason follows the policy's precedence", () => {
 test("progress is reported as a fraction and as text", () => {
   assert.deepEqual([{ epoch: 1, epochs: 4 }, { step: 3, of: 6 }, { step: 2, steps: 1 }].map(progressFraction), [0.25, 0.5, 1]);
   assert.deepEqual([null, {}, { epoch: 1 }, { epoch: 1, epochs: 0 }, { epoch: "1", epochs: 2 }].map(progressFraction), [null, null, null, null, null]);
-  assert.equal(progressText({ epoch: 2, epochs: 5, accuracy: 0.874 }), "Epoch 2 of 5 · 87% accuracy");
+  assert.equal(progressText({ epoch: 2, epochs: 5, accuracy: 0.874 }), "Epoch 2 of 5");
   assert.equal(progressText({ step: 7 }), "Step 7");
   assert.equal(progressText(null), "");
 });
@@ -131,7 +131,7 @@ test("the import summary lists what was added", () => {
 
 test("history entries describe each outcome", () => {
   const entry = { outcome: "sent", bytes: 10136, progress: { accuracy: 0.9 }, reason: null };
-  assert.equal(entryText(entry), "Sent 10 KB · 90% accuracy");
+  assert.equal(entryText(entry), "Sent 10 KB");
   assert.equal(entryText({ ...entry, bytes: 12, progress: null }), "Sent 12 bytes");
   assert.equal(entryText({ ...entry, outcome: "failed", reason: "trap" }), "The program crashed");
   assert.equal(entryText({ ...entry, outcome: "failed", reason: "new" }), "Something went wrong");

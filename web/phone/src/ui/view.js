@@ -77,12 +77,13 @@ export class View {
   /** @param {Phase} phase @param {ViewState} state */
   showRing(phase, state) {
     const ring = byId("progress");
-    const fraction = phase === "working" ? progressFraction(state.progress) : phase === "sent" ? 1 : null;
+    const isDone = phase === "sent" || state.hasEnded === true;
+    const fraction = phase === "working" ? progressFraction(state.progress) : isDone ? 1 : null;
     const isKnown = phase === "working" && fraction !== null;
     ring.classList.toggle("known", isKnown);
     ring.classList.toggle("busy", BUSY_PHASES.has(phase) || (phase === "working" && !isKnown));
-    ring.classList.toggle("done", phase === "sent");
-    ring.classList.toggle("awake", phase === "waiting");
+    ring.classList.toggle("done", isDone);
+    ring.classList.toggle("awake", phase === "waiting" && !isDone);
     ring.classList.toggle("dim", ["paused", "away", "resting", "standby", "failed"].includes(phase));
     ring.ariaHidden = String(phase !== "working" && !BUSY_PHASES.has(phase));
     const percent = fraction === null ? null : Math.round(fraction * 100);

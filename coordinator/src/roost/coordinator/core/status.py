@@ -10,7 +10,7 @@ from roost.coordinator.core.states import CoordinatorStatus
 from roost.coordinator.core.strategy_loader import has_custom_strategy_directory
 from roost.protocol.round.messages import CoordinatorState
 from roost.protocol.round.privacy import Mechanisms
-from roost.protocol.round.topics import COORDINATOR_STATE
+from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantized_topic
 from roost.wire.refusal import Refusal
 
 REFUSALS_EVERY_S: Final = 1.0
@@ -74,11 +74,20 @@ def publish_unrecorded_privacy_spend(
         _write(changes, replace(status, spent_beside=carried))
 
 
+def _list_active_models(changes: StateChanges, status: CoordinatorStatus) -> tuple[str, ...]:
+    """Return the names of the models that are being trained or evaluated."""
+    runs = [changes.get("round", round_id) for round_id in status.open_rounds]
+    runs += [changes.get("experiment", run_id) for run_id in status.running_experiments]
+    topics = (unquantized_topic(run.model_uri) for run in runs if run)
+    return tuple(sorted({model_name(topic) or topic for topic in topics}))
+
+
 def _write(changes: StateChanges, status: CoordinatorStatus) -> None:
     changes.put(STATUS, "", status)
     state = CoordinatorState(
         open_rounds=status.open_rounds,
         running_experiments=status.running_experiments,
+        active_models=_list_active_models(changes, status),
         unadopted=status.unadopted,
         spent_beside=dict(status.spent_beside),
         custom_strategies=has_custom_strategy_directory(),

@@ -1,14 +1,15 @@
-"""Looks up and caches the file that an invitation lets its phone download outside of tasks."""
+"""Looks up what an invitation offers its phone outside of tasks: a file and a list of names."""
 
 import asyncio
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.transfer.transport import Transport
 from roost.ios_bridge.adapters.file_parts import cache_file
 from roost.ios_bridge.adapters.file_stores import FileCache
-from roost.protocol.phone.messages import FeedEntry, PhoneFeed, PhoneFile
+from roost.protocol.phone.messages import FeedEntry, PhoneActivity, PhoneFeed, PhoneFile
 from roost.wire.json import read_json
 from roost.wire.refusal import RejectedError
 from starlette.concurrency import run_in_threadpool
@@ -17,6 +18,7 @@ _LOOKUP_TIMEOUT_S: Final = 5.0
 _QUEUE_TIMEOUT_S: Final = 30.0
 _MAX_REMEMBERED: Final = 64
 _NAME: Final = "feed"
+_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,15 +40,26 @@ class FeedReader:
     async def read(self, feed: PhoneFeed) -> FeedEntry | None:
         """Cache a feed's current file and describe it; return None if the feed has none.
 
-        All feeds share one thread, so that they cannot delay the transfers of tasks.
+        Raises:
+            TimeoutError: If the phone must retry later.
+        """
+        return await self._run(lambda: self._fetch(feed))
+
+    async def is_active(self, activity: PhoneActivity, name: str) -> bool | None:
+        """Return whether a list contains a name, or None if there is no such list.
 
         Raises:
             TimeoutError: If the phone must retry later.
         """
+        names = await self._run(lambda: self._read_value(activity.topic, [activity.key]))
+        return name in names if isinstance(names, list) else None
+
+    async def _run(self, lookup: Callable[[], _Result]) -> _Result:
+        """Run one lookup at a time, so that lookups cannot delay the transfers of tasks."""
         async with asyncio.timeout(_QUEUE_TIMEOUT_S):
             await self._lock.acquire()
         try:
-            return await run_in_threadpool(self._fetch, feed)
+            return await run_in_threadpool(lookup)
         except (ChassisError, RejectedError) as error:
             raise TimeoutError from error
         finally:
@@ -70,14 +83,22 @@ class FeedReader:
         return all(map(self.cache.find, (file.sha256, *parts)))
 
     def _look_up(self, feed: PhoneFeed) -> FeedEntry | None:
+        value = self._read_value(feed.topic, feed.path)
+        try:
+            fields = {name: value[name] for name in ("topic", "sha256", "size")}
+            entry = FeedEntry(name=_NAME, **fields)
+        except (ValueError, LookupError, TypeError):
+            return None
+        return entry if entry.size <= self.cache.max_bytes else None
+
+    def _read_value(self, topic: str, keys: Iterable[str | int]) -> Any:
+        """Return a value of a retained JSON document, or None if the document lacks it."""
         with self.cache.temporary() as path:
-            self.transport.fetch_topic(feed.topic, path, _LOOKUP_TIMEOUT_S)
+            self.transport.fetch_topic(topic, path, _LOOKUP_TIMEOUT_S)
             try:
                 value: Any = read_json(path.read_bytes())
-                for key in feed.path:
+                for key in keys:
                     value = value[key]
-                fields = {name: value[name] for name in ("topic", "sha256", "size")}
-                entry = FeedEntry(name=_NAME, **fields)
             except (ValueError, LookupError, TypeError):
                 return None
-        return entry if entry.size <= self.cache.max_bytes else None
+        return value

@@ -122,6 +122,7 @@ class PhoneApi:
             routes=[
                 Route("/invitation", self.invitation, methods=["POST"]),
                 Route("/feed", self.feed, methods=["POST"]),
+                Route("/activity/{name}", self.activity, methods=["POST"]),
                 Route("/pair", self.pair, methods=["POST"]),
                 Route("/pair", self.unpair, methods=["DELETE"]),
                 Route("/status", self.status, methods=["POST"]),
@@ -159,6 +160,13 @@ class PhoneApi:
             error = RejectedError(NOT_WANTED, "this phone's invitation offers no file")
             return _refusal(error, HTTPStatus.NOT_FOUND)
         return Response(entry.encode(), media_type="application/json", headers=_NO_STORE)
+
+    async def activity(self, request: Request) -> Response:
+        """Report whether more tasks may follow for a name; null means that this is unknown."""
+        activity, is_active = (await self._authorize(request)).activity, None
+        if activity is not None and self.feeds is not None:
+            is_active = await self.feeds.is_active(activity, request.path_params["name"])
+        return JSONResponse({"active": is_active}, headers=_NO_STORE)
 
     async def pair(self, request: Request) -> Response:
         """Exchange a valid invitation token for a phone's credentials."""

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from roost.agent.effects import Discard, SendOutputs, TaskEffect
-from roost.protocol.phone.messages import PhoneFeed, PhoneKeys
+from roost.protocol.phone.messages import PhoneActivity, PhoneFeed, PhoneKeys
 from roost.protocol.task.request import TaskSpec
 
 
@@ -64,6 +64,7 @@ class Answer:
         refusal: Name of the refusal, or None if the request is granted.
         details: The details of the requested invitation, or None.
         feed: The feed of the authenticated phone, or None.
+        activity: The list in which the phone may look up names, or None.
     """
 
     request: str
@@ -71,6 +72,7 @@ class Answer:
     refusal: str | None = None
     details: str | None = None
     feed: PhoneFeed | None = None
+    activity: PhoneActivity | None = None
 
     @property
     def lane(self) -> str:

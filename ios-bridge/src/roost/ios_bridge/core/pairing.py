@@ -49,7 +49,13 @@ def on_invite(changes: Changes, event: InviteArrived) -> None:
         return
     until = event.at + min(invite.expires_s, MAX_INVITE_S)
     stored = Invite(
-        invite.invite_id, invite.token_sha256, invite.device, until, invite.details, invite.feed
+        invite.invite_id,
+        invite.token_sha256,
+        invite.device,
+        until,
+        invite.details,
+        invite.feed,
+        invite.activity,
     )
     changes.put_invite(invite.invite_id, stored)
     changes.send(note("phone.invited", device=invite.device, invite=invite.invite_id))
@@ -87,7 +93,12 @@ def on_pairing_request(changes: Changes, event: PairingRequested) -> None:
             changes.put_invite(id_, None)
             token = event.token_sha256
             phone = Phone(
-                invite.device, event.secret_sha256, event.at, token_sha256=token, feed=invite.feed
+                invite.device,
+                event.secret_sha256,
+                event.at,
+                token_sha256=token,
+                feed=invite.feed,
+                activity=invite.activity,
             )
             changes.put(PHONE, phone.device, phone)
             changes.mark_dirty(phone.device)
@@ -108,8 +119,10 @@ def on_auth_request(changes: Changes, event: AuthRequested) -> None:
         changes.send(note("entry.refused", "warning", refusal, device=shown))
     elif event.output is not None and not _wanted(changes, event.device, *event.output):
         refusal = NOT_WANTED.name
-    feed = phone.feed if phone is not None and refusal is None else None
-    changes.send(Answer(event.request, event.device, refusal, feed=feed))
+    if phone is None or refusal is not None:
+        changes.send(Answer(event.request, event.device, refusal))
+    else:
+        changes.send(Answer(event.request, event.device, feed=phone.feed, activity=phone.activity))
 
 
 def derive_sensor_password(secret_sha256: str) -> str:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from roost.agent.task import HeldTask, Phase
 from roost.protocol.phone.messages import (
+    PhoneActivity,
     PhoneFeed,
     PhoneFile,
     PhoneKeys,
@@ -48,6 +49,7 @@ class Phone:
         card: Certificate for the keys, or None if they are not certified.
         token_sha256: Digest of the pairing token. Empty for phones paired before version 0.3.
         feed: The file that the phone may download outside of tasks, or None.
+        activity: The list in which the phone may look up names, or None.
     """
 
     device: str
@@ -57,6 +59,7 @@ class Phone:
     card: Card | None = None
     token_sha256: str = ""
     feed: PhoneFeed | None = None
+    activity: PhoneActivity | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +73,7 @@ class Invite:
         until: Expiry time.
         details: Text for the token's holder, or None.
         feed: The feed that the phone will get, or None.
+        activity: The list in which the phone may look up names, or None.
     """
 
     invite_id: str
@@ -78,6 +82,7 @@ class Invite:
     until: float
     details: str | None = None
     feed: PhoneFeed | None = None
+    activity: PhoneActivity | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,8 +17,9 @@ from roost.ios_bridge.invitation import (
     invitation_url,
     local_invite_marker,
 )
-from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
+from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhoneActivity, PhonesState
 from roost.protocol.phone.topics import CARD, INVITE, PHONES
+from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.site.paths import SitePaths
 from roost.site.secret_files import write_private
 from roost.site.shared.membership import Membership
@@ -150,6 +151,8 @@ def invite_phone(
             raise RoostError("the phone bridge cannot show an invitation's details; upgrade it")
         text, feed = json.dumps(details.as_json(), ensure_ascii=False), details.feed
     request = build_invite(token, device, minutes * _MINUTE_S, text, feed)
+    activity = PhoneActivity(topic=COORDINATOR_STATE.template, key="active_models")
+    request = request.model_copy(update={"activity": activity})
     if site is not None and os.access(SitePaths(site).invites, os.W_OK):
         _allow_phone(site, device)
         record_invited_phone(site, request.token_sha256, device)

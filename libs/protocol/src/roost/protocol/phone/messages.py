@@ -277,6 +277,13 @@ class FeedEntry(Message, PhoneFile):
     topic: TopicName
 
 
+class PhoneActivity(MessagePart):
+    """The location of a list of names for which more tasks may follow."""
+
+    topic: TopicName = Field(description="retained topic of a JSON object")
+    key: ShortText = Field(description="key of the list in that object")
+
+
 class InvitePhone(Message):
     """Request to the bridge to let a token's holder pair once as the given device."""
 
@@ -295,6 +302,9 @@ class InvitePhone(Message):
         description="text that the token's holder can read before pairing; opaque to the bridge",
     )
     feed: PhoneFeed | None = Field(default=None, description="file that the phone may download")
+    activity: PhoneActivity | None = Field(
+        default=None, description="list in which the phone may look up names"
+    )
 
 
 class RevokePhone(Message):

@@ -1017,6 +1017,11 @@ class CoordinatorState(Message):
 
     open_rounds: tuple[str, ...] = ()
     running_experiments: tuple[str, ...] = ()
+    active_models: tuple[str, ...] | None = Field(
+        default=None,
+        description="names of the models of those rounds and experiments; omitted by earlier "
+        "releases",
+    )
     unadopted: tuple[str, ...] = Field(
         default=(), description="models produced by unknown rounds; adopt them before training"
     )
