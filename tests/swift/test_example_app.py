@@ -51,6 +51,7 @@ def test_app_joins_trains_on_photos_and_tries_the_model(roost, tmp_path, request
         "experiment", "start", "--model", "plants", "--on", "garden", "--rounds", 2, *settings
     )
     assert size < network.carried < size + 100_000, "the backbone is downloaded once"
+    assert "if training starts again" in app.request("await-end")["detail"]
     for label in ("fern", "moss"):
         assert app.request("predict", images=[photo(label)])["prediction"].startswith(label)
     roost.run("model", "pull", 2, "--name", "plants", "-o", tmp_path / "last.safetensors")

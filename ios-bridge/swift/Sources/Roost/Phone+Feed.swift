@@ -1,6 +1,15 @@
 import Foundation
 
 extension Phone {
+    /// Asks whether more tasks may follow for a name, such as that of the invitation's model.
+    ///
+    /// - Returns: `nil` if the bridge is unreachable or does not know.
+    public func isActive(_ name: String) async -> Bool? {
+        struct Activity: Decodable { let active: Bool? }
+        guard let bridge = enrollment?.bridge else { return nil }
+        return try? Activity(payload: await bridge.send("POST", "activity/\(name)")).active
+    }
+
     /// Downloads the current version of the file that the invitation offers outside tasks.
     ///
     /// - Returns: `false` if the phone is not paired, or its invitation offers no file.
@@ -18,7 +27,7 @@ extension Phone {
             return true
         } catch Bridge.RequestError.refused(404...405, _, _) {
             return false
-        } catch Bridge.RequestError.refused(_, _, let detail), Bridge.RequestError.unreachable(let detail) {
+        } catch Bridge.RequestError.refused(_, _, let detail), Bridge.RequestError.unreachable(let detail, _) {
             throw PhoneError.unreachable(bridge.address, detail: detail)
         }
     }

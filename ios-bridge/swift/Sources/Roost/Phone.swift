@@ -27,6 +27,7 @@ public actor Phone {
     private var uploadTask: Task<Void, Never>?
     private var hasStarted = false
     private var progress: JSON?
+    private var bytesLeft: Int?
     private var lastProgressReport = -Double.infinity
     private var lastBusy = monotonicSeconds()
 
@@ -68,6 +69,7 @@ public actor Phone {
         status.isConnected = inactivePhase == nil && machine.isSynchronized
         status.taskID = machine.job?.task.attempt.taskID
         status.progress = machine.job?.isWorking == true ? progress : nil
+        status.bytesLeft = status.phase == .fetching ? bytesLeft : nil
         status.reading = machine.reading
         status.history = history
         return status
@@ -282,7 +284,7 @@ extension Phone {
 
     private func begin(_ task: PhoneTask, seconds: Double) {
         guard let events = runner?.work(on: task, seconds: seconds) else { return }
-        (hasStarted, progress) = (false, nil)
+        (hasStarted, progress, bytesLeft) = (false, nil, nil)
         runTask = Task {
             for await work in events where !Task.isCancelled { handleTaskEvent(work, of: task) }
         }
@@ -291,6 +293,9 @@ extension Phone {
     private func handleTaskEvent(_ work: PhoneStateMachine.TaskEvent, of task: PhoneTask) {
         if machine.isSynchronized { lastBusy = monotonicSeconds() }
         switch work {
+        case .downloading(let count):
+            bytesLeft = count
+            return publish()
         case .started:
             hasStarted = true
         case .progressed(let latest):

@@ -10,6 +10,8 @@ extension Phone {
         public var taskID: String?
         /// The last JSON line printed by the running program.
         public var progress: JSON?
+        /// The number of bytes that remain to be downloaded; `nil` unless the phase is `fetching`.
+        public var bytesLeft: Int?
         public var reading = Reading()
         /// The results of the last 100 tasks, newest first.
         public var history: [Record] = []

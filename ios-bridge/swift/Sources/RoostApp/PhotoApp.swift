@@ -18,6 +18,8 @@ public final class PhotoApp {
         public var photos: [PhotoLibrary.Photo] = []
         /// Whether the user has started the app's work and not paused it.
         public var isOn = false
+        /// Whether training has ended for the invitation's model, after this phone took part.
+        public var hasEnded = false
         public var prediction: String?
         public var error: String?
 
@@ -25,6 +27,7 @@ public final class PhotoApp {
 
         public var summary: (headline: String, detail: String) {
             if let invitation { return ("Invitation from \(invitation.address.host ?? "Roost")", task?.summary ?? "") }
+            if hasEnded { return ("Training has ended", "Thank you. This iPhone resumes if training starts again.") }
             return status.phase == .waiting && photos.isEmpty ? ("Add photos", task?.summary ?? "") : status.summary
         }
     }
@@ -66,7 +69,28 @@ public final class PhotoApp {
     /// Reports the state and each change to it, until the calling task is cancelled.
     public func observe(_ onChange: @escaping (State) -> Void) async {
         self.onChange = onChange
-        for await status in await phone.statuses() { state.status = status }
+        var endCheck: Task<Void, Never>?
+        defer { endCheck?.cancel() }
+        for await status in await phone.statuses() {
+            // An experiment's tasks are named experiment:round:device. A single round may be followed by another.
+            let tookPart = status.history.first?.taskID.split(separator: ":").count ?? 0 > 2
+            if tookPart, status.isConnected, status.taskID == nil {
+                endCheck = endCheck ?? Task { await followTrainingEnd() }
+            } else {
+                endCheck?.cancel()
+                (endCheck, state.hasEnded) = (nil, false)
+            }
+            state.status = status
+        }
+    }
+
+    /// Updates `state.hasEnded` at intervals that grow to a minute, until the calling task is cancelled.
+    private func followTrainingEnd() async {
+        var seconds = 1.0
+        while (try? await Task.sleep(nanoseconds: UInt64(seconds * 1e9))) != nil, let model = state.task?.model {
+            if let isActive = await phone.isActive(model), !Task.isCancelled { state.hasEnded = !isActive }
+            seconds = min(1.5 * seconds, 60)
+        }
     }
 
     /// Performs an action. A failure appears as `state.error`.

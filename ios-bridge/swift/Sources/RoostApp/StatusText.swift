@@ -31,9 +31,10 @@ extension Phone.Status {
         case .resting("low_power"): return ("On hold", "Training resumes when Low Power Mode is off.")
         case .resting("low_battery"): return ("On hold", "The battery is low. Training resumes at 25%.")
         case .resting: return ("On hold", "Roost paused this iPhone. Training resumes automatically.")
-        case .fetching: return ("Preparing", "Downloading the model.")
-        case .working:
-            return ("Training", progress?["accuracy"]?.number.map { String(format: "%.0f%% accuracy", $0 * 100) } ?? "")
+        case .fetching:
+            let size = bytesLeft.map { ByteCountFormatter.string(fromByteCount: Int64($0), countStyle: .file) }
+            return ("Preparing", size.map { "Downloading the model: \($0) left." } ?? "Downloading the model.")
+        case .working: return ("Training", progress?["epoch"]?.number.map { String(format: "Epoch %.0f", $0) } ?? "")
         case .sending: return ("Sending the update", isConnected ? "" : "It is saved until Roost is reachable.")
         case .sent: return ("Sent", "Thank you.")
         case .failed(let reason): return ("Task failed", failureDescription(for: reason))

@@ -2,7 +2,7 @@ import Foundation
 
 /// The task that an invitation describes (PHONE-068).
 public struct TaskDetails: Decodable, Equatable, Sendable {
-    public let organizer, purpose, kind, dataset: String?
+    public let organizer, purpose, kind, dataset, model: String?
     public let labels: [String]?
     public let downloadBytes: Int64?
 

@@ -49,6 +49,7 @@ private enum Driver {
         switch request.action {
         case "open": await app.send(.open(link: request.link!))
         case "add": for image in request.images! { await app.send(.add(try image.pixels, label: image.label)) }
+        case "await-end": while !app.state.hasEnded { try await Task.sleep(nanoseconds: 20_000_000) }
         case "delete": await app.send(.delete(app.state.photos[0]))
         case "predict": await app.send(.predict(try request.images![0].pixels))
         default: await app.send(simple[request.action]!)

@@ -128,10 +128,10 @@ final class PhoneVectorTests: XCTestCase {
         let all = try vectors("phone/http.json")
         let file = try XCTUnwrap(Data(base64Encoded: all.text("file")))
         let digest = Crypto.sha256(file).hex
-        for example in try all.cases("cases") {
+        for example in try all.cases("cases") + all.cases("proxy_cases") {
             let (request, reply): (JSON, JSON) = try (example.read("request"), example.read("reply"))
             let path = request.text("path").replacingOccurrences(of: "{sha256}", with: digest)
-            let answer = (body: try reply["body"]?.bytes ?? file, status: try reply.read("status") as Int)
+            let answer = Bridge.Reply(body: try reply["body"]?.bytes ?? file, status: try reply.read("status"))
             let sent = Shared<[String]>([])
             let transport: Bridge.Transport = { request in
                 sent.change { $0.append("\(request.httpMethod ?? "") \(request.url?.path ?? "")") }

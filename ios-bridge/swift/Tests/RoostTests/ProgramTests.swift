@@ -28,7 +28,7 @@ final class ProgramTests: XCTestCase {
                 let bridge = Bridge(address: URL(string: "http://bridge.test")!, credentials: credentials) {
                     [model, uploaded] request in
                     uploaded.change { $0[request.url!.lastPathComponent] = request.httpBody }
-                    return (model, 200)
+                    return Bridge.Reply(body: model, status: 200)
                 }
                 let sums = SecureSumClient(device: "phone", keys: try Keys(at: Date()), store: store)
                 return TaskRunner(

@@ -13,6 +13,7 @@ struct PhoneStateMachine: Sendable {
 
     /// An event in the life of a task attempt.
     enum TaskEvent: Sendable {
+        case downloading(bytesLeft: Int)
         case started
         case progressed(JSON)
         case completed(Outcome)

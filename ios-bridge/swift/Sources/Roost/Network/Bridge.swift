@@ -28,19 +28,27 @@ extension Credentials {
 /// A client for the bridge's HTTP API (PHONE-040).
 struct Bridge: Sendable {
     enum RequestError: Error {
-        /// The bridge is unreachable or busy; the request can be retried.
-        case unreachable(String)
+        /// The bridge is unreachable or busy; the request can be retried after `retryAfter` seconds.
+        case unreachable(String, retryAfter: TimeInterval = 0)
         case refused(status: Int, name: String, reason: String)
     }
 
-    typealias Transport = @Sendable (URLRequest) async throws -> (body: Data, status: Int)
+    struct Reply {
+        var body = Data()
+        let status: Int
+        var retryAfter: String?
+    }
+
+    typealias Transport = @Sendable (URLRequest) async throws -> Reply
 
     /// Ephemeral, so that nothing is cached on disk.
     static let session = URLSession(configuration: .ephemeral)
 
     static let network: Transport = { request in
         let (body, response) = try await session.data(for: request)
-        return (body, (response as? HTTPURLResponse)?.statusCode ?? 500)
+        let http = response as? HTTPURLResponse
+        return Reply(
+            body: body, status: http?.statusCode ?? 500, retryAfter: http?.value(forHTTPHeaderField: "Retry-After"))
     }
 
     let address: URL
@@ -57,7 +65,7 @@ struct Bridge: Sendable {
         var request = URLRequest(url: invitation.address.appendingPathComponent(path))
         request.httpMethod = "POST"
         request.httpBody = try JSONEncoder().encode(["token": invitation.token])
-        return try await send(request, by: transport)
+        return try await send(request, by: transport).body
     }
 
     static func pair(_ invitation: Invitation, transport: @escaping Transport = network) async throws -> Bridge {
@@ -82,41 +90,40 @@ struct Bridge: Sendable {
         try await send("DELETE", "pair", timeout: 10)
     }
 
-    /// Downloads a file. With a store, its stable part is downloaded only once.
-    func fetch(_ file: PhoneTask.File, reusing store: Store? = nil) async throws -> Data {
-        if let store, let assembled = try await assemble(file, in: store) { return assembled }
-        let bytes = try await send("GET", "images/\(file.digest)")
-        guard bytes.count == file.size, Crypto.sha256(bytes).hex == file.digest else {
-            throw RequestError.refused(
-                status: 200, name: "malformed", reason: "the download does not match \(file.digest)")
-        }
-        return bytes
-    }
-
     func upload(_ bytes: Data, as name: String, of attempt: Attempt) async throws {
         try await send("PUT", "updates/\(attempt.taskID)/\(attempt.number)/\(name)", body: bytes)
     }
 
     @discardableResult
     func send(_ method: String, _ path: String, body: Data? = nil, timeout: TimeInterval = 60) async throws -> Data {
-        var request = URLRequest(url: address.appendingPathComponent(path), timeoutInterval: timeout)
-        request.httpMethod = method
+        var request = makeRequest(method, path, timeout: timeout)
         request.httpBody = body
-        let login = Data("\(credentials.device):\(credentials.secret)".utf8).base64EncodedString()
-        request.setValue("Basic \(login)", forHTTPHeaderField: "Authorization")
-        return try await Self.send(request, by: transport)
+        return try await Self.send(request, by: transport).body
     }
 
-    private static func send(_ request: URLRequest, by transport: Transport) async throws -> Data {
-        let reply: (body: Data, status: Int)
+    func makeRequest(_ method: String, _ path: String, timeout: TimeInterval = 60) -> URLRequest {
+        var request = URLRequest(url: address.appendingPathComponent(path), timeoutInterval: timeout)
+        request.httpMethod = method
+        let login = Data("\(credentials.device):\(credentials.secret)".utf8).base64EncodedString()
+        request.setValue("Basic \(login)", forHTTPHeaderField: "Authorization")
+        return request
+    }
+
+    static func send(_ request: URLRequest, by transport: Transport) async throws -> Reply {
+        let reply: Reply
         do {
             reply = try await transport(request)
         } catch {
             throw RequestError.unreachable(error.localizedDescription)
         }
-        if reply.status < 400 { return reply.body }
-        if reply.status >= 500 { throw RequestError.unreachable("server error (HTTP \(reply.status))") }
+        if reply.status < 400 { return reply }
         let errorBody = try? ErrorBody(payload: reply.body)
+        let isTransfer = ["GET", "PUT"].contains(request.httpMethod)
+        let isRefusal = errorBody != nil || [413, 416].contains(reply.status)
+        if reply.status >= 500 || [408, 429].contains(reply.status) || (isTransfer && !isRefusal) {
+            let seconds = min(reply.retryAfter.flatMap { UInt($0) } ?? 0, 120)
+            throw RequestError.unreachable("server error (HTTP \(reply.status))", retryAfter: Double(seconds))
+        }
         throw RequestError.refused(
             status: reply.status, name: errorBody?.name ?? "", reason: errorBody?.reason ?? "\(reply.status)")
     }

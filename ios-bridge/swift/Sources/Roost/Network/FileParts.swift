@@ -12,6 +12,8 @@ struct FileParts: Decodable, Sendable {
     /// The positions of the stable bytes in the file, in the stable part's order.
     private let ranges: [Range<Int>]
 
+    var stableSize: Int { ranges.reduce(0) { $0 + $1.count } }
+
     init(from decoder: any Decoder) throws {
         let fields = try FieldReader(decoder)
         let part: Stable = try fields.required("stable") {
@@ -40,15 +42,18 @@ struct FileParts: Decodable, Sendable {
 
 extension Bridge {
     /// Builds a file from its parts. Returns `nil` if it has none, or they are unavailable or damaged.
-    func assemble(_ file: PhoneTask.File, in store: Store) async throws -> Data? {
+    func assemble(_ file: PhoneTask.File, in store: Store, progress: DownloadProgress) async throws -> Data? {
         guard let parts = file.parts else { return nil }
         let cached = store.file(parts.stable)
+        let restSize = file.size - parts.stableSize
         do {
             if FileManager.default.size(ofRegularFile: cached) == nil {
-                try await send("GET", "images/\(parts.stable)").writeDurably(to: cached)
+                try await download(parts.stable, size: parts.stableSize, in: store) { progress($0 + restSize) }
+                    .writeDurably(to: cached)
             }
             let stable = try Data(contentsOf: cached, options: .mappedIfSafe)
-            let bytes = parts.join(stable: stable, rest: try await send("GET", "images/\(parts.rest)"))
+            let rest = try await download(parts.rest, size: restSize, in: store, progress: progress)
+            let bytes = parts.join(stable: stable, rest: rest)
             if bytes.count == file.size, Crypto.sha256(bytes).hex == file.digest { return bytes }
             try FileManager.default.removeIfPresent(cached)
         } catch RequestError.refused {}

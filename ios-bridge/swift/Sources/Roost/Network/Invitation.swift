@@ -32,7 +32,7 @@ public struct Invitation: Sendable {
 
     func phoneError(for error: Bridge.RequestError) -> PhoneError {
         switch error {
-        case .unreachable(let detail): .unreachable(address, detail: detail)
+        case .unreachable(let detail, _): .unreachable(address, detail: detail)
         case .refused(let status, "", _): .unreachable(address, detail: "HTTP \(status)")
         case .refused: .invitationRefused
         }

@@ -35,7 +35,8 @@ struct TaskRunner: Sendable {
                 count += bytes.count
             }
             return (.uploaded, count)
-        } catch Bridge.RequestError.unreachable {
+        } catch Bridge.RequestError.unreachable(_, let retryAfter) {
+            try? await Task.sleep(seconds: retryAfter)
             return (.uploadDeferred, count)
         } catch Bridge.RequestError.refused(let status, _, let reason) {
             return (status == 413 ? .refused(Failure(.outputTooLarge, reason)) : .obsolete, count)
@@ -59,8 +60,11 @@ struct TaskRunner: Sendable {
         }
         let folders = try folders(for: task)
         let files = task.inputs + [task.sum?.plan].compactMap { $0 }
-        store.removeFiles(except: files.map(\.digest) + files.compactMap(\.parts?.stable))
-        for file in files { try await fetch(file) }
+        store.removeFiles(except: files.map(\.digest) + files.compactMap(\.parts).flatMap { [$0.stable, $0.rest] })
+        for (index, file) in files.enumerated() {
+            let laterBytes = files.dropFirst(index + 1).reduce(0) { $0 + $1.size }
+            try await fetch(file) { emit(.downloading(bytesLeft: $0 + laterBytes)) }
+        }
 
         var limits = task.limits
         if limits.isAutomatic { limits.memoryMB = max(limits.memoryMB, Platform.programMemoryMB) }
@@ -118,12 +122,13 @@ struct TaskRunner: Sendable {
     }
 
     /// Downloads a file into the store, retrying indefinitely on network errors.
-    private func fetch(_ file: PhoneTask.File) async throws {
+    private func fetch(_ file: PhoneTask.File, progress: Bridge.DownloadProgress) async throws {
         while FileManager.default.size(ofRegularFile: store.file(file.digest)) != file.size {
             do {
-                try await bridge.fetch(file, reusing: store).writeDurably(to: store.file(file.digest))
-            } catch Bridge.RequestError.unreachable {
-                try await Task.sleep(seconds: 2)
+                try await bridge.fetch(file, reusing: store, progress: progress)
+                    .writeDurably(to: store.file(file.digest))
+            } catch Bridge.RequestError.unreachable(_, let retryAfter) {
+                try await Task.sleep(seconds: max(2, retryAfter))
             } catch Bridge.RequestError.refused(_, _, let reason) {
                 throw Failure(.inputUnavailable, "\(file.name): \(reason)")
             }

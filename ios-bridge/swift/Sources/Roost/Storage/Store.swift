@@ -15,7 +15,7 @@ struct Enrollment: Codable, Sendable {
 /// | --- | --- | --- |
 /// | `secret/membership` | bridge address, password, keys | the phone leaves or is revoked (as is everything else) |
 /// | `history.json` | the data each task sent | an entry has 100 newer ones |
-/// | `files/` | inputs, by digest | another task starts |
+/// | `files/` | inputs and partial downloads, by digest | another task starts |
 /// | `finished/` | an attempt's outcome and outputs | the bridge no longer requests it, or it expires |
 /// | `sums/` | what was accepted, masked, signed and unmasked | the keys from that period are deleted |
 /// | `work/` | a run's directories | the run ends |
@@ -81,8 +81,10 @@ final class Store: Sendable {
     func file(_ digest: String) -> URL { path("files/\(digest)") }
 
     func removeFiles(except digests: [String]) {
-        remove(in: "files") { !digests.contains($0.lastPathComponent) }
+        remove(in: "files") { !digests.contains($0.deletingPathExtension().lastPathComponent) }
     }
+
+    func partialFile(_ digest: String) -> URL { file(digest).appendingPathExtension("partial") }
 
     func makeWorkFolder() -> URL { path("work/\(UUID().uuidString)") }
 
