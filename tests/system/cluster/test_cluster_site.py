@@ -12,10 +12,12 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
 from roost.client.errors import NoBroker
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.mqtt.retained_cleanup import retained_sizes
 from roost.site.broker_folder import BrokerFolder
 from roost.site.cluster.maintenance import connect_for_maintenance
 from roost.site.cluster_access.node_api import node_apis
+from roost.site.login_check import broker_settings_from_env
 from roost.site.state_dir import StateDir
 from safetensors.numpy import load_file
 
@@ -67,9 +69,11 @@ class _Site:
         self.cluster.leader()
         self.cluster.start(node)
         api = node_apis(self.folder.paths, self.folder.site())[node - 1]
+        login = broker_settings_from_env(self.folder.read_environment("people", "operator"))
 
         def is_used() -> bool:
-            with suppress(NoBroker), connect_for_maintenance(self.folder, "") as connection:
+            # `connect_as` makes three connections, so round-robin would always pick one node.
+            with suppress(NoBroker), BrokerConnection(login).opened() as connection:
                 return connection.session.client_id in api.sessions()
             return False
 
