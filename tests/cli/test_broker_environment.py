@@ -23,7 +23,7 @@ def test_roost_up_sets_the_variables(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(local_roost, "Supervisor", supervisor)
     monkeypatch.setattr(local_roost, "LogSink", Mock())
     monkeypatch.setattr(local_roost, "build_process_specs", Mock(return_value=[]))
-    roost = Mock(state=StateDir(tmp_path), slow=None, alerts={})
+    roost = Mock(_has_cluster=False, state=StateDir(tmp_path), slow=None, alerts={})
     local_roost.LocalRoost._supervise(roost, Mock(), Mock(), None, [], None, None, None)
     assert supervisor.call_args.args[0].env == MOSQUITTO_ENV
 
