@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.chassis.mqtt.oneshot_publish import LoginRejected, publish_once
 from roost.chassis.transfer.fetcher import publish_all
 from roost.client.errors import NoBroker
 from roost.client.mqtt.connection import BrokerConnection
@@ -212,6 +213,9 @@ def test_doctor_names_outdated_nodes_until_a_renewal_is_applied(site: _Site) -> 
 
 def test_restored_site_starts_on_the_running_cluster(site: _Site) -> None:
     site.server.close()
+    login = broker_settings_from_env(site.folder.read_environment("people", "operator"))
+    # The balancer closes new connections once it has noticed that the join server is down.
+    eventually(lambda: not isinstance(publish_once(login, "probe"), LoginRejected))
     for node in node_apis(site.folder.paths, site.folder.site()):
         node.close_session("attic")  # It must keep retrying while no login can be checked.
     site.run("backup", site.root / "backup.tar.gz")

@@ -164,7 +164,7 @@ def _haproxy_config(site: SiteSettings, nodes: Sequence[NodeApi]) -> str:
         "  default-server check inter 1s rise 1 fall 2",
         "listen join",
         f'  bind "{address}:{site.join_port}"',
-        f"  server roost {site.listen}:{site.join_port} port {site.login_port} downinter 100ms",
+        f"  server roost {site.listen}:{site.join_port} port {site.login_port} inter 200ms",
     ]
     for name, port in (("devices", site.port), ("people", site.people_port)):
         lines += [
