@@ -224,6 +224,21 @@ def test_an_unmask_request_is_forwarded_only_while_the_phone_is_awake() -> None:
     assert bridge.said("/ask") == []
 
 
+@pytest.mark.parametrize(
+    ("at", "is_answered", "count"), [(20.0, False, 1), (20.0, True, 0), (40.0, False, 0)]
+)
+def test_an_open_unmask_request_is_repeated_on_reconnection(at, is_answered, count) -> None:
+    """SUM-046."""
+    bridge = with_keys(world("phone"), 1.0)
+    bridge.do(UnmaskRequested(2.0, "phone", PhoneAsk(sum_id="warm")))
+    assert len(bridge.said("/ask")) == 1
+    if is_answered:
+        bridge.do(UnmaskAnswered(3.0, "phone", PhoneAnswer(sum_id="warm")))
+    for expected in (count, 0):
+        bridge.do(told(at, connection_id="next"))
+        assert len(bridge.said("/ask")) == expected
+
+
 @pytest.mark.parametrize(("step", "reply"), [("agreed", SumAgreed), ("opened", SumOpened)])
 def test_an_unmask_reply_is_forwarded_on_the_topic_of_its_step(step, reply) -> None:
     bridge = with_keys(world("phone"), 1.0)

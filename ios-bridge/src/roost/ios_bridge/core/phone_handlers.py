@@ -55,6 +55,8 @@ def on_phone_state(changes: Changes, event: PhoneStateReceived) -> None:
     """Record a phone's state, resend its task assignment if outdated, and publish telemetry."""
     link = changes.link(event.device)
     _learn_keys(changes, event, is_first=link.last_state is None)
+    last = link.last_state
+    has_returned = not (link.awake and last and last.connection_id == event.state.connection_id)
     senses = link.senses.with_reading(event.state.reading, event.at)
     link = replace(link, awake=True, seen=event.at, last_state=event.state, senses=senses)
     is_up_to_date = link.sent is not None and event.state.order_id == link.sent.order_id
@@ -63,6 +65,8 @@ def on_phone_state(changes: Changes, event: PhoneStateReceived) -> None:
     apply_policy(changes, event.device, event.at)
     if link.sent is not None and not is_up_to_date:
         _publish_assignment(changes, event.device, event.at)
+    if has_returned:
+        _forward_unmask_request(changes, event.device, event.at)
     changes.send(_telemetry(changes, event.device, event.at))
 
 
@@ -86,18 +90,26 @@ def on_keys_certified(changes: Changes, event: KeysCertified) -> None:
 
 
 def on_unmask_request(changes: Changes, event: UnmaskRequested) -> None:
-    """Forward a request to unmask a secure sum to a phone, if the phone is awake.
+    """Forward a request to unmask a secure sum to a phone, now and whenever it reconnects.
 
-    The sum server retries for sleeping phones.
+    The sum server's retries are up to 30 s apart, so a phone on a bad link can miss all of them.
     """
-    if changes.link(event.device).awake:
-        topic = phone_topics.ASK.format(device=event.device)
-        ask = Publish(topic, event.ask.encode(), expiry_s=ASSIGNMENT_EXPIRY_S, durable=False)
+    link = replace(changes.link(event.device), ask=event.ask, asked_at=event.at)
+    changes.set_phone_connection(event.device, link)
+    _forward_unmask_request(changes, event.device, event.at)
+
+
+def _forward_unmask_request(changes: Changes, device: str, at: float) -> None:
+    link = changes.link(device)
+    if link.awake and link.ask is not None and at < link.asked_at + ASSIGNMENT_EXPIRY_S:
+        topic = phone_topics.ASK.format(device=device)
+        ask = Publish(topic, link.ask.encode(), expiry_s=ASSIGNMENT_EXPIRY_S, durable=False)
         changes.send(ask)
 
 
 def on_unmask_answer(changes: Changes, event: UnmaskAnswered) -> None:
     """Forward a phone's answer to an unmasking request to the sum server."""
+    changes.set_phone_connection(event.device, replace(changes.link(event.device), ask=None))
     ids = {"sum_id": event.answer.sum_id, "proplet_id": event.device}
     for topic, reply in (
         (task_topics.SUM_AGREED, event.answer.agreed),

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from roost.agent.task import HeldTask, Phase
 from roost.protocol.phone.messages import (
     PhoneActivity,
+    PhoneAsk,
     PhoneFeed,
     PhoneFile,
     PhoneKeys,
@@ -113,6 +114,8 @@ class PhoneConnection:
         sent: The last assignment sent.
         presence: The last presence payload published for the phone.
         keys: The last keys payload published for the phone.
+        ask: The sum server's last request, or None if the phone has answered it.
+        asked_at: When that request arrived.
     """
 
     awake: bool = False
@@ -125,6 +128,8 @@ class PhoneConnection:
     sent: SentAssignment | None = None
     presence: bytes = b""
     keys: bytes = b""
+    ask: PhoneAsk | None = None
+    asked_at: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
