@@ -151,10 +151,8 @@ def test_manifest_and_icons_are_served_without_a_service_worker(tmp_path: Path) 
 
 def test_policy_lets_safari_15_start_the_worker_and_compile_guests_in_it(host: Host) -> None:
     """PHONE-066."""
-    (worker,) = (name for name in StaticApp().files if "worker" in name)
-    page_policy, worker_policy = (
-        host.http.get(f"/{path}").headers["content-security-policy"] for path in ("", worker)
-    )
-    assert "child-src 'self'" in page_policy
-    assert "'unsafe-eval'" not in page_policy
-    assert "'unsafe-eval'" in worker_policy
+    for version, needs_eval in (("15_4", True), ("16_0", False), ("26_1", False)):
+        agent = f"Mozilla/5.0 (iPhone; CPU iPhone OS {version} like Mac OS X) AppleWebKit/605.1.15"
+        headers = host.http.get("/", headers={"user-agent": agent}).headers
+        assert "child-src blob:" in headers["content-security-policy"]
+        assert ("'unsafe-eval'" in headers["content-security-policy"]) == needs_eval

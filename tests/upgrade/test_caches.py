@@ -1,6 +1,6 @@
 """Cached features and file parts from an earlier release stay usable.
 
-``python -m tests.upgrade.test_caches 1`` records them. The phone page's `files.test.js` reads the
+``python -m tests.upgrade.test_caches 1`` records them. The phone's `download.test.js` reads the
 same recordings.
 """
 

@@ -20,7 +20,7 @@ export default defineConfig({
     target: "ios15.4",
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
+    chunkSizeWarningLimit: 700,
     reportCompressedSize: false,
   },
-  worker: { format: "es" },
 });

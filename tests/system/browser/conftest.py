@@ -37,14 +37,14 @@ _SUMMARY_CHANGED = "document.querySelector('[data-testid=data-text]').innerText 
 _HIDDEN = "document.getElementById(args[1]).hidden"
 _HOLD_END = """
 const Plain = window.Worker;
-let isFree = false, deliver = null;
+let isFree = false, deliver = null, held = null;
 window.letGuestEnd = () => { isFree = true; deliver?.(); };
 window.Worker = class extends Plain {
   constructor(...args) {
     super(...args);
-    window.Worker = Plain;
     this.addEventListener("message", (event) => {
-      if (isFree || event.data.began || event.data.progress) return;
+      if (event.data.began && held === null) [held, window.Worker] = [this, Plain];
+      if (isFree || held !== this || !event.data.end) return;
       event.stopImmediatePropagation();
       deliver = () => this.onmessage?.({ data: event.data });
     });

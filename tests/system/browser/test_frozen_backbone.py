@@ -23,12 +23,12 @@ from .test_phone_media import mount, phone, stored  # noqa: F401 - a fixture
 pytestmark = pytest.mark.system
 
 _COUNT_DOWNLOADS = """
-const plain = (window.plainFetch ??= window.fetch);
 window.downloaded = 0;
-window.fetch = async (...args) => {
-  const response = await plain(...args);
-  window.downloaded += Number(response.headers.get("content-length"));
-  return response;
+window.Worker = class extends (window.PlainWorker ??= Worker) {
+  constructor(...args) {
+    super(...args);
+    this.addEventListener("message", ({ data }) => (window.downloaded += data.downloaded ?? 0));
+  }
 };
 """
 

@@ -2,15 +2,17 @@
 
 import { Datasets } from "./data/datasets.js";
 import { predictInput, prepareSamples } from "./data/samples.js";
-import { Engine } from "./guest/engine.js";
+import { Engine, makeFileWorker } from "./guest/engine.js";
 import { Predictor } from "./guest/predictor.js";
+import { WorkerClient } from "./guest/worker_client.js";
 import { MediaLibrary } from "./media/library.js";
 import { decodePhoto } from "./media/photo_files.js";
+import { loadTokenizerLibrary } from "./media/pretrained_tokenizer.js";
 import { Bridge } from "./phone/bridge.js";
+import { CRASH_NOTICE, CrashGuard } from "./phone/crash_guard.js";
 import { detectIdentity } from "./phone/device_identity.js";
 import { Enrollment } from "./phone/enrollment.js";
 import { BridgeUnavailableError } from "./phone/errors.js";
-import { loadFile } from "./phone/files.js";
 import { CHOICE_OF_KIND } from "./phone/invitation.js";
 import { LocalModel } from "./phone/local_model.js";
 import { ModelFeed } from "./phone/model_feed.js";
@@ -29,6 +31,8 @@ import { LEFT_OFFLINE, WIPE_FAILED, initialStatus, phaseOf, progressFraction, st
 
 /** @typedef {"status" | "data" | "model"} Subject */
 
+const NOT_ENROLLED = "This browser is not enrolled. Call join() first.";
+
 /** @implements {RoostClient} */
 export class Client {
   /** @param {Store} store @param {string} appName @param {string} [bridgeUrl] by default, that of the invitation */
@@ -41,7 +45,11 @@ export class Client {
     this.sensors = new Sensors(() => (this.session?.isAwake ? this.session.readSensors() : this.emit()));
     this.media = new MediaLibrary(store, decodePhoto, () => this.emit("data"));
     this.datasets = new Datasets(store, () => this.emit("data"), this.media);
-    this.model = new LocalModel(store, () => this.invitation?.model, () => this.emit("model"));
+    this.crashGuard = new CrashGuard(localStorage);
+    /** @type {Set<WorkerClient>} the Workers that are loading a model outside a task */
+    this.fileWorkers = new Set();
+    const readPreview = (/** @type {string} */ sha256) => this.withFileWorker((worker) => worker.preview(sha256)).catch(() => null);
+    this.model = new LocalModel(store, readPreview, () => this.invitation?.model, () => this.emit("model"));
     this.predictor = new Predictor(() => this.engine.makeWorker());
     this.feed = new ModelFeed({
       newest: () => new Bridge(this.requireCredentials()).feed(),
@@ -67,7 +75,7 @@ export class Client {
     /** @type {AppStatus["left"]} */
     this.left = null;
     /** The reason for a pause that the user did not request, or a warning about leaving. */
-    this.notice = "";
+    this.notice = this.crashGuard.hasCrashed ? CRASH_NOTICE : "";
     /** @type {HistoryEntry[]} */
     this.history = [];
     /** @type {Promise<unknown>} */
@@ -77,6 +85,7 @@ export class Client {
   /** Load the stored state, run the self-test and follow the page's visibility. */
   async load() {
     await this.engine.check().catch(() => {}); // `join` and `train` repeat a failed test and report the reason
+    await loadTokenizerLibrary().catch(() => {}); // a round may need it while offline
     await this.enrollment.load();
     await this.loadData();
     await this.sensors.init();
@@ -118,7 +127,7 @@ export class Client {
   }
 
   requireCredentials() {
-    if (this.enrollment.credentials === null) throw new Error("This browser is not enrolled. Call join() first.");
+    if (this.enrollment.credentials === null) throw new Error(NOT_ENROLLED);
     return this.enrollment.credentials;
   }
 
@@ -196,16 +205,25 @@ export class Client {
     return this.feed.update();
   }
 
+  /** Run a step with a temporary Worker. @template T @param {(worker: WorkerClient) => Promise<T>} step */
+  async withFileWorker(step) {
+    const worker = new WorkerClient(makeFileWorker);
+    this.fileWorkers.add(worker);
+    try {
+      return await step(worker);
+    } finally {
+      worker.close();
+      this.fileWorkers.delete(worker);
+    }
+  }
+
   async downloadModel() {
     const credentials = this.requireCredentials();
     const bridge = new Bridge(credentials);
     const { topic, ...file } = await bridge.feed();
-    const download = async (/** @type {typeof file} */ part) => {
-      const bytes = await bridge.fetch(part);
-      this.requireCredentials(); // store nothing after leaving
-      return bytes;
-    };
-    await loadFile(this.store, download, file, Date.now());
+    this.requireCredentials(); // store nothing after leaving
+    const bytes = await this.withFileWorker((worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
+    this.model.received = { sha256: file.sha256, bytes };
     if (await this.model.missingBytes(file)) throw new Error("Cannot store the model. Free some space on this device, then try again.");
     if (this.enrollment.credentials === credentials) await this.model.save({ uri: topic, sha256: file.sha256, guest: this.engine.trainer });
   }
@@ -233,6 +251,8 @@ export class Client {
       this.enrollment.forget();
       [this.session, this.history, this.left] = [null, [], "left"];
       this.media.generation++;
+      for (const worker of [...this.fileWorkers, this.predictor.worker]) worker.close(new Error(NOT_ENROLLED));
+      this.crashGuard.reset();
       this.emit(); // report the result now, because clearing storage may be slow or hang
       await this.store.clear().catch((cause) => Promise.reject(new Error(WIPE_FAILED, { cause })));
       this.left = "deleted";
@@ -255,7 +275,8 @@ export class Client {
     const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded: this.trainingEnd.hasEnded };
     if (session === null) return state;
     const { isAwake, link, progress, handset: { job, pause, model } } = session;
-    return { ...state, wasAwake: true, isAwake, link, progress, job, pause, isFetching: session.deps.runner.isFetching, lacksData: model.mounts.length === 0 };
+    const { isFetching, bytesLeft } = session.deps.runner;
+    return { ...state, wasAwake: true, isAwake, link, progress, job, pause, isFetching, bytesLeft, lacksData: model.mounts.length === 0 };
   }
 
   get status() {
@@ -265,7 +286,7 @@ export class Client {
     return {
       phase,
       // The other details refer to the page's controls.
-      message: this.notice || (!state.hasEnded && ["working", "failed", "standby", "resting"].includes(phase) ? `${headline}. ${detail}` : headline),
+      message: this.notice || (!state.hasEnded && ["fetching", "working", "failed", "standby", "resting"].includes(phase) ? `${headline}. ${detail}` : headline),
       progress: phase === "working" ? progressFraction(state.progress) : null,
       model: this.model.stored?.uri ?? null,
       hasEnded: this.trainingEnd.hasEnded,

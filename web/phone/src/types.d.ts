@@ -1,6 +1,10 @@
 // Types shared between modules. The protocol types are specified in specs/phone.md.
 
 declare global {
+  /** Workers only. */
+  class FileReaderSync {
+    readAsArrayBuffer(blob: Blob): ArrayBuffer;
+  }
   interface Navigator {
     /** iOS only: whether the page runs as a Home Screen app. */
     readonly standalone?: boolean;
@@ -111,21 +115,26 @@ export type Effect =
 
 export type Bytes = Uint8Array<ArrayBuffer>;
 export type NamedBytes = { name: string; bytes: Bytes };
-export type Mount = { name: string; files: NamedBytes[] };
-/** A mount whose files may depend on the task's inputs. */
-export type MountSource = Mount | { name: string; prepare: (inputs: NamedBytes[]) => Promise<NamedBytes[]> };
+/** A file that a guest reads, given by one of: its bytes, its chunks, or the digest under which the Worker finds it. */
+export type GuestFile = { name: string; bytes?: Bytes; chunks?: (Bytes | Blob)[]; sha256?: string };
+export type Mount = { name: string; files: GuestFile[] };
+/** A mount whose files may depend on the previews of the task's inputs. */
+export type MountSource = Mount | { name: string; prepare: (inputs: NamedBytes[]) => Promise<GuestFile[]> };
 export type GuestRun = {
   image: Bytes;
   name: string;
   args: string[];
   env: Record<string, string>;
-  inputs: NamedBytes[];
+  inputs: GuestFile[];
   mounts: Mount[];
   outputs: string[];
   limits: Limits;
   /** The files of /cache; if absent, the guest has no such directory. */
   cache?: NamedBytes[];
 };
+/** Where a file is needed. Unless that is the page, the page gets its preview: a small file, or the header of a large one. */
+export type LoadTarget = "page" | "guest" | "storage";
+export type WorkerRequest = GuestRun | { load: PhoneFile; credentials: Credentials; target: LoadTarget } | { preview: string };
 export type GuestResult = { end: EndEvent; outputs: NamedBytes[]; cache?: NamedBytes[] };
 export type StoredResult = GuestResult & { progress: Progress | null; untilMs: number };
 export type Progress = Record<string, any>;

@@ -1,47 +1,131 @@
+// Downloads into stored chunks (PHONE-094), with a fake server and database.
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
+import { InputFile } from "../src/guest/input_file.js";
 import { Bridge } from "../src/phone/bridge.js";
+import { ChunkStore } from "../src/phone/chunk_store.js";
 import { BridgeUnavailableError, RequestRejectedError } from "../src/phone/errors.js";
+import { FileMissingError, Files } from "../src/phone/files.js";
 
-const CONTENT = Uint8Array.of(1, 2, 3, 4, 5);
-const FILE = { name: "model", size: CONTENT.length, sha256: createHash("sha256").update(CONTENT).digest("hex") };
+const CONTENT = Buffer.of(1, 2, 3, 4, 5);
+const describe = (content) => ({ name: "model", size: content.length, sha256: createHash("sha256").update(content).digest("hex") });
+const FILE = describe(CONTENT);
+const SOURCE = { bridge: new Bridge({ url: "http://127.0.0.1", device: "anna", secret: "secret" }), onDownloaded() {} };
+const recorded = (path) =>
+  JSON.parse(readFileSync(new URL(`../../../tests/upgrade/${path}`, import.meta.url)), (_, value) => (value?.base64 ? new Uint8Array(Buffer.from(value.base64, "base64")) : value));
+globalThis.IDBKeyRange = { bound: (prefix) => ({ prefix }) };
 
-/** Download FILE from a server that sends one byte of `content` every `intervalMs`. */
-function download(t, content, intervalMs = 0) {
+/** Return a store over the rows of a table. */
+function storeOf(rows = {}, isFull = false) {
+  const keys = ({ prefix }) => Object.keys(rows).filter((key) => key.startsWith(prefix));
+  const table = {
+    get: (key) => rows[key],
+    getAll: (range) => keys(range).map((key) => rows[key]),
+    getAllKeys: keys,
+    put: (value, key) => (isFull ? assert.fail("storage is full") : (rows[key] = value)),
+    delete: (key) => (key.prefix ? keys(key) : [key]).forEach((name) => delete rows[name]),
+    index: (field) => ({ getAllKeys: () => Object.keys(rows).filter((key) => field in rows[key]) }),
+  };
+  return new ChunkStore({ transact: async (_table, _mode, makeRequests) => makeRequests(table) });
+}
+
+/** Send `step` bytes of `content` every `intervalMs`, and disconnect once at `cutAt`. Return the requested ranges. */
+function serve(t, content, { intervalMs = 0, step = 1, cutAt = Infinity, ranges = "served" } = {}) {
+  const requested = [];
   t.mock.timers.enable({ apis: ["setTimeout"] });
-  t.mock.method(globalThis, "fetch", async (_, { signal }) => {
-    let sent = 0;
+  t.mock.method(globalThis, "fetch", async (_, { signal, headers: { range } }) => {
+    if (range && ranges === "blocked") throw new TypeError("the preflight request failed");
+    requested.push(range);
+    const isPartial = range && ranges === "served";
+    const [first, last] = isPartial ? range.match(/\d+/g).map(Number) : [0, content.length - 1];
+    let sent = first;
     const pull = (stream) => {
       t.mock.timers.tick(intervalMs);
       signal.throwIfAborted();
-      if (sent < content.length) stream.enqueue(content.slice(sent, ++sent));
+      if (sent >= cutAt) stream.error((cutAt = Infinity));
+      else if (sent <= last) stream.enqueue(content.subarray(sent, Math.min(last + 1, (sent += step))));
       else stream.close();
     };
-    return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+    return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }), { status: isPartial ? 206 : 200 });
   });
-  return new Bridge({ url: "http://127.0.0.1", device: "anna", secret: "secret" }).fetch(FILE);
+  return requested;
 }
 
+/** Load a file as a new Worker does. */
+const load = async (store = storeOf(), file = FILE) => Buffer.concat(await new Files(store).load(file, SOURCE));
+
 test("a slow download continues while data arrives", async (t) => {
-  assert.deepEqual(await download(t, CONTENT, 200_000), CONTENT);
+  serve(t, CONTENT, { intervalMs: 200_000 });
+  assert.deepEqual(await load(), CONTENT);
 });
 
-test("a stalled download times out", (t) => assert.rejects(download(t, CONTENT, 300_000), BridgeUnavailableError));
-
-test("the browser computes the digest, so that the page stays responsive", async (t) => {
-  const digest = t.mock.method(crypto.subtle, "digest");
-  await download(t, CONTENT);
-  assert.equal(digest.mock.callCount(), 1);
-});
+test("a stalled download times out", (t) => serve(t, CONTENT, { intervalMs: 300_000 }) && assert.rejects(load(), BridgeUnavailableError));
 
 for (const scheme of ["HTTPS", "HTTP"]) {
-  for (const content of [CONTENT, [1, 2, 3, 4], [1, 2, 3, 4, 6], [1, 2, 3, 4, 5, 6]]) {
+  for (const [content, error] of [[[...CONTENT]], [[1, 2, 3, 4], BridgeUnavailableError], [[1, 2, 3, 4, 6], RequestRejectedError], [[1, 2, 3, 4, 5, 6], RequestRejectedError]]) {
     test(`the download ${content} is verified over ${scheme}`, async (t) => {
       if (scheme === "HTTP") t.mock.getter(globalThis, "crypto", () => ({}));
-      if (content === CONTENT) assert.deepEqual(await download(t, content), CONTENT);
-      else await assert.rejects(download(t, Uint8Array.from(content)), RequestRejectedError);
+      serve(t, Uint8Array.from(content));
+      if (error) await assert.rejects(load(), error);
+      else assert.deepEqual(await load(), CONTENT);
     });
   }
 }
+
+for (const ranges of ["served", "ignored", "blocked"]) {
+  test(`an interrupted download completes after a reload if ranges are ${ranges}`, async (t) => {
+    const content = Buffer.alloc(10e6, "0123456");
+    const [store, file, requested] = [storeOf(), describe(content), serve(t, content, { step: 300_000, cutAt: 1_500_000, ranges })];
+    await assert.rejects(load(store, file), BridgeUnavailableError);
+    assert.equal(await store.missingBytes(file), 8_500_000);
+    for (let n = 0; n < 2; n++) assert.ok(content.equals(await load(store, file)));
+    if (ranges === "served") assert.deepEqual(requested, ["bytes=0-8388607", "bytes=1500000-9888607", "bytes=9888608-9999999"]);
+  });
+}
+
+test("a download resumes in memory if storage is full", async (t) => {
+  const [files, requested] = [new Files(storeOf({}, true)), serve(t, CONTENT, { cutAt: 2 })];
+  await assert.rejects(files.load(FILE, SOURCE), BridgeUnavailableError);
+  await files.load(FILE, SOURCE);
+  assert.deepEqual([Buffer.concat(await files.open(FILE.sha256)), requested], [CONTENT, [undefined, "bytes=2-4"]]);
+});
+
+test("a damaged chunk is downloaded again", async (t) => {
+  const [rows, requested] = [{}, serve(t, CONTENT)];
+  await load(storeOf(rows));
+  rows[`chunk ${FILE.sha256} 0 5`].bytes[0] ^= 1;
+  assert.deepEqual([await load(storeOf(rows)), requested.length], [CONTENT, 2]);
+});
+
+const { file, stable, rest } = recorded("caches/1.json");
+const utf8 = (text) => new TextEncoder().encode(text);
+const LAYOUTS = {
+  whole: () => ({ [file.sha256]: { bytes: utf8("0123456789"), used: 1 } }),
+  parts: () => ({ [file.sha256]: { parts: file.parts, rest: utf8(rest), used: 1 }, [file.parts.stable.sha256]: { bytes: utf8(stable), used: 1 } }),
+  chunks: () => recorded("phone/files-2.json").files,
+};
+for (const [layout, makeRows] of Object.entries(LAYOUTS)) {
+  for (const isFull of [false, true]) {
+    test(`a recorded file opens unless it is damaged: ${layout}${isFull ? ", storage full" : ""}`, async () => {
+      const open = async (rows) => {
+        await storeOf(rows, isFull).migrate();
+        return String(Buffer.concat(await new Files(storeOf(rows, isFull)).open(file.sha256)));
+      };
+      const [intact, damaged] = [makeRows(), makeRows()];
+      assert.deepEqual([await open(intact), await open(intact)], ["0123456789", "0123456789"]);
+      assert.ok(isFull || !(file.sha256 in intact));
+      Object.values(damaged).find(({ bytes }) => bytes).bytes[0] ^= 1;
+      await assert.rejects(open(damaged), FileMissingError);
+    });
+  }
+}
+
+test("a guest reads any range across chunks", () => {
+  const input = new InputFile(["012", "", "3", "456789"].map(utf8));
+  for (let offset = 11; offset >= 0; offset--) {
+    for (let size = 0; size < 12; size++) assert.deepEqual(input.read(offset, size), utf8("0123456789".slice(offset, offset + size)));
+  }
+});

@@ -2,12 +2,11 @@
 
 import { SIDE } from "./digits.js";
 import { isMissingCode, rangeWarnings, readSchema } from "./model_dictionary.js";
-import { readHeader } from "./safetensors.js";
+import { SMALL_MODEL_BYTES, readHeader } from "./safetensors.js";
 import { isMissing, parseDate, parseTime, parseNumber, possibleSeparators } from "./cell_values.js";
 
 /** @import { DecimalSeparator } from "./cell_values.js" */
 
-const MAX_BYTES = 2 ** 23; // tabular and digit models are far smaller; larger ones would waste the phone's memory
 const BIN_32 = 0xc6, BIN_HEAD = 5; // MessagePack bin 32: the type byte, and the header size including the length
 /** @type {Record<string, number>} bytes per element */
 const SIZES = { F16: 2, F32: 4, F64: 8 };
@@ -53,7 +52,7 @@ export function readModel(bytes) {
  */
 export function extractModelFile(update) {
   const view = new DataView(update.buffer, update.byteOffset, update.length);
-  for (let at = 0; at + BIN_HEAD <= update.length && update.length <= MAX_BYTES; at++) {
+  for (let at = 0; at + BIN_HEAD <= update.length && update.length <= SMALL_MODEL_BYTES; at++) {
     if (update[at] === BIN_32 && view.getUint32(at + 1) === update.length - at - BIN_HEAD) return update.slice(at + BIN_HEAD);
   }
   return null;
@@ -85,12 +84,13 @@ function matchesSchema({ schema, layers }) {
 
 /** @param {Uint8Array} bytes @returns {Network | null} */
 function parseSafetensors(bytes) {
-  if (bytes.length > MAX_BYTES) return null;
+  if (bytes.length > SMALL_MODEL_BYTES) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const { metadata, tensors, start } = readHeader(bytes);
   if (metadata.architecture === "graph") return null; // its tensors may have the names of an MLP's
   const read = (/** @type {string} */ name) => {
     const { dtype, data_offsets: [from, to] } = tensors[name];
+    if (start + to > bytes.length) throw new RangeError("the tensor is outside the file");
     const item = SIZES[dtype];
     const at = (/** @type {number} */ n) => start + from + n * item;
     return Float64Array.from({ length: (to - from) / item }, (_, n) => {

@@ -18,7 +18,7 @@ const UNSPACED = /[\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff]{20}/;
  * @property {boolean} [isScaled] whether they were standardized for a model
  * @property {string[]} [trainingClasses]
  * @property {string[]} [heldOutClasses]
- * @property {Iterable<number>[]} [images] 8-bit values
+ * @property {ReturnType<typeof valueRange>[]} [imageRanges] the range of each image's 8-bit values
  * @property {string[]} [imageClasses] the class of each image
  * @property {string[]} [texts]
  * @property {boolean} [splitsWords] whether the tokenizer needs spaces between words
@@ -59,8 +59,8 @@ function checkClasses({ trainingClasses, heldOutClasses }) {
 }
 
 /** @param {Stored} stored */
-function checkMedia({ images = [], imageClasses = [], texts = [], splitsWords }) {
-  const ranges = images.map((pixels, n) => ({ ...valueRange(pixels), label: imageClasses[n] })).filter(({ rows }) => rows >= MIN_PIXELS);
+function checkMedia({ imageRanges = [], imageClasses = [], texts = [], splitsWords }) {
+  const ranges = imageRanges.map((range, n) => ({ ...range, label: imageClasses[n] })).filter(({ rows }) => rows >= MIN_PIXELS);
   const flat = ranges.filter(({ low, high }) => high - low <= FLAT_LEVELS);
   const blank = [...new Set(imageClasses)].filter((name) => 2 * flat.filter(({ label }) => label === name).length > ranges.filter(({ label }) => label === name).length);
   const matching = (/** @type {RegExp} */ pattern) => texts.filter((text) => pattern.test(text.slice(0, CHECKED_CHARS)));

@@ -5,7 +5,7 @@ import { answer, digests, urls } from "virtual:guest-builds";
 import { BridgeUnavailableError, UnsupportedBrowserError } from "../phone/errors.js";
 import { Predictor } from "./predictor.js";
 import { runSelfTest } from "./self_test.js";
-import GuestWorker from "./worker.js?worker";
+import GuestWorker from "./worker.js?worker&inline";
 
 /** @import { Bytes } from "../types.js" */
 
@@ -17,6 +17,9 @@ async function download(url) {
   if (!response.ok) throw new Error(`${url}: ${response.status}`);
   return new Uint8Array(await response.arrayBuffer());
 }
+
+/** Create a Worker from the inlined script, which needs no network. Guests need `Engine.makeWorker` instead. */
+export const makeFileWorker = () => new GuestWorker();
 
 export class Engine {
   constructor() {
@@ -53,7 +56,7 @@ export class Engine {
         return;
       }
     } finally {
-      runner.worker?.terminate();
+      runner.worker.close();
     }
     throw new UnsupportedBrowserError(result.failure ? `This browser cannot run Roost’s self-test: ${result.failure}` : WRONG_RESULTS);
   }

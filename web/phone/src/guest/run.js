@@ -3,11 +3,12 @@
 import { ConsoleStdout, Directory, File, OpenFile, WASI } from "@bjorn3/browser_wasi_shim";
 
 import { OutFile, OutFolder, ReadOnlyFolder, directorySize } from "./filesystem.js";
+import { InputFile } from "./input_file.js";
 import { refusedPages, instrumentGrowth } from "./memory_growth.js";
 import { limitMemory } from "./memory_limit.js";
 import { LimitExceededError, Output } from "./output.js";
 
-/** @import { Bytes, EndEvent, GuestResult, GuestRun, NamedBytes, Progress } from "../types.js" */
+/** @import { Bytes, EndEvent, GuestFile, GuestResult, GuestRun, NamedBytes, Progress } from "../types.js" */
 
 const WASI_MODULE = "wasi_snapshot_preview1";
 const MIB = 2 ** 20;
@@ -17,8 +18,8 @@ const MAX_RERUNS = 3;
 /** Half of the device's memory. Safari does not report it, so assume the 2 GiB of the oldest supported iPhones. */
 const GRANTABLE_MB = Math.min(4096, 512 * (/** @type {any} */ (globalThis.navigator)?.deviceMemory ?? 2));
 
-/** @param {NamedBytes[]} files */
-const readOnly = (files) => new Map(files.map(({ name, bytes }) => [name, new File(bytes, { readonly: true })]));
+/** @param {GuestFile[]} files */
+const readOnly = (files) => new Map(files.map(({ name, bytes, chunks = [] }) => [name, new InputFile(bytes ? [bytes] : chunks)]));
 
 /**
  * Return the reason why a module is not a valid guest, or null.
@@ -181,7 +182,7 @@ export async function runGuest(request, { onStarted, onProgress }) {
       if (limits.auto && progress.event === "memory_requested" && Number.isSafeInteger(progress.memory_mb)) requestedMb = progress.memory_mb;
       else onProgress(progress);
     };
-    const result = await runOnce({ ...request, limits }, { onStarted, onProgress: intercept });
+    const result = runOnce({ ...request, limits }, { onStarted, onProgress: intercept });
     if (result.end.reason === null || requestedMb <= limits.memory_mb || reruns === MAX_RERUNS) return result;
     if (GRANTABLE_MB <= limits.memory_mb) {
       const message = `the task needs about ${requestedMb} MiB of memory, but this phone allows ${limits.memory_mb}: reduce the work, or use a device with more memory`;
@@ -194,9 +195,9 @@ export async function runGuest(request, { onStarted, onProgress }) {
 /**
  * @param {GuestRun} request
  * @param {{ onStarted: () => void, onProgress: (progress: Progress) => void }} tell
- * @returns {Promise<GuestResult>}
+ * @returns {GuestResult}
  */
-async function runOnce(request, { onStarted: onBegan, onProgress }) {
+function runOnce(request, { onStarted: onBegan, onProgress }) {
   let image;
   try {
     image = instrumentGrowth(limitMemory(request.image, request.limits.memory_mb));
@@ -206,10 +207,11 @@ async function runOnce(request, { onStarted: onBegan, onProgress }) {
   const run = new Run(request, onProgress);
   let instance;
   try {
-    const module = await WebAssembly.compile(image);
+    // In a Worker of WebKit, the promises of `compile` and `instantiate` may never settle.
+    const module = new WebAssembly.Module(image);
     const problem = validateModule(module);
     if (problem !== null) return failed("image_refused", problem);
-    instance = await WebAssembly.instantiate(module, { [WASI_MODULE]: run.imports() });
+    instance = new WebAssembly.Instance(module, { [WASI_MODULE]: run.imports() });
   } catch (error) {
     return failed("image_refused", error);
   }

@@ -1,6 +1,7 @@
 // Converts photos to a model's samples (specs/datasets.md, DATASET-010 to DATASET-012).
 
-import { makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
+import { valueRange } from "../data/stored_checks.js";
+import { SampleFile, checkSize, makeFolder, selectLabeled } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf } from "./model_input.js";
 import { SHORT_SIDE } from "./photo_files.js";
 
@@ -108,10 +109,14 @@ export async function photoFolder(model, photos, decode) {
   if (layout === null || (kind ?? "image") !== "image") throw new UnsuitableDataError("this phone offers photos, but the model does not take images");
   if (model.hasPixelRange) throw new UnsuitableDataError("this phone stores 8-bit photos, and cannot apply the model's pixel range; use `roost data import` on another device");
   if (classCount === 0 && !isAutoencoder) throw new UnsuitableDataError("this phone's photos can train only a classifier or an autoencoder");
-  const size = sizeOf(shape);
-  const limit = maxSamples(size);
-  const { items, y } = isAutoencoder ? { items: photos.slice(-limit), y: null } : selectLabeled(model, photos, "photos", limit);
-  const values = new Uint8Array(items.length * size);
-  for (const [n, photo] of items.entries()) values.set(imageSample(await decode(photo), layout, model.resizing), n * size);
-  return makeFolder({ values, shape }, y, { kind: model.dataKind ?? "image", classes: y && classes }, { images: items.map((_, n) => values.subarray(n * size, (n + 1) * size)), imageClasses: y ? items.map(({ label }) => label) : [] });
+  const { items, y } = isAutoencoder ? { items: photos, y: null } : selectLabeled(model, photos, "photos");
+  checkSize(items.length, sizeOf(shape), "photos");
+  const x = new SampleFile(shape);
+  const imageRanges = [];
+  for (const photo of items) {
+    const sample = imageSample(await decode(photo), layout, model.resizing);
+    imageRanges.push(valueRange(sample));
+    x.add(sample);
+  }
+  return makeFolder(x, y, { kind: model.dataKind ?? "image", classes: y && classes }, { imageRanges, imageClasses: y ? items.map(({ label }) => label) : [] });
 }

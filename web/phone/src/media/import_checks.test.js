@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { checkStored } from "../data/stored_checks.js";
+import { checkStored, valueRange } from "../data/stored_checks.js";
 import { openTable, samplesOf } from "../data/table_import.js";
 import { photoFolder } from "./image_samples.js";
 import { MediaLibrary } from "./library.js";
@@ -15,7 +15,7 @@ const vectors = JSON.parse(readFileSync(new URL("../../../../specs/vectors/impor
 const utf8 = (text) => new TextEncoder().encode(text);
 
 for (const { name, findings, ...stored } of vectors.checks) {
-  test(`findings: ${name}`, () => assert.deepEqual(checkStored(stored).map(({ code }) => code), findings));
+  test(`findings: ${name}`, () => assert.deepEqual(checkStored({ ...stored, imageRanges: stored.images?.map(valueRange) }).map(({ code }) => code), findings));
 }
 
 for (const { name, text, classes = null, training, heldOut, warnings } of vectors.series) {

@@ -11,7 +11,7 @@ import { textFolder } from "./text_samples.js";
 /** @import { ModelInput } from "./model_input.js" */
 /** @import { Prepared, Series } from "./series_import.js" */
 /** @import { Store } from "../phone/store.js" */
-/** @import { Bytes, NamedBytes } from "../types.js" */
+/** @import { Bytes, GuestFile } from "../types.js" */
 
 /** @typedef {"photos" | "words" | "series"} MediaChoice */
 /** @typedef {{ id: number, label: string, url: string }} Photo `url` is a data URL of a small, upright copy */
@@ -154,8 +154,8 @@ export class MediaLibrary {
   /**
    * Return the mount's files for a model. Throw UnsuitableDataError if the data cannot train it.
    * @param {MediaChoice} choice
-   * @param {Bytes | undefined} modelFile
-   * @returns {Promise<NamedBytes[]>}
+   * @param {Bytes | undefined} modelFile its header is enough
+   * @returns {Promise<GuestFile[]>}
    */
   async files(choice, modelFile) {
     const source = this.source(choice);

@@ -32,7 +32,7 @@ const model = (...args) => readModelInput(modelFile(...args));
 
 /** Decode a folder's arrays and description. */
 function contents({ files }) {
-  const decode = ({ name, bytes }) => {
+  const decode = ({ name, chunks, bytes = new Uint8Array(Buffer.concat(chunks)) }) => {
     if (name === "dataset.json") return JSON.parse(new TextDecoder().decode(bytes));
     const start = bytes.indexOf(10, 10) + 1;
     const type = /'descr': '.(..)'/.exec(new TextDecoder("latin1").decode(bytes.subarray(0, start)))[1];

@@ -22,6 +22,8 @@ const FIX = "update the browser, or import the texts on another device with `roo
 /** @type {{ key: string, encode: Encoder } | undefined} */
 let cached;
 
+export const loadTokenizerLibrary = () => import("@huggingface/tokenizers");
+
 /**
  * Rewrite the characters that the JavaScript library normalizes differently from the Rust one.
  * @param {string} text
@@ -37,7 +39,7 @@ function alignWithRust(text, normalizer) {
 
 /** @param {PretrainedSpec} spec @returns {Promise<Encoder>} */
 async function createEncoder({ definition }) {
-  const { Tokenizer } = await import("@huggingface/tokenizers").catch(() => {
+  const { Tokenizer } = await loadTokenizerLibrary().catch(() => {
     throw new UnsuitableDataError("this phone cannot download the tokenizer library; reload the page");
   });
   try {

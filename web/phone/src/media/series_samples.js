@@ -119,7 +119,7 @@ export function seriesFolder(model, series) {
   const stride = Math.ceil(all.length / maxSamples(span * columns.length * Float32Array.BYTES_PER_ELEMENT));
   const rowsAt = (/** @type {number} */ start, /** @type {number} */ count) => sorted.order.slice(start, start + count);
   const candidates = all.filter((_, n) => n % stride === 0).map((start) => ({ start, label: labels === null ? "" : windowLabel(labels, rowsAt(start, window.rows)) }));
-  const { items, y } = labels === null ? { items: candidates, y: null } : selectLabeled(model, candidates, "windows", Infinity);
+  const { items, y } = labels === null ? { items: candidates, y: null } : selectLabeled(model, candidates, "windows");
 
   /** @param {number[]} shape @param {WindowLayout} layout @param {number} offset @param {number[]} indexes of the columns */
   const cut = (shape, layout, offset, indexes) => {

@@ -1,5 +1,7 @@
 // One attempt of a task: its Worker, its time limit and its progress reports.
 
+import { GuestTimeoutError, WorkerClient } from "../guest/worker_client.js";
+
 /** @import { TaskRunnerDeps } from "./task_runner.js" */
 /** @import { AttemptKey, GuestResult, GuestRun, Progress } from "../types.js" */
 
@@ -19,8 +21,9 @@ export class Attempt {
     this.lastProgress = null;
     /** @type {(() => void)[]} */
     this.stopCallbacks = [];
-    /** @type {Worker | null} */
-    this.worker = null;
+    this.worker = new WorkerClient(deps.makeWorker);
+    /** The size of the remaining downloads. */
+    this.bytesLeft = 0;
     deps.onProgress(null);
   }
 
@@ -31,14 +34,8 @@ export class Attempt {
 
   stop() {
     this.stopped = true;
-    this.close();
+    this.worker.close();
     for (const end of this.stopCallbacks) end();
-  }
-
-  /** Terminate the Worker and any guest running in it. */
-  close() {
-    this.worker?.terminate();
-    this.worker = null;
   }
 
   /** @param {number} ms @returns {Promise<void>} */
@@ -60,33 +57,23 @@ export class Attempt {
   }
 
   /**
-   * Run a guest in this attempt's Worker. The masking program reuses it, because a new one cannot load while offline.
+   * Run a guest in this attempt's Worker.
    * @param {GuestRun} guestRun
    * @param {number} wallMs
    * @returns {Promise<GuestResult | null>} null if stopped
    */
-  runGuest(guestRun, wallMs) {
-    const worker = (this.worker ??= this.deps.makeWorker());
-    return new Promise((resolve) => {
-      const finish = (/** @type {GuestResult | null} */ end) => {
-        clearTimeout(timer);
-        resolve(end);
-      };
-      const fail = (/** @type {string} */ reason, /** @type {string} */ message) => {
-        this.close();
-        finish({ end: { reason, message }, outputs: [] });
-      };
-      const timer = setTimeout(() => fail("time_limit", "the program exceeded its time limit"), Math.min(wallMs, 2 ** 31 - 1));
-      this.stopCallbacks.push(() => finish(null));
-      worker.onmessage = ({ data }) => {
-        if (data.began) {
-          if (!this.began) this.emit("began", {});
-          this.began = true;
-        } else if (data.progress) this.progressed(data.progress);
-        else finish(data);
-      };
-      worker.onerror = (event) => fail("internal", event.message || "the Worker crashed");
-      worker.postMessage(guestRun);
-    });
+  async runGuest(guestRun, wallMs) {
+    if (this.stopped) return null;
+    try {
+      return await this.worker.run(guestRun, wallMs, ({ progress }) => {
+        if (progress) return this.progressed(progress);
+        if (this.began) return;
+        this.began = true;
+        this.emit("began", {});
+      });
+    } catch (/** @type {any} */ error) {
+      const end = error instanceof GuestTimeoutError ? { reason: "time_limit", message: "the program exceeded its time limit" } : { reason: "internal", message: error.message };
+      return this.stopped ? null : { end, outputs: [] };
+    }
   }
 }

@@ -1,8 +1,5 @@
 // HTTP client for the bridge (specs/phone.md).
 
-import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
-
 import { BridgeUnavailableError, RequestRejectedError } from "./errors.js";
 import { request, startTimeout } from "./request.js";
 
@@ -10,6 +7,8 @@ import { request, startTimeout } from "./request.js";
 
 const UPLOAD_MS = 300_000;
 const STALL_MS = 300_000;
+/** The size of one request. WebKit buffers a response in memory if it arrives faster than it is read. */
+const RANGE_BYTES = 8 * 2 ** 20;
 const UNKNOWN_DIGEST = "0".repeat(64);
 
 /** A bridge client authenticated as one phone. */
@@ -46,34 +45,39 @@ export class Bridge {
   }
 
   /**
-   * Download a file and verify its size and digest. It times out only if no data arrives for STALL_MS.
+   * Download a file from an offset on. It times out only if no data arrives for STALL_MS.
    * @param {PhoneFile} file
-   * @returns {Promise<Bytes>}
+   * @param {number} offset
+   * @param {(bytes: Bytes) => Promise<void>} consume
    */
-  async fetch(file) {
+  async download({ name, sha256, size }, offset, consume) {
     const { signal, restart } = startTimeout(STALL_MS);
-    const response = await request(`${this.url}/images/${file.sha256}`, { headers: this.headers, signal });
-    const bytes = new Uint8Array(file.size);
-    // Hashing a whole model in JavaScript would freeze the page. Plain HTTP has no alternative, so it hashes each chunk.
-    const hash = globalThis.crypto?.subtle ? null : sha256.create();
-    let size = 0;
-    try {
+    const interrupted = (/** @type {unknown} */ error) => Promise.reject(new BridgeUnavailableError(String(error)));
+    while (offset < size) {
+      const [start, end] = [offset, Math.min(size, offset + RANGE_BYTES)];
+      const response = await this.requestRange(sha256, end - start < size ? `bytes=${start}-${end - 1}` : null, signal);
       const reader = response.body?.getReader();
-      for (let chunk; (chunk = (await reader?.read())?.value); restart()) {
-        size += chunk.length;
-        if (size > file.size) break;
-        bytes.set(chunk, size - chunk.length);
-        hash?.update(chunk);
+      let position = response.status === 206 ? start : 0; // a proxy may ignore the range
+      for (let bytes; (bytes = (await reader?.read().catch(interrupted))?.value); restart()) {
+        position += bytes.length;
+        if (position > size) throw new RequestRejectedError("malformed", `${name}: the download is larger than ${size} bytes`);
+        if (position > offset) await consume(bytes.subarray(offset - position));
+        offset = Math.max(offset, position);
       }
-      await reader?.cancel();
-    } catch (error) {
-      throw new BridgeUnavailableError(String(error));
+      if (offset < end) throw new BridgeUnavailableError(`${name}: the download ended early`);
     }
-    const digest = hash?.digest() ?? new Uint8Array(await crypto.subtle.digest("SHA-256", bytes));
-    if (size !== file.size || bytesToHex(digest) !== file.sha256) {
-      throw new RequestRejectedError("malformed", `${file.name}: the download does not match ${file.sha256}`);
-    }
-    return bytes;
+  }
+
+  /** @param {string} sha256 @param {string | null} range null for the whole file @param {AbortSignal} signal */
+  async requestRange(sha256, range, signal) {
+    const get = (headers = {}) => request(`${this.url}/images/${sha256}`, { headers: { ...this.headers, ...headers }, cache: "no-store", signal });
+    if (range === null) return get();
+    return get({ range }).catch(async (error) => {
+      if (new URL(this.url).origin === globalThis.origin) throw error;
+      // Older browsers ask before they send a range to another origin, and bridges up to 0.4.0 refuse.
+      await this.isEnrolled(); // throws if the network is the cause
+      return get({ range }).catch(() => get());
+    });
   }
 
   /**

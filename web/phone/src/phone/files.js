@@ -1,59 +1,140 @@
-// Loads files through the cache, and assembles those that the bridge offers in parts (PHONE-090).
+// A Worker's files: loads them from storage, downloads what is missing, and verifies them (PHONE-094).
 
-/** @import { Store } from "./store.js" */
-/** @import { Bytes, FileParts, PhoneFile } from "../types.js" */
+import { sha256 as hasher } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 
-/**
- * Interleave a file's stable part with the rest.
- * @param {FileParts} parts
- * @param {Bytes} stable
- * @param {Bytes} rest
- * @returns {Bytes}
- */
-export function joinParts({ stable: { ranges } }, stable, rest) {
-  const whole = new Uint8Array(stable.length + rest.length);
-  let [stableRead, restRead, end] = [0, 0, 0];
-  for (const [offset, length] of ranges) whole.set(stable.subarray(stableRead, (stableRead += length)), offset);
-  for (const [offset, length] of [...ranges, [whole.length, 0]].sort((one, other) => one[0] - other[0] || one[1] - other[1])) {
-    whole.set(rest.subarray(restRead, (restRead += offset - end)), end);
-    end = offset + length;
+import { SMALL_MODEL_BYTES, previewLength } from "../data/safetensors.js";
+import { concat } from "../guest/output.js";
+import { CHUNK_BYTES } from "./chunk_store.js";
+import { BridgeUnavailableError, RequestRejectedError } from "./errors.js";
+import { joinParts, partsOf, sliceChunks, totalBytes } from "./file_parts.js";
+
+/** @import { Bridge } from "./bridge.js" */
+/** @import { ChunkStore } from "./chunk_store.js" */
+/** @import { Bytes, PhoneFile } from "../types.js" */
+
+/** @typedef {{ bridge: Pick<Bridge, "download">, onDownloaded: (bytes: number) => void }} Source */
+
+/** The file is not stored, or is damaged. */
+export class FileMissingError extends Error {}
+
+/** @param {Bytes[]} chunks */
+const digestOf = (chunks) => bytesToHex(chunks.reduce((hash, chunk) => hash.update(chunk), hasher.create()).digest());
+
+/** Return a small file, or the header of a large one. @param {Bytes[]} chunks @param {number} size */
+export const previewOf = (chunks, size) => concat(sliceChunks(chunks, 0, previewLength(concat(sliceChunks(chunks, 0, 8)), size)));
+
+export class Files {
+  /** @param {ChunkStore} store */
+  constructor(store) {
+    this.store = store;
+    /** @type {Map<string, Bytes[]>} the verified files, which stay usable even if storage is full */
+    this.opened = new Map();
+    /** @type {Map<string, Bytes[]>} the files that are incomplete or not verified yet */
+    this.pending = new Map();
   }
-  return whole;
-}
 
-/**
- * Return whether cached bytes match a digest. Pages on plain HTTP lack the browser's fast SHA-256, and skip the check.
- * @param {Bytes} bytes
- * @param {string} sha256
- */
-export async function isIntact(bytes, sha256) {
-  if (!globalThis.crypto?.subtle) return true;
-  const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", bytes));
-  return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("") === sha256;
-}
+  /** Return a file without using the network. @param {string} sha256 */
+  async open(sha256) {
+    return this.opened.get(sha256) ?? this.load(await this.describe(sha256), null);
+  }
 
-/**
- * Return a file, downloading only what the cache lacks.
- * @param {Pick<Store, "file" | "stablePart" | "cacheFile" | "cacheParts">} store
- * @param {(file: PhoneFile) => Promise<Bytes>} fetch downloads and verifies a file
- * @param {PhoneFile} file
- * @param {number} atMs
- * @returns {Promise<Bytes>}
- */
-export async function loadFile(store, fetch, file, atMs) {
-  const download = async (/** @type {PhoneFile} */ wanted) => {
-    const bytes = await fetch(wanted);
-    // Caching is optional: if storage is full, the file is downloaded again next time.
-    await store.cacheFile(wanted.sha256, bytes, atMs).catch(() => {});
-    return bytes;
-  };
-  const { name, parts } = file;
-  const cached = await store.file(file.sha256);
-  if (cached || !parts) return cached ?? download(file);
-  const { sha256, ranges } = parts.stable;
-  const size = ranges.reduce((sum, [, length]) => sum + length, 0);
-  const stable = (await store.stablePart(sha256)) ?? (await download({ name, sha256, size }));
-  const rest = await fetch({ name, sha256: parts.rest, size: file.size - size });
-  await store.cacheParts(file.sha256, parts, rest, atMs).catch(() => {});
-  return joinParts(parts, stable, rest);
+  /** Describe a stored file. @param {string} sha256 @returns {Promise<PhoneFile>} */
+  async describe(sha256) {
+    const record = (await this.readLegacy(sha256)) ?? (await this.store.record(sha256));
+    if (record === undefined) throw new FileMissingError("the model is no longer stored on this device");
+    return { ...record, name: "the model" };
+  }
+
+  /** Complete a file in storage and return its preview, without loading a stored backbone. @param {PhoneFile} file @param {Source | null} source */
+  async preview(file, source) {
+    const { sha256, size } = file;
+    const parts = size > SMALL_MODEL_BYTES ? partsOf(file) : null;
+    const stable = parts && (await this.store.record(parts.stable.sha256));
+    if (parts && stable?.isVerified && (await this.store.missingBytes(parts.stable)) === 0) {
+      await this.store.putRecord({ ...stable, usedMs: Date.now() });
+      const header = previewOf(await this.load(parts.rest, source), size);
+      await this.store.putRecord({ sha256, size, parts: file.parts, usedMs: Date.now() });
+      if (parts.ranges.every(([offset]) => offset >= header.length)) return header;
+    }
+    return previewOf(await this.load(file, source), size);
+  }
+
+  /** Load a file that could not be migrated, and return its record. @param {string} sha256 */
+  async readLegacy(sha256) {
+    const file = await this.store.legacyFile(sha256);
+    if (file) this.pending.set(file.content.sha256, [file.bytes]);
+    return file?.record;
+  }
+
+  /**
+   * Return a file. After a BridgeUnavailableError, another call resumes the download.
+   * @param {PhoneFile} file
+   * @param {Source | null} source null to use only what is stored
+   * @returns {Promise<Bytes[]>}
+   */
+  async load(file, source) {
+    const { sha256, size } = file;
+    let chunks = this.opened.get(sha256);
+    if (chunks) return chunks;
+    const known = { ...file, parts: file.parts ?? (await this.store.record(sha256))?.parts };
+    const isAssembled = (file.parts || (await this.store.missingBytes(known)) === 0) && (await this.store.missingBytes({ ...file, parts: undefined })) > 0;
+    const parts = isAssembled ? partsOf(known) : null;
+    if (parts === null) chunks = await this.loadWhole(file, source);
+    else {
+      chunks = joinParts(parts.ranges, await this.load(parts.stable, source), await this.load(parts.rest, source));
+      await this.store.putRecord({ sha256, size, parts: known.parts, usedMs: Date.now() });
+    }
+    this.opened.set(sha256, chunks);
+    return chunks;
+  }
+
+  /** @param {PhoneFile} file @param {Source | null} source */
+  async loadWhole(file, source) {
+    const { name, sha256, size } = file;
+    if (!this.pending.has(sha256)) await this.readLegacy(sha256);
+    const pending = this.pending.get(sha256);
+    const chunks = pending ?? (await this.store.chunks(sha256));
+    const storedBytes = totalBytes(chunks);
+    const isVerified = !pending && storedBytes === size && (await this.store.record(sha256))?.isVerified;
+    this.pending.set(sha256, chunks);
+    if (source && storedBytes < size) await this.download(file, chunks, source).finally(() => this.store.evict());
+    this.pending.delete(sha256);
+    if (isVerified || digestOf(chunks) === sha256) {
+      await this.store.putRecord({ sha256, size, isVerified: true, usedMs: Date.now() });
+      return chunks;
+    }
+    if (totalBytes(chunks) >= size) await this.store.discard(sha256);
+    if (source === null) throw new FileMissingError(`${name} is no longer stored on this device`);
+    if (storedBytes > 0) throw new BridgeUnavailableError(`${name}: the stored part of the download was damaged`);
+    throw new RequestRejectedError("malformed", `${name}: the download does not match ${sha256}`);
+  }
+
+  /** Append the rest of a file to its chunks, and store each of them. @param {PhoneFile} file @param {Bytes[]} chunks @param {Source} source */
+  async download(file, chunks, { bridge, onDownloaded }) {
+    const { sha256, size } = file;
+    const buffer = new Uint8Array(Math.min(size, CHUNK_BYTES));
+    let [start, filled, hasRoom] = [totalBytes(chunks), 0, true];
+    const flush = async () => {
+      const chunk = buffer.slice(0, filled);
+      chunks.push(chunk);
+      hasRoom &&= await this.store.putChunk({ sha256, size, usedMs: Date.now() }, start, chunk);
+      [start, filled] = [start + filled, 0];
+      onDownloaded(chunk.length);
+    };
+    try {
+      await bridge.download(file, start, async (bytes) => {
+        while (bytes.length > 0) {
+          const piece = bytes.subarray(0, CHUNK_BYTES - ((start + filled) % CHUNK_BYTES));
+          buffer.set(piece, filled);
+          filled += piece.length;
+          bytes = bytes.subarray(piece.length);
+          if ((start + filled) % CHUNK_BYTES === 0) await flush();
+        }
+      });
+    } finally {
+      if (filled > 0) await flush();
+      if (!hasRoom) await this.store.delete(sha256); // leaves room for the task's result
+    }
+  }
 }

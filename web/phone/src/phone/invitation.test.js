@@ -34,7 +34,7 @@ test("progress advances within an epoch", () => {
 
 test("a task for another model does not replace the invitation's model", async () => {
   const own = {};
-  const model = new LocalModel({ get: async (name) => own[name], set: async (name, value) => (own[name] = value), file: async () => {} }, () => "mood", () => {});
+  const model = new LocalModel({ get: async (name) => own[name], set: async (name, value) => (own[name] = value) }, async () => null, () => "mood", () => {});
   for (const name of ["mood_v1", "bad-mood_v2"]) await model.recordTask({ env: { MODEL_URI: `fl/models/${name}` }, inputs: [{ name: "model", sha256: name }], args: [] }, []);
   assert.equal(model.stored.uri, "fl/models/mood_v1");
 });

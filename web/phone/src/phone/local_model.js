@@ -9,18 +9,20 @@ import { readModelInput } from "../media/model_input.js";
 /** @import { Bytes, NamedBytes, PhoneFile, PhoneTask } from "../types.js" */
 /** @import { Store } from "./store.js" */
 
-/** @typedef {{ input: ModelInput, file: Bytes, guest: Bytes }} GraphModel */
+/** @typedef {{ input: ModelInput, sha256: string, guest: Bytes }} GraphModel */
 /** @typedef {{ uri: string, sha256: string, learned?: Uint8Array | null, isMeasured?: boolean, guest?: Bytes }} StoredModel */
 
 const UPDATE = "update"; // the output of round tasks
 
 export class LocalModel {
   /**
-   * @param {Pick<Store, "get" | "set" | "file" | "fileEntry">} store
+   * @param {Pick<Store, "get" | "set" | "files">} store
+   * @param {(sha256: string) => Promise<Bytes | null>} readPreview returns a small file, or the header of a large one
    * @param {() => string | undefined} invitedName returns the name of the invitation's model, which no other may replace
    * @param {() => void} onChange
    */
-  constructor(store, invitedName, onChange) {
+  constructor(store, readPreview, invitedName, onChange) {
+    this.readPreview = readPreview;
     this.invitedName = invitedName;
     this.store = store;
     this.onChange = onChange;
@@ -34,16 +36,18 @@ export class LocalModel {
     this.isOwn = false;
     /** The digest of the last graph model that a task received. */
     this.graphDigest = "";
+    /** @type {{ sha256: string, bytes: Bytes } | null} the preview of the last download, which saves opening the file again */
+    this.received = null;
   }
 
   async load() {
     /** @type {StoredModel | null} */
     const stored = (await this.store.get("model")) ?? null;
-    const file = stored && (await this.store.file(stored.sha256));
+    const file = stored && (this.received?.sha256 === stored.sha256 ? this.received.bytes : await this.readPreview(stored.sha256));
     const base = file ? readModel(file) : null;
     const trained = base && stored?.learned ? applyUpdate(base, stored.learned) : null;
     const input = file && readModelInput(file);
-    this.graph = input && stored.guest ? { input, file, guest: stored.guest } : null;
+    this.graph = input && stored.guest ? { input, sha256: stored.sha256, guest: stored.guest } : null;
     [this.stored, this.network, this.isOwn] = [stored, trained ?? base, trained !== null];
     this.onChange();
   }
@@ -60,12 +64,14 @@ export class LocalModel {
    * Store a round's graph model and the guest that can run it. They are usable even if this phone has no data for them.
    * @param {PhoneTask} task
    * @param {Bytes} guest
-   * @param {NamedBytes[]} files the task's inputs
+   * @param {NamedBytes[]} files the previews of the task's inputs
    */
   async recordGraph({ env, inputs, args }, guest, files) {
     const index = inputs.findIndex(({ name }) => MODEL_INPUTS.includes(name));
-    if (index < 0 || readModelInput(files[index].bytes) === null) return;
-    const { sha256 } = inputs[index];
+    if (index < 0) return;
+    const [{ sha256 }, { bytes }] = [inputs[index], files[index]];
+    this.received = { sha256, bytes };
+    if (readModelInput(bytes) === null) return;
     this.graphDigest = sha256;
     if (env.MODEL_URI !== undefined) await this.save({ uri: env.MODEL_URI, sha256, isMeasured: args[0] === "evaluate", guest });
   }
@@ -81,12 +87,10 @@ export class LocalModel {
   }
 
   /** Return the size of a version's download, or null if it is the stored version. @param {PhoneFile} file */
-  async missingBytes({ sha256, size, parts }) {
-    const isCurrent = sha256 === this.stored?.sha256;
+  async missingBytes(file) {
+    const isCurrent = file.sha256 === this.stored?.sha256;
     if (isCurrent && (this.graph ?? this.network) !== null) return null;
-    const entry = await this.store.fileEntry(sha256);
-    const hasStablePart = parts && (await this.store.fileEntry(parts.stable.sha256)) !== undefined;
-    if (entry && ("bytes" in entry || hasStablePart)) return isCurrent ? null : 0;
-    return hasStablePart ? parts.stable.ranges.reduce((rest, [, length]) => rest - length, size) : size;
+    const missing = await this.store.files.missingBytes(file);
+    return isCurrent && missing === 0 ? null : missing;
   }
 }

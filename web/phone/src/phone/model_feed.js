@@ -42,6 +42,13 @@ export class ModelFeed {
     this.deps.onChange();
   }
 
+  /** Reduce the size of the offered download. @param {number} bytes */
+  countDownloaded(bytes) {
+    if (this.updateBytes === null) return;
+    this.updateBytes = Math.max(0, this.updateBytes - bytes);
+    this.deps.onChange();
+  }
+
   async update() {
     await this.deps.download();
     this.updateBytes = null;

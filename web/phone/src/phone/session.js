@@ -24,7 +24,7 @@ const RETRY_MS = [1000, 2000, 4000, 8000, 15_000];
  * @typedef {object} SessionDeps
  * @property {() => number} now milliseconds
  * @property {(connectionId: string, events: ConnectionEvents) => Connection} open
- * @property {{ work: Function, halt: () => void, upload: Function, isFetching: boolean, fetched: number }} runner
+ * @property {{ work: Function, halt: () => void, upload: Function, isFetching: boolean, bytesLeft: number, fetched: number }} runner
  * @property {(ask: PhoneAsk) => Promise<PhoneAnswer>} answer responds to a secure aggregation committee request
  * @property {(key: AttemptKey) => void} drop deletes an attempt's results
  * @property {() => Reading} read returns the current sensor reading

@@ -23,6 +23,8 @@ export function makeSession(client, credentials, keys) {
   const deviceInfo = { boot_id: randomId(), app, mounts: datasets.mountNames, keys: publicKeys, ...client.identity };
   const runner = new TaskRunner({
     bridge,
+    credentials,
+    crashGuard: client.crashGuard,
     store,
     now: Date.now,
     sums: new SecureAggregation(credentials.device, keys, store),

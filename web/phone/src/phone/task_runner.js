@@ -2,28 +2,30 @@
 
 import { Attempt } from "./attempt.js";
 import { BridgeUnavailableError, TaskError, RequestRejectedError, OutputTooLargeError } from "./errors.js";
-import { loadFile } from "./files.js";
 import { openMount, selectMounts } from "./mounts.js";
 
 /** @import { Bridge } from "./bridge.js" */
+/** @import { CrashGuard } from "./crash_guard.js" */
 /** @import { SecureAggregation } from "./secure_aggregation.js" */
 /** @import { Store } from "./store.js" */
-/** @import { Bytes, EndEvent, GuestResult, GuestRun, AttemptKey, MountSource, NamedBytes, PhoneFile, PhoneSum, PhoneTask, Progress } from "../types.js" */
+/** @import { Bytes, Credentials, EndEvent, GuestResult, GuestRun, AttemptKey, LoadTarget, MountSource, NamedBytes, PhoneFile, PhoneSum, PhoneTask, Progress } from "../types.js" */
 
 const RETRY_MS = 2000;
 
 /**
  * The task runner's dependencies, injected so that tests can replace them.
  * @typedef {object} TaskRunnerDeps
- * @property {Pick<Bridge, "fetch" | "upload">} bridge
- * @property {Pick<Store, "file" | "stablePart" | "cacheFile" | "cacheParts" | "derived" | "saveDerived" | "deletions" | "getResult" | "saveResult" | "deleteResult">} store
+ * @property {Pick<Bridge, "upload">} bridge
+ * @property {Credentials} credentials for the Worker's downloads
+ * @property {Pick<CrashGuard, "start" | "stop" | "reset">} crashGuard
+ * @property {Pick<Store, "files" | "derived" | "saveDerived" | "deletions" | "getResult" | "saveResult" | "deleteResult">} store
  * @property {Pick<SecureAggregation, "mask" | "maySubmit">} sums masks outputs for secure aggregation
  * @property {() => Promise<MountSource[]>} mounts the phone's data
  * @property {() => Worker} makeWorker
  * @property {() => number} now milliseconds
  * @property {(type: string, fields: object) => void} post sends an event to the state machine
- * @property {(progress: Progress | null) => void} onProgress called for every progress report, and with null at the start
- * @property {(task: PhoneTask, image: Bytes, inputs: NamedBytes[]) => void} [onFetched] called before a task runs
+ * @property {(progress: Progress | null) => void} onProgress called for every progress report, and with null until the guest starts
+ * @property {(task: PhoneTask, image: Bytes, inputs: NamedBytes[]) => void} [onFetched] called before a task runs, with the inputs' previews
  * @property {(task: PhoneTask, outputs: NamedBytes[]) => void} onFinished called when a task succeeds
  */
 
@@ -47,6 +49,11 @@ export class TaskRunner {
     return this.running !== null && !this.running.began;
   }
 
+  /** The number of bytes that the current task has yet to download. */
+  get bytesLeft() {
+    return this.running?.bytesLeft ?? 0;
+  }
+
   /**
    * Download, verify and run a task, stopping any previous one.
    * @param {PhoneTask} task
@@ -61,14 +68,14 @@ export class TaskRunner {
     } catch (error) {
       run.emit("ended", toFailure(error));
     } finally {
-      run.close();
-      if (this.running === run) this.running = null;
+      if (this.running === run) this.halt();
     }
   }
 
   /** Stop the current task immediately. It emits no further events. */
   halt() {
     this.running?.stop();
+    this.deps.crashGuard.stop();
     this.running = null;
   }
 
@@ -87,6 +94,8 @@ export class TaskRunner {
       run.emit("ended", stored.end);
       return;
     }
+    if (run.stopped) return;
+    this.deps.crashGuard.start(task, this.deps.now());
     const untilMs = this.deps.now() + wallMs;
     const { deletions } = this.deps.store;
     const guestRun = await this.prepare(run, task);
@@ -95,6 +104,8 @@ export class TaskRunner {
     const { sum } = task;
     const end = sum && ended ? await this.mask(run, sum, ended, untilMs - this.deps.now()) : ended;
     if (end === null || run.stopped) return;
+    run.worker.close();
+    this.deps.crashGuard.reset();
     // Store the result before reporting it, because the page can close at any time.
     await this.deps.store.saveResult(keyOf(task), { ...end, progress: run.lastProgress, untilMs });
     if (end.end.reason === null) this.deps.onFinished(task, end.outputs);
@@ -114,7 +125,7 @@ export class TaskRunner {
     if (guestRun.mounts.length === 0) return run.runGuest(guestRun, wallMs);
     const key = [task.image.sha256, ...guestRun.mounts.map(({ name }) => name).sort()].join(" ");
     const cache = await this.deps.store.derived(key);
-    const result = run.stopped ? null : await run.runGuest({ ...guestRun, cache }, wallMs);
+    const result = await run.runGuest({ ...guestRun, cache }, wallMs);
     if (result?.cache?.length) await this.deps.store.saveDerived(key, result.cache, deletions).catch(() => {});
     return result && { end: result.end, outputs: result.outputs };
   }
@@ -140,40 +151,44 @@ export class TaskRunner {
    */
   async prepare(run, task) {
     const sources = selectMounts(await this.deps.mounts(), task.mounts);
-    const image = await this.get(run, task.image, "image_unavailable");
-    /** @type {NamedBytes[]} */
-    const inputs = [];
-    for (const file of task.inputs) {
-      const bytes = await this.get(run, file);
-      if (bytes !== null) inputs.push({ name: file.name, bytes });
-    }
     const { args, env, limits, sum } = task;
+    const sumFiles = sum ? [sum.plan, sum.program] : [];
+    for (const file of [task.image, ...task.inputs, ...sumFiles]) run.bytesLeft += await this.deps.store.files.missingBytes(file);
+    if (!run.stopped) this.deps.onProgress(null);
+    const image = await this.get(run, task.image, { missingReason: "image_unavailable" });
+    /** @type {NamedBytes[]} */
+    const previews = [];
+    for (const file of task.inputs) {
+      const bytes = await this.get(run, file, { target: "guest" });
+      if (bytes !== null) previews.push({ name: file.name, bytes });
+    }
     // Download these first, so that a failed download does not waste a run.
-    for (const file of sum ? [sum.plan, sum.program] : []) await this.get(run, file);
+    for (const file of sumFiles) await this.get(run, file);
     if (run.stopped || image === null) return null;
-    this.deps.onFetched?.(task, image, inputs);
-    const mounts = await Promise.all(sources.map((source) => openMount(source, inputs)));
+    this.deps.onFetched?.(task, image, previews);
+    const mounts = await Promise.all(sources.map((source) => openMount(source, previews)));
     if (run.stopped) return null;
+    const inputs = task.inputs.map(({ name, sha256 }) => ({ name, sha256 }));
     const outputs = sum ? [...task.outputs, sum.file] : task.outputs;
     return { image, name: task.image.name, args, env, inputs, mounts, outputs, limits };
   }
 
   /**
-   * Return a file from the cache or the bridge, retrying network errors indefinitely.
+   * Load a file into the Worker and return it or its preview, retrying network errors indefinitely.
    * @param {Attempt} run
    * @param {PhoneFile} file
-   * @param {string} [missingReason] the reason code if the bridge does not have the file
+   * @param {{ missingReason?: string, target?: LoadTarget }} [options] `missingReason` is the reason code if the bridge does not have the file
    * @returns {Promise<Bytes | null>} null if stopped
    */
-  async get(run, file, missingReason = "input_unavailable") {
-    const fetch = async (/** @type {PhoneFile} */ wanted) => {
-      const bytes = await this.deps.bridge.fetch(wanted);
-      this.fetched += bytes.length;
-      return bytes;
+  async get(run, file, { missingReason = "input_unavailable", target = "page" } = {}) {
+    const onDownloaded = (/** @type {number} */ bytes) => {
+      this.fetched += bytes;
+      run.bytesLeft = Math.max(0, run.bytesLeft - bytes);
+      this.deps.onProgress(run.lastProgress);
     };
     while (!run.stopped) {
       try {
-        return await loadFile(this.deps.store, fetch, file, this.deps.now());
+        return await run.worker.load(file, this.deps.credentials, target, onDownloaded);
       } catch (error) {
         if (error instanceof RequestRejectedError) throw new TaskError(missingReason, error.message);
         if (!(error instanceof BridgeUnavailableError)) throw error;

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { CrashGuard } from "./crash_guard.js";
 import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } from "./errors.js";
 import { UnsuitableDataError } from "../media/model_input.js";
 import { TaskRunner } from "./task_runner.js";
@@ -30,7 +31,6 @@ function makeWorld(changes = {}) {
     fetched: [],
     handedIn: [],
     workers: [],
-    files: new Map(),
     done: new Map(),
     time: 0,
     now: () => deps.time,
@@ -43,24 +43,26 @@ function makeWorld(changes = {}) {
       mask: async (_sum, _files, { outputs }) => ({ end: { reason: null }, outputs: outputs.map(({ name }) => ({ name, bytes: [9] })) }),
       maySubmit: async () => true,
     },
+    crashGuard: { start() {}, stop() {}, reset() {} },
+    /** Return the Worker's reply to a request for a file. */
+    load: async ({ name }) => (deps.fetched.push(name), { bytes: new Uint8Array([1]) }),
     bridge: {
-      fetch: async (wanted) => {
-        deps.fetched.push(wanted.name);
-        return new Uint8Array([1]);
-      },
       upload: async (key, name, bytes) => deps.handedIn.push([...key, name, ...bytes]),
     },
     store: {
       derived: async () => [],
-      file: async (sha256) => deps.files.get(sha256),
-      cacheFile: async (sha256, bytes) => deps.files.set(sha256, bytes),
+      files: { missingBytes: async ({ size }) => size },
       getResult: async (key) => deps.done.get(String(key)),
       saveResult: async (key, end) => deps.done.set(String(key), end),
       deleteResult: async (key) => deps.done.delete(String(key)),
     },
     makeWorker: () => {
-      const worker = { ended: 0, postMessage: (run) => (worker.run = run), terminate: () => worker.ended++ };
-      deps.workers.push(worker);
+      const postMessage = async (request) => {
+        if (request.load) return worker.onmessage({ data: await deps.load(request.load, worker) });
+        if (!worker.run) deps.workers.push(worker);
+        worker.run = request;
+      };
+      const worker = { ended: 0, postMessage, terminate: () => worker.ended++ };
       return worker;
     },
     types: () => deps.posted.map(([type]) => type),
@@ -103,11 +105,27 @@ test("a task is downloaded, run, stored and reported", async () => {
   assert.equal(worker.ended, 1);
 });
 
-test("cached files are not downloaded again", async () => {
-  const deps = makeWorld();
-  deps.files.set("gg", new Uint8Array([1]));
-  await begin(new TaskRunner(deps), deps);
-  assert.deepEqual(deps.fetched, ["i"]);
+test("the bytes left decrease during a download (PHONE-094)", async () => {
+  const shown = [];
+  const load = async (_, worker) => (worker.onmessage({ data: { downloaded: 1 } }), { bytes: [] });
+  const deps = makeWorld({ load, onProgress: () => shown.push(runner.bytesLeft) });
+  const runner = new TaskRunner(deps);
+  await begin(runner, deps);
+  assert.deepEqual([shown, runner.fetched], [[0, 2, 1, 0], 2]);
+});
+
+test("two crashes stop the rounds of a model for an hour, and a pause is no crash (PHONE-096)", async () => {
+  const items = new Map();
+  const storage = { getItem: (key) => items.get(key), setItem: (key, value) => items.set(key, value), removeItem: (key) => items.delete(key) };
+  const openPage = async (version, time = 0) => {
+    const deps = makeWorld({ crashGuard: new CrashGuard(storage), time });
+    const runner = new TaskRunner(deps);
+    await begin(runner, deps, { ...TASK, env: { MODEL_URI: `fl/models/large_v${version}` } });
+    if (version === 0) runner.halt();
+    return [deps.crashGuard.hasCrashed, deps.posted[0]?.[1].reason ?? "runs"];
+  };
+  const pages = [await openPage(0), await openPage(1), await openPage(1), await openPage(1), await openPage(2), await openPage(2, 3_600_000)];
+  assert.deepEqual(pages, [[false, "runs"], [false, "runs"], [true, "runs"], [true, "memory_limit"], [false, "memory_limit"], [false, "runs"]]);
 });
 
 test("stopping terminates the Worker and suppresses its events", async () => {
@@ -125,11 +143,11 @@ test("stopping terminates the Worker and suppresses its events", async () => {
   assert.equal(deps.done.size, 0);
 });
 
-test("a stop while files are fetched starts no Worker", async () => {
+test("a stop while files are fetched starts no guest", async () => {
   let let_go;
   const waiting = new Promise((resolve) => (let_go = resolve));
   const deps = makeWorld();
-  deps.bridge.fetch = async () => (await waiting, new Uint8Array([1]));
+  deps.load = async () => (await waiting, { bytes: [] });
   const runner = new TaskRunner(deps);
   runner.work(TASK, 1000);
   await turn();
@@ -141,9 +159,7 @@ test("a stop while files are fetched starts no Worker", async () => {
 
 test("network errors are retried until the task is stopped", async () => {
   const deps = makeWorld();
-  deps.bridge.fetch = async () => {
-    throw new BridgeUnavailableError("away");
-  };
+  deps.load = async () => ({ error: { message: "offline", isTemporary: true } });
   const runner = new TaskRunner(deps);
   const working = runner.work(TASK, 1000);
   for (let n = 0; n < 5; n++) await turn();
@@ -154,11 +170,7 @@ test("network errors are retried until the task is stopped", async () => {
 
 /** Make the bridge reject requests for one file. */
 const lack = (name) => (deps) => {
-  const { fetch } = deps.bridge;
-  deps.bridge.fetch = async (wanted) => {
-    if (wanted.name === name) throw new RequestRejectedError("x", "gone");
-    return fetch(wanted);
-  };
+  deps.load = async (wanted) => (wanted.name === name ? { error: { refusal: "x", message: "gone" } } : { bytes: [] });
 };
 const FAILURES = [
   ["image_unavailable", lack("g"), TASK],
@@ -185,9 +197,8 @@ test("a guest is terminated when it times out", async () => {
 
 test("a task fails if its result cannot be stored", async () => {
   const deps = makeWorld();
-  deps.store.cacheFile = async () => Promise.reject(new Error("QuotaExceededError"));
   const working = await begin(new TaskRunner(deps), deps);
-  deps.store.saveResult = deps.store.cacheFile;
+  deps.store.saveResult = async () => Promise.reject(new Error("QuotaExceededError"));
   working.onmessage({ data: GOOD });
   for (let n = 0; n < 5; n++) await turn();
   assert.deepEqual([deps.types(), deps.posted[0][1].reason], [["ended"], "internal"]);
@@ -261,7 +272,7 @@ test("a second masked input for one plan is withheld, and the task fails (SUM-01
   assert.deepEqual([type, wanted, reason, deps.handedIn], ["handed_in", false, "data_refused", []]);
 });
 
-test("the masking program reuses the guest's Worker, so it works offline", async () => {
+test("the masking program reuses the guest's Worker", async () => {
   const deps = makeWorld();
   deps.sums.mask = async (_sum, _files, ended, run) => (await run({ name: "masks" })) && ended;
   const runner = new TaskRunner(deps);

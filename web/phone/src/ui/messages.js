@@ -20,6 +20,7 @@ import { formatSize } from "./number_format.js";
  * @property {"off" | "connecting" | "away" | "online"} link
  * @property {Job | null} job
  * @property {boolean} isFetching
+ * @property {number} [bytesLeft] the size of the task's remaining downloads
  * @property {boolean} [lacksData]
  * @property {boolean} [hasEnded] whether training has ended; only set while the phone is idle
  * @property {string | null} pause the pause reason in the current order
@@ -160,7 +161,7 @@ export function statusOf(phase, state, device) {
     away: ["Cannot reach Roost", "Retrying. Finished results are saved and sent later."],
     waiting: ["Waiting for a round", state.lacksData ? "Add your data below to take part." : "Keep this page open."],
     standby: standbyStatus(state, device),
-    fetching: ["Preparing", `Downloading the model for ${title}${modelSize(state.job)}.${offlineNote}`],
+    fetching: ["Preparing", preparingText(title, state)],
     working: ["Training", `${progressText(state.progress) || `Working on ${title}`}${offlineNote ? `.${offlineNote}` : ""}`],
     sending: ["Sending the update", offlineNote ? "Saved on this device until Roost is reachable." : `For ${title}.`],
     sent: ["Sent", state.job?.task.sum ? "Thank you. Keep this page open: Roost may need it to unmask the sum." : `Thank you. ${title} has received your update.`],
@@ -183,11 +184,10 @@ function uninvitedStatus({ left }, device) {
   return ["No invitation", `Scan the QR code from “roost phone invite”, or paste its link here. If this ${device} was enrolled and you did not leave, the browser has deleted its credentials.`];
 }
 
-/** @param {Job | null} job */
-function modelSize(job) {
-  const bytes = (job?.task.inputs ?? []).reduce((sum, input) => sum + input.size, 0);
-  const bound = job?.task.inputs?.some(({ parts }) => parts) ? "at most " : ""; // a part may be cached
-  return bytes > 0 ? `: ${bound}${formatSize(bytes)}` : "";
+/** @param {string} title @param {AppStatus} state */
+function preparingText(title, { bytesLeft, link }) {
+  if (!bytesLeft) return `Loading the model and the data for ${title}.`;
+  return `Downloading the model for ${title}: ${formatSize(bytesLeft)} left.${link === "online" ? "" : " The download resumes when Roost is reachable."}`;
 }
 
 /** @param {AppStatus} state @param {string} device @returns {[string, string]} */

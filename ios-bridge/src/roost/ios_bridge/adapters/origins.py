@@ -29,7 +29,7 @@ class OriginMiddleware:
             app,
             allow_origins=allowed,
             allow_methods=("GET", "POST", "PUT", "DELETE"),
-            allow_headers=("authorization",),
+            allow_headers=("authorization", "range"),
         )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

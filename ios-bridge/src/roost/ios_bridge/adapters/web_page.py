@@ -29,8 +29,8 @@ TYPES: Final[Mapping[str, str]] = {
 
 _POLICY: Final = (
     "default-src 'none'",
-    "worker-src 'self'",
-    "child-src 'self'",  # Safari 15.4 has no worker-src
+    "worker-src blob:",
+    "child-src blob:",  # Safari 15.4 has no worker-src
     "frame-src 'none'",
     "style-src 'self'",
     "img-src 'self' data: blob:",
@@ -40,7 +40,7 @@ _POLICY: Final = (
     "frame-ancestors 'none'",
 )
 _SCRIPTS: Final = "script-src 'self' 'wasm-unsafe-eval'"
-_WORKER: Final = re.compile(r"assets/worker-[\w-]+\.js")
+_SAFARI_16_OR_LATER: Final = re.compile(r"(Version/|OS )(1[6-9]|[2-9]\d)[._]")
 _HOST: Final = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?")
 _NOT_BUILT: Final = (
     "This package was built without the phone web app. Run `npm ci && npm run build` in "
@@ -94,14 +94,19 @@ def security_headers(request: Request) -> dict[str, str]:
     """Return security headers that restrict a page to loading from and connecting to this origin.
 
     Only recent browsers apply ``'self'`` to WebSockets, so the request's host is listed as well.
-    Safari 15 compiles WebAssembly only with ``'unsafe-eval'``, which only the guests' Worker gets.
+    Safari 15 compiles WebAssembly only with ``'unsafe-eval'``, and the inlined Worker inherits the
+    page's policy. Only WebKit browsers that do not report a later version get that exception.
     """
-    is_worker = _WORKER.fullmatch(request.path_params.get("path", ""))
-    scripts = f"{_SCRIPTS} 'unsafe-eval'" if is_worker else _SCRIPTS
+    agent = request.headers.get("user-agent", "")
+    is_old = "AppleWebKit/605" in agent and not _SAFARI_16_OR_LATER.search(agent)
+    scripts = f"{_SCRIPTS} 'unsafe-eval'" if is_old else _SCRIPTS
     host = request.headers.get("host", "")
-    sockets = f" ws://{host} wss://{host}" if _HOST.fullmatch(host) else ""
+    # Old versions may not match 'self' in a Worker with a blob: URL.
+    schemes = ("ws", "wss", "http", "https") if is_old else ("ws", "wss")
+    hosts = "".join(f" {scheme}://{host}" for scheme in schemes if _HOST.fullmatch(host))
     return {
-        "content-security-policy": "; ".join([*_POLICY, scripts, f"connect-src 'self'{sockets}"]),
+        "content-security-policy": "; ".join([*_POLICY, scripts, f"connect-src 'self'{hosts}"]),
+        "vary": "user-agent",
         "x-content-type-options": "nosniff",
         "referrer-policy": "no-referrer",
         "cross-origin-resource-policy": "same-origin",
