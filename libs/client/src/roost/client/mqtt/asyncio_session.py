@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from typing import Any, Final
@@ -11,11 +11,13 @@ import aiomqtt
 from aiomqtt.exceptions import MqttConnectError
 from paho.mqtt.client import MQTTMessage
 from paho.mqtt.properties import Properties
+from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import SEND_MAXIMUM, apply_broker_limits
 from roost.chassis.mqtt.packets import check_packet_size, from_paho_message, publish_properties
 from roost.chassis.mqtt.session_base import SessionBase
+from roost.chassis.mqtt.subscription_retries import UNSPECIFIED_ERROR
 from roost.chassis.mqtt.tls import tls_context
 from roost.chassis.ports import AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
@@ -113,25 +115,30 @@ class AsyncioSession(SessionBase):
 
     def _subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> int:
         prefixed = [(self._prefix + name, options) for name, options in filters]
-        return self._submit(
-            lambda client: client.subscribe(prefixed), self._subscriptions.on_suback
-        )
+
+        def on_suback(number: int, reasons: Sequence[ReasonCode]) -> None:
+            answers = list(zip((name for name, _ in filters), reasons, strict=False))
+            failed = [name for name, reason in answers if reason.value == UNSPECIFIED_ERROR]
+            refused = [name for name, reason in answers if reason.value > UNSPECIFIED_ERROR]
+            self._subscriptions.on_suback(number, refused, failed)
+
+        return self._submit(lambda client: client.subscribe(prefixed), on_suback)
 
     def _unsubscribe(self, filters: list[str]) -> int | None:
         prefixed = [self._prefix + name for name in filters]
         with suppress(RuntimeError):  # as in `stop`
             return self._submit(
-                lambda client: client.unsubscribe(prefixed), self._subscriptions.on_unsuback
+                lambda client: client.unsubscribe(prefixed),
+                lambda number, _: self._subscriptions.on_unsuback(number),
             )
         return None
 
-    def _submit(self, job: _Job, on_acknowledged: Callable[[int], None]) -> int:
+    def _submit(self, job: _Job, on_acknowledged: Callable[[int, Any], None]) -> int:
         """Start a subscription change, and return the ID that `on_acknowledged` will receive."""
         number = next(self._sequence)
 
         async def run(client: aiomqtt.Client) -> None:
-            await job(client)
-            on_acknowledged(number)
+            on_acknowledged(number, await job(client))
 
         self._loop.call_soon_threadsafe(self._start_job, run)
         return number
