@@ -8,7 +8,7 @@ import os
 import shutil
 import subprocess
 import urllib.request
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.support.loopback_site import DEADLINE_S, eventually
-from tests.support.ports import free_port, wait_open
+from tests.support.ports import wait_open
 
 PROGRAM = Path.home() / ".cache" / "roost" / "rmqtt-0.24.0" / "bin" / "rmqttd"
 NODES = (1, 2, 3)
@@ -122,55 +122,3 @@ def running_cluster(cluster: Cluster, nodes: Sequence[int] = NODES) -> Iterator[
     finally:
         for node in list(cluster.processes):
             cluster.kill(node)
-
-
-@contextmanager
-def open_cluster(
-    root: Path, listener: Mapping[str, object] | None = None, nodes: Sequence[int] = NODES
-) -> Iterator[Cluster]:
-    """Run a cluster without TLS and users.
-
-    Args:
-        root: The folder for settings and logs.
-        listener: Overrides of the listener's settings. A value of None selects RMQTT's default.
-        nodes: The node numbers.
-    """
-    port = free_port(3)
-    grpc, raft, api = port + 1, port + 2, port + 3
-    for node in nodes:
-        host = node_host(node)
-        options = {
-            "addr": f"{host}:{port}",
-            "allow_anonymous": True,
-            "nodelay": True,
-            "message_expiry_interval": "0s",
-            **(listener or {}),
-        }
-        files: dict[str, dict[str, object]] = {
-            "rmqtt": {
-                "node.id": node,
-                "node.busy.check_enable": False,
-                "rpc.server_addr": f"{host}:{grpc}",
-                "log.to": "console",
-                "log.level": "info",
-                "plugins.dir": "plugins",
-                "plugins.default_startups": ["rmqtt-retainer", "rmqtt-cluster-raft"],
-                **{f"listener.tcp.external.{k}": v for k, v in options.items() if v is not None},
-            },
-            "plugins/rmqtt-acl": {"rules": [["allow", "all"]]},
-            "plugins/rmqtt-retainer": {"storage.type": "ram"},
-            "plugins/rmqtt-http-api": {"http_laddr": f"{host}:{api}"},
-            "plugins/rmqtt-cluster-raft": {
-                "worker_threads": 2,
-                "node_grpc_addrs": [f"{n}@{node_host(n)}:{grpc}" for n in nodes],
-                "raft_peer_addrs": [f"{n}@{node_host(n)}:{raft}" for n in nodes],
-                "leader_id": 1,
-                "raft.grpc_reuseaddr": True,
-            },
-        }
-        for name, settings in files.items():
-            file = root / f"node-{node}" / f"{name}.toml"
-            file.parent.mkdir(parents=True, exist_ok=True)
-            file.write_text("".join(f"{k} = {json.dumps(v)}\n" for k, v in settings.items()))
-    with running_cluster(Cluster(root, [port], api), nodes) as cluster:
-        yield cluster

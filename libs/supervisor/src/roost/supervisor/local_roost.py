@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from roost.client.errors import UsageError
 from roost.client.mqtt.broker_discovery import LocalInstance
@@ -373,6 +373,8 @@ class LocalRoost:
             public_url = self.public.url if self.public else None
             page = [] if listener is None else listener.access_hints(self.state, public_url)
             lines = [format_startup_message(report, plan.url, self.state), *page]
+            problems = cast("list[str]", report.get("broker_problems", []))
+            lines += [f"The broker loses data: {problem}." for problem in problems]
             # Otherwise, Mosquitto's clients would need credentials.
             if (shared is None or hosted is None) and not has_cluster:
                 lines += format_next_steps(plan, report, self.state)

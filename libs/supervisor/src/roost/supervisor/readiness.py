@@ -51,6 +51,8 @@ SITE_VARIABLE = "ROOST_DESK_SITE"
 """The environment variable that names the broker's folder, used to certify that phone."""
 JOIN_VARIABLE = "ROOST_DESK_JOIN"
 """The environment variable with the HOST:PORT of the join server to wait for, if there is one."""
+PROBE_VARIABLE = "ROOST_DESK_PROBE"
+"""The environment variable that is set if the broker admitted nobody before the site started."""
 _READY_WAIT_S = 60.0
 _INVITED_MINUTES = 60.0
 _RETRY_S = (0.2, 5.0)
@@ -87,6 +89,8 @@ def _serve() -> None:
         connection.session.on_connected = lambda _generation: events.put(None)
         _offer_all(connection, folder)
         status = _wait_until_ready(connection, expected)
+        if os.environ.get(PROBE_VARIABLE):
+            status["broker_problems"] = _probe_broker(connection)
         report_to_supervisor(status)
         if phone := os.environ.get(PHONE_VARIABLE):
             report_to_supervisor({"event": "phones", **_invite(connection, phone)})
@@ -98,6 +102,12 @@ def _serve() -> None:
                 _offer_all(connection, folder)
             else:
                 reported = _report_unadopted(received, reported)
+
+
+def _probe_broker(connection: BrokerConnection) -> list[str]:
+    from roost.site.broker.feature_probe import find_data_loss  # noqa: PLC0415 - only for a cluster
+
+    return list(map(str, find_data_loss(connection)))
 
 
 def _offer_all(connection: BrokerConnection, folder: Path) -> None:

@@ -114,7 +114,9 @@ def set_up_cluster_access(
         ) from error
     folder.setup(site, now)
     credentials = _credentials(folder, proplets, now)
-    credentials["readiness"] = folder.read_environment("people", OPERATOR)
+    credentials["readiness"] = folder.read_environment("people", OPERATOR) | {
+        "ROOST_DESK_PROBE": "1"
+    }
     return RemoteAccessSetup(site.url, _describe_site(site), credentials, [join_program(folder)])
 
 

@@ -91,8 +91,7 @@ def _probe(
         missing = [] if any(map(connection.collect, filters)) else [NO_WILDCARDS]
         if lists_many and not missing:
             missing += limit_probe.probe_wildcard_cap(connection)
-        missing += _probe_dots(connection, retained, LAUNCH_REPLY.format(client=f"{client}.dot"))
-        missing += _probe_imposed_expiry(connection, retained)
+        missing += find_data_loss(connection)
         will = Publish(will_topic, b"1", retain=True, expiry_s=PROBE_EXPIRY_S)
         _drop_connection(settings, client, will)
         if not _poll_until(DELIVERY_TIMEOUT_S, lambda: connection.collect(will_topic)):
@@ -137,6 +136,17 @@ def _probe_retained(
             if not _poll_until(_REPLICATION_S, lambda: other.retained(topic)):
                 return NO_SHARED_RETAINED
     return None
+
+
+def find_data_loss(connection: BrokerConnection) -> list[MissingBrokerFeature]:
+    """Probe a broker only for an imposed expiry and for mishandled dots in topics."""
+    client = f"roost-check-{secrets.token_hex(4)}"
+    plain, dotted = (LAUNCH_REPLY.format(client=name) for name in (client, f"{client}.dot"))
+    try:
+        expiry = list(_probe_imposed_expiry(connection, plain))
+        return [*_probe_dots(connection, plain, dotted), *expiry]
+    finally:
+        connection.publish(plain, b"", retain=True)
 
 
 def _probe_dots(
