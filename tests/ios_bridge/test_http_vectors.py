@@ -31,9 +31,9 @@ VECTORS = json.loads(
 )
 CASES: list[dict[str, Any]] = VECTORS["cases"]
 MINE = [
-    each
-    for each in CASES + VECTORS["proxy_cases"]
-    if each["call"] in ("pair", "fetch", "hand_in") and "headers" not in each["request"]
+    case
+    for case in CASES + VECTORS["proxy_cases"]
+    if case["call"] in ("pair", "fetch", "hand_in") and "headers" not in case["request"]
 ]
 """The simulated phone asks for whole files only, and for nothing else."""
 FILE = base64.b64decode(VECTORS["file"])

@@ -8,10 +8,11 @@ from roost.client_wasm import guest_digest
 from roost.protocol.round.model import encode_model
 
 from tests.support.frozen_models import frozen_mlp
+from tests.support.network import Network
 
 from .test_command import roost  # noqa: F401 - a fixture
 from .test_preparation import as_json
-from .world import WITH_SWIFT, AppDriver, Network
+from .world import WITH_SWIFT, AppDriver
 
 pytestmark = WITH_SWIFT
 CLASSES = ["fern", "moss", *"abcdefgh"]

@@ -2,12 +2,11 @@
 
 import json
 import queue
-import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from roost.site.state_dir import StateDir
 
 from scripts import swift_build
 from tests.ios_bridge.conftest import DEADLINE_S, Operator
+from tests.support.network import Network
 
 WITH_SWIFT = [
     pytest.mark.system,
@@ -26,57 +26,6 @@ WITH_SWIFT = [
         reason="SKIPPED LOUDLY: the Swift package is not built; `make swift` builds and tests it",
     ),
 ]
-
-
-class Network:
-    """Carries connections to a port of this machine.
-
-    Attributes:
-        port: Where it listens.
-        loses: What begins with these bytes is lost, without a word; with b"" everything is.
-        carried: The number of bytes delivered, in both directions.
-    """
-
-    def __init__(self, target: int) -> None:
-        self._target = target
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self._sockets: list[socket.socket] = []
-        self.port: int = self._listener.getsockname()[1]
-        self.loses: bytes | None = None
-        self.carried = 0
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def _accept(self) -> None:
-        with suppress(OSError):
-            while True:
-                near = self._listener.accept()[0]
-                far = socket.create_connection(("127.0.0.1", self._target))
-                self._sockets += (near, far)
-                for ends in ((near, far), (far, near)):
-                    threading.Thread(target=self._carry, args=ends, daemon=True).start()
-
-    def _carry(self, source: socket.socket, sink: socket.socket) -> None:
-        is_lost = False
-        with suppress(OSError):
-            while data := source.recv(65_536):
-                is_lost = is_lost or (self.loses is not None and data.startswith(self.loses))
-                if not is_lost:
-                    self.carried += len(data)
-                    sink.sendall(data)
-        with suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
-
-    def cut(self) -> None:
-        """End all connections."""
-        while self._sockets:
-            with self._sockets.pop() as each, suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        """End them, and take no more."""
-        with self._listener:
-            self._listener.shutdown(socket.SHUT_RDWR)
-        self.cut()
 
 
 class Command:

@@ -25,7 +25,7 @@ from tests.support.media_models import image_model, series_model, text_model
 from .conftest import Phone
 from .deployment import Deployment
 from .test_phone_screenshots import look, show
-from .webdriver import SMALL, Browser
+from .webdriver import SMALL, Browser, missing, running
 
 pytestmark = pytest.mark.system
 Roost = Callable[..., CommandResult]
@@ -36,6 +36,8 @@ globalThis.link = arguments[0];
 const script = document.createElement("script");
 document.head.append(Object.assign(script, { type: "module", text: arguments[1] }));
 """
+_JOIN = "confirm = () => true; link.value = arguments[0]; charging.checked = true; join.click()"
+_HAS_TEXT = "document.getElementById(args[0]).innerText.includes(args[1])"
 _CALL = """
 const done = arguments[0];
 import("roost-web-client").then(async ({ open }) => { const roost = await open(); return CODE; })
@@ -144,9 +146,13 @@ def test_invalid_details_are_rejected(
     assert message in result.err
 
 
-@pytest.fixture
-def app_port(tmp_path: Path) -> Iterator[int]:
-    """Pack the JavaScript package, install it beside the example, and serve both."""
+@pytest.fixture(scope="module")
+def app_port(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    """Pack the JavaScript package, install it beside the example, and serve both.
+
+    The site allows the origin on `localhost`.
+    """
+    tmp_path = tmp_path_factory.mktemp("package")
     web, app = copy_web_sources(tmp_path), tmp_path / "app"
     shutil.copytree(EXAMPLE.parent, app)
     (app / "package.json").write_text("{}")
@@ -158,8 +164,40 @@ def app_port(tmp_path: Path) -> Iterator[int]:
     handler = functools.partial(SimpleHTTPRequestHandler, directory=app)
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
+        site.end_bridge()
+        site.settings["ROOST_PHONE_ORIGINS"] = f"http://localhost:{server.server_port}"
+        site.start_bridge()
         yield server.server_port
         server.shutdown()
+
+
+def publish_sentiment_model(site: Deployment, name: str) -> None:
+    tokenizer = {"type": "vocabulary", "words": ["great", "lovely", "awful", "broken"]}
+    declared = {"kind": "text", "tokenizer": tokenizer, "classes": ["positive", "negative"]}
+    site.publish_model(name, bigram(4, np.zeros((6, 2)), each_position=False, **declared))
+
+
+@pytest.mark.slow
+def test_packed_example_trains_and_predicts_in_webkit_without_simd(
+    site: Deployment, roost: Roost, app_port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """PHONE-065."""
+    if (lacking := missing("webkit")) is not None:
+        pytest.skip(f"SKIPPED LOUDLY: no webkit: {lacking}")
+    publish_sentiment_model(site, "mood")
+    invite = roost(
+        "phone", "invite", "cy", "--model", "mood", "--broker", site.broker.url, "--json"
+    )
+    # Constant garbage collection exposes an asynchronous compilation that never settles.
+    monkeypatch.setenv("JSC_collectContinuously", "1")
+    with running("webkit", tmp_path, simd=False) as webkit:
+        webkit.open(f"http://localhost:{app_port}")
+        webkit.run(_JOIN, invite.json[0]["link"])
+        webkit.when(_HAS_TEXT, "status", "Waiting for a round")
+        site.start_round("scalar", ["cy"], model_uri="fl/models/mood_v0")
+        webkit.when(_HAS_TEXT, "status", "mood_v1")
+        webkit.run("text.value = 'Awful!'; predict.click()")
+        webkit.when(_HAS_TEXT, "result", "negative")
 
 
 @pytest.mark.slow
@@ -169,28 +207,22 @@ def test_packed_example_trains_and_predicts_only_on_an_allowed_origin(
     """PHONE-070."""
     assert len(EXAMPLE.read_text().splitlines()) < 50
     allowed, other = (f"http://{host}:{app_port}" for host in ("localhost", "127.0.0.1"))
-    site.end_bridge()
-    site.settings["ROOST_PHONE_ORIGINS"] = allowed
-    site.start_bridge()
-    tokenizer = {"type": "vocabulary", "words": ["great", "lovely", "awful", "broken"]}
-    declared = {"kind": "text", "tokenizer": tokenizer, "classes": ["positive", "negative"]}
-    site.publish_model("sentiment", bigram(4, np.zeros((6, 2)), each_position=False, **declared))
+    publish_sentiment_model(site, "sentiment")
     link = invite_as_documented(roost, site, "javascript.md")
 
     def await_text(element: str, text: str) -> None:
-        chromium.when("document.getElementById(args[0]).innerText.includes(args[1])", element, text)
+        chromium.when(_HAS_TEXT, element, text)
 
     def call(code: str) -> object:
         body = {"script": _CALL.replace("CODE", code), "args": []}
         return chromium.call("POST", "/execute/async", body)
 
-    join = "confirm = () => true; link.value = arguments[0]; charging.checked = true; join.click()"
     chromium.open(other)
-    chromium.run(join, link)
+    chromium.run(_JOIN, link)
     await_text("result", f"the origin {other} is not allowed; add it to ROOST_PHONE_ORIGINS")
     chromium.open(allowed)
     assert "join() first" in call("roost.train()")
-    chromium.run(join, link)
+    chromium.run(_JOIN, link)
     await_text("status", "Waiting for a round")
     site.start_round("app", ["ben"], model_uri="fl/models/sentiment_v0")
     await_text("status", "sentiment_v1")
