@@ -46,7 +46,7 @@ export async function request(url, { timeoutMs = TIMEOUT_MS, signal = startTimeo
   const isTransfer = ["GET", "PUT"].includes(options.method ?? "GET");
   const body = (await response.json().catch(() => null)) ?? {};
   const isRefusal = typeof body.name === "string" || status === 413 || status === 416;
-  if (status >= 500 || status === 408 || status === 429 || (isTransfer && !isRefusal)) {
+  if (status >= 500 || [408, 429].includes(status) || (isTransfer && !isRefusal)) {
     const waitS = Math.min(Number(response.headers.get("retry-after")), MAX_RETRY_AFTER_S);
     if (isTransfer && waitS > 0) postponed = { url, untilMs: performance.now() + 1000 * waitS };
     throw new BridgeUnavailableError(`${url}: ${status}`);
