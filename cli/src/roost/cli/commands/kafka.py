@@ -197,10 +197,11 @@ def work(
         text = f"{task}: {problem}" if problem else success_messages.KAFKA_TASK(task=task)
         call.out.result(summary, text)
 
-    call.out.note(f"{node} is waiting for tasks on {tasks} at {log.servers}")
-    _run_forever(
-        call, log, lambda: run_worker(log, node, (tasks, answers), command, on_done=on_done)
-    )
+    def serve() -> None:
+        call.out.note(f"{node} is waiting for tasks on {tasks} at {log.servers}")
+        run_worker(log, node, (tasks, answers), command, on_done=on_done)
+
+    _run_forever(call, log, serve)
 
 
 @group.command("copy")
