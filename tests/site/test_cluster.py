@@ -2,7 +2,9 @@
 
 import http.client
 import json
+import shutil
 import ssl
+import subprocess
 import threading
 import tomllib
 from collections.abc import Callable, Iterator
@@ -13,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
+import psutil
 import pytest
 from roost.doctor.cluster import check_nodes
 from roost.site import acl, device_admin
@@ -26,6 +29,7 @@ from roost.wire.topic import matches, overlaps
 
 from tests.support.cli import CommandResult
 from tests.support.cluster_site import declare, login_endpoint
+from tests.support.loopback_site import eventually
 from tests.support.platforms import linux_only
 from tests.support.secured_broker import DEADLINE_S, NOW, Serve
 
@@ -33,6 +37,7 @@ pytestmark = [pytest.mark.system, linux_only]  # Other systems have one loopback
 
 Roost = Callable[..., CommandResult]
 PASSWORD = "test-password"
+HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
 DENY = {"result": "deny"}
 
 
@@ -210,3 +215,24 @@ def test_conflicting_options_are_rejected(site: BrokerFolder, roost: Roost) -> N
         result = roost(*line.split())
         assert (result.code, message in result.err) == (2, True), result
     assert site.site() == before
+
+
+@pytest.mark.skipif(HAPROXY is None, reason="SKIPPED LOUDLY: HAProxy is not installed")
+@pytest.mark.parametrize(("address", "forwards"), [("127.0.0.1", True), ("127.0.0.9", False)])
+def test_balancer_leaves_the_join_port_free_at_roosts_address(tmp_path, address, forwards):
+    """Regression: HAProxy took the port, and `roost up` did not start."""
+    folder = declare(tmp_path / "state")
+    command = [HAPROXY, "-f", folder.paths.cluster_settings / "haproxy.cfg"]
+    with subprocess.Popen(command, env={"ROOST_BALANCER_ADDRESS": address}) as balancer:
+        try:
+            process = psutil.Process(balancer.pid)
+
+            def ports():
+                return {
+                    item.laddr.port for item in process.net_connections() if item.status == "LISTEN"
+                }
+
+            eventually(lambda: folder.site().people_port in ports())
+            assert (folder.site().join_port in ports()) == forwards
+        finally:
+            balancer.kill()

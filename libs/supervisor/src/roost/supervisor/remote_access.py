@@ -110,7 +110,8 @@ def set_up_cluster_access(
     except OSError as error:
         raise NoBroker(
             f"cannot listen on {site.listen}:{port}: {os.strerror(error.errno or 0)}; free the "
-            "port, or run `roost broker cluster --listen ADDRESS` and update the nodes"
+            "port, or run `roost broker cluster --listen ADDRESS` and update the nodes. If "
+            "HAProxy runs on this machine, start it with ROOST_BALANCER_ADDRESS set"
         ) from error
     folder.setup(site, now)
     credentials = _credentials(folder, proplets, now)

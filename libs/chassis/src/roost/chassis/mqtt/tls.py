@@ -146,7 +146,10 @@ def diagnose_tls_failure(settings: BrokerSettings) -> str | None:
         hint = wrong_clock_hint(error) or _trust_hint(settings)
         return f"the broker's certificate is not trusted: {error.verify_message}. {hint}"
     except OSError:
-        return f"the TLS handshake with {settings.host}:{settings.port} failed; check the port"
+        return (
+            f"the TLS handshake with {settings.host}:{settings.port} failed; check the port, or, "
+            "behind a load balancer, that the brokers and `roost up` are running"
+        )
 
 
 def diagnose_no_response(settings: BrokerSettings) -> str:

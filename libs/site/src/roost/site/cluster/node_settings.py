@@ -152,7 +152,7 @@ def _emqx_files(
 
 
 def _haproxy_config(site: SiteSettings, nodes: Sequence[NodeApi]) -> str:
-    address = "${ROOST_BALANCER_ADDRESS-*}"
+    address = f"${{ROOST_BALANCER_ADDRESS-{site.listen if site.listen in site.hosts else '*'}}}"
     lines = [
         "defaults",
         "  mode tcp",
@@ -162,8 +162,13 @@ def _haproxy_config(site: SiteSettings, nodes: Sequence[NodeApi]) -> str:
         "  timeout client 10m",
         "  timeout server 10m",
         "  default-server check inter 1s rise 1 fall 2",
-        "listen join",
+        "# At Roost's own address, devices reach the join server directly.",
+        f'.if strneq("{address}",{site.listen})',
+        "frontend enrollment",
         f'  bind "{address}:{site.join_port}"',
+        "  default_backend join",
+        ".endif",
+        "backend join",
         f"  server roost {site.listen}:{site.join_port} port {site.login_port} inter 200ms",
     ]
     for name, port in (("devices", site.port), ("people", site.people_port)):
