@@ -59,6 +59,7 @@ TOPICS = (
     "guest",
     "networks",
     "backbone",
+    "phones",
     "learning",
     "privacy",
     "heart",

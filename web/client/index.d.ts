@@ -14,6 +14,8 @@ export interface Invitation {
   downloadBytes?: number;
   /** The size of each later round's download. */
   roundBytes?: number;
+  /** The memory that a large model adds to the tab while it trains, without its samples and activations. */
+  memoryBytes?: number;
 }
 
 /** A text or a photo. A classifier needs the label. */

@@ -86,6 +86,8 @@ def assert_trains_like_proplet(phone: Phone, round_id: str, model: str) -> None:
     outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
     python, page = (received[f"fl/rounds/{round_id}/updates/{name}"][0] for name in devices)
+    if python.startswith(b"{") and json.loads(python).get("sha256"):  # A large update's manifest.
+        python, page = (json.loads(manifest)["sha256"] for manifest in (python, page))
     assert page == python
 
 

@@ -4,7 +4,7 @@ import { Datasets } from "./data/datasets.js";
 import { predictInput, prepareSamples } from "./data/samples.js";
 import { Engine, makeFileWorker } from "./guest/engine.js";
 import { Predictor } from "./guest/predictor.js";
-import { WorkerClient } from "./guest/worker_client.js";
+import { TemporaryWorkers } from "./guest/worker_client.js";
 import { MediaLibrary } from "./media/library.js";
 import { decodePhoto } from "./media/photo_files.js";
 import { loadTokenizerLibrary } from "./media/pretrained_tokenizer.js";
@@ -46,9 +46,9 @@ export class Client {
     this.media = new MediaLibrary(store, decodePhoto, () => this.emit("data"));
     this.datasets = new Datasets(store, () => this.emit("data"), this.media);
     this.crashGuard = new CrashGuard(localStorage);
-    /** @type {Set<WorkerClient>} the Workers that are loading a model outside a task */
-    this.fileWorkers = new Set();
-    const readPreview = (/** @type {string} */ sha256) => this.withFileWorker((worker) => worker.preview(sha256)).catch(() => null);
+    /** The Workers that load a model outside a task. */
+    this.fileWorkers = new TemporaryWorkers(makeFileWorker);
+    const readPreview = (/** @type {string} */ sha256) => this.fileWorkers.use((worker) => worker.preview(sha256)).catch(() => null);
     this.model = new LocalModel(store, readPreview, () => this.invitation?.model, () => this.emit("model"));
     this.predictor = new Predictor(() => this.engine.makeWorker());
     this.feed = new ModelFeed({
@@ -91,7 +91,10 @@ export class Client {
     await this.sensors.init();
     this.identity = await detectIdentity(navigator);
     addEventListener("online", () => this.session?.reconnectNow());
-    addEventListener("pagehide", () => this.suspend());
+    addEventListener("pagehide", () => {
+      this.suspend();
+      this.closeWorkers("The page was closed."); // Safari would cache them with their open transactions
+    });
     addEventListener("pageshow", () => this.resume());
     document.addEventListener("visibilitychange", () => (document.hidden ? this.suspend() : this.resume()));
     return this;
@@ -205,16 +208,9 @@ export class Client {
     return this.feed.update();
   }
 
-  /** Run a step with a temporary Worker. @template T @param {(worker: WorkerClient) => Promise<T>} step */
-  async withFileWorker(step) {
-    const worker = new WorkerClient(makeFileWorker);
-    this.fileWorkers.add(worker);
-    try {
-      return await step(worker);
-    } finally {
-      worker.close();
-      this.fileWorkers.delete(worker);
-    }
+  /** Stop the downloads and predictions outside tasks. @param {string} reason */
+  closeWorkers(reason) {
+    for (const worker of [...this.fileWorkers.active, this.predictor.worker]) worker.close(new Error(reason));
   }
 
   async downloadModel() {
@@ -222,7 +218,7 @@ export class Client {
     const bridge = new Bridge(credentials);
     const { topic, ...file } = await bridge.feed();
     this.requireCredentials(); // store nothing after leaving
-    const bytes = await this.withFileWorker((worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
+    const bytes = await this.fileWorkers.use((worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
     this.model.received = { sha256: file.sha256, bytes };
     if (await this.model.missingBytes(file)) throw new Error("Cannot store the model. Free some space on this device, then try again.");
     if (this.enrollment.credentials === credentials) await this.model.save({ uri: topic, sha256: file.sha256, guest: this.engine.trainer });
@@ -251,7 +247,7 @@ export class Client {
       this.enrollment.forget();
       [this.session, this.history, this.left] = [null, [], "left"];
       this.media.generation++;
-      for (const worker of [...this.fileWorkers, this.predictor.worker]) worker.close(new Error(NOT_ENROLLED));
+      this.closeWorkers(NOT_ENROLLED);
       this.crashGuard.reset();
       this.emit(); // report the result now, because clearing storage may be slow or hang
       await this.store.clear().catch((cause) => Promise.reject(new Error(WIPE_FAILED, { cause })));

@@ -20,16 +20,17 @@ globalThis.IDBKeyRange = { bound: (prefix) => ({ prefix }) };
 
 /** Return a store over the rows of a table. */
 function storeOf(rows = {}, isFull = false) {
-  const keys = ({ prefix }) => Object.keys(rows).filter((key) => key.startsWith(prefix));
+  const keys = (range) => Object.keys(rows).filter((key) => key.startsWith(range.prefix ?? range));
   const table = {
     get: (key) => rows[key],
     getAll: (range) => keys(range).map((key) => rows[key]),
     getAllKeys: keys,
     put: (value, key) => (isFull ? assert.fail("storage is full") : (rows[key] = value)),
-    delete: (key) => (key.prefix ? keys(key) : [key]).forEach((name) => delete rows[name]),
+    delete: (key) => keys(key).forEach((name) => delete rows[name]),
     index: (field) => ({ getAllKeys: () => Object.keys(rows).filter((key) => field in rows[key]) }),
   };
-  return new ChunkStore({ transact: async (_table, _mode, makeRequests) => makeRequests(table) });
+  const entries = async (_table, range) => new Map(keys(range).map((key) => [key, rows[key]]));
+  return new ChunkStore({ entries, transact: async (_table, _mode, makeRequests) => makeRequests(table) });
 }
 
 /** Send `step` bytes of `content` every `intervalMs`, and disconnect once at `cutAt`. Return the requested ranges. */

@@ -63,6 +63,28 @@ export class WorkerClient {
   }
 }
 
+/** Workers that each last for one step. */
+export class TemporaryWorkers {
+  /** @param {() => Worker} makeWorker */
+  constructor(makeWorker) {
+    this.makeWorker = makeWorker;
+    /** @type {Set<WorkerClient>} */
+    this.active = new Set();
+  }
+
+  /** @template T @param {(worker: WorkerClient) => Promise<T>} step */
+  async use(step) {
+    const worker = new WorkerClient(this.makeWorker);
+    this.active.add(worker);
+    try {
+      return await step(worker);
+    } finally {
+      worker.close();
+      this.active.delete(worker);
+    }
+  }
+}
+
 export class GuestTimeoutError extends Error {}
 
 /** @param {{ message: string, refusal?: string, isTemporary: boolean }} error */

@@ -20,7 +20,7 @@ async function checksum(bytes) {
 
 /** A cache, so that what cannot be read counts as absent, and a failed write is not an error. */
 export class ChunkStore {
-  /** @param {Pick<Database, "transact">} database */
+  /** @param {Pick<Database, "transact" | "entries">} database */
   constructor(database) {
     this.database = database;
   }
@@ -28,6 +28,11 @@ export class ChunkStore {
   /** @param {(table: IDBObjectStore) => IDBRequest<any>} makeRequest */
   read(makeRequest) {
     return this.database.transact("files", "readonly", makeRequest).catch(() => undefined);
+  }
+
+  /** @param {IDBKeyRange | string} range */
+  readContent(range) {
+    return this.database.entries("files", range).catch(() => new Map());
   }
 
   /** Return whether the write succeeded. @param {(table: IDBObjectStore) => IDBRequest<any> | void} makeRequests */
@@ -69,9 +74,10 @@ export class ChunkStore {
   /** Return a file's chunks, up to the first that is missing or damaged. @param {string} sha256 @returns {Promise<Bytes[]>} */
   async chunks(sha256) {
     const chunks = [];
-    for (const [start, end] of await this.spans(sha256)) {
+    const [spans, stored] = [await this.spans(sha256), await this.readContent(prefixRange(`chunk ${sha256} `))];
+    for (const [start, end] of spans) {
       const key = `chunk ${sha256} ${start} ${end}`;
-      const chunk = await this.read((table) => table.get(key));
+      const chunk = stored.get(key);
       if (!chunk || chunk.checksum !== (await checksum(chunk.bytes))) {
         await this.write((table) => table.delete(key));
         break;
@@ -117,7 +123,7 @@ export class ChunkStore {
    */
   async legacyFile(sha256) {
     /** @type {LegacyFile | undefined} */
-    const entry = await this.read((table) => table.get(sha256));
+    const entry = (await this.readContent(sha256)).get(sha256);
     if (entry === undefined) return undefined;
     const bytes = "bytes" in entry ? entry.bytes : entry.rest;
     const record = { sha256, size: bytes.length, usedMs: entry.used };

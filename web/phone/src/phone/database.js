@@ -40,6 +40,30 @@ export class Database {
   }
 
   /**
+   * Read large values by key. A Worker uses a cursor, because WebKit leaks the results of a terminated Worker's `get`.
+   * @param {string} name the table
+   * @param {IDBKeyRange | string} range
+   * @returns {Promise<Map<IDBValidKey, any>>}
+   */
+  async entries(name, range) {
+    const entries = new Map();
+    const isPage = typeof document !== "undefined";
+    const scan = (/** @type {IDBObjectStore} */ table) => {
+      const request = table.openCursor(range);
+      request.onsuccess = () => {
+        if (request.result) entries.set(request.result.key, request.result.value);
+        request.result?.continue();
+      };
+    };
+    if (isPage) {
+      for (const key of await this.transact(name, "readonly", (table) => table.getAllKeys(range))) {
+        entries.set(key, await this.transact(name, "readonly", (table) => table.get(key)));
+      }
+    } else await this.transact(name, "readonly", scan, { hasCursor: true });
+    return entries;
+  }
+
+  /**
    * Run a transaction, and repeat it on a new connection if this one was lost.
    *
    * It is committed as soon as its requests are queued. Safari caches a page after navigation, including its open
@@ -47,15 +71,16 @@ export class Database {
    * @param {string | string[]} tables
    * @param {IDBTransactionMode} mode
    * @param {(...tables: IDBObjectStore[]) => IDBRequest<any> | void} makeRequests
+   * @param {{ hasCursor?: boolean }} [options] a cursor needs the transaction to stay open
    * @returns {Promise<any>} the result of the request that `makeRequests` returns
    */
-  async transact(tables, mode, makeRequests) {
+  async transact(tables, mode, makeRequests, { hasCursor = false } = {}) {
     for (let retries = 0; ; retries++) {
       const connection = this.open();
       try {
         const transaction = (await connection).transaction(tables, mode, { durability: this.durability });
         const request = makeRequests(...[tables].flat().map((name) => transaction.objectStore(name)));
-        transaction.commit();
+        if (!hasCursor) transaction.commit();
         return await new Promise((resolve, reject) => {
           // Chromium delivers a large value after its transaction has completed.
           transaction.oncomplete = () => {

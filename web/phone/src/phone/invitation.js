@@ -39,6 +39,7 @@ export function parseDetails(json) {
     target: text(details.target),
     downloadBytes: size(details.download_bytes),
     roundBytes: size(details.round_bytes),
+    memoryBytes: size(details.memory_bytes),
   };
 }
 

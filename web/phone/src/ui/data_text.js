@@ -76,7 +76,7 @@ export const neededColumns = (invitation) => (invitation?.columns.length ? ` It 
 
 /** Return an invitation's details as pairs of a heading and a text. @param {Invitation} invitation */
 export function invitationFacts(invitation) {
-  const { organizer = "Not stated", purpose = "Not stated", kind, labels, downloadBytes, roundBytes } = invitation;
+  const { organizer = "Not stated", purpose = "Not stated", kind, labels, downloadBytes, roundBytes, memoryBytes } = invitation;
   const later = roundBytes ? `, then ${formatSize(roundBytes)} per round` : "";
   return [
     ["From", organizer],
@@ -85,6 +85,7 @@ export function invitationFacts(invitation) {
     ["Columns", columnsOf(invitation)],
     ["Labels", listed(labels) + (labels.length > MAX_NAMES ? ` (${labels.length} in all)` : "")],
     ["Download", downloadBytes ? `About ${formatSize(downloadBytes)}${later}` : ""],
+    ["Memory", memoryBytes ? `About ${formatSize(memoryBytes)} or more while training` : ""],
   ].filter(([, text]) => text !== "");
 }
 

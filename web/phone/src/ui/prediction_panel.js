@@ -45,7 +45,7 @@ export class PredictionPanel {
   showUpdate() {
     const { updateBytes } = this.client.status;
     const offer = updateBytes === null ? "" : `Get the newest version (${formatSize(updateBytes)})`;
-    showText(this.updateButton, this.updateButton.disabled ? "Downloading…" : offer);
+    showText(this.updateButton, this.updateButton.disabled ? `Downloading${updateBytes ? `: ${formatSize(updateBytes)} left` : "…"}` : offer);
   }
 
   async download() {

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
+from roost.client.modeling.training_memory import estimate_tab_bytes
 from roost.client.models import find_version
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.privacy_notices import model_schema
@@ -37,6 +38,7 @@ class InvitationDetails:
         target: A table's target column.
         download_bytes: The size of the first round's download.
         round_bytes: The size of each later round's download.
+        memory_bytes: The memory that a large model adds to the browser's tab.
     """
 
     organizer: str | None = None
@@ -49,6 +51,7 @@ class InvitationDetails:
     target: str | None = None
     download_bytes: int | None = None
     round_bytes: int | None = None
+    memory_bytes: int | None = None
 
     def __post_init__(self) -> None:
         for name, limit in _MAX_CHARS.items():
@@ -103,6 +106,7 @@ class InvitationDetails:
             target=target,
             download_bytes=version.size + guest_path().stat().st_size,
             round_bytes=version.size - _frozen_bytes(connection, version.topic),
+            memory_bytes=estimate_tab_bytes(version.size),
         )
 
     def _check_against_model(self, kind: str | None, classes: tuple[str, ...]) -> None:

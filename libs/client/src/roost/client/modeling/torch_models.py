@@ -19,7 +19,7 @@ from roost.client.modeling.example_input import (
 )
 from roost.client.modeling.graph_models import graph_model
 from roost.client.modeling.torch_graph.converter import convert_module, require_torch
-from roost.client.modeling.training_memory import estimate_training_memory
+from roost.client.modeling.training_memory import estimate_tab_bytes, estimate_training_memory
 from roost.datasets import ModelInput
 
 if TYPE_CHECKING:
@@ -139,10 +139,14 @@ def _describe_memory(model: Model) -> str:
     batches = f"batches of {hyperparams['batch_size']}"
     advice = "set a smaller batch_size with --hyperparams when you train it"
     try:
-        needed = estimate_training_memory(model, hyperparams).total_mb
+        memory = estimate_training_memory(model, hyperparams)
     except UsageError as error:
         return f"warning: with {batches}, {error}; {advice}"
+    needed = memory.total_mb
     report = f"training with {batches} needs {needed:,} MB of memory on a device, plus its data"
+    if tab_bytes := estimate_tab_bytes(memory.model_bytes, memory.working_bytes):
+        needed = tab_bytes // 10**6
+        report += f"; in a phone's browser, it adds about {needed:,} MB to the tab"
     return (
         f"{report}. That is too much for a phone; {advice}" if needed > _PHONE_MEMORY_MB else report
     )

@@ -4,10 +4,13 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from roost.client.modeling.local_guest import run_local_guest
 from roost.protocol.round.model import Model
+
+_TAB_OVERHEAD_BYTES: Final = 100_000_000
+_NEGLIGIBLE_BYTES: Final = 20_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +32,15 @@ class TrainingMemory:
     def total_mb(self) -> int:
         """The model and the working memory together, in MiB."""
         return math.ceil((self.model_bytes + self.working_bytes) / 2**20)
+
+
+def estimate_tab_bytes(model_bytes: int, working_bytes: int = 0) -> int | None:
+    """Return the memory that training adds to a phone's browser tab, or None for a small model.
+
+    The Worker and the guest each hold the model. The overhead is from `make bench ARGS=phones`.
+    """
+    needed = 2 * model_bytes + working_bytes
+    return None if needed < _NEGLIGIBLE_BYTES else round(needed + _TAB_OVERHEAD_BYTES, -7)
 
 
 def estimate_training_memory(
