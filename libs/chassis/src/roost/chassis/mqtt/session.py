@@ -241,9 +241,11 @@ class Session(SessionBase):
         self._silence.cancel()
         if reason.is_failure:
             description = format_reason(reason, properties)
-            self._log.error("broker.refused", reason=description)
+            fault = self._faults.on_refused(reason, properties)
+            log = self._log.warning if fault is None else self._log.error
+            log("broker.refused", reason=description)
             if self.on_refused is None:
-                self._give_up(self._faults.on_refused(reason, properties))
+                self._give_up(fault)
             else:
                 self.on_refused(description)
             return
