@@ -107,10 +107,15 @@ def whole(status: str, *counts: int, **more: Any) -> ReceivedMessage:
     return ReceivedMessage("tasks/t/state", state.encode())
 
 
-def follow(news: Iterable[ReceivedMessage], **more: Any) -> tuple[int, str, str]:
+def follow(
+    news: Iterable[ReceivedMessage], retained: Iterable[ReceivedMessage] = (), **more: Any
+) -> tuple[int, str, str]:
     """Return exit code, output and notes."""
     waiting, out, err = list(news), io.StringIO(), io.StringIO()
-    wire: Any = SimpleNamespace(next=lambda _timeout_s: waiting.pop(0) if waiting else None)
+    wire: Any = SimpleNamespace(
+        next=lambda _timeout_s: waiting.pop(0) if waiting else None,
+        collect=lambda _filter: retained,
+    )
     call: Any = SimpleNamespace(out=CommandOutput(out=out, err=err))
     code = follow_task_group(call, wire, "t", 5.0, **more)
     return code, out.getvalue(), err.getvalue()
@@ -161,6 +166,12 @@ def test_group_success_is_reported_even_if_a_device_event_is_lost() -> None:
     assert follow([member("a", "succeeded"), whole("succeeded", 2, 2, 0)]) == (
         0, "a: done\ntask t succeeded on all 2 proplets\n", "",
     )  # fmt: skip
+
+
+def test_a_lost_device_event_is_read_from_the_retained_state() -> None:
+    members = [member("a", "succeeded"), member("b", "succeeded")]
+    _, out, _ = follow([members[0], whole("succeeded", 2, 2, 0)], retained=members)
+    assert out == "a: done\nb: done\ntask t succeeded on all 2 proplets\n"
 
 
 def test_success_on_a_single_proplet_uses_the_singular() -> None:
