@@ -61,6 +61,9 @@ def test_reloaded_page_resubmits_the_same_masked_input(phone: Phone) -> None:
 
     def vanish() -> None:
         browser.await_phase("working")
+        # The reloaded page is not charging, so it gets only a task that is known to be running.
+        report = f"proplets/{phone.device}/tasks/again-{phone.device}:{phone.device}/report"
+        site.operator.wait(report, lambda message: message["status"] == "running")
         site.bridge.end(signal.SIGKILL)
         phone.let_end()
         browser.await_phase("sending")

@@ -123,7 +123,9 @@ class SummingFleet(Fleet):
         self.operator.session.subscribe("totals/#", self.operator.hear)
 
     def ready(self) -> bool:
-        """Tell whether every device is there, with its keys and its program."""
+        """Return whether the manager has subscribed, and every device has its keys and program."""
+        if not self.operator.last(topics.WORKLOADS_STATE.format()):
+            return False
         cards = [self.operator.presence(name) for name in SUMMING]
         keys = [self.operator.last(topics.KEYS.format(proplet_id=name)) for name in SUMMING]
         return all(keys) and all(
