@@ -65,7 +65,7 @@ def whole(folder: Path) -> dict[str, bytes]:
 
 def copy_web_sources(folder: Path) -> Path:
     """Copy `web` into a folder, with links to the other directories that its build reads."""
-    for name in ("specs", "client-wasm", "libs", "examples"):
+    for name in ("specs", "client-wasm", "libs", "examples", "tests"):
         (folder / name).symlink_to(ROOT / name)
     ignored = shutil.ignore_patterns("node_modules", "dist", "*.tgz")
     return shutil.copytree(ROOT / "web", folder / "web", ignore=ignored)
