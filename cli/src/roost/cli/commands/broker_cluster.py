@@ -19,7 +19,7 @@ _START = {
 _CAVEATS = {
     "rmqtt": "RMQTT 0.24 does not check last wills against permissions, so every user and device "
     "can publish to any topic. Enroll only devices that you trust",
-    "emqx": "the settings for EMQX follow its documentation and have not been run",
+    "emqx": "the settings for EMQX have not been run; check them against its documentation",
 }
 
 

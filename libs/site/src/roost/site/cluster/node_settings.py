@@ -147,7 +147,7 @@ def _emqx_files(
     tls = {"certfile": f"{_EMQX_ETC}/server.pem", "keyfile": f"{_EMQX_ETC}/server-key.pem"}
     for name, port in (("default", site.port), ("people", site.people_port)):
         settings[f"listeners.ssl.{name}"] = {"bind": f"{node.host}:{port}", "ssl_options": tls}
-    notice = "# NOT RUN: these settings follow the documentation of EMQX 5.8 and are untested.\n"
+    notice = "# NOT RUN: check these untested settings against the documentation of EMQX 5.8.\n"
     return {"emqx.conf": notice + _render(settings), "api-keys": f"{API_USER}:{node.secret}\n"}
 
 
