@@ -96,7 +96,7 @@ def _client_log_level() -> None:
 
 
 def mosquitto_path() -> str | None:
-    """Return where mosquitto is; Debian's place is not on an ordinary user's PATH."""
+    """Return Mosquitto's path, which on Debian is not on an ordinary user's PATH."""
     return shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin:/usr/local/sbin")
 
 
@@ -111,7 +111,7 @@ class Mosquitto:
 
     @property
     def url(self) -> str:
-        """Where it listens."""
+        """The broker's URL."""
         return f"mqtt://127.0.0.1:{self.port}"
 
     def start(self) -> None:
@@ -143,7 +143,7 @@ class Mosquitto:
         raise AssertionError("mosquitto does not listen")
 
     def kill(self) -> None:
-        """End it as ``kill -9`` does."""
+        """Kill the process with SIGKILL."""
         if self.process is not None:
             self.process.kill()
             self.process.wait(DEADLINE_S)

@@ -36,7 +36,7 @@ from roost.wire.message import Message
 
 from benchmarks.forwarding.run import broker
 from benchmarks.rounds.run import free_port
-from tests.system.browser.webdriver import LARGE, missing, running
+from tests.system.browser.webdriver import LARGE, missing_requirement, running
 
 METHOD: Final = (
     "Dashboard latency with 1,000 devices and 10,000 rounds. The baseline is a small site of 24 "
@@ -204,7 +204,7 @@ def measure() -> list[dict[str, Any]]:
         for what, path, most in REQUESTS:
             times, size = time_request((few, many), path)
             rows.append(row(f"{what}, {size / 1000:.2g} KB", "ms", times, most))
-        if missing("chromium") is None:
+        if missing_requirement("chromium") is None:
             times, elements = load_page((few, many))
             rows.append(row("page load, until the curve and devices appear", "ms", times, 2.0))
             rows.append(row("DOM elements", "", elements, 1.5))

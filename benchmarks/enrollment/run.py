@@ -22,7 +22,14 @@ from roost.site.users import BrokerUsers, Role, User, hash_password, new_passwor
 
 from benchmarks.report import EMPTY
 from benchmarks.scale.connections import raise_open_file_limit
-from tests.support.secured_broker import NOW, WORKLOADS, Client, SecuredBroker, make_site, running
+from tests.support.secured_broker import (
+    NOW,
+    WORKLOADS,
+    Client,
+    SecuredBroker,
+    make_site,
+    running_broker,
+)
 
 TARGET_S = 1.0
 PROBE_INTERVAL_S = 0.01
@@ -70,7 +77,7 @@ def populated_site(root: Path, case: Case, password: str) -> Iterator[SecuredBro
     shutil.copytree(WORKLOADS, root / "workloads", ignore=shutil.ignore_patterns(*omitted))
     phones = None if case.phones is None else tuple(f"phone-{n}" for n in range(case.phones))
     site = make_site(root, workloads=str(root / "workloads"), phones=phones)
-    with running(root, site) as broker:
+    with running_broker(root, site) as broker:
         names, hashed = (f"device-{n}" for n in range(case.devices)), hash_password(password)
         devices = {name: User(name, Role.DEVICE, hashed, key="0" * 64) for name in names}
         with broker.folder.edit_users() as store:

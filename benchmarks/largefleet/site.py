@@ -25,7 +25,7 @@ from benchmarks.scale.connections import raise_open_file_limit
 from benchmarks.scale.fleet import name
 from benchmarks.scale.run import DEADLINE_S, PARAMETERS
 from tests.support.large_site import Site
-from tests.support.secured_broker import WORKLOADS, make_site, running
+from tests.support.secured_broker import WORKLOADS, make_site, running_broker
 
 SERVICES: Final = ("model-server", "coordinator", "manager")
 _MODEL: Final = topics.MODEL.format(name="global_model", version=0)
@@ -118,7 +118,7 @@ def populated_site(
         examples = shutil.ignore_patterns("word-count.toml", "sensor-summary.toml")
         workloads = shutil.copytree(WORKLOADS, root / "workloads", ignore=examples)
         prepared = make_site(root, workloads=str(workloads), phones=())
-        with running(root, prepared, max_queued=max_queued) as broker:
+        with running_broker(root, prepared, max_queued=max_queued) as broker:
             site = MeasuredSite(root, broker, has_short_queue=max_queued is not None)
             try:
                 site.populate(devices, connections)

@@ -1,4 +1,4 @@
-"""Both task agents, so that what is promised of one is tried on the other as well."""
+"""Adapters for both task agents, so that each lifecycle test runs on both."""
 
 import json
 from dataclasses import dataclass, replace
@@ -27,9 +27,9 @@ class Agent:
     """One kind of agent, and a task that it holds.
 
     Attributes:
-        life: Its table.
-        proplet_id: Who it is to the manager.
-        device: By which name it tells its devices apart; empty: it has one.
+        life: The agent's lifecycle table.
+        proplet_id: The id under which the manager knows the agent.
+        device: The device's name within the agent, or empty if the agent has only one.
     """
 
     life: TaskLifecycle
@@ -44,7 +44,7 @@ class Agent:
 
     @property
     def timer_key(self) -> str:
-        """What the keys of the task's timers end with."""
+        """The suffix of the task's timer keys."""
         return task_key(self.device, TASK)
 
     def held(self, phase: Phase, **more: Any) -> HeldTask:
@@ -55,18 +55,18 @@ class Agent:
         return replace(made, **more)
 
     def event(self, kind: type[Any], *says: Any) -> Any:
-        """Return something that happens to the task."""
+        """Return an event for the task."""
         return kind(AT, TASK, *says, device=self.device)
 
     def effect(self, kind: type[Any], *says: Any) -> Any:
-        """Return something to be done for the task."""
+        """Return an effect for the task."""
         return kind(TASK, *says, device=self.device)
 
     def step(self, held: HeldTask | None, kind: type[Any], *says: Any) -> TransitionResult:
-        """Let something happen to the task."""
+        """Apply an event to the task."""
         return self.life.step(held, self.event(kind, *says), AgentIdentity(self.proplet_id, "boot"))
 
-    def told(self, made: TransitionResult) -> list[dict[str, Any]]:
+    def reports(self, made: TransitionResult) -> list[dict[str, Any]]:
         """Return the reports of a step."""
         reports = [effect for effect in made.effects if isinstance(effect, Publish)]
         topic = f"proplets/{self.proplet_id}/tasks/{TASK}/report"
@@ -77,8 +77,8 @@ class Agent:
         return found
 
 
-def done(made: TransitionResult) -> list[Any]:
-    """Return the effects of a step that are neither reports nor notes, nor end a guest."""
+def other_effects(made: TransitionResult) -> list[Any]:
+    """Return a step's effects, except reports, log events and those that stop a guest."""
     return [each for each in made.effects if not isinstance(each, (Publish, Note, StopGuest))]
 
 

@@ -1,8 +1,8 @@
-"""Whatever order things happen in, a task agent keeps its promises; ``test_histories`` has both.
+"""A state machine that checks a task agent's invariants under any order of events.
 
 A small world around a core: a manager that starts, repeats, replaces and stops attempts, a
 device that carries effects out at its leisure, a clock, a connection that breaks, and a process
-that is killed. Histories are shaped: orders are such as a manager sends, only what was begun can
+that is killed. Histories are realistic: requests are those of a manager, only started runs can
 end, and what a killed process had not carried out, the next one does.
 """
 
@@ -44,12 +44,12 @@ Key = tuple[str, int]
 
 @dataclass
 class Attempt:
-    """What the manager knows of an attempt.
+    """The manager's view of an attempt.
 
     Attributes:
-        spec: What it runs.
+        spec: The task's specification.
         deadline: When its time is over.
-        stopped: Whether it was told to stop.
+        stopped: Whether a stop was requested.
         final: The final statuses that were reported.
     """
 
@@ -60,11 +60,11 @@ class Attempt:
 
 
 class Histories(RuleBasedStateMachine):
-    """The world of one agent; every rule is one thing that can happen next.
+    """The environment of one agent, with a rule for each possible event.
 
     Attributes:
-        device: By which name the agent tells its devices apart; empty: it has one.
-        slots: How many tasks may run at once.
+        device: The device's name within the agent, or empty if the agent has only one.
+        slots: The maximum number of concurrent tasks.
         busy: The phases of tasks that run.
     """
 
@@ -77,7 +77,7 @@ class Histories(RuleBasedStateMachine):
         raise NotImplementedError
 
     def wake(self) -> None:
-        """Let the device say what it says after a start, and every now and then."""
+        """Send the events that a device reports at startup and periodically."""
         raise NotImplementedError
 
     def is_connected(self) -> bool:
@@ -90,7 +90,7 @@ class Histories(RuleBasedStateMachine):
 
     @initialize()
     def begin(self) -> None:
-        """The process starts."""
+        """Start the process."""
         self.now = 1000.0
         self.world = self.new_world()
         self.timers: dict[str, float] = {}
@@ -118,16 +118,16 @@ class Histories(RuleBasedStateMachine):
         return found
 
     def do(self, event: Any) -> None:
-        """Let an event happen and take note of what is wanted."""
+        """Handle an event and record its effects."""
         self.react(event)
         while self.unprepared:
             key = self.unprepared.pop()
-            self.end_begun(key)
+            self.mark_run_ended(key)
             self.put_off.add(key)  # it may begin anew
             self.react(TaskPreparationDeferred(self.now, *key))
 
     def react(self, event: Any) -> None:
-        """Let one event happen."""
+        """Handle one event."""
         effects = self.world.do(event).effects
         self.unprepared += [
             (each.task_id, each.attempt) for each in effects if isinstance(each, PutOff)
@@ -139,7 +139,7 @@ class Histories(RuleBasedStateMachine):
                 case ClearTimer(key):
                     self.timers.pop(key, None)
                 case Publish():
-                    self.hear(effect)
+                    self.receive(effect)
                 case Execute() | Prepare():
                     self.begin_run(effect)
                 case SendOutputs(task_id, attempt):
@@ -148,18 +148,18 @@ class Histories(RuleBasedStateMachine):
                     assert (task_id, attempt) not in under_way, "sent twice at once"
                     self.sending.append(effect)
                 case StopGuest(task_id, attempt):
-                    self.end_begun((task_id, attempt))
+                    self.mark_run_ended((task_id, attempt))
                 case Discard(task_id, below):
                     self.files = {key for key in self.files if key[0] != task_id or key[1] >= below}
                 case Sweep(keep):
                     self.files &= set(keep)
 
-    def end_begun(self, key: Key) -> None:
-        """A guest runs no more."""
+    def mark_run_ended(self, key: Key) -> None:
+        """Record that a guest is no longer running."""
         self.begun = [run for run in self.begun if (run.task_id, run.attempt) != key]
 
     def begin_run(self, effect: Any) -> None:
-        """Nothing runs twice, after its stop, or beyond its time."""
+        """Check that no attempt runs twice, after its stop request or past its deadline."""
         key = (effect.task_id, effect.attempt)
         assert key not in self.ever_begun - self.put_off, "run twice"
         assert not self.attempts[key].stopped, "run after its stop"
@@ -171,8 +171,8 @@ class Histories(RuleBasedStateMachine):
         self.files.add(key)
         self.begun.append(effect)
 
-    def hear(self, message: Publish) -> None:
-        """The manager hears reports in order, and remembers the presence."""
+    def receive(self, message: Publish) -> None:
+        """Receive reports in order and store the presence, as the manager does."""
         assert self.is_connected(), "said without a broker"
         if message.topic.endswith("/presence"):
             self.presence = json.loads(message.payload)
@@ -232,10 +232,10 @@ class Histories(RuleBasedStateMachine):
         ended = [key for key, known in self.attempts.items() if known.final]
         if ended:
             task_id, attempt = data.draw(st.sampled_from(ended))
-            self.be_recorded(task_id, attempt)
+            self.acknowledge_report(task_id, attempt)
 
-    def be_recorded(self, task_id: str, attempt: int) -> None:
-        """Answer a final report."""
+    def acknowledge_report(self, task_id: str, attempt: int) -> None:
+        """Acknowledge a final report."""
         self.do(StopRequested(self.now, task_id, attempt, StopReason.RECORDED, device=self.device))
 
     @rule()
@@ -290,7 +290,7 @@ class Histories(RuleBasedStateMachine):
     @rule()
     def kill(self) -> None:
         """The process is killed, and starts again with what is on its disk (TASK-080)."""
-        self.world.forget()
+        self.world.drop_volatile_state()
         self.presence = None
         self.do(Started(self.now))
         self.wake()
@@ -307,8 +307,8 @@ class Histories(RuleBasedStateMachine):
         assert len(busy) >= self.slots or not waits
 
     @invariant()
-    def only_what_counts_runs(self) -> None:
-        """Every guest that was begun and not stopped is the held attempt of its task."""
+    def only_current_attempts_run(self) -> None:
+        """Check that every running guest is the current attempt of its task."""
         running = {
             (task_id, task.attempt)
             for task_id, task in self.tasks().items()
@@ -317,8 +317,8 @@ class Histories(RuleBasedStateMachine):
         assert {(run.task_id, run.attempt) for run in self.begun} == running
 
     @invariant()
-    def presence_is_true(self) -> None:
-        """The broker's card lists exactly what the manager may wait for, at latest in a moment."""
+    def presence_is_accurate(self) -> None:
+        """Check that the presence lists, or is about to list, exactly the unfinished attempts."""
         over = (Phase.RECORDED, Phase.STOPPED)
         waiting = {task_id for task_id, task in self.tasks().items() if task.phase not in over}
         if self.is_connected():
@@ -327,7 +327,7 @@ class Histories(RuleBasedStateMachine):
             assert listed == waiting or "presence" in self.timers
 
     @invariant()
-    def everything_held_will_be_forgotten(self) -> None:
+    def held_tasks_have_timers(self) -> None:
         """Each held task has its deadline's timer; an unanswered report has its own."""
         for key, task in self.world.all("task").items():
             assert self.timers[f"deadline/{key}"] == task.deadline
@@ -335,8 +335,8 @@ class Histories(RuleBasedStateMachine):
                 assert f"retry/{key}" in self.timers
 
     @invariant()
-    def files_are_kept_and_go(self) -> None:
-        """What can be resent is on disk; nothing else stays."""
+    def only_resendable_files_remain(self) -> None:
+        """Check that the disk holds exactly the files that can be resent."""
         held = self.tasks()
         alive = {(task_id, task.attempt) for task_id, task in held.items() if task.spec}
         assert self.files <= alive
@@ -344,7 +344,7 @@ class Histories(RuleBasedStateMachine):
         assert ran <= self.files
 
     def teardown(self) -> None:
-        """Left alone with a willing world, every attempt ends, is heard, and is forgotten."""
+        """Check that without further faults, every attempt finishes, is reported and is removed."""
         if not self.is_connected():
             self.reconnect()
         running = {key for key, task in self.tasks().items() if task.phase.is_listed}
@@ -364,7 +364,7 @@ class Histories(RuleBasedStateMachine):
                 self.resend()
             for task_id, attempt in told:
                 if self.attempts[task_id, attempt].final:
-                    self.be_recorded(task_id, attempt)
+                    self.acknowledge_report(task_id, attempt)
             self.wait(3.0)
         assert all(self.attempts[key].final for key in told)
         assert all(self.attempts[key].final == {"succeeded"} for key in near)

@@ -56,12 +56,12 @@ class Phone(Histories):
     def new_world(self) -> World:
         """Return the core of a bridge that has paired the phone."""
         made = phones.world(PHONE)
-        made.forget()
+        made.drop_volatile_state()
         return made
 
     def wake(self) -> None:
         """Say that it is there."""
-        self.do(phones.told(self.now, PHONE))
+        self.do(phones.phone_status(self.now, PHONE))
 
     def do(self, event: Any) -> None:
         """Let an event happen; the phone's order no longer names what was stopped."""
@@ -81,7 +81,7 @@ class Phone(Histories):
         failed = outcome.reason is not None
         end = PhoneReportStatus.FAILED if failed else PhoneReportStatus.SUCCEEDED
         for status in (PhoneReportStatus.RUNNING, end):
-            self.do(phones.reported(effect.task_id, status, effect.attempt, self.now, PHONE))
+            self.do(phones.phone_report(effect.task_id, status, effect.attempt, self.now, PHONE))
 
 
 TestBoard = Board.TestCase

@@ -28,7 +28,7 @@ from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.timeouts import TOMBSTONE_S, backoff_s
 
-from .agents import AT, DEADLINE, DONE, PLAIN, SPEC, TASK, Agent, done, reasons
+from .agents import AT, DEADLINE, DONE, PLAIN, SPEC, TASK, Agent, other_effects, reasons
 
 BROKEN = AttemptOutcome(FailureReason.TRAP, "it trapped", stderr_tail="oh")
 START = (StartRequested, 2, 60.0, SPEC)
@@ -57,8 +57,8 @@ def test_start_is_accepted_and_queued_until_its_deadline(agent: Agent) -> None:
     """The deadline is counted from receipt of the request (TASK-033, TASK-034)."""
     made = agent.step(None, *START)
     assert made.held == new(agent, 2, Phase.QUEUED, DEADLINE, SPEC)
-    assert done(made) == [SetTimer(f"deadline/{agent.timer_key}", DEADLINE)]
-    assert agent.told(made) == [{"v": 1, "attempt": 2, "boot_id": "boot", "status": "accepted"}]
+    assert other_effects(made) == [SetTimer(f"deadline/{agent.timer_key}", DEADLINE)]
+    assert agent.reports(made) == [{"v": 1, "attempt": 2, "boot_id": "boot", "status": "accepted"}]
 
 
 def test_expired_start_is_ignored(agent: Agent) -> None:
@@ -68,17 +68,17 @@ def test_expired_start_is_ignored(agent: Agent) -> None:
         made = agent.step(before, StartRequested, 3, 0.0, SPEC)
         assert made.held == before
         assert reasons(made) == ["expired"]
-        assert done(made) == agent.told(made) == []
+        assert other_effects(made) == agent.reports(made) == []
 
 
 def test_a_stop_before_its_start_leaves_a_tombstone(agent: Agent) -> None:
     """The overtaken start request is not run, but a later attempt is (TASK-032)."""
     made = agent.step(None, *STOP)
     assert made.held == new(agent, 2, Phase.STOPPED, AT + TOMBSTONE_S)
-    assert done(made) == [SetTimer(f"deadline/{agent.timer_key}", AT + TOMBSTONE_S)]
+    assert other_effects(made) == [SetTimer(f"deadline/{agent.timer_key}", AT + TOMBSTONE_S)]
     late = agent.step(made.held, *START)
     assert late.held == made.held
-    assert done(late) == agent.told(late) == []
+    assert other_effects(late) == agent.reports(late) == []
     newer = agent.step(made.held, *NEWER)
     assert newer.held == new(agent, 3, Phase.QUEUED, DEADLINE, SPEC)
 
@@ -91,7 +91,7 @@ def test_a_stop_before_its_start_leaves_a_tombstone(agent: Agent) -> None:
 def test_late_events_for_an_unknown_task_are_ignored(agent: Agent, event: Any) -> None:
     made = agent.step(None, *event)
     assert made.held is None
-    assert done(made) == agent.told(made) == []
+    assert other_effects(made) == agent.reports(made) == []
     assert len(reasons(made)) == 1
 
 
@@ -106,7 +106,7 @@ def test_guest_start_and_progress_are_reported_without_a_state_change(
     """TASK-034."""
     made = agent.step(agent.held(Phase.RUNNING), *event)
     assert made.held == agent.held(Phase.RUNNING)
-    [report] = agent.told(made)
+    [report] = agent.reports(made)
     assert (report["status"], report.get("progress")) == (status, progress)
 
 
@@ -119,20 +119,20 @@ def test_success_sends_outputs_before_the_final_report(agent: Agent) -> None:
 def test_success_without_outputs_is_reported_immediately(agent: Agent) -> None:
     made = agent.step(agent.held(Phase.RUNNING, spec=PLAIN), GuestEnded, 2, DONE)
     assert made.held == agent.held(Phase.ENDED, spec=PLAIN, tries=1)
-    assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
-    assert agent.told(made) == [
+    assert other_effects(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
+    assert agent.reports(made) == [
         {"v": 1, "attempt": 2, "boot_id": "boot", "status": "succeeded", "exit_code": 0,
          "usage": {"wall_s": 1.0}}
     ]  # fmt: skip
     resent = agent.step(made.held, ResendRequested)
-    assert (resent.held, done(resent)) == (made.held, [])
+    assert (resent.held, other_effects(resent)) == (made.held, [])
 
 
 def test_failure_is_reported_with_details_and_sends_no_outputs(agent: Agent) -> None:
     made = agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, BROKEN)
     assert made.held == agent.held(Phase.ENDED, outcome=BROKEN, tries=1)
-    assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
-    assert agent.told(made) == [
+    assert other_effects(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
+    assert agent.reports(made) == [
         {"v": 1, "attempt": 2, "boot_id": "boot", "status": "failed", "reason": "trap",
          "message": "it trapped", "stderr_tail": "oh"}
     ]  # fmt: skip
@@ -141,7 +141,7 @@ def test_failure_is_reported_with_details_and_sends_no_outputs(agent: Agent) -> 
 
 def test_long_message_and_stderr_are_truncated(agent: Agent) -> None:
     outcome = AttemptOutcome(FailureReason.INTERNAL, "m" * 5000, stderr_tail="a" * 5000 + "z")
-    [report] = agent.told(agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, outcome))
+    [report] = agent.reports(agent.step(agent.held(Phase.RUNNING), GuestEnded, 2, outcome))
     assert len(report["message"]) == len(report["stderr_tail"]) == 4096
     assert report["stderr_tail"].endswith("z")
 
@@ -150,13 +150,13 @@ def test_success_is_reported_after_outputs_are_sent(agent: Agent) -> None:
     """TASK-035."""
     made = agent.step(agent.held(Phase.SENDING), OutputsSent, 2)
     assert made.held == agent.held(Phase.ENDED, tries=1)
-    assert agent.told(made)[0]["status"] == "succeeded"
+    assert agent.reports(made)[0]["status"] == "succeeded"
 
 
 def test_refused_outputs_fail_the_attempt(agent: Agent) -> None:
     """The guest's exit code and usage stay in the report."""
     refused = AttemptOutcome(FailureReason.OUTPUT_TOO_LARGE, "too large")
-    [report] = agent.told(agent.step(agent.held(Phase.SENDING), OutputsSent, 2, refused))
+    [report] = agent.reports(agent.step(agent.held(Phase.SENDING), OutputsSent, 2, refused))
     assert (report["status"], report["reason"]) == ("failed", "output_too_large")
     assert (report["exit_code"], report["message"]) == (0, "too large")
 
@@ -166,14 +166,14 @@ def test_delayed_outputs_are_retried_with_backoff(agent: Agent) -> None:
     made = agent.step(agent.held(Phase.SENDING), OutputsDelayed, 2)
     assert made.held == agent.held(Phase.SENDING, tries=1)
     assert made.held.needs_resend
-    assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
+    assert other_effects(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 2)]
     again = agent.step(made.held, RetryDue)
     assert again == TransitionResult(
         agent.held(Phase.SENDING, tries=1, again=True), (sending(agent),)
     )
     assert again.held is not None
     assert not again.held.needs_resend
-    assert done(agent.step(again.held, RetryDue)) == []
+    assert other_effects(agent.step(again.held, RetryDue)) == []
     later = agent.step(again.held, OutputsDelayed, 2)
     assert later.held == agent.held(Phase.SENDING, tries=2)
     assert agent.step(again.held, OutputsSent, 2).held == agent.held(Phase.ENDED, tries=1)
@@ -183,8 +183,8 @@ def test_final_report_is_retried_with_backoff_until_recorded(agent: Agent) -> No
     """TASK-036."""
     made = agent.step(agent.held(Phase.ENDED, tries=1), RetryDue)
     assert made.held == agent.held(Phase.ENDED, tries=2)
-    assert done(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 4)]
-    assert agent.told(made)[0]["status"] == "succeeded"
+    assert other_effects(made) == [SetTimer(f"retry/{agent.timer_key}", AT + 4)]
+    assert agent.reports(made)[0]["status"] == "succeeded"
     recorded = agent.step(made.held, *RECORDED)
     assert recorded.held == agent.held(Phase.RECORDED, tries=2)
     assert recorded.effects == (ClearTimer(f"retry/{agent.timer_key}"),)
@@ -201,7 +201,7 @@ def test_outputs_are_resent_on_request_only_after_success(agent: Agent, phase: P
     made = agent.step(agent.held(phase), ResendRequested)
     assert made == TransitionResult(agent.held(phase, again=True), (sending(agent),))
     failed = agent.step(agent.held(phase, outcome=BROKEN), ResendRequested)
-    assert done(failed) == agent.told(failed) == []
+    assert other_effects(failed) == agent.reports(failed) == []
 
 
 @pytest.mark.parametrize("phase", [Phase.ENDED, Phase.RECORDED])
@@ -217,7 +217,7 @@ def test_repeated_resend_requests_send_outputs_once(agent: Agent, phase: Phase, 
     assert sendings == [sending(agent)]
     then = agent.step(held, over, 2)
     assert then == TransitionResult(replace(held, again=False))
-    assert done(agent.step(then.held, ResendRequested)) == sendings
+    assert other_effects(agent.step(then.held, ResendRequested)) == sendings
 
 
 def test_data_access_record_accompanies_every_output_upload(agent: Agent) -> None:
@@ -243,8 +243,8 @@ def test_duplicate_start_only_reports_the_current_status(agent: Agent) -> None:
     for phase in agent.phases:
         made = agent.step(agent.held(phase), *START)
         assert made.held == agent.held(phase)
-        assert done(made) == []
-        told = [report["status"] for report in agent.told(made)]
+        assert other_effects(made) == []
+        told = [report["status"] for report in agent.reports(made)]
         assert told == answers.get(phase, ["accepted"])
 
 
@@ -261,7 +261,7 @@ def test_events_of_other_attempts_are_ignored_as_stale(agent: Agent, event: Any)
         made = agent.step(agent.held(phase), *event)
         assert made.held == agent.held(phase)
         assert reasons(made) == ["stale"]
-        assert done(made) == agent.told(made) == []
+        assert other_effects(made) == agent.reports(made) == []
 
 
 def test_newer_attempt_replaces_the_current_attempt(agent: Agent) -> None:
@@ -270,8 +270,8 @@ def test_newer_attempt_replaces_the_current_attempt(agent: Agent) -> None:
         made = agent.step(agent.held(phase), *NEWER)
         assert made.held == new(agent, 3, Phase.QUEUED, DEADLINE, SPEC)
         known = [] if phase is Phase.STOPPED else cleared(agent, 3)
-        assert done(made) == [*known, SetTimer(f"deadline/{agent.timer_key}", DEADLINE)]
-        assert [report["status"] for report in agent.told(made)] == ["accepted"]
+        assert other_effects(made) == [*known, SetTimer(f"deadline/{agent.timer_key}", DEADLINE)]
+        assert [report["status"] for report in agent.reports(made)] == ["accepted"]
 
 
 @pytest.mark.parametrize("attempt", [2, 5])
@@ -286,8 +286,8 @@ def test_stop_deletes_files_and_leaves_a_tombstone_without_a_report(
         made = agent.step(agent.held(phase), StopRequested, attempt, StopReason.CANCELLED)
         assert made.held == new(agent, attempt, Phase.STOPPED, until)
         known = [] if phase is Phase.STOPPED else cleared(agent, attempt + 1)
-        assert done(made) == [*known, SetTimer(f"deadline/{agent.timer_key}", until)]
-        assert agent.told(made) == []
+        assert other_effects(made) == [*known, SetTimer(f"deadline/{agent.timer_key}", until)]
+        assert agent.reports(made) == []
 
 
 def test_repeated_stop_is_logged_once_per_attempt(agent: Agent) -> None:
@@ -348,9 +348,9 @@ def test_deadline_removes_the_attempt_and_reports_time_limit_if_unfinished(agent
     for phase in agent.phases:
         made = agent.step(agent.held(phase), DeadlinePassed)
         assert made.held is None
-        assert done(made) == ([] if phase is Phase.STOPPED else cleared(agent, 3))
+        assert other_effects(made) == ([] if phase is Phase.STOPPED else cleared(agent, 3))
         assert reasons(made) == [over.get(phase, "time_limit")]
-        told = [report["reason"] for report in agent.told(made)]
+        told = [report["reason"] for report in agent.reports(made)]
         assert told == ([] if phase in over else ["time_limit"])
 
 

@@ -8,7 +8,7 @@ from roost.chassis.core import Decision
 
 @dataclass
 class World:
-    """What a core sees and changes; nothing that it wants is done by itself."""
+    """A core's state store. Effects are returned, not performed."""
 
     core: Any
     kinds: dict[str, dict[str, Any]] = field(default_factory=dict)
@@ -22,7 +22,7 @@ class World:
         return self.kinds.get(kind, {})
 
     def do(self, event: Any) -> Decision:
-        """Let an event happen and keep what it changes."""
+        """Handle an event and store the state changes."""
         decision: Decision = self.core.handle(event, self)
         for (kind, id_), state in decision.puts.items():
             assert kind in {*self.core.kinds, *self.core.volatile}, "nobody would store it"
@@ -32,7 +32,7 @@ class World:
                 self.kinds.setdefault(kind, {})[id_] = state
         return decision
 
-    def forget(self) -> None:
-        """Lose what is volatile, as a killed process does."""
+    def drop_volatile_state(self) -> None:
+        """Discard volatile state, as a killed process does."""
         for kind in self.core.volatile:
             self.kinds.pop(kind, None)

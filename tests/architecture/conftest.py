@@ -1,4 +1,4 @@
-"""A real mosquitto with a configuration of the test's own."""
+"""A real Mosquitto with a test-specific configuration."""
 
 import shutil
 import socket
@@ -15,7 +15,7 @@ DEADLINE_S = 60.0
 
 @pytest.fixture(scope="session")
 def mosquitto() -> str:
-    """Return where mosquitto is; Debian's place is not on an ordinary user's PATH."""
+    """Return Mosquitto's path, which on Debian is not on an ordinary user's PATH."""
     found = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin:/usr/local/sbin")
     if found is None:
         pytest.skip("SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)")

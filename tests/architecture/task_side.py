@@ -1,4 +1,4 @@
-"""Where the task side is, and the words and packages that have no business there."""
+"""The task side's directories, and the words and packages that it must not use."""
 
 import re
 import tomllib
@@ -30,7 +30,7 @@ LEARNING_PACKAGES: Final = frozenset(
 )  # fmt: skip
 
 
-def words_in(root: Path) -> Iterator[str]:
+def find_learning_words(root: Path) -> Iterator[str]:
     """Yield ``file:line: text`` for each learning word in the task side's names and contents."""
     for folder in FOLDERS:
         for path in sorted((root / folder).rglob("*")):

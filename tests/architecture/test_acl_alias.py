@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from roost.client import connect
 
-from tests.coordinator.system_harness import opened
+from tests.coordinator.system_harness import running_harness
 from tests.model_server.test_system import MODEL
 
 
@@ -17,7 +17,7 @@ def test_an_acl_without_the_alias_does_not_block_deletion(
     (tmp_path / "acl").write_text("topic readwrite #\ntopic deny fl/models/production/+\n")
     for port in start_mosquitto(tmp_path, f"acl_file {tmp_path}/acl\n"):
         url = f"mqtt://127.0.0.1:{port}"
-        with opened(url, tmp_path, "model_server") as stage:
+        with running_harness(url, tmp_path, "model_server") as stage:
             stage.send("fl/models/publish", MODEL)
             stage.index(lambda index: bool(index.models))
             connect(url).models.delete("global_model")

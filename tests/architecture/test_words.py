@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from .task_side import FOLDERS, ROOT, words_in
+from .task_side import FOLDERS, ROOT, find_learning_words
 
 
 def test_task_side_contains_no_ml_terms() -> None:
-    assert list(words_in(ROOT)) == []
+    assert list(find_learning_words(ROOT)) == []
     assert [folder for folder in FOLDERS if not any((ROOT / folder).rglob("*.py"))] == []
 
 
@@ -25,9 +25,9 @@ def test_injected_ml_term_in_source_is_detected(text: str, tmp_path: Path) -> No
     for folder in FOLDERS:
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "libs/chassis/new.py").write_text(f"x = 1\n{text}\n")
-    assert list(words_in(tmp_path)) == [f"libs/chassis/new.py:2: {text}"]
+    assert list(find_learning_words(tmp_path)) == [f"libs/chassis/new.py:2: {text}"]
 
 
 def test_injected_ml_term_in_a_path_is_detected(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "libs/protocol", tmp_path / "manager" / "fedavg")
-    assert any("its name" in found for found in words_in(tmp_path))
+    assert any("its name" in found for found in find_learning_words(tmp_path))

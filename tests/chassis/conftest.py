@@ -10,7 +10,7 @@ from .word_service import ServiceHarness
 
 @pytest.fixture
 def harness(tmp_path: Path) -> Iterator[ServiceHarness]:
-    """Return a house whose service is stopped at the end."""
+    """Return a harness whose service is stopped after the test."""
     harness = ServiceHarness(tmp_path)
     yield harness
     if harness.thread is not None:

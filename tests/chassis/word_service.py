@@ -1,4 +1,4 @@
-"""A service that counts words and shouts them, in a house of its own."""
+"""An example service that counts words and converts them to upper case, and its harness."""
 
 import queue
 import threading
@@ -22,14 +22,14 @@ DEADLINE_S = 60.0
 
 @dataclass(frozen=True)
 class Count:
-    """How often a word came."""
+    """The number of times that a word was received."""
 
     times: int
 
 
 @dataclass(frozen=True)
 class Word:
-    """A word came."""
+    """Event: a word was received."""
 
     at: float
     word: str
@@ -37,7 +37,7 @@ class Word:
 
 @dataclass(frozen=True)
 class Shout:
-    """Effect: make the word loud."""
+    """Effect: convert the word to upper case."""
 
     word: str
 
@@ -49,7 +49,7 @@ class Shout:
 
 @dataclass(frozen=True)
 class Shouted:
-    """The word is loud."""
+    """Event: the word was converted."""
 
     at: float
     word: str
@@ -124,8 +124,8 @@ class Clock:
         return self.now
 
 
-class Watched(queue.SimpleQueue[Any]):
-    """A runner's inbox that tells when an effect was given up."""
+class ObservedInbox(queue.SimpleQueue[Any]):
+    """A runner's inbox that signals when an effect is abandoned."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -159,7 +159,7 @@ class ServiceHarness:
 
     def build(self, performer: Performer | None = None) -> None:
         """Make a service over the same store."""
-        self.watched = Watched()
+        self.watched = ObservedInbox()
         self.session: MemorySession = self.broker.session()
         self.store = Store(self.path, WordCore.kinds, WordCore.effects)
         self.runner = Runner(
@@ -192,7 +192,7 @@ class ServiceHarness:
         self.store.close()
         self.thread = None
 
-    def say(self, word: bytes) -> None:
+    def send_word(self, word: bytes) -> None:
         """Send a word."""
         self.operator.publish(Publish("word", word))
 

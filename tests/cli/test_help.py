@@ -33,7 +33,7 @@ every_command = pytest.mark.parametrize("name", COMMANDS)
 
 
 def options(context: click.Context) -> Iterator[click.Option]:
-    """Yield the options that a command has of its own."""
+    """Yield a command's own options."""
     yield from (each for each in context.command.params if isinstance(each, click.Option))
 
 

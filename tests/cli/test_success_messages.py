@@ -54,7 +54,7 @@ from roost.supervisor.local_roost import format_startup_message
 
 from tests.conftest import Mosquitto
 from tests.support.cli import GREETER, Roost, wasm
-from tests.support.success_messages import breaks, tried
+from tests.support.success_messages import breaks, covered_messages
 
 #: Words by which a sentence says that something is well or done.
 TELLING: Final = re.compile(r"\b(ok|completed|updated|succeeded|is well|all supported)\b")
@@ -67,7 +67,7 @@ def test_every_success_message_has_a_test() -> None:
         for name, value in vars(module).items()
         if isinstance(value, SuccessMessage)
     }
-    named = tried(Path(__file__).parents[1])
+    named = covered_messages(Path(__file__).parents[1])
     assert sorted(known - named) == []
     assert sorted(named - known) == []
 

@@ -15,7 +15,7 @@ from roost.protocol.round.topics import ROUND_STATE
 from roost.protocol.task.state import Durations, TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
 
-from .fleet.test_top_screen import tell
+from .fleet.test_top_screen import deliver
 
 
 def task(who: str, epoch: int, spent_s: float = 10.0) -> TaskState:
@@ -57,9 +57,9 @@ def test_round_estimate_uses_the_fastest_tasks_needed_for_quorum(
 
 def test_dashboard_and_cli_show_the_same_time_left() -> None:
     site, said = ReadModel(), "about 40 seconds left"
-    tell(site, ROUND_STATE, round_(), round_id="r")
+    deliver(site, ROUND_STATE, round_(), round_id="r")
     for each in TASKS:
-        tell(site, STATE, each, task_id=each.task_id)
+        deliver(site, STATE, each, task_id=each.task_id)
     assert said in build_overview(site, connected=True).at_work["r"].text
     assert said in format_round_state(round_(), tasks=TASKS)
     assert said in next(

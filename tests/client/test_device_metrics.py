@@ -8,7 +8,7 @@ from roost.client.state.device_metrics import read_device_metrics
 from roost.protocol.round.messages import MeasureOn, RoundComplete, RoundStatus
 from roost.protocol.task.state import TaskState, TaskStatus
 
-from .test_participant_failures import Kept
+from .test_participant_failures import RetainedStates
 
 
 def done(task_id: str, **progress: Any) -> TaskState:
@@ -36,7 +36,7 @@ def test_metrics_come_only_from_accepted_updates() -> None:
         done("r:e"),
     )
     complete = ended("r", a="accepted", b="accepted", c="accepted", d="late", e="accepted")
-    found = read_device_metrics(cast("BrokerConnection", Kept(*tasks)), complete)
+    found = read_device_metrics(cast("BrokerConnection", RetainedStates(*tasks)), complete)
     assert found == {"a": {"loss": 0.5, "num_samples": 7}}
 
 
@@ -44,7 +44,7 @@ def test_stale_update_uses_metrics_from_its_original_round() -> None:
     """EXP-011."""
     tasks = (done("e:0009:a", loss=0.9), done("e:0012:b", loss=0.2), done("e:0012:a", loss=7))
     complete = ended("e:0012", {"a": 3}, a="accepted", b="accepted")
-    found = read_device_metrics(cast("BrokerConnection", Kept(*tasks)), complete)
+    found = read_device_metrics(cast("BrokerConnection", RetainedStates(*tasks)), complete)
     assert found == {"a": {"loss": 0.9}, "b": {"loss": 0.2}}
 
 
@@ -53,7 +53,7 @@ def test_task_states_are_fetched_in_batches_of_at_most_100() -> None:
     names = [f"p{number}" for number in range(120)]
     asked = []
 
-    class Counting(Kept):
+    class Counting(RetainedStates):
         def collect(self, *topics: str) -> Any:
             asked.append(len(topics))
             return super().collect(*topics)

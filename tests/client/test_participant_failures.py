@@ -17,8 +17,8 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
 
 
-class Kept:
-    """A broker that keeps the states of tasks."""
+class RetainedStates:
+    """A fake broker that retains task states."""
 
     def __init__(self, *states: TaskState) -> None:
         self._states = {STATE.format(task_id=s.task_id): s for s in states}
@@ -34,7 +34,7 @@ class Kept:
 
 def lines(complete: RoundComplete, *states: TaskState) -> list[str]:
     """The lines on a round."""
-    return describe_failures(cast("BrokerConnection", Kept(*states)), complete)
+    return describe_failures(cast("BrokerConnection", RetainedStates(*states)), complete)
 
 
 def failed(who: str, **fields: str) -> TaskState:

@@ -10,7 +10,7 @@ from roost.client.requests.validation import check_devices
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.task.presence import Presence
 
-from tests.sums.devices import known, name, partnership
+from tests.sums.devices import cached_keys, device_name, partnership
 
 DIGEST = "a" * 64
 IMAGE = f"blob:operator/{DIGEST}"
@@ -19,7 +19,7 @@ IMAGE = f"blob:operator/{DIGEST}"
 def presence(number: int, *named: int, **fields: Any) -> Presence:
     policy = {"images": [f"sha256:{DIGEST}", "program:x"], "partners": partnership(*named).partners}
     content = {
-        "proplet_id": name(number), "status": "online", "boot_id": "b", "mounts": ["train"],
+        "proplet_id": device_name(number), "status": "online", "boot_id": "b", "mounts": ["train"],
         "runtimes": ["wasm", "program", "sums"], "policies": {"train": [policy]}, **fields,
     }  # fmt: skip
     return Presence.decode(json.dumps(content).encode())
@@ -28,14 +28,15 @@ def presence(number: int, *named: int, **fields: Any) -> Presence:
 def experiment(**fields: Any) -> ExperimentStart:
     content = {
         "experiment_id": "e", "model_uri": "fl/models/m_v0", "task_wasm_image": IMAGE, "rounds": 2,
-        "participants": [name(n) for n in range(4)], "k_of_n": 3, "update_type": "sum", **fields,
+        "participants": [device_name(n) for n in range(4)], "k_of_n": 3, "update_type": "sum",
+        **fields,
     }  # fmt: skip
     return ExperimentStart.decode(json.dumps(content).encode())
 
 
 @pytest.fixture
 def keys(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    published = {name(n): known(n)[1] for n in range(4)}
+    published = {device_name(n): cached_keys(n)[1] for n in range(4)}
     monkeypatch.setattr(partners, "get_retained", lambda *_, proplet_id: published.get(proplet_id))
     return published
 
@@ -54,7 +55,11 @@ def test_mutual_partners_pass() -> None:
 @pytest.mark.parametrize(
     ("second", "fields", "message"),
     [
-        (PAIR[1], {"participants": [name(n) for n in (0, 2, 3)]}, "add device-1 to the devices"),
+        (
+            PAIR[1],
+            {"participants": [device_name(n) for n in (0, 2, 3)]},
+            "add device-1 to the devices",
+        ),
         (presence(1), {}, "device-1 does not name device-0"),
         (PAIR[1], {"participants_per_round": 3}, "leave out --per-round"),
         (PAIR[1], {"work_s": 5}, "leave out --work"),
@@ -74,13 +79,13 @@ def test_experiment_that_violates_a_partner_policy_is_rejected(
 )
 def test_unavailable_partner_is_reported_as_offline_or_draining(fields: Any, state: str) -> None:
     presences = [PAIR[0], presence(1, 0, 1, **fields), *PAIR[2:]]
-    request = experiment(participants=[name(n) for n in (0, 2, 3)])
+    request = experiment(participants=[device_name(n) for n in (0, 2, 3)])
     with pytest.raises(RoostError, match=f"device-1 is {state}, and the owner of device-0"):
         partners.check_training_partners(None, request, presences, "train")
 
 
 def test_a_regenerated_key_is_explained(keys: dict[str, Any]) -> None:
-    keys[name(1)] = known(9)[1]
+    keys[device_name(1)] = cached_keys(9)[1]
     with pytest.raises(RoostError, match="device-1 does not have the key"):
         partners.check_partners(None, PAIR, list(keys), "train", IMAGE)
 

@@ -26,7 +26,7 @@ from roost.protocol.task.workloads import DeviceTopics, WorkloadsState
 
 from tests.dashboard import messages
 from tests.dashboard.conftest import DashboardHarness
-from tests.dashboard.test_actions import answering
+from tests.dashboard.test_actions import stub_responder
 from tests.support.model_versions import version
 
 EXIT_CODES = {200: 0, 201: 0, 409: 1, 422: 2}
@@ -52,12 +52,13 @@ RETAINED = (
     messages.presence("b", **DEVICE),
     messages.presence("c", **DEVICE),
     messages.presence("away", "offline"),
-    messages.told(MODEL_INDEX, ModelIndex(models=MODELS)),
-    messages.told(WORKLOADS_STATE, WorkloadsState(device_topics=OWN_TOPICS)),
+    messages.retained_message(MODEL_INDEX, ModelIndex(models=MODELS)),
+    messages.retained_message(WORKLOADS_STATE, WorkloadsState(device_topics=OWN_TOPICS)),
     *(
         ReceivedMessage(state("x").topic, b"")
         for state in (
-            messages.running, messages.ended, messages.experiment, messages.task, messages.schedule
+            messages.open_round_state, messages.round_outcome, messages.experiment,
+            messages.task, messages.schedule
         )
     ),
 )  # fmt: skip
@@ -81,7 +82,7 @@ def accept_schedule(request):
 
 def accept_model(request):
     first = version(0).model_copy(update={"digest": digest(parse_model(request.payload).tensors)})
-    return messages.told(
+    return messages.retained_message(
         MODEL_INDEX, ModelIndex(models={"x": ModelLine(latest=0, versions=(first,))})
     )
 
@@ -91,13 +92,13 @@ def site():
     """A dashboard, and the lists of requests that the services have received."""
     harness = DashboardHarness()
     services = {
-        "fl/rounds/start": lambda _: messages.running("x"),
+        "fl/rounds/start": lambda _: messages.open_round_state("x"),
         "fl/experiments/start": lambda _: messages.experiment("x"),
         "fl/models/publish": accept_model,
         "tasks/launch": lambda _: messages.task("x"),
         "tasks/schedules/x/set": accept_schedule,
     }
-    return harness, [answering(harness, *service) for service in services.items()]
+    return harness, [stub_responder(harness, *service) for service in services.items()]
 
 
 class FrontEnds:
@@ -154,7 +155,7 @@ class FrontEnds:
     def _send(self, line, call, http, decode=json.loads):
         outcomes = []
         for send, request in ((self._command, line), (self._sdk, call), (self._rest, http)):
-            self.harness.tell(*self.retained)
+            self.harness.publish(*self.retained)
             for inbox in self._inboxes:
                 inbox.clear()
             outcome = send(request)
@@ -329,7 +330,7 @@ def test_accuracy_above_one_is_an_error_in_the_command_and_a_warning_elsewhere(f
 @pytest.mark.parametrize("kind", ["round", "experiment"])
 def test_repeated_id_shows_the_outcome_in_the_command_and_is_an_error_elsewhere(front_ends, kind):
     front_ends.retained += [
-        messages.ended("x", base_model=messages.model(1)),
+        messages.round_outcome("x", base_model=messages.model(1)),
         messages.experiment("x", "completed"),
     ]
     command, sdk, rest = front_ends.training(kind, "", {})

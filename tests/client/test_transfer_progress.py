@@ -6,7 +6,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state import watch
 from roost.site.broker.selection import BrokerLaunchPlan
 
-from tests.dashboard.messages import experiment, running, task, telemetry
+from tests.dashboard.messages import experiment, open_round_state, task, telemetry
 from tests.dashboard.test_transfers import DOWNLOAD, UPLOAD
 
 
@@ -25,9 +25,16 @@ def test_an_experiment_reports_only_changes_of_its_own_transfers(broker: BrokerL
         publish(wire, experiment("e"))
         next(changes)
         wire.catch_up()
-        uploading = running("e:0001", transfers={"barn": UPLOAD})
-        other = running("other:0001", transfers={"attic": DOWNLOAD})
-        publish(wire, running("e:0001"), other, uploading, uploading, running("e:0001", 1))
+        uploading = open_round_state("e:0001", transfers={"barn": UPLOAD})
+        other = open_round_state("other:0001", transfers={"attic": DOWNLOAD})
+        publish(
+            wire,
+            open_round_state("e:0001"),
+            other,
+            uploading,
+            uploading,
+            open_round_state("e:0001", 1),
+        )
         wire.catch_up()
         publish(wire, experiment("e", "completed"))
         list(changes)

@@ -1,4 +1,4 @@
-"""Runs the guest the way a proplet does, and speaks its file formats."""
+"""Runs the guest as a proplet does, and reads and writes its file formats."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ IDS = {"ROUND_ID": "r-1", "MODEL_URI": "fl/models/global_model_v0", "PROPLET_ID"
 
 @dataclass(frozen=True)
 class Run:
-    """What one run of the guest left behind."""
+    """The results of one run of the guest."""
 
     code: int
     stdout: bytes
@@ -58,7 +58,7 @@ class Run:
 
 @dataclass(frozen=True)
 class Job:
-    """One run to be: the guest's whole world."""
+    """The inputs and environment of one run of the guest."""
 
     model: bytes | None
     files: Mapping[str, bytes] = field(default_factory=dict)

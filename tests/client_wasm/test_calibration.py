@@ -12,7 +12,7 @@ from roost.protocol.round.metric_aggregation import mean_evaluation, weighted_me
 from roost.protocol.round.update import parse_update
 
 from .runner import Job, json_model, layers_of, mount, random_layers, run, safetensors_model
-from .test_dp_sgd import job, measured
+from .test_dp_sgd import evaluation_metrics, job
 
 
 def evaluated(layers, x, y):
@@ -47,7 +47,7 @@ def test_private_scores_together_have_at_least_the_accounted_noise(classes):
     layers = (Layer(np.zeros((classes, 1)), np.zeros(classes)),)
     rows, sigma = 600, 6
     task = job(layers, np.zeros((rows, 1), np.float32), np.arange(rows) % classes, {"noise": sigma})
-    results = [measured(task, "all") for _ in range(150)]
+    results = [evaluation_metrics(task, "all") for _ in range(150)]
     counts = np.array([result["num_samples"] for result in results])
 
     def weight(name, largest=None):

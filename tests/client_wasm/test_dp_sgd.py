@@ -26,7 +26,7 @@ LITTLE = {"noise": 0.01, "rate": 1, "steps": 1, "clip": 1, "count_noise": 0.01}
 
 
 def job(layers: tuple[Layer, ...], x: Array, y: Array, dp: Any = None, **more: Any) -> Job:
-    """One step over all samples with next to no noise, but for what is said."""
+    """Return a job of one full-batch step with almost no noise, with these overrides."""
     dp_sgd = {**LITTLE, "input": "private_model", **(dp or {})}
     hyperparams = {"lr": 1, "holdout": 0, "dp_sgd": dp_sgd, **more}
     return Job(safetensors_model(layers), mount(x, y), hyperparams, input="private_model")
@@ -160,8 +160,8 @@ def test_private_training_reports_no_loss_and_stores_no_state(tmp_path: Path) ->
     assert (list(done.files), list(tmp_path.iterdir()), done.stderr) == (["update"], [], "")
 
 
-def measured(one: Job, *argv: str) -> dict[str, Any]:
-    """What the guest says when it only measures."""
+def evaluation_metrics(one: Job, *argv: str) -> dict[str, Any]:
+    """Return the metrics of an evaluation-only run."""
     return dict(json.loads(run(replace(one, argv=("evaluate", *argv))).files["metrics.json"]))
 
 
@@ -171,7 +171,7 @@ def test_evaluation_metric_noise_scales_with_the_training_noise() -> None:
     one = job(
         layers, np.zeros((2000, 1), np.float32), np.arange(2000) % 2, {"noise": 30, "steps": 4}
     )
-    found = [measured(one, "all") for _ in range(120)]
+    found = [evaluation_metrics(one, "all") for _ in range(120)]
     deviation = 30 * 2 / 8000
     for name, mean, wanted in (
         ("accuracy", 0.5, deviation / 0.62 / 2),
@@ -186,7 +186,7 @@ def test_evaluation_metric_noise_scales_with_the_training_noise() -> None:
 def test_metrics_dominated_by_noise_are_omitted() -> None:
     """A meaningless score must not trigger a model rollback."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"noise": 1e4})
-    assert [measured(one, "all")["num_samples"] for _ in range(2)].count(0) >= 1
+    assert [evaluation_metrics(one, "all")["num_samples"] for _ in range(2)].count(0) >= 1
 
 
 def test_adding_a_sample_does_not_change_the_holdout_split() -> None:
@@ -208,7 +208,11 @@ def test_adding_a_sample_does_not_change_the_holdout_split() -> None:
 def test_zero_steps_reports_only_the_sample_count() -> None:
     """The count is used to calibrate the noise (DP-006)."""
     one = job(random_layers([4, 3], 0), *samples(50, 4, 3), {"steps": 0})
-    assert measured(one, "all") == {"event": "evaluated", "dp_sgd": True, "num_samples": 50}
+    assert evaluation_metrics(one, "all") == {
+        "event": "evaluated",
+        "dp_sgd": True,
+        "num_samples": 50,
+    }
 
 
 def test_json_and_secure_sum_updates_are_marked_private() -> None:

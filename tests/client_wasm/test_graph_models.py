@@ -37,7 +37,7 @@ JOB = Job(MODEL, mount(X, Y), SETTINGS)
 DP_SGD = {"noise": 1, "rate": 0.5, "steps": 2, "clip": 1, "count_noise": 1}
 
 
-def changed(hyperparams=(), job=JOB, **env):
+def job_with(hyperparams=(), job=JOB, **env):
     return replace(job, hyperparams={**job.hyperparams, **dict(hyperparams)}, env={**IDS, **env})
 
 
@@ -60,7 +60,7 @@ def flat(tensors, names=TRAINED):
 
 def test_training_lowers_the_loss():
     """The last batch has one sample, which batch normalization cannot use (GUEST-080)."""
-    events = run(changed({"epochs": 20, "optimizer": "adamw", "lr": 0.02})).events
+    events = run(job_with({"epochs": 20, "optimizer": "adamw", "lr": 0.02})).events
     assert events[-1]["loss"] < events[0]["loss"] / 2
     assert events[-1]["num_samples"] == len(X) - 1
 
@@ -68,7 +68,7 @@ def test_training_lowers_the_loss():
 @pytest.mark.parametrize(("kind", "error"), [("F32", 0), ("F16", 1e-3), ("I8", 1e-2)])
 def test_frozen_tensors_are_neither_trained_nor_sent(kind, error, tmp_path):
     """GUEST-081, GUEST-082, UPDATE-013."""
-    job = changed(UPDATE_TYPE=kind)
+    job = job_with(UPDATE_TYPE=kind)
     sent = safetensors.numpy.load(run(job).update["update"])
     assert [sent[name].size for name in FROZEN] == [0, 0]
     exact, rounded = deltas(JOB, tmp_path), deltas(job, tmp_path)
@@ -86,7 +86,7 @@ def test_no_strategy_moves_frozen_tensors(name, tmp_path):
     base.write_bytes(MODEL)
     sent = [tmp_path / f"update{seed}" for seed in range(5)]
     for seed, (path, kind) in enumerate(zip(sent, ("F32", "F16", "I8", "F32", "I8"), strict=True)):
-        path.write_bytes(run(changed({"seed": seed}, UPDATE_TYPE=kind)).files["update"])
+        path.write_bytes(run(job_with({"seed": seed}, UPDATE_TYPE=kind)).files["update"])
     strategy = strategy_class(name)()
     states = [tmp_path / kind for kind in strategy.state]
     plan = AggregationPlan(strategy, [{"steps": 15}] * 5, base, next_states=states)
@@ -99,11 +99,11 @@ def test_no_strategy_moves_frozen_tensors(name, tmp_path):
 
 def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
     """GUEST-082."""
-    job = replace(changed(UPDATE_TYPE="topk:0.1"), keep=tmp_path)
+    job = replace(job_with(UPDATE_TYPE="topk:0.1"), keep=tmp_path)
     exact, first = deltas(JOB, tmp_path), deltas(job, tmp_path)
     assert 0.05 < np.mean(flat(first) != 0) < 0.15
     np.testing.assert_allclose(flat(first, STATISTICS), flat(exact, STATISTICS), atol=0.01)
-    idle = changed(
+    idle = job_with(
         {"lr": 1e-30}, job, UPDATE_TYPE="topk:0.1", MODEL_URI="fl/models/global_model_v1"
     )
     second = deltas(idle, tmp_path)
@@ -114,25 +114,25 @@ def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
 def test_fedprox_pulls_toward_the_base_model(tmp_path):
     """The second step also moves back by lr * mu times the first step."""
     runs = [(0, 1), (0, 2), (5, 2)]
-    jobs = [changed({"proximal_mu": mu, "batch_size": 64, "epochs": n}) for mu, n in runs]
+    jobs = [job_with({"proximal_mu": mu, "batch_size": 64, "epochs": n}) for mu, n in runs]
     first, free, held = (flat(deltas(job, tmp_path)) for job in jobs)
     np.testing.assert_allclose(held, free - 0.1 * 5 * first, atol=1e-6)
 
 
 def test_scaffold_corrects_only_trained_tensors(tmp_path):
     """With a negligible learning rate, a device follows the global model's last move."""
-    job = replace(changed({"scaffold": 1, "lr": 1e-30}), keep=tmp_path)
+    job = replace(job_with({"scaffold": 1, "lr": 1e-30}), keep=tmp_path)
     model = parse_model(MODEL)
     earlier = {name: tensor - np.float32(0.01) for name, tensor in BASE.items()}
     run(replace(job, model=encode_model(Model(model.form, earlier, model.metadata))))
-    corrected = deltas(changed((), job, MODEL_URI="fl/models/global_model_v1"), tmp_path)
+    corrected = deltas(job_with((), job, MODEL_URI="fl/models/global_model_v1"), tmp_path)
     np.testing.assert_allclose(flat(corrected), 0.01, atol=1e-5)
     assert not flat(corrected, FROZEN).any()
 
 
 def test_a_step_budget_scales_parameters_but_not_statistics(tmp_path):
     """GUEST-082."""
-    plain, scaled = (deltas(changed(STEPS="7", UPDATE_SCALE=s), tmp_path) for s in ("1", "2"))
+    plain, scaled = (deltas(job_with(STEPS="7", UPDATE_SCALE=s), tmp_path) for s in ("1", "2"))
     np.testing.assert_allclose(flat(scaled), 2 * flat(plain), atol=1e-6)
     np.testing.assert_array_equal(flat(scaled, STATISTICS), flat(plain, STATISTICS))
 
@@ -140,14 +140,14 @@ def test_a_step_budget_scales_parameters_but_not_statistics(tmp_path):
 @pytest.mark.parametrize("env", [{}, {"STEPS": "13"}])
 def test_a_resumed_run_gives_the_same_bytes(env, tmp_path):
     """AdamW's state, the statistics and the dropout masks all continue."""
-    job = changed({"optimizer": "adamw", "checkpoint_s": 0}, **env)
+    job = job_with({"optimizer": "adamw", "checkpoint_s": 0}, **env)
     whole, resumed = (run(replace(job, checkpoint=tmp_path)) for _ in range(2))
     assert [event["epoch"] for event in resumed.events] == [3]
     assert resumed.files == whole.files == run(job).files
 
 
 def test_a_secure_sum_input_holds_the_plain_update(tmp_path):
-    total = run(changed(UPDATE_TYPE="sum", MAX_SAMPLES="1000")).files["total"]
+    total = run(job_with(UPDATE_TYPE="sum", MAX_SAMPLES="1000")).files["total"]
     blocks = total_to_deltas(total, read_total(total).share, read_layout(MODEL).entries)
     summed, plain = safetensors.numpy.load(b"".join(blocks)), deltas(JOB, tmp_path)
     np.testing.assert_allclose(flat(summed, BASE), flat(plain, BASE), atol=1e-6)
@@ -161,7 +161,7 @@ def test_a_quantized_model_gives_a_similar_loss():
 
 def test_dp_sgd_rejects_batch_norm_before_declaring_a_cost():
     """GUEST-084."""
-    job = replace(changed({"dp_sgd": DP_SGD}, ROOST_COST="ask"), files={}, input="private_model")
+    job = replace(job_with({"dp_sgd": DP_SGD}, ROOST_COST="ask"), files={}, input="private_model")
     assert_refused(outcome := run(job), "batch normalization", "GroupNorm")
     assert not outcome.files
     assert_refused(run(replace(job, env=IDS)), "batch normalization")
@@ -220,12 +220,12 @@ def test_too_little_memory_is_reported_before_the_first_step():
         (replace(JOB, files=mount(X, Y + 1)), ["labels 0 to 1"]),
         (replace(JOB, files=mount(X, Y[1:])), ["counts must match"]),
         (replace(JOB, files={"train/x.npy": npy(X)}), ["cannot open", "y.npy"]),
-        (changed({"optimizer": "adam"}), ['"sgd" or "adamw"']),
-        (changed({"optimizer": "adamw", "momentum": 0.9}), ["only to SGD"]),
+        (job_with({"optimizer": "adam"}), ['"sgd" or "adamw"']),
+        (job_with({"optimizer": "adamw", "momentum": 0.9}), ["only to SGD"]),
         (replace(JOB, model=MODEL.replace(b'"graph":', b'"other":')), ["has no graph"]),
         (replace(JOB, model=MODEL.replace(b'"head.bias":', b'"head\\"ias":')), ["quotes"]),
         (replace(JOB, argv=["predict", "0"]), ["from 1 to 100"]),
-        (replace(changed({"dp_sgd": DP_SGD}), argv=["predict"]), ["no noise"]),
+        (replace(job_with({"dp_sgd": DP_SGD}), argv=["predict"]), ["no noise"]),
     ],
 )
 def test_invalid_input_is_rejected_with_a_reason(job, words):
@@ -249,7 +249,7 @@ def test_predictions_agree_with_evaluation(model):
 def test_predictions_never_read_the_training_samples():
     """GUEST-086."""
     assert_refused(run(replace(JOB, argv=["predict", "raw"])), "predict.npy")
-    assert_refused(run(replace(changed(ROOST_COST="ask"), argv=["predict"])), "privacy budget")
+    assert_refused(run(replace(job_with(ROOST_COST="ask"), argv=["predict"])), "privacy budget")
 
 
 def test_the_swift_tests_expect_the_bytes_of_wasmtime():
@@ -273,7 +273,10 @@ def test_the_native_build_gives_the_same_bytes(tmp_path):
     (tmp_path / "in/model").write_bytes(MODEL)
     for name, content in JOB.files.items():
         (tmp_path / "data" / name).write_bytes(content)
-    for job in (changed({"momentum": 0.9}), changed({"optimizer": "adamw", "max_grad_norm": 0.5})):
+    for job in (
+        job_with({"momentum": 0.9}),
+        job_with({"optimizer": "adamw", "max_grad_norm": 0.5}),
+    ):
         env = {**IDS, "HYPERPARAMS": json.dumps(job.hyperparams)}
         subprocess.run([tmp_path / "guest"], cwd=tmp_path, env=env, check=True, capture_output=True)
         assert (tmp_path / "out/update").read_bytes() == run(job).files["update"]

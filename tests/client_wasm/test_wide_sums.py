@@ -14,7 +14,7 @@ from roost.train.updates.secure_aggregation import SecureAggregationInput, liste
 from tests.protocol.round.secure_mean import encode, mean_changes, secure_sum
 
 from .runner import Job, mount, random_layers, run, safetensors_model
-from .test_graph_models import BASE, DP_SGD, FROZEN, JOB, MODEL, X, Y, changed
+from .test_graph_models import BASE, DP_SGD, FROZEN, JOB, MODEL, X, Y, job_with
 
 OVERHEAD = 4 * (HEADER_VALUES + FIXED_WORDS)
 
@@ -27,7 +27,7 @@ def with_frozen_list(names):
 
 def guest_input(job, encoding, devices=3):
     env = {"UPDATE_TYPE": "sum", "SUM_DEVICES": str(devices), "SUM_ENCODING": encoding}
-    return run(changed(job=job, **env)).files["total"]
+    return run(job_with(job=job, **env)).files["total"]
 
 
 @pytest.mark.parametrize("frozen", [FROZEN, []], ids=["listed", "converted by an earlier release"])

@@ -47,7 +47,7 @@ class AdapterHarness:
         return self.times.pop(0) if self.times else 7.0
 
     def perform(self, effect: Any) -> list[Any]:
-        """Carry one effect out."""
+        """Perform one effect."""
         return list(self.performers.table()[type(effect)](effect) or ())
 
     def retain(self, topic: str, payload: bytes, owner: str | None = None) -> None:
@@ -68,8 +68,8 @@ class AdapterHarness:
             self.broker.route(message)
         return manifest
 
-    def kept_models(self) -> list[str]:
-        """Return the names of the models that are kept."""
+    def cached_models(self) -> list[str]:
+        """Return the names of the cached models."""
         return [path.name for path in (self.folder / "models").iterdir() if path.is_file()]
 
     def spooled(self) -> list[Path]:
@@ -77,6 +77,6 @@ class AdapterHarness:
         return [path for path in (self.folder / "spool").rglob("*") if path.is_file()]
 
 
-def said(harness: AdapterHarness, topic: str, payload: bytes = b"", **more: Any) -> Any:
+def decode_payload(harness: AdapterHarness, topic: str, payload: bytes = b"", **more: Any) -> Any:
     """Decode a message."""
     return harness.decode(ReceivedMessage(topic, payload, **more), 5.0)

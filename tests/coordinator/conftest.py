@@ -10,6 +10,6 @@ from .adapter_harness import AdapterHarness
 
 @pytest.fixture
 def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AdapterHarness:
-    """Return adapters that do not wait long for what is not there."""
+    """Return adapters with short timeouts."""
     monkeypatch.setattr(effect_handlers, "FETCH_TIMEOUT_S", 0.05)
     return AdapterHarness(tmp_path)

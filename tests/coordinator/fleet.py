@@ -1,4 +1,4 @@
-"""Devices that come and go, for the core: starts are answered as the manager would."""
+"""Simulated devices for the core, whose start requests are answered as the manager would."""
 
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -40,48 +40,48 @@ class Fleet(World):
 
     def _answer(self, effect: Any) -> list[Any]:
         if isinstance(effect, ReadClock):
-            return self.happen(WallClockRead(self.now, self.now + self.ahead_s))
+            return self.handle(WallClockRead(self.now, self.now + self.ahead_s))
         if not (isinstance(effect, Publish) and effect.topic in _STARTS and self.launches):
             return super()._answer(effect)
         start = _STARTS[effect.topic].decode(effect.payload)
         if self.starts.setdefault(start.round_id, start) is not start:
             return []
-        made = [] if start.reserve_for else self.order_as(start)
+        made = [] if start.reserve_for else self.submit_start(start)
         for who in start.participants:
             digest = sha(effect.payload.decode())
             made += self.task(who, TaskStatus.DISPATCHED, start.round_id, start=digest)
         return made
 
-    def come(self, *names: str, **card: Any) -> None:
-        """Let proplets be online with this card."""
+    def bring_online(self, *names: str, **card: Any) -> None:
+        """Bring proplets online with these presence fields."""
         for who in names:
-            self.happen(
+            self.handle(
                 PropletPresenceReceived(self.now, who, capabilities=PropletCapabilities(**card))
             )
 
-    def leave(self, *names: str) -> None:
-        """Let proplets go offline."""
+    def take_offline(self, *names: str) -> None:
+        """Take proplets offline."""
         for who in names:
-            self.happen(PropletPresenceReceived(self.now, who, offline=True))
+            self.handle(PropletPresenceReceived(self.now, who, offline=True))
 
-    def feel(self, who: str, **power: bool) -> None:
-        """Let a device say what it runs on."""
-        self.happen(TelemetryReceived(self.now, who, PowerState(**power)))
+    def report_telemetry(self, who: str, **power: bool) -> None:
+        """Report a device's telemetry."""
+        self.handle(TelemetryReceived(self.now, who, PowerState(**power)))
 
-    def wake(self, *names: str, **card: Any) -> "Fleet":
-        """Connect, and hear all that the broker keeps."""
+    def connect_and_sync(self, *names: str, **card: Any) -> "Fleet":
+        """Connect, and receive all retained messages."""
         self.connect()
-        self.come(*names, **card)
+        self.bring_online(*names, **card)
         self.index()
-        self.pass_time(2.0)
+        self.advance_time(2.0)
         return self
 
     def set_clock(self, time: str) -> None:
-        """Let the wall clock show a time."""
+        """Set the wall clock."""
         self.ahead_s = datetime.fromisoformat(time).timestamp() - self.now
 
-    def begin(self, **more: Any) -> None:
-        """Order the experiment `e` of three rounds, by default for all who are ready."""
+    def start_experiment(self, **more: Any) -> None:
+        """Request the experiment `e` of three rounds, by default on all ready devices."""
         who: dict[str, Any] = {} if "participants" in more else {"among": {}, "participants": ()}
         fields = {"rounds": 3, "k_of_n": MAX_PARTICIPANTS, "at_least": 2, **who, **more}
         order = ExperimentStart.model_validate(
@@ -89,21 +89,21 @@ class Fleet(World):
             strict=False,
         )
         payload = order.encode().decode()
-        self.happen(ExperimentRequested(self.now, order, payload, sha(payload)))
+        self.handle(ExperimentRequested(self.now, order, payload, sha(payload)))
 
     def train(self, round_id: str, *names: str) -> None:
-        """Let these send their updates for a start, or all whom it names."""
+        """Send updates from these devices, by default from all participants of the round."""
         start = self.starts[round_id]
         for who in names or start.participants:
-            arrival = self.arrival(who, round_id, base_model_uri=start.model_uri)
+            arrival = self.make_update(who, round_id, base_model_uri=start.model_uri)
             self.bad.discard(arrival.spool)
-            self.happen_update(arrival)
+            self.deliver_update(arrival)
 
-    def asked(self, round_id: str) -> str:
-        """Return whom a start names, in one word."""
+    def invited_names(self, round_id: str) -> str:
+        """Return the participants of a start request, joined into one string."""
         return "".join(self.starts[round_id].participants)
 
     @property
     def message(self) -> str:
-        """What the experiment `e` says."""
+        """The status message of the experiment `e`."""
         return self.experiment("e").message or ""

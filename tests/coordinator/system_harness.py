@@ -1,4 +1,4 @@
-"""A stage for system tests: real broker, real services, the task side played over MQTT."""
+"""A system test harness: a real broker and services, with the task side simulated over MQTT."""
 
 import hashlib
 import json
@@ -36,7 +36,7 @@ IMAGE = "oci://example/fl-client-wasm:latest"
 
 
 class SystemHarness:
-    """Services of the learning side on a real broker, and a client that plays everyone else."""
+    """The learning services on a real broker, and a client that simulates all other parties."""
 
     def __init__(self, url: str, folder: Path) -> None:
         self.url, self.folder = url, folder
@@ -59,7 +59,7 @@ class SystemHarness:
             self._news.notify_all()
 
     def launch(self, *names: str, **environment: str) -> None:
-        """Start services as processes of their own."""
+        """Start each service in a separate process."""
         for name in names:
             state = self.folder / name
             state.mkdir(parents=True, exist_ok=True)
@@ -79,7 +79,7 @@ class SystemHarness:
         process.wait(DEADLINE_S)
 
     def close(self) -> None:
-        """End everything in good order."""
+        """Shut everything down cleanly."""
         for process in self.processes.values():
             process.terminate()
         codes = [process.wait(DEADLINE_S) for process in self.processes.values()]
@@ -98,7 +98,7 @@ class SystemHarness:
     def wait(
         self, topic_filter: str, wanted: Callable[[ReceivedMessage], bool] = lambda _received: True
     ) -> ReceivedMessage:
-        """Return the first message that came or comes on a topic and is wanted."""
+        """Wait for the first matching message on a topic, including those already received."""
         since, end = 0, time.monotonic() + DEADLINE_S
         with self._news:
             while True:
@@ -110,7 +110,7 @@ class SystemHarness:
                     raise AssertionError(f"nothing wanted on {topic_filter}\n{self.logs()}")
 
     def seen(self, topic_filter: str) -> list[ReceivedMessage]:
-        """Return what came on a topic so far."""
+        """Return the messages received on a topic so far."""
         with self._news:
             return [each for each in self.received if matches(topic_filter, each.topic)]
 
@@ -140,14 +140,14 @@ class SystemHarness:
         self.fetcher.fetch_payload(topic, DEADLINE_S, into)
         return parse_model(into.read_bytes())
 
-    def present(self, *proplets: str) -> None:
-        """Say that proplets are online."""
+    def announce_online(self, *proplets: str) -> None:
+        """Publish online presences for proplets."""
         for each in proplets:
             card = Presence(proplet_id=each, status=PresenceStatus.ONLINE, boot_id="boot-1")
             self.send(f"proplets/{each}/presence", card.encode(), retain=True)
 
     def task(self, start: bytes, who: str, status: TaskStatus, reason: str | None = None) -> None:
-        """Say as the manager does how a participant's task stands."""
+        """Publish the state of a participant's task, as the manager does."""
         round_id = json.loads(start)["round_id"]
         sha256 = hashlib.sha256(start).hexdigest()
         launch = Launch(topic="fl/rounds/start", sha256=sha256, key=round_id)
@@ -217,13 +217,15 @@ def update(
 
 
 def is_large(payload: bytes) -> bool:
-    """Tell whether a payload travels as a blob."""
+    """Return whether a payload is sent as a blob."""
     return len(payload) > INLINE_LIMIT
 
 
 @contextmanager
-def opened(url: str, folder: Path, *names: str, **environment: str) -> Iterator[SystemHarness]:
-    """Open a stage with services, and end them all in the end."""
+def running_harness(
+    url: str, folder: Path, *names: str, **environment: str
+) -> Iterator[SystemHarness]:
+    """Yield a harness with running services, and stop them afterwards."""
     stage = SystemHarness(url, folder)
     stage.launch(*names, **environment)
     for name in names:

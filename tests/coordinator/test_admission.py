@@ -26,7 +26,7 @@ class _Site:
         self.manager = make_world(binding)
         self.manager.presence("private", budgets=BUDGETS)
         self.manager.presence("open")
-        self.coordinator = Fleet(launches=False).wake("private", "open")
+        self.coordinator = Fleet(launches=False).connect_and_sync("private", "open")
 
     def start(self, topic=START, **fields):
         request = {
@@ -44,7 +44,7 @@ class _Site:
         """Deliver messages to the coordinator, and return its effects."""
         decode, now = MessageDecoder(Mock()), self.coordinator.now
         events = [decode(ReceivedMessage(sent.topic, sent.payload), now) for sent in messages]
-        return [effect for event in events for effect in self.coordinator.happen(event)]
+        return [effect for event in events for effect in self.coordinator.handle(event)]
 
     def task_states(self):
         return [sent for sent in self.manager.take("/state") if sent.topic.startswith("tasks/r:")]
@@ -69,7 +69,7 @@ def test_rejected_round_never_reaches_a_device_with_a_budget(topic, mistake):
     """BIND-027."""
     site = _Site()
     site.reply(site.deliver(site.start(topic, **mistake), *site.task_states()))
-    site.reply(site.coordinator.pass_time(11))
+    site.reply(site.coordinator.advance_time(11))
     assert starts(site.manager) == [("open", 1)]
     assert site.manager.state("r:private")["state"] == "cancelled"
 
@@ -90,7 +90,7 @@ def test_confirmation_lost_in_a_manager_restart_is_repeated():
     site.manager.connect()
     site.manager.presence("private", budgets=BUDGETS)
     assert ("private", 1) not in starts(site.manager)
-    site.reply(site.coordinator.pass_time(3))
+    site.reply(site.coordinator.advance_time(3))
     assert starts(site.manager) == [("private", 1)]
 
 

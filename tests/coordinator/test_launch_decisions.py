@@ -39,11 +39,11 @@ class _Site:
 
     def __init__(self, binding=BINDING, *, announced=True):
         self.manager, self.started = make_world(binding), []
-        self.coordinator = Fleet(launches=False).wake("a", "b", "c")
+        self.coordinator = Fleet(launches=False).connect_and_sync("a", "b", "c")
         self.connect_devices()
         if announced:
             self.relay(self.coordinator.connect())
-            self.coordinator.pass_time(3)
+            self.coordinator.advance_time(3)
 
     def connect_devices(self):
         for name in "abc":
@@ -52,7 +52,7 @@ class _Site:
     def deliver(self, topic, payload):
         """Deliver a message to the coordinator alone, and return its effects."""
         event = MessageDecoder(Mock())(ReceivedMessage(topic, payload), self.coordinator.now)
-        return [] if event is None else self.coordinator.happen(event)
+        return [] if event is None else self.coordinator.handle(event)
 
     def relay(self, effects=()):
         """Pass the coordinator's effects to the manager, and continue until both are idle."""
@@ -94,7 +94,7 @@ def test_rejected_round_reaches_no_device_and_leaves_its_id_free(topic, payload,
     """ROUND-004, COMPAT-005."""
     site = _Site()
     site.publish(payload, topic)
-    site.relay(site.coordinator.pass_time(11))
+    site.relay(site.coordinator.advance_time(11))
     site.publish(payload, topic)  # A redelivery changes nothing.
     assert explanation in site.coordinator.outcome().message
     assert "new id" not in site.coordinator.outcome().message
@@ -119,7 +119,7 @@ def test_unknown_fields_are_reported_unless_a_binding_reads_them():
     assert site.started == ["a", "b"]
     assert site.coordinator.state().ignored_fields == ("ticket",)
     for name in "ab":
-        site.coordinator.arrive(name)
+        site.coordinator.send_update(name)
     assert site.coordinator.outcome().ignored_fields == ("ticket",)
     assert "request.fields_ignored" in str(site.coordinator.notes())
 
@@ -139,7 +139,7 @@ def test_acceptance_alone_starts_no_device_with_a_budget():
     site = _Site()
     site.manager.presence("a", budgets={"train": {"epsilon": 3.0, "delta": 1e-5}})
     accepted = site.deliver(START, request(timeout_s=5))
-    site.coordinator.pass_time(6)
+    site.coordinator.advance_time(6)
     site.manager.receive(START, request(timeout_s=5))
     site.relay(accepted)
     assert site.started == ["b"]
@@ -164,7 +164,7 @@ def test_round_starts_although_the_manager_dropped_its_request():
     site.manager.wait(held_launches.HOLD_S)
     site.relay(site.deliver(START, request()))
     assert site.started == []
-    site.relay(site.coordinator.pass_time(3))
+    site.relay(site.coordinator.advance_time(3))
     assert site.started == ["a", "b"]
 
 
@@ -180,7 +180,7 @@ def test_round_that_opens_before_the_manager_acknowledges_the_announcement_start
 def test_reserve_is_launched():
     site = _Site()
     site.publish(request(reserve=["c"], reserve_after_s=1))
-    site.relay(site.coordinator.pass_time(2.5))
+    site.relay(site.coordinator.advance_time(2.5))
     assert site.started == ["a", "b", "c"]
 
 
@@ -195,7 +195,7 @@ def test_other_coordinator_works_once_the_announcement_is_withdrawn():
     site = _Site()
     site.manager.receive(START, request())
     site.manager.wait(held_launches.HOLD_S)
-    assert ANNOUNCEMENT in site.manager.shown()["last_refusal"]
+    assert ANNOUNCEMENT in site.manager.workloads_state()["last_refusal"]
     site.manager.receive(ANNOUNCEMENT, b"")
     site.manager.receive(START, request())
     assert site.manager.state("r:a")["state"] == "dispatched"
@@ -205,7 +205,7 @@ def test_manager_rejects_near_misses_without_an_announcement():
     manager = make_world(BINDING)
     manager.wait(1)
     manager.receive(START, request(updateType="sum"))
-    assert "did you mean 'update_type'" in manager.shown()["last_refusal"]
+    assert "did you mean 'update_type'" in manager.workloads_state()["last_refusal"]
     assert not manager.all("task")
 
 
@@ -223,7 +223,7 @@ def test_older_manager_gets_no_decisions_and_keeps_the_ids_that_it_launched():
     site.deliver(START, request())
     outcome = site.coordinator.outcome()
     assert (outcome.reason, outcome.ignored_fields) == ("bad_policy", ("strategy2",))
-    assert not site.coordinator.told(f"{ANNOUNCEMENT}/decision")
+    assert not site.coordinator.published_on(f"{ANNOUNCEMENT}/decision")
 
 
 def test_held_launches_and_consumers_are_bounded(monkeypatch):
@@ -246,7 +246,7 @@ def test_own_settings_that_resemble_dp_sgd_pass():
 @pytest.mark.parametrize("topic", [START, "fl/rounds/evaluate"])
 def test_round_that_relies_on_a_default_of_sum_is_rejected_before_training(topic):
     site = _Site(BINDING.replace('update_type = "F32"', 'update_type = "sum"'))
-    assert site.manager.shown()["output_defaults"][topic] == {"update_type": "sum"}
+    assert site.manager.workloads_state()["output_defaults"][topic] == {"update_type": "sum"}
     site.publish(request(), topic)
     assert site.started == []
     assert "defaults.update_type" in site.coordinator.outcome().message
@@ -274,4 +274,4 @@ def test_launch_does_not_wait_for_the_base_model_to_be_read():
     site.relay(effects[:fetch])
     assert site.started == ["a", "b"]
     site.manager.wait(held_launches.HOLD_S + 1)
-    assert not site.manager.shown()["refusals"]
+    assert not site.manager.workloads_state()["refusals"]

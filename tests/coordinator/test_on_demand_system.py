@@ -16,7 +16,7 @@ from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.support.tensor_files import update_metadata
 
-from .system_harness import DEADLINE_S, opened, start
+from .system_harness import DEADLINE_S, running_harness, start
 
 pytestmark = pytest.mark.system
 
@@ -40,8 +40,8 @@ def test_killed_coordinator_resumes_an_update_download(broker: Any, tmp_path: Pa
         if sent > total // 2:  # This exceeds the window, so the first pieces were received.
             is_halfway.set()
 
-    with opened(broker.url, tmp_path, "model_server", "coordinator") as stage:
-        stage.present("a")
+    with running_harness(broker.url, tmp_path, "model_server", "coordinator") as stage:
+        stage.announce_online("a")
         stage.offer_model(encode_safetensors({"w": np.zeros(SIZE, BF16)}, {}))
         stage.index(lambda index: "global_model" in index.models)
         stage.send("fl/rounds/start", start("r", ["a"], 1))

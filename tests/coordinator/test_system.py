@@ -14,7 +14,7 @@ from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.model import digest
 from roost.protocol.task.state import TaskStatus
 
-from .system_harness import SystemHarness, opened, safetensors_model, start, update
+from .system_harness import SystemHarness, running_harness, safetensors_model, start, update
 
 pytestmark = pytest.mark.system
 
@@ -35,7 +35,7 @@ TRIO = ("proplet-1", "proplet-2", "proplet-3")
 @pytest.fixture
 def stage(broker: Any, tmp_path: Path) -> Iterator[SystemHarness]:
     """Open a stage with both services."""
-    with opened(broker.url, tmp_path, "model_server", "coordinator") as opened_stage:
+    with running_harness(broker.url, tmp_path, "model_server", "coordinator") as opened_stage:
         yield opened_stage
 
 
@@ -43,7 +43,7 @@ def test_json_round_publishes_the_weighted_average_and_a_retained_outcome(
     stage: SystemHarness,
 ) -> None:
     """UPDATE-003, ROUND-020."""
-    stage.present(*TRIO)
+    stage.announce_online(*TRIO)
     stage.send("fl/models/publish", SEED_MODEL)
     stage.index(lambda index: "global_model" in index.models)
     stage.send("fl/rounds/start", SEED_START)
@@ -71,7 +71,7 @@ def test_json_round_publishes_the_weighted_average_and_a_retained_outcome(
 def test_safetensors_round_publishes_the_weighted_average(stage: SystemHarness, size: int) -> None:
     """Payloads above 1 MB are sent as blobs (BLOB-001, MODEL-004)."""
     rng = np.random.default_rng(3)
-    stage.present(*TRIO)
+    stage.announce_online(*TRIO)
     base = {"w": rng.random(size, np.float32), "b": rng.random((2, 3), np.float32)}
     model = safetensors_model(base, architecture="mlp:2,3", version="0")
     if len(model) > 1_000_000:
@@ -102,7 +102,7 @@ def test_safetensors_round_publishes_the_weighted_average(stage: SystemHarness, 
 
 def open_round(stage: SystemHarness, round_id: str, k: int, **more: Any) -> bytes:
     """Publish version 0 and start a round of the trio."""
-    stage.present(*TRIO)
+    stage.announce_online(*TRIO)
     stage.send("fl/models/publish", SEED_MODEL)
     stage.index(lambda index: "global_model" in index.models)
     order = start(round_id, TRIO, k, **more)
@@ -197,7 +197,7 @@ def test_unanswered_start_is_resent_and_missing_outputs_are_requested(stage: Sys
 
 
 def test_rollback_after_an_experiment_republishes_the_old_content(stage: SystemHarness) -> None:
-    stage.present(*TRIO)
+    stage.announce_online(*TRIO)
     stage.send("fl/models/publish", SEED_MODEL)
     stage.index(lambda index: "global_model" in index.models)
     fields = json.loads(start("unused", TRIO, 2))

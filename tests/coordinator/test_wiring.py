@@ -10,7 +10,7 @@ from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.coordinator.settings import CoordinatorSettings
 
-from tests.support.service_wiring import unconnected
+from tests.support.service_wiring import offline_context
 
 from .world import World
 
@@ -19,7 +19,7 @@ def test_every_core_effect_has_a_handler(tmp_path: Path, monkeypatch: pytest.Mon
     """The coordinator writes only to its state folder, not to the strategies folder."""
     monkeypatch.setattr(strategies, "__path__", [*strategies.__path__])
     settings = CoordinatorSettings(state_dir=tmp_path, strategies=tmp_path / "mine")
-    wiring = build(settings, unconnected(settings))
+    wiring = build(settings, offline_context(settings))
     assert set(wiring.performers) == set(wiring.core.effects)
     assert {path.name for path in tmp_path.iterdir()} == {"models", "spool"}
     assert strategies.__path__[-1] == str(tmp_path / "mine")
@@ -28,10 +28,10 @@ def test_every_core_effect_has_a_handler(tmp_path: Path, monkeypatch: pytest.Mon
 def test_core_states_and_effects_round_trip_through_the_store(tmp_path: Path) -> None:
     world = World()
     world.open(k=2)
-    world.arrive("a")
-    world.order("by", k=1, strategy="fedavgm")
-    world.arrive("a", "by")
-    world.order("open", k=1)
+    world.send_update("a")
+    world.start_round("by", k=1, strategy="fedavgm")
+    world.send_update("a", "by")
+    world.start_round("open", k=1)
     core = CoordinatorCore(RetentionLimits())
     store = Store(tmp_path / "s", core.kinds, core.effects)
     with store:

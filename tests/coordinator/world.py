@@ -1,4 +1,4 @@
-"""A world for the coordinator's core: it keeps states and timers, and can play the adapters.
+"""A harness for the coordinator's core that stores states and timers and simulates adapters.
 
 After every event the invariants are checked that must hold whatever happens.
 """
@@ -77,7 +77,7 @@ def version(
 
 @dataclass
 class World:
-    """A coordinator's core with everything around it played."""
+    """A coordinator's core in a simulated environment."""
 
     keep: RetentionLimits = field(default_factory=RetentionLimits)
     answers: bool = True
@@ -97,12 +97,12 @@ class World:
 
     def __post_init__(self) -> None:
         self.core = CoordinatorCore(self.keep)
-        self.happen(Started(self.now))
+        self.handle(Started(self.now))
 
     # Making things happen
 
-    def happen(self, event: Any) -> list[Any]:
-        """Let one event happen and return its effects, and those of what it brought about."""
+    def handle(self, event: Any) -> list[Any]:
+        """Handle an event, and return its effects and those of its follow-up events."""
         before = {each: (self.round(each), self.participants(each)) for each in self.rounds()}
         decision = self.core.handle(event, self.states)
         for key, state in decision.puts.items():
@@ -127,22 +127,24 @@ class World:
                 self.held.append(for_id)
                 return [] if self.hold_base else self.read_bases()
             case Average(round_id=round_id, updates=updates):
-                return self.happen(AggregationSucceeded(self.now, round_id, sha(repr(updates))))
+                return self.handle(AggregationSucceeded(self.now, round_id, sha(repr(updates))))
             case PublishModel() if not self.server_away:
                 return self.serve(effect)
             case Publish(topic=topic, payload=payload) if b'"evaluation":{"' in payload:
-                return self.list_measured(RoundState.decode(payload)) if "rounds" in topic else []
+                return (
+                    self.record_evaluation(RoundState.decode(payload)) if "rounds" in topic else []
+                )
         return []
 
     def read_bases(self) -> list[Any]:
-        """Let the base models be read that were asked for."""
+        """Complete the pending reads of base models."""
         held, self.held = self.held, []
         read = (SHAPES, TENSORS, self.f16)
         events = (BaseModelRead(self.now, for_id, *read) for for_id in held)
-        return [effect for event in events for effect in self.happen(event)]
+        return [effect for event in events for effect in self.handle(event)]
 
     def serve(self, effect: PublishModel) -> list[Any]:
-        """Take a model in as the model server does, and publish the index."""
+        """Accept a model as the model server does, and publish the index."""
         known = [each for each in self.versions if each.publish_id == effect.publish_id]
         if not known and effect.version == len(self.versions):
             entry = version(effect.version, effect.digest, effect.publish_id, effect.name)
@@ -161,8 +163,8 @@ class World:
                 )
         return self.index()
 
-    def list_measured(self, state: RoundState) -> list[Any]:
-        """List what a round measured, as the model server does."""
+    def record_evaluation(self, state: RoundState) -> list[Any]:
+        """Add a round's evaluation to the index, as the model server does."""
         if state.state.final or self.server_away:
             return []
         number = int(state.model_uri.rpartition("_v")[2])
@@ -173,17 +175,17 @@ class World:
         return self.index()
 
     def index(self) -> list[Any]:
-        """Let the index arrive, if connected."""
+        """Deliver the current index, if connected."""
         if not self.connected:
             return []
-        return self.happen(ModelIndexReceived(self.now, self.current_index()))
+        return self.handle(ModelIndexReceived(self.now, self.current_index()))
 
-    def happen_index(self, index: ModelIndex) -> list[Any]:
-        """Let this very index arrive."""
-        return self.happen(ModelIndexReceived(self.now, index))
+    def deliver_index(self, index: ModelIndex) -> list[Any]:
+        """Deliver the given index."""
+        return self.handle(ModelIndexReceived(self.now, index))
 
     def current_index(self) -> ModelIndex:
-        """Return what the model server has."""
+        """Return the model server's index."""
         if not self.versions:
             return ModelIndex()
         line = ModelLine(latest=self.versions[-1].version, versions=tuple(self.versions))
@@ -196,30 +198,30 @@ class World:
 
     def connect(self) -> list[Any]:
         """Connect to the broker."""
-        return self.happen(Connected(self.now, 1))
+        return self.handle(Connected(self.now, 1))
 
     def disconnect(self) -> list[Any]:
         """Lose the connection."""
-        return self.happen(Disconnected(self.now))
+        return self.handle(Disconnected(self.now))
 
     def restart(self) -> list[Any]:
-        """End the process and start it again: what is not stored is gone, timers are not."""
+        """Restart the process, keeping only stored state and timers."""
         self.passing.clear()
         for kind in self.core.volatile:
             for id_ in list(self.states.all(kind)):
                 self.states.put((kind, id_), None)
-        return self.happen(Started(self.now))
+        return self.handle(Started(self.now))
 
-    def see(self, *proplets: str) -> list[Any]:
-        """Let presences arrive."""
+    def announce(self, *proplets: str) -> list[Any]:
+        """Deliver the presences of proplets."""
         return [
             effect
             for each in proplets
-            for effect in self.happen(PropletPresenceReceived(self.now, each))
+            for effect in self.handle(PropletPresenceReceived(self.now, each))
         ]
 
-    def pass_time(self, seconds: float) -> list[Any]:
-        """Let time pass; timers fire in their order."""
+    def advance_time(self, seconds: float) -> list[Any]:
+        """Advance the clock, firing timers in order."""
         end = self.now + seconds
         made: list[Any] = []
         while due := sorted(
@@ -228,11 +230,11 @@ class World:
             at, key = due[0]
             self.now = max(self.now, at)
             (self.timers if key in self.timers else self.passing).pop(key)
-            made += self.happen(TimerFired(self.now, key))
+            made += self.handle(TimerFired(self.now, key))
         self.now = end
         return made
 
-    def order(
+    def start_round(
         self, round_id: str = "r", who: Iterable[str] = ("a", "b", "c"), k: int = 2, **more: Any
     ) -> list[Any]:
         """Start a round."""
@@ -240,34 +242,34 @@ class World:
         start = RoundStart(
             round_id=round_id, participants=tuple(who), k_of_n=k, **{**fields, **more}
         )
-        return self.order_as(start)
+        return self.submit_start(start)
 
-    def order_as(self, start: RoundStart) -> list[Any]:
-        """Start a round by this start."""
+    def submit_start(self, start: RoundStart) -> list[Any]:
+        """Start a round with the given request."""
         payload = start.encode().decode()
-        return self.happen(RoundRequested(self.now, start, payload, sha(payload)))
+        return self.handle(RoundRequested(self.now, start, payload, sha(payload)))
 
     def open(
         self, round_id: str = "r", who: Iterable[str] = ("a", "b", "c"), k: int = 2, **more: Any
     ) -> list[Any]:
-        """Bring a world to life with one open round."""
+        """Connect and open one round."""
         self.connect()
-        self.see(*who)
+        self.announce(*who)
         self.index()
-        return self.order(round_id, who, k, **more)
+        return self.start_round(round_id, who, k, **more)
 
-    def arrive(self, sender: str, round_id: str = "r", /, **more: Any) -> list[Any]:
-        """Let a readable update arrive."""
-        return self.happen(
-            UpdateArrived(self.now, round_id, self.arrival(sender, round_id, **more))
+    def send_update(self, sender: str, round_id: str = "r", /, **more: Any) -> list[Any]:
+        """Deliver a readable update."""
+        return self.handle(
+            UpdateArrived(self.now, round_id, self.make_update(sender, round_id, **more))
         )
 
-    def happen_update(self, arrival: ReceivedUpdate) -> list[Any]:
-        """Let this very update arrive for its own round."""
-        return self.happen(UpdateArrived(self.now, arrival.round_id, arrival))
+    def deliver_update(self, arrival: ReceivedUpdate) -> list[Any]:
+        """Deliver the given update to the round that it names."""
+        return self.handle(UpdateArrived(self.now, arrival.round_id, arrival))
 
-    def arrival(self, sender: str, round_id: str = "r", /, **more: Any) -> ReceivedUpdate:
-        """Return an update that is valid but for what is said."""
+    def make_update(self, sender: str, round_id: str = "r", /, **more: Any) -> ReceivedUpdate:
+        """Return a valid update with the given fields overridden."""
         spool = f"{round_id}/{sender}.{next(self._numbers)}"
         self.spools[spool] = sender
         if more:
@@ -286,11 +288,11 @@ class World:
         start: str | None = None,
         detail: str | None = None,
     ) -> list[Any]:
-        """Let a task's state arrive."""
+        """Deliver a task's state."""
         round_ = self.states.get("round", round_id)
         sha256 = start or (round_.start_sha256 if round_ else "other")
         task = TaskInfo(f"{round_id}:{who}", status, sha256, reason, detail)
-        return self.happen(TaskStateChanged(self.now, round_id, who, task))
+        return self.handle(TaskStateChanged(self.now, round_id, who, task))
 
     # Looking
 
@@ -304,7 +306,7 @@ class World:
         return found
 
     def invited(self, round_id: str = "r") -> tuple[str, ...]:
-        """Return who was invited, as long as that is known."""
+        """Return the invited devices, while the round still stores them."""
         invited = self.states.get(INVITED, round_id)
         return invited.participants if invited else ()
 
@@ -316,13 +318,13 @@ class World:
         }
 
     def accepted(self, round_id: str = "r") -> set[str]:
-        """Return whose updates count."""
+        """Return the devices whose updates were accepted."""
         return {
             who for who, participant in self.participants(round_id).items() if participant.accepted
         }
 
-    def told(self, topic: str) -> list[bytes]:
-        """Return what was published on a topic."""
+    def published_on(self, topic: str) -> list[bytes]:
+        """Return the payloads published on a topic."""
         return [
             each.payload
             for each in self.effects
@@ -331,21 +333,23 @@ class World:
 
     def outcome(self, round_id: str = "r") -> RoundComplete:
         """Return a round's outcome."""
-        return RoundComplete.decode(self.told(f"fl/rounds/{round_id}/complete")[-1])
+        return RoundComplete.decode(self.published_on(f"fl/rounds/{round_id}/complete")[-1])
 
     def state(self, round_id: str = "r") -> RoundState:
-        """Return a round's told state."""
-        return RoundState.decode(self.told(f"fl/rounds/{round_id}/state")[-1])
+        """Return a round's published state."""
+        return RoundState.decode(self.published_on(f"fl/rounds/{round_id}/state")[-1])
 
     def status(self) -> CoordinatorState:
-        """Return the coordinator's own told state, which tells refusals within a second."""
+        """Return the coordinator's published status, which reports refusals within a second."""
         if "ledger/" in self.timers:
-            self.pass_time(1.0)
-        return CoordinatorState.decode(self.told("fl/coordinator/state")[-1])
+            self.advance_time(1.0)
+        return CoordinatorState.decode(self.published_on("fl/coordinator/state")[-1])
 
     def experiment(self, experiment_id: str) -> ExperimentState:
-        """Return an experiment's told state."""
-        return ExperimentState.decode(self.told(f"fl/experiments/{experiment_id}/state")[-1])
+        """Return an experiment's published state."""
+        return ExperimentState.decode(
+            self.published_on(f"fl/experiments/{experiment_id}/state")[-1]
+        )
 
     def notes(self, effects: Iterable[Any] | None = None) -> list[str]:
         """Return the names of log events."""
@@ -355,7 +359,7 @@ class World:
             if isinstance(each, Note)
         ]
 
-    def of(self, kind: type[Any]) -> list[Any]:
+    def effects_of(self, kind: type[Any]) -> list[Any]:
         """Return the effects of one kind."""
         return [each for each in self.effects if isinstance(each, kind)]
 

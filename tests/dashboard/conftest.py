@@ -41,7 +41,7 @@ class DashboardHarness:
         )
         self.session.start()
 
-    def tell(self, *messages: ReceivedMessage) -> None:
+    def publish(self, *messages: ReceivedMessage) -> None:
         """Publish retained messages."""
         for each in messages:
             self.broker.route(Publish(each.topic, each.payload, retain=True))
@@ -57,7 +57,7 @@ class DashboardHarness:
         return asyncio.run(send())
 
     def get(self, path: str, **query: object) -> Any:
-        """Read something that there is."""
+        """Send a GET request that must succeed."""
         answer = self.call("GET", f"/api/v1/{path}", params=query)
         assert answer.status_code == 200, answer.text
         return answer.json()
@@ -65,5 +65,5 @@ class DashboardHarness:
 
 @pytest.fixture
 def harness() -> DashboardHarness:
-    """A dashboard that knows nothing yet."""
+    """Return a dashboard that has received no messages."""
     return DashboardHarness()

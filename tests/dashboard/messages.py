@@ -32,7 +32,7 @@ from tests.support.model_versions import version
 BASE = "fl/models/global_model_v1"
 
 
-def told(
+def retained_message(
     topic: Topic,
     message: Message | None,
     *,
@@ -40,66 +40,66 @@ def told(
     expiry_s: float | None = None,
     **ids: str,
 ) -> ReceivedMessage:
-    """A message as it arrives; None: its topic is cleared."""
+    """Return an incoming message. A payload of None clears the topic."""
     payload = b"" if message is None else message.encode()
     return ReceivedMessage(topic.format(**ids), payload, retain=retain, expiry_s=expiry_s)
 
 
 def presence(name: str, status: str = "online", **more: object) -> ReceivedMessage:
-    """What a proplet says of itself."""
+    """Return a proplet's presence."""
     said = Presence(proplet_id=name, status=PresenceStatus(status), boot_id="b", **more)  # type: ignore[arg-type]
-    return told(tasks.PRESENCE, said, proplet_id=name)
+    return retained_message(tasks.PRESENCE, said, proplet_id=name)
 
 
 def telemetry(name: str, **more: object) -> ReceivedMessage:
-    """How its device feels."""
-    return told(tasks.TELEMETRY, Telemetry(**more), proplet_id=name)  # type: ignore[arg-type]
+    """Return a device's telemetry."""
+    return retained_message(tasks.TELEMETRY, Telemetry(**more), proplet_id=name)  # type: ignore[arg-type]
 
 
 def task(name: str, status: str = "running", **more: object) -> ReceivedMessage:
-    """How a task stands."""
+    """Return a task's state."""
     state = TaskState(task_id=name, state=TaskStatus(status), **more)  # type: ignore[arg-type]
-    return told(tasks.STATE, state, task_id=name)
+    return retained_message(tasks.STATE, state, task_id=name)
 
 
-def launched(
+def round_task(
     round_id: str, who: str, status: str | None = "running", **more: object
 ) -> ReceivedMessage:
-    """How the task of a device stands in a round; None: it is forgotten."""
+    """Return the state of a device's task in a round. None clears it."""
     name = f"{round_id}:{who}"
     if status is None:
-        return told(tasks.STATE, None, task_id=name)
+        return retained_message(tasks.STATE, None, task_id=name)
     topic = learning.ROUND_EVALUATE if round_id.endswith(".last") else learning.ROUND_START
     launch = Launch(topic=topic.template, sha256="a" * 64, key=round_id)
     return task(name, status, proplet=who, launch=launch, **more)
 
 
-def running(name: str, updates: int = 0, **more: object) -> ReceivedMessage:
-    """A round that is open."""
+def open_round_state(name: str, updates: int = 0, **more: object) -> ReceivedMessage:
+    """Return the state of an open round."""
     usual = {"state": RoundStatus.OPEN, "model_uri": BASE, "k_of_n": 2, "participants": 3}
     state = RoundState(round_id=name, updates=updates, **{**usual, **more})  # type: ignore[arg-type]
-    return told(learning.ROUND_STATE, state, round_id=name)
+    return retained_message(learning.ROUND_STATE, state, round_id=name)
 
 
-def ended(name: str, outcome: str = "completed", **more: object) -> ReceivedMessage:
-    """The outcome of a round."""
+def round_outcome(name: str, outcome: str = "completed", **more: object) -> ReceivedMessage:
+    """Return the outcome of a round."""
     said = RoundComplete(
         round_id=name,
         outcome=RoundStatus(outcome),
         **{"base_model": BASE, **more},  # type: ignore[arg-type]
     )
-    return told(learning.ROUND_COMPLETE, said, round_id=name)
+    return retained_message(learning.ROUND_COMPLETE, said, round_id=name)
 
 
 def experiment(name: str, status: str = "running", done: int = 0, **more: Any) -> ReceivedMessage:
-    """How far an experiment is."""
+    """Return an experiment's state."""
     state = ExperimentState(
         experiment_id=name,
         state=ExperimentStatus(status),
         rounds_completed=done,
         **{"rounds": 10, **more},
     )
-    return told(learning.EXPERIMENT_STATE, state, experiment_id=name)
+    return retained_message(learning.EXPERIMENT_STATE, state, experiment_id=name)
 
 
 def model(number: int) -> str:
@@ -107,25 +107,25 @@ def model(number: int) -> str:
     return f"fl/models/m_v{number}"
 
 
-def listing(*versions: ModelVersion) -> ReceivedMessage:
-    """An index with these versions of `m`."""
+def index_with(*versions: ModelVersion) -> ReceivedMessage:
+    """Return an index with these versions of `m`."""
     line = ModelLine(latest=versions[-1].version, versions=versions)
-    return told(learning.MODEL_INDEX, ModelIndex(models={"m": line}))
+    return retained_message(learning.MODEL_INDEX, ModelIndex(models={"m": line}))
 
 
 def index(*numbers: int) -> ReceivedMessage:
     """An index with the versions of these numbers, which the experiment `e` made."""
-    return listing(*(version(number, f"e:{number:04d}") for number in numbers))
+    return index_with(*(version(number, f"e:{number:04d}") for number in numbers))
 
 
-def learned(
+def experiment_with_curve(
     name: str,
     measured: Sequence[Mapping[str, float]],
     status: str = "running",
     tests: Sequence[Mapping[str, float]] = (),
     **more: Any,
 ) -> list[ReceivedMessage]:
-    """State and curve of an experiment from version 0, whose rounds measured their bases so."""
+    """Return the state and curve of an experiment from version 0 with these evaluations."""
     points = [
         CurvePoint(
             round=n + 1, outcome=RoundStatus.COMPLETED, base_model=model(n),
@@ -138,11 +138,13 @@ def learned(
     for n, first in enumerate(range(0, len(points), learning.ROUNDS_PER_CURVE_PART)):
         part = tuple(points[first : first + learning.ROUNDS_PER_CURVE_PART])
         curve = ExperimentCurve(experiment_id=name, points=part)
-        found.append(told(learning.EXPERIMENT_CURVE, curve, experiment_id=name, n=str(n)))
+        found.append(
+            retained_message(learning.EXPERIMENT_CURVE, curve, experiment_id=name, n=str(n))
+        )
     return found
 
 
-def recorded(
+def experiment_with_results(
     name: str, status: str = "completed", last: float = 0.7, **more: Any
 ) -> list[ReceivedMessage]:
     """Return the state, curve and table of an experiment whose best Dice score is version 1's."""
@@ -164,8 +166,8 @@ def recorded(
         ),
     )
     return [
-        *learned(name, means, status, result=result, **more),
-        told(learning.EXPERIMENT_RESULTS, table, experiment_id=name, n="0"),
+        *experiment_with_curve(name, means, status, result=result, **more),
+        retained_message(learning.EXPERIMENT_RESULTS, table, experiment_id=name, n="0"),
     ]
 
 
@@ -176,10 +178,10 @@ def failure(device: str, round_id: str = "e:0001", **more: Any) -> DeviceFailure
 
 
 def schedule(name: str, *, paused: bool = False, **more: object) -> ReceivedMessage:
-    """How a schedule stands."""
+    """Return a schedule's state."""
     state = ScheduleState(
         schedule_id=name, cron="0 3 * * *", zone="UTC", missed=MissedRule.SKIP, paused=paused,
         image="program:backup", next_run="2026-12-22T03:00:00+00:00", sha256="a" * 64,
         **more,  # type: ignore[arg-type]
     )  # fmt: skip
-    return told(tasks.SCHEDULE_STATE, state, schedule_id=name)
+    return retained_message(tasks.SCHEDULE_STATE, state, schedule_id=name)

@@ -5,7 +5,7 @@ import random
 BYTES = {"Content-Type": "application/octet-stream"}
 
 
-def fruit(rows: int) -> bytes:
+def fruit_table(rows: int) -> bytes:
     """Pears are heavy and mostly green, apples light and mostly red; some were not weighed."""
     rng, lines = random.Random(0), ["weight,colour,kind"]
     for at in range(rows):

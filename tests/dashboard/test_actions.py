@@ -23,21 +23,21 @@ from roost.protocol.task.topics import (
 from roost.protocol.task.workloads import WorkloadsState
 
 from .conftest import DashboardHarness
-from .messages import BASE, experiment, presence, running, schedule, task, told
+from .messages import BASE, experiment, open_round_state, presence, retained_message, schedule, task
 
 ROUND = {"model_uri": BASE, "hyperparams": {"lr": 0.1}}
 
 
-def answering(
+def stub_responder(
     harness: DashboardHarness, topic: str, answer: Callable[[ReceivedMessage], ReceivedMessage]
 ) -> list[ReceivedMessage]:
-    """Let a service answer each message on a topic; returns what it got."""
+    """Reply to each message on a topic as a service would, and return the received messages."""
     service, got = harness.broker.session(), list[ReceivedMessage]()
 
     def take(received: ReceivedMessage, token: AckToken) -> None:
         service.ack(token)
         got.append(received)
-        harness.tell(answer(received))
+        harness.publish(answer(received))
 
     service.start()
     service.subscribe(topic, take)
@@ -48,9 +48,11 @@ def test_posting_a_round_fills_defaults_and_rejects_a_duplicate_id(
     harness: DashboardHarness,
 ) -> None:
     """API-030."""
-    harness.tell(presence("p"), presence("q"), presence("away", "offline"))
-    got = answering(
-        harness, ROUND_START.template, lambda r: running(RoundStart.decode(r.payload).round_id)
+    harness.publish(presence("p"), presence("q"), presence("away", "offline"))
+    got = stub_responder(
+        harness,
+        ROUND_START.template,
+        lambda r: open_round_state(RoundStart.decode(r.payload).round_id),
     )
     answer = harness.call("POST", "/api/v1/rounds", json={**ROUND, "round_id": "mine"})
     assert (answer.status_code, answer.json()["state"]) == (201, "open"), answer.text
@@ -65,11 +67,11 @@ def test_posting_a_round_fills_defaults_and_rejects_a_duplicate_id(
 def test_test_device_is_excluded_from_default_participants(harness: DashboardHarness) -> None:
     """Otherwise the model would be tested on its training data."""
     order = {**ROUND, "rounds": 1, "test_on": "p", "experiment_id": "e"}
-    harness.tell(presence("p"))
+    harness.publish(presence("p"))
     alone = harness.call("POST", "/api/v1/experiments", json=order)
     assert (alone.status_code, "only the test device" in alone.text) == (422, True)
-    harness.tell(presence("q"))
-    got = answering(harness, EXPERIMENT_START.template, lambda _: experiment("e"))
+    harness.publish(presence("q"))
+    got = stub_responder(harness, EXPERIMENT_START.template, lambda _: experiment("e"))
     answer = harness.call("POST", "/api/v1/experiments", json=order)
     assert answer.status_code == 201, answer.text
     assert ExperimentStart.decode(got[0].payload).participants == ("q",)
@@ -77,10 +79,10 @@ def test_test_device_is_excluded_from_default_participants(harness: DashboardHar
 
 def test_coordinator_rejection_is_returned_verbatim_as_409(harness: DashboardHarness) -> None:
     """API-031."""
-    harness.tell(presence("p"))
+    harness.publish(presence("p"))
     words = "unknown_model (301): round bad names a model that is in no index"
-    refused = told(COORDINATOR_STATE, CoordinatorState(last_refusal=words))
-    answering(harness, ROUND_START.template, lambda _: refused)
+    refused = retained_message(COORDINATOR_STATE, CoordinatorState(last_refusal=words))
+    stub_responder(harness, ROUND_START.template, lambda _: refused)
     answer = harness.call("POST", "/api/v1/rounds", json={**ROUND, "round_id": "bad"})
     assert (answer.status_code, answer.json()["detail"]) == (409, words)
 
@@ -113,10 +115,10 @@ def test_invalid_request_returns_422_and_publishes_nothing(
 
 
 def test_tasks_are_launched_and_cancelled(harness: DashboardHarness) -> None:
-    answering(harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id))
+    stub_responder(harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id))
     answer = harness.call("POST", "/api/v1/tasks", json={"image": "program:count", "task_id": "t"})
     assert (answer.status_code, answer.json()["state"]) == (201, "running")
-    got = answering(harness, CANCEL.filter, lambda _: task("t", "cancelled"))
+    got = stub_responder(harness, CANCEL.filter, lambda _: task("t", "cancelled"))
     answer = harness.call("POST", "/api/v1/tasks/t/cancel", json={"reason": "enough"})
     assert (answer.status_code, answer.json()["state"]) == (200, "cancelled")
     assert CancelTask.decode(got[0].payload).reason == "enough"
@@ -147,7 +149,7 @@ def test_task_output_is_resent_by_the_device_ignoring_retained_messages(
 ) -> None:
     said = {"json": {"topic": "results/t"}}
     assert harness.call("POST", "/api/v1/tasks/t/output", **said).status_code == 404
-    harness.tell(task("t", "succeeded"), ReceivedMessage("results/t", b"old"))
+    harness.publish(task("t", "succeeded"), ReceivedMessage("results/t", b"old"))
     device = harness.broker.session()
     device.start()
 
@@ -171,8 +173,8 @@ def test_output_topic_defaults_to_the_tasks_only_output(harness: DashboardHarnes
 
     device.subscribe(RESEND.filter, send_again)
     outputs = tuple(TaskOutput(file=name, topic=f"results/{name}") for name in "tu")
-    harness.tell(task("none", "succeeded"), task("both", "succeeded", outputs=outputs))
-    harness.tell(task("t", "succeeded", outputs=outputs[:1]))
+    harness.publish(task("none", "succeeded"), task("both", "succeeded", outputs=outputs))
+    harness.publish(task("t", "succeeded", outputs=outputs[:1]))
     assert (
         harness.get("tasks/t")["outputs"][0].items() >= {"file": "t", "topic": "results/t"}.items()
     )
@@ -181,7 +183,7 @@ def test_output_topic_defaults_to_the_tasks_only_output(harness: DashboardHarnes
     assert (other.status_code, "on results/t, not on" in other.text) == (422, True)
     device.unsubscribe(RESEND.filter)
     gone = WorkloadsState(last_refusal="tasks/t/resend: outputs_gone (212): its deadline is over")
-    answering(harness, RESEND.filter, lambda _: told(WORKLOADS_STATE, gone))
+    stub_responder(harness, RESEND.filter, lambda _: retained_message(WORKLOADS_STATE, gone))
     for name, status, words in (
         ("t", 409, "its deadline is over"),
         ("none", 409, "published no outputs"),
@@ -194,11 +196,11 @@ def test_output_topic_defaults_to_the_tasks_only_output(harness: DashboardHarnes
 
 def test_task_rerun_is_delegated_to_the_manager(harness: DashboardHarness) -> None:
     """Only the manager knows the original task specification."""
-    got = answering(harness, RERUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id))
+    got = stub_responder(harness, RERUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id))
     answer = harness.call("POST", "/api/v1/tasks/t/rerun", json={})
     assert answer.status_code == 404
     assert "unknown task t" in answer.json()["detail"]
-    harness.tell(task("t", "failed"))
+    harness.publish(task("t", "failed"))
     for body in ({}, {"task_id": "again"}):
         answer = harness.call("POST", "/api/v1/tasks/t/rerun", json=body)
         assert (answer.status_code, answer.json()["state"]) == (201, "running"), answer.text
@@ -210,8 +212,10 @@ def test_task_rerun_is_delegated_to_the_manager(harness: DashboardHarness) -> No
 
 def test_running_a_schedule_manually_returns_the_task(harness: DashboardHarness) -> None:
     """API-030."""
-    harness.tell(schedule("backup"))
-    answering(harness, SCHEDULE_RUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id))
+    harness.publish(schedule("backup"))
+    stub_responder(
+        harness, SCHEDULE_RUN.filter, lambda r: task(RerunTask.decode(r.payload).task_id)
+    )
     answer = harness.call("POST", "/api/v1/schedules/backup/run", json={})
     assert (answer.status_code, answer.json()["state"]) == (201, "running"), answer.text
     assert harness.call("POST", "/api/v1/schedules/none/run", json={}).status_code == 404
@@ -220,19 +224,19 @@ def test_running_a_schedule_manually_returns_the_task(harness: DashboardHarness)
 def test_schedule_list_includes_target_proplets_and_selector(harness: DashboardHarness) -> None:
     """An older manager does not report these fields (API-030)."""
     names = {"proplets": ("a", "b"), "selector": {}}
-    harness.tell(schedule("a"), schedule("b", proplets="all", selector={"room": "lab"}))
-    harness.tell(schedule("c", **names))
+    harness.publish(schedule("a"), schedule("b", proplets="all", selector={"room": "lab"}))
+    harness.publish(schedule("c", **names))
     found = [(each["proplets"], each["selector"]) for each in harness.get("schedules")["items"]]
     assert found == [(None, None), ("all", {"room": "lab"}), (["a", "b"], {})]
 
 
 def test_schedule_can_be_paused_and_resumed(harness: DashboardHarness) -> None:
     """API-030."""
-    harness.tell(schedule("nightly"), schedule("backup"))
+    harness.publish(schedule("nightly"), schedule("backup"))
     listed = harness.call("GET", "/api/v1/schedules").json()
     assert [each["schedule_id"] for each in listed["items"]] == ["backup", "nightly"]
     assert listed["items"][0]["next_run"] == "2026-12-22T03:00:00+00:00"
-    answering(
+    stub_responder(
         harness,
         SCHEDULE_PAUSE.format(schedule_id="backup"),
         lambda r: schedule("backup", paused=PauseSchedule.decode(r.payload).pause),

@@ -19,9 +19,9 @@ from roost.protocol.task.topics import LAUNCH, SCHEDULE_SET
 from wasmtime import wat2wasm
 
 from .conftest import NAME, DashboardHarness
-from .messages import BASE, ended, experiment, presence, schedule, task
+from .messages import BASE, experiment, presence, round_outcome, schedule, task
 from .tables import BYTES
-from .test_actions import answering
+from .test_actions import stub_responder
 from .test_tokens import TOKENS, bearer
 
 STRICT = {"Prefer": "wait=5, handling=strict"}
@@ -36,8 +36,8 @@ def program(code: int) -> bytes:
 
 def test_unknown_fields_are_listed_or_refused(harness: DashboardHarness) -> None:
     """Nested fields are listed too, but hyperparameters are left to the guest (API-050)."""
-    harness.tell(presence("p"))
-    got = answering(harness, EXPERIMENT_START.template, lambda _: experiment("e"))
+    harness.publish(presence("p"))
+    got = stub_responder(harness, EXPERIMENT_START.template, lambda _: experiment("e"))
     order = {
         "experiment_id": "e", "model_uri": BASE, "epochs": 3, "hyperparams": {"lr": 0.5},
         "until": {"accuracy": 0.9, "f1": 1}, "labels": {},
@@ -125,7 +125,7 @@ def test_wait_parameter_blocks_until_the_task_finishes_or_time_runs_out(
     harness: DashboardHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """There are more waiting requests than threads (API-051)."""
-    harness.tell(task("t"))
+    harness.publish(task("t"))
     assert harness.get("tasks/t", wait=0.01)["state"] == "running"
     listen, waiting = harness.watch.add_change_listener, []
 
@@ -133,7 +133,7 @@ def test_wait_parameter_blocks_until_the_task_finishes_or_time_runs_out(
         waiting.append(listener)
         if len(waiting) == 51:
             end = task("t", "succeeded", stdout_tail="hi")
-            asyncio.get_running_loop().call_soon(harness.tell, task("t", attempt=2), end)
+            asyncio.get_running_loop().call_soon(harness.publish, task("t", attempt=2), end)
         return listen(listener)
 
     async def ask() -> list[httpx.Response]:
@@ -155,11 +155,11 @@ def test_waiting_for_an_experiment_includes_the_final_evaluation(
     """Otherwise a script would mistake an earlier version for the best (API-051)."""
     end = experiment("e", "completed")
     state = ExperimentState.decode(end.payload).model_copy(update={"measuring": True})
-    harness.tell(ReceivedMessage(end.topic, state.encode()))
+    harness.publish(ReceivedMessage(end.topic, state.encode()))
     listen = harness.watch.add_change_listener
 
     def measure_soon(listener: Callable[[], None]) -> Callable[[], None]:
-        asyncio.get_running_loop().call_soon(harness.tell, end)
+        asyncio.get_running_loop().call_soon(harness.publish, end)
         return listen(listener)
 
     monkeypatch.setattr(harness.watch, "add_change_listener", measure_soon)
@@ -168,7 +168,7 @@ def test_waiting_for_an_experiment_includes_the_final_evaluation(
 
 def test_incomplete_task_output_returns_409(harness: DashboardHarness) -> None:
     """A task state holds only the tail of one device's stdout."""
-    harness.tell(
+    harness.publish(
         task("long", "succeeded", stdout_tail="x" * 4090),
         task("bad", "failed", stdout_tail="half", message="exit 3"),
         task("all", "succeeded", tally=Tally(proplets=2)),
@@ -181,8 +181,10 @@ def test_incomplete_task_output_returns_409(harness: DashboardHarness) -> None:
 def test_programs_are_run_by_name(tmp_path: Path) -> None:
     """Covers uploaded files and device commands, run once or on a schedule (API-044)."""
     harness = DashboardHarness(machine=LocalStorage(images=tmp_path))
-    harness.tell(presence("attic", programs=("disk",)))
-    got = answering(harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id))
+    harness.publish(presence("attic", programs=("disk",)))
+    got = stub_responder(
+        harness, LAUNCH.template, lambda r: task(TaskRequest.decode(r.payload).task_id)
+    )
 
     def bring(content: bytes) -> httpx.Response:
         path = "/api/v1/programs?file=Word Count.wasm"
@@ -202,14 +204,14 @@ def test_programs_are_run_by_name(tmp_path: Path) -> None:
     assert (run("word-count"), run("disk")) == (new, "program:disk")
     assert "available: disk, word-count" in run("wordcount")
     bring(program(1))
-    harness.tell(presence("other", programs=("word-count",)))
+    harness.publish(presence("other", programs=("word-count",)))
     assert run("word-count") == old
 
     def planned(order: ReceivedMessage) -> ReceivedMessage:
         state, digest = schedule("s"), sha256(order.payload).hexdigest().encode()
         return ReceivedMessage(state.topic, state.payload.replace(b"a" * 64, digest))
 
-    sent = answering(harness, SCHEDULE_SET.filter, planned)
+    sent = stub_responder(harness, SCHEDULE_SET.filter, planned)
     order = {"cron": "0 6 * * *", "task": {"program": "word-count", "proplets": "all"}}
     assert harness.call("PUT", "/api/v1/schedules/s", json=order).json()["schedule_id"] == "s"
     assert SetSchedule.decode(sent[0].payload).task == {"image": old, "proplets": "all"}
@@ -218,9 +220,9 @@ def test_programs_are_run_by_name(tmp_path: Path) -> None:
 def test_search_matches_names_and_labels(harness: DashboardHarness) -> None:
     """Exact matches come first (API-006)."""
     attic = {"room": "Attic", "kind": "pi"}
-    harness.tell(presence("a", labels=attic), presence("b", "offline", labels={"room": "Attic"}))
-    harness.tell(presence("attic-3"), presence("c", labels={"room": "barn"}))
-    harness.tell(ended("attic:0001"), task("attic"), task("other"))
+    harness.publish(presence("a", labels=attic), presence("b", "offline", labels={"room": "Attic"}))
+    harness.publish(presence("attic-3"), presence("c", labels={"room": "barn"}))
+    harness.publish(round_outcome("attic:0001"), task("attic"), task("other"))
     found = harness.get("search", q=" attic", limit=4)
     assert found["total"] == 5
     assert [(each["kind"], each["id"], each["label"]) for each in found["items"]] == [

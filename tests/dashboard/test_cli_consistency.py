@@ -17,7 +17,7 @@ from roost.protocol.task.presence import Resources, RunningTask
 from roost.protocol.task.state import Durations, Tally
 
 from .conftest import DashboardHarness
-from .messages import ended, presence, running, task, telemetry, told
+from .messages import open_round_state, presence, retained_message, round_outcome, task, telemetry
 
 AN_HOUR_AGO = f"{datetime.now(UTC) - timedelta(hours=1):%Y-%m-%dT%H:%M:%S+00:00}"
 GONE = "proplet 'gone' is not online"
@@ -52,12 +52,12 @@ SITE = (
         "watch:gone", proplet="gone", group="watch", since=AN_HOUR_AGO, message=GONE,
         service=ServiceStatus(),
     ),
-    running("r-2", updates=1, message="one device is slow"),
-    running("r-1", updates=1),  # its outcome came, its last state did not
-    ended("r-1", updates=2, model_topic="fl/models/digits_v1", duration_s=3.0),
-    running("r-3", updates=2, state=RoundStatus.COMPLETED),  # only its last state is left
-    ended("r-0", "failed", message="too few updates"),
-    told(
+    open_round_state("r-2", updates=1, message="one device is slow"),
+    open_round_state("r-1", updates=1),  # its outcome came, its last state did not
+    round_outcome("r-1", updates=2, model_topic="fl/models/digits_v1", duration_s=3.0),
+    open_round_state("r-3", updates=2, state=RoundStatus.COMPLETED),  # only its last state is left
+    round_outcome("r-0", "failed", message="too few updates"),
+    retained_message(
         learning.MODEL_INDEX,
         ModelIndex(
             models={"digits": ModelLine(latest=2, versions=(version(1, 0.9), version(2, 0.8)))}
@@ -105,7 +105,7 @@ def site(
 ) -> Site:
     """A site with some of everything."""
     monkeypatch.setattr(BrokerConnection, "connect", lambda _url: harness.watch.sharing.wire())
-    harness.tell(*SITE)
+    harness.publish(*SITE)
     return Site(harness, capsys)
 
 

@@ -18,9 +18,9 @@ from roost.protocol.round.model_label import read_label
 from roost.tables import AmbiguityQuestion, import_table, merge_schemas
 
 from .conftest import DashboardHarness
-from .messages import experiment, presence, told
-from .tables import BYTES, fruit
-from .test_actions import answering
+from .messages import experiment, presence, retained_message
+from .tables import BYTES, fruit_table
+from .test_actions import stub_responder
 
 DOUBTFUL = b"""when,level,price
 03/04/26,1.5,1200
@@ -51,7 +51,7 @@ def test_table_preview_describes_columns_and_stores_nothing(
     harness: DashboardHarness, tmp_path: Path
 ) -> None:
     """API-040."""
-    harness.tell(presence("attic", mounts=("apfel-birnen",)))
+    harness.publish(presence("attic", mounts=("apfel-birnen",)))
     content = b";Klasse;Gewicht\n0;Birne;0,9 kg\n1;Apfel;0,2 kg\n2;Apfel;\n"
     seen = look(harness, content, "file=../../Äpfel %26 Birnen.csv")
     assert (seen["file"], seen["name"]) == ("Äpfel & Birnen.csv", "apfel-birnen-2")
@@ -138,11 +138,11 @@ def test_high_cardinality_name_column_is_excluded_by_default(
 
 def test_rows_are_partitioned_across_devices(harness: DashboardHarness, tmp_path: Path) -> None:
     """API-041."""
-    answer = give(harness, fruit(101))
+    answer = give(harness, fruit_table(101))
     shares = [{"proplet": "p", "rows": 51}, {"proplet": "q", "rows": 50}]
     assert (answer.status_code, answer.json()["proplets"]) == (201, shares)
     assert harness.get("data")["items"] == [{"name": "fruit", "proplets": ["p", "q"]}]
-    (tmp_path / "all.csv").write_bytes(fruit(101))
+    (tmp_path / "all.csv").write_bytes(fruit_table(101))
     import_table(tmp_path / "all.csv", tmp_path / "all" / "fruit", "kind")
 
     def rows(*names: str) -> list[bytes]:
@@ -176,14 +176,14 @@ def test_an_id_keeps_each_person_on_one_device(harness: DashboardHarness, tmp_pa
 
 def test_data_is_overwritten_only_on_request(harness: DashboardHarness, tmp_path: Path) -> None:
     """An invalid table never replaces existing data (API-041)."""
-    give(harness, fruit(20), "label=kind&proplets=q")
-    taken = give(harness, fruit(30))
+    give(harness, fruit_table(20), "label=kind&proplets=q")
+    taken = give(harness, fruit_table(30))
     assert (taken.status_code, taken.json()["taken"]) == (409, ["q"])
-    for content, words in ((b"", "is empty"), (fruit(1), "split 1 rows")):
+    for content, words in ((b"", "is empty"), (fruit_table(1), "split 1 rows")):
         bad = give(harness, content, "label=kind&replace=true")
         assert (bad.status_code, words in bad.json()["detail"]) == (422, True), bad.text
     assert len(np.load(tmp_path / "q/fruit/label.npy")) == 20
-    assert give(harness, fruit(30), "label=kind&replace=true").status_code == 201
+    assert give(harness, fruit_table(30), "label=kind&replace=true").status_code == 201
     assert len(np.load(tmp_path / "q/fruit/label.npy")) == 15
     assert {path.name for path in (tmp_path / "q").iterdir()} == {"fruit", "fruit.mapping.json"}
 
@@ -192,7 +192,7 @@ def test_upload_for_a_remote_device_returns_an_import_command_and_sends_nothing(
     harness: DashboardHarness, tmp_path: Path
 ) -> None:
     """API-042."""
-    answer = give(harness, fruit(20), "label=kind&proplets=p,attic&file=fruit.csv")
+    answer = give(harness, fruit_table(20), "label=kind&proplets=p,attic&file=fruit.csv")
     line = "roost data import fruit.csv --label kind --mount fruit --data /var/lib/roost/data"
     assert (answer.status_code, answer.json()["command"]) == (409, line)
     assert (harness.broker.published, list(tmp_path.iterdir())) == ([], [])
@@ -211,10 +211,10 @@ def test_digits_sample_preserves_existing_data_and_is_reused(
             sha256="b" * 64, form="safetensors", publish_id="first", architecture="mlp",
         )  # fmt: skip
         index = ModelIndex(models={name: ModelLine(latest=0, versions=(first,))})
-        return told(topics.MODEL_INDEX, index)
+        return retained_message(topics.MODEL_INDEX, index)
 
-    published = answering(harness, topics.MODEL_PUBLISH.template, listed)
-    orders = answering(
+    published = stub_responder(harness, topics.MODEL_PUBLISH.template, listed)
+    orders = stub_responder(
         harness,
         topics.EXPERIMENT_START.template,
         lambda each: experiment(ExperimentStart.decode(each.payload).experiment_id),

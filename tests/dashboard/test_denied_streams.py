@@ -13,7 +13,7 @@ from roost.protocol.task.request import TaskRequest
 from tests.manager.world import IMAGE, bindings_of, make_world
 
 from .messages import presence, task
-from .test_actions import answering
+from .test_actions import stub_responder
 
 BINDING = """
 [[launch]]
@@ -36,9 +36,13 @@ def manager(*, generated_acl=True):
 
 
 def serve(harness, world):
-    harness.tell(presence("attic"))
-    harness.tell(ReceivedMessage("workloads/state", world.retained["workloads/state"], retain=True))
-    answering(harness, "tasks/launch", lambda sent: task(TaskRequest.decode(sent.payload).task_id))
+    harness.publish(presence("attic"))
+    harness.publish(
+        ReceivedMessage("workloads/state", world.retained["workloads/state"], retain=True)
+    )
+    stub_responder(
+        harness, "tasks/launch", lambda sent: task(TaskRequest.decode(sent.payload).task_id)
+    )
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from roost.protocol.task.topics import CANCEL
 
 from .conftest import DashboardHarness
 from .messages import task
-from .test_actions import answering
+from .test_actions import stub_responder
 
 CLICKS = 20
 DEADLINE_S = 60.0
@@ -34,8 +34,8 @@ def test_slow_downloads_do_not_block_other_requests(
     name: str,
 ) -> None:
     """Regression: after 16 clicks on large files nobody could cancel a task."""
-    harness.tell(task("t"))
-    answering(harness, CANCEL.filter, lambda _: task("t", "cancelled"))
+    harness.publish(task("t"))
+    stub_responder(harness, CANCEL.filter, lambda _: task("t", "cancelled"))
     sent = threading.Event()
 
     def comes_late(*_: object) -> None:

@@ -14,14 +14,14 @@ from tests.support.model_versions import version
 
 from .conftest import DashboardHarness
 from .messages import (
-    ended,
     experiment,
+    experiment_with_results,
     failure,
-    launched,
-    listing,
+    index_with,
+    open_round_state,
     presence,
-    recorded,
-    running,
+    round_outcome,
+    round_task,
     task,
 )
 
@@ -29,7 +29,7 @@ TOKENS = AccessTokens("v" * 43, "o" * 43)
 
 
 def test_results_are_read_on_demand_and_filtered(harness):
-    harness.tell(*recorded("e"))
+    harness.publish(*experiment_with_results("e"))
     table = harness.get("experiments/e/results", metric="auc", device="clinic")
     assert [(row["version"], row["value"]) for row in table["rows"]] == [(1, 0.25), (None, 0.25)]
     assert (table["devices"], table["gap"]) == (["clinic"], None)
@@ -42,7 +42,7 @@ def test_results_are_read_on_demand_and_filtered(harness):
 
 def test_missing_part_is_reported(harness, monkeypatch):
     monkeypatch.setattr(shared_connection, "_RETAINED_WAIT_S", 0.01)
-    harness.tell(*recorded("e")[:-1])
+    harness.publish(*experiment_with_results("e")[:-1])
     table = harness.get("experiments/e/results")
     assert "withheld" in table["gap"]
     assert table["rows"]
@@ -52,7 +52,7 @@ def test_viewers_get_only_means_and_redacted_text():
     """EXP-051."""
     harness = DashboardHarness(tokens=TOKENS)
     notices, failures = (Notice.of("script", "patient 7"),), (failure("a", text="patient 8"),)
-    harness.tell(*recorded("e", notices=notices, device_failures=failures))
+    harness.publish(*experiment_with_results("e", notices=notices, device_failures=failures))
     for token in (TOKENS.operator, TOKENS.viewer):
         headers = {"Authorization": f"Bearer {token}"}
         for path, public, secrets in (
@@ -69,14 +69,16 @@ def test_viewers_get_only_means_and_redacted_text():
 def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
     failures = (*map(failure, "abcd"), failure("z", kind="missing", cause="missing", text=None))
     earlier = failure("old", "e:0000")
-    harness.tell(experiment("e", "failed", message="k_of_n", device_failures=(*failures, earlier)))
-    harness.tell(ended("e:0001", "failed", device_failures=failures), presence("y"))
-    harness.tell(launched("e:0001", "b", "failed"))
+    harness.publish(
+        experiment("e", "failed", message="k_of_n", device_failures=(*failures, earlier))
+    )
+    harness.publish(round_outcome("e:0001", "failed", device_failures=failures), presence("y"))
+    harness.publish(round_task("e:0001", "b", "failed"))
     why = "a, b, c and 1 more failed: KeyError. z did not respond in time: no update arrived."
     assert harness.get("experiments/e")["verdict"]["detail"] == why
     assert [alert["why"] for alert in harness.get("now")["needs_a_hand"]] == [why]
     harness.time += 1
-    harness.tell(ended("later"), ended("other:0001.last", "failed"))
+    harness.publish(round_outcome("later"), round_outcome("other:0001.last", "failed"))
     (alert,) = harness.get("now")["failures"]
     assert (alert["what"], alert["why"], alert["task_id"]) == (
         "Experiment e failed",
@@ -87,32 +89,32 @@ def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
 
 def test_device_is_not_blamed_for_a_round_that_failed_on_the_server(harness):
     fields = {"message": "the strategy crashed", "device_failures": (failure("a"),)}
-    harness.tell(experiment("e", "failed", **fields))
-    harness.tell(ended("e:0001", "failed", reason="strategy_failed", **fields))
+    harness.publish(experiment("e", "failed", **fields))
+    harness.publish(round_outcome("e:0001", "failed", reason="strategy_failed", **fields))
     assert harness.get("experiments/e")["verdict"]["detail"] == "the strategy crashed."
 
 
 def test_alert_key_changes_only_with_a_new_failure(harness):
     def key(*failures):
-        harness.tell(experiment("e", device_failures=failures))
+        harness.publish(experiment("e", device_failures=failures))
         return harness.get("now")["failures"][0]["key"]
 
     assert key(failure("a")) == key(failure("a", "e:0002")) != key(failure("a"), failure("b"))
 
 
 def test_failed_tasks_are_not_routine(harness):
-    harness.tell(launched("r", "a"), launched("r", "b", "failed"), task("deliver-mail"))
-    harness.tell(task("deliver-1", image=DELIVERY_IMAGE))
+    harness.publish(round_task("r", "a"), round_task("r", "b", "failed"), task("deliver-mail"))
+    harness.publish(task("deliver-1", image=DELIVERY_IMAGE))
     listed = harness.get("tasks", routine=False, group="")["items"]
     assert {item["task_id"] for item in listed} == {"r:b", "deliver-mail"}
 
 
 def test_masked_update_counts_as_sent(harness):
     output = TaskOutput.model_validate_json('{"file": "u", "topic": "t", "sum": {}}')
-    harness.tell(presence("a"), running("r"), launched("r", "b"))
-    harness.tell(launched("r", "a", "succeeded", outputs=(output,)))
+    harness.publish(presence("a"), open_round_state("r"), round_task("r", "b"))
+    harness.publish(round_task("r", "a", "succeeded", outputs=(output,)))
     assert harness.get("now")["at_work"]["r"]["text"].startswith("1 of 2 updates received")
-    harness.tell(ended("r", "failed", verdicts={"a": "masked: no sum", "b": "missing"}))
+    harness.publish(round_outcome("r", "failed", verdicts={"a": "masked: no sum", "b": "missing"}))
     assert harness.get("rounds/r")["masked_updates"] == 1
     assert harness.get("rounds/r/timeline")["devices"][0]["bars"][-1]["state"] == "sent"
     assert harness.get("proplets/a/history")["rounds"][0]["text"].startswith("sent its masked")
@@ -120,19 +122,20 @@ def test_masked_update_counts_as_sent(harness):
 
 def test_waiting_experiment_has_no_round(harness):
     step = Waiting(reason="approval", devices={"a": "pending"})
-    harness.tell(experiment("e", waiting=step, message="waiting for a"))
+    harness.publish(experiment("e", waiting=step, message="waiting for a"))
     (item,) = harness.get("experiments")["items"]
     assert item["far"] == "not started: waiting for a"
     assert item["verdict"]["headline"] == "Waiting for the owners' approval"
-    harness.tell(experiment("e", "failed", failed_while=step))
+    harness.publish(experiment("e", "failed", failed_while=step))
     assert harness.get("experiments/e")["verdict"]["headline"] == "Failed before the first round"
 
 
 def test_local_baseline_is_not_an_evaluation(harness):
     step = "e:0001.local"
-    harness.tell(*recorded("e", "running", current_round=step))
-    harness.tell(
-        running(step, measure_on=MeasureOn.HELD_OUT), launched(step, "a", progress={"loss": 9})
+    harness.publish(*experiment_with_results("e", "running", current_round=step))
+    harness.publish(
+        open_round_state(step, measure_on=MeasureOn.HELD_OUT),
+        round_task(step, "a", progress={"loss": 9}),
     )
     (lane,) = harness.get(f"rounds/{step}/timeline")["devices"]
     assert (lane["text"], lane["evaluation"]) == ("is training alone", {})
@@ -141,7 +144,9 @@ def test_local_baseline_is_not_an_evaluation(harness):
 
 @pytest.mark.parametrize(("last", "tone"), [(0.01, "worse"), (0.75, "done")])
 def test_verdict_reports_a_model_that_stayed_much_worse(harness, last, tone):
-    harness.tell(*recorded("e", last=last, notices=(Notice.of("model_worse", "worse"),)))
+    harness.publish(
+        *experiment_with_results("e", last=last, notices=(Notice.of("model_worse", "worse"),))
+    )
     verdict = harness.get("experiments/e")["verdict"]
     assert verdict["tone"] == tone
     assert ("Version 2 has 0.01 dice" in verdict["detail"]) == (tone == "worse")
@@ -150,6 +155,6 @@ def test_verdict_reports_a_model_that_stayed_much_worse(harness, last, tone):
 def test_scores_from_other_runs_do_not_replace_an_experiments_own(harness):
     other_data = {"evaluation": {"dice": 0.99}}
     versions = (version(n, f"e:{n:04d}").model_copy(update=other_data) for n in (1, 2, 3))
-    harness.tell(*recorded("e"), listing(*versions))
+    harness.publish(*experiment_with_results("e"), index_with(*versions))
     assert harness.get("experiments/e/curve")["metrics"]["dice"] == [0.75, 0.7, None]
     assert harness.get("experiments/e")["metrics"]["dice"] == 0.7

@@ -14,16 +14,16 @@ from tests.support.model_versions import version
 
 from .conftest import DashboardHarness
 from .messages import (
-    ended,
     experiment,
-    launched,
-    learned,
-    listing,
+    experiment_with_curve,
+    index_with,
     model,
     presence,
+    retained_message,
+    round_outcome,
+    round_task,
     task,
     telemetry,
-    told,
 )
 
 PLAIN = {"outputs": (TaskOutput(file="update", topic="u"),), "usage": Usage(out_bytes=10_112)}
@@ -43,8 +43,10 @@ def test_version_details_report_origin_and_ancestors(harness: DashboardHarness) 
     )
     verdicts = {"pi-10": "accepted", "pi-9": "accepted", "late": "missing"}
     made = {"base_model": model(6), "model_topic": model(7), "updates": 2, "samples": 1295}
-    harness.tell(
-        *learned("e", [{}] * 4), listing(*kept), ended("f:0001", verdicts=verdicts, **made)
+    harness.publish(
+        *experiment_with_curve("e", [{}] * 4),
+        index_with(*kept),
+        round_outcome("f:0001", verdicts=verdicts, **made),
     )
     found = harness.get("models/m/versions/7/about")
     assert found["made"] == "Produced by round 1 of f from 1,295 samples on 2 devices."
@@ -63,12 +65,12 @@ def test_version_details_report_origin_and_ancestors(harness: DashboardHarness) 
         "Produced by round lost.",
     ]
     assert others[9]["ancestors"][0]["text"] == "version 8, of unknown origin"
-    harness.tell(told(MODEL_INDEX, None))
+    harness.publish(retained_message(MODEL_INDEX, None))
     assert harness.call("GET", "/api/v1/models/m/versions/7/about").status_code == 404
 
 
 def test_device_history_lists_round_results_newest_first(harness: DashboardHarness) -> None:
-    harness.tell(presence("p"), task("other", "succeeded", proplet="p"), launched("now", "p"))
+    harness.publish(presence("p"), task("other", "succeeded", proplet="p"), round_task("now", "p"))
     assert harness.get("proplets/p/history")["summary"].startswith("Not selected for any round")
     for name, status, verdict, reason in (
         ("r1", "cancelled", "missing: it still trained", None),
@@ -79,8 +81,8 @@ def test_device_history_lists_round_results_newest_first(harness: DashboardHarne
     ):
         harness.time += 1
         spent = Durations(dispatched_s=0.2, running_s=1.034)
-        harness.tell(launched(name, "p", status, reason=reason, durations=spent))
-        harness.tell(ended(name, verdicts={"p": verdict}))
+        harness.publish(round_task(name, "p", status, reason=reason, durations=spent))
+        harness.publish(round_outcome(name, verdicts={"p": verdict}))
     found = harness.get("proplets/p/history")
     assert [each["text"] for each in found["rounds"]] == [
         "participated",
@@ -95,18 +97,18 @@ def test_device_history_lists_round_results_newest_first(harness: DashboardHarne
 
 
 def test_device_history_is_bounded_and_removed_with_the_device(harness: DashboardHarness) -> None:
-    harness.tell(presence("p"))
+    harness.publish(presence("p"))
     for step in range(500):
         harness.time += 10
-        harness.tell(telemetry("p", load=float(step)))
-    harness.tell(presence("p", "offline"))
+        harness.publish(telemetry("p", load=float(step)))
+    harness.publish(presence("p", "offline"))
     found = harness.get("proplets/p/history")
     assert found["events"] == [
         {"at": 6000.0, "text": "is offline"},
         {"at": 1000.0, "text": "is ready for work"},
     ]
     assert (len(found["load"]), found["load"][-1]) == (60, [5990.0, 498.0])
-    harness.tell(told(PRESENCE, None, proplet_id="p"))
+    harness.publish(retained_message(PRESENCE, None, proplet_id="p"))
     assert harness.call("GET", "/api/v1/proplets/p/history").status_code == 404
 
 
@@ -116,16 +118,16 @@ def test_egress_summary_reflects_data_the_device_has_sent(harness: DashboardHarn
     def said() -> str:
         return str(harness.get("proplets/p/history")["leaves"])
 
-    harness.tell(presence("p"))
+    harness.publish(presence("p"))
     assert "It has no data" in said()
-    harness.tell(presence("p", mounts=("train", "wards"), guarded=("wards",)))
+    harness.publish(presence("p", mounts=("train", "wards"), guarded=("wards",)))
     assert "parameters (none so far)" in said()
     assert "Any program launched here can read “train” and send it elsewhere, unless" in said()
-    harness.tell(launched("r1", "p", "succeeded", **MASKED))
+    harness.publish(round_task("r1", "p", "succeeded", **MASKED))
     assert "secure aggregation over at least 5 devices" in said()
     assert "Model updates: new" not in said()
-    harness.tell(*(launched(name, "p", "succeeded", **PLAIN) for name in ("r0", "r0.last")))
-    harness.tell(task("t", "succeeded", proplet="p", stdout_tail="7"))
+    harness.publish(*(round_task(name, "p", "succeeded", **PLAIN) for name in ("r0", "r0.last")))
+    harness.publish(task("t", "succeeded", proplet="p", stdout_tail="7"))
     for words in ("(in 1 round, recently 10 KB each)", "logs of 1 other task", "everything else"):
         assert words in said()
 
@@ -133,16 +135,18 @@ def test_egress_summary_reflects_data_the_device_has_sent(harness: DashboardHarn
 def test_egress_summary_reports_required_secure_sums_and_unencrypted_phones(
     harness: DashboardHarness,
 ) -> None:
-    harness.tell(presence("p", mounts=("wards",), guarded=("wards",), sums_of={"wards": 7}))
+    harness.publish(presence("p", mounts=("wards",), guarded=("wards",), sums_of={"wards": 7}))
     found = harness.get("proplets/p/history")["leaves"]
     assert found["leaves"][:2] == [
         "Masked values for secure aggregation over at least 7 devices",
         "The fact that it participated, and when",
     ]
     assert "table" not in str(found)
-    harness.tell(presence("anna", labels={"kind": "phone"}, mounts=("train",)))
+    harness.publish(presence("anna", labels={"kind": "phone"}, mounts=("train",)))
     for url, is_open in (("http://192.0.2.1:8443", True), ("https://192.0.2.1:8443", False)):
-        harness.tell(told(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url)))
+        harness.publish(
+            retained_message(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url))
+        )
         found = harness.get("proplets/anna/history")["leaves"]
         assert ("anyone on its network" in found["readers"]) == is_open
 
@@ -151,7 +155,7 @@ def test_egress_summary_under_a_budget_rounds_epsilon_up_and_omits_progress(
     harness: DashboardHarness,
 ) -> None:
     budget = Budget(epsilon=3.0, delta=1e-5, spent=1.201)
-    harness.tell(presence("p", mounts=("wards",), guarded=("wards",), budgets={"wards": budget}))
+    harness.publish(presence("p", mounts=("wards",), guarded=("wards",), budgets={"wards": budget}))
     said = str(harness.get("proplets/p/history")["leaves"])
     assert (
         "“wards”, only values with noise added to obscure individual rows: epsilon 1.21 of 3"
@@ -161,12 +165,14 @@ def test_egress_summary_under_a_budget_rounds_epsilon_up_and_omits_progress(
 
 
 def test_experiment_egress_summary_follows_the_update_type(harness: DashboardHarness) -> None:
-    harness.tell(experiment("e", done=1, order={}), launched("e:0001", "p", "succeeded", **PLAIN))
+    harness.publish(
+        experiment("e", done=1, order={}), round_task("e:0001", "p", "succeeded", **PLAIN)
+    )
     found = harness.get("experiments/e")["leaves"]
     assert found["stays"] == ["Every row of the dataset “train”"]
     assert "new parameters (10 KB per round)" in found["leaves"][0]
     assert found["readers"].startswith("Anyone who operates this Roost")
-    harness.tell(experiment("e", order={"update_type": "sum"}))
+    harness.publish(experiment("e", order={"update_type": "sum"}))
     found = harness.get("experiments/e")["leaves"]
     assert found["leaves"][0] == "Masked values for secure aggregation over at least 3 devices"
     assert "can still isolate" in found["readers"]
@@ -177,9 +183,9 @@ def test_epsilon_is_reported_for_experiment_round_curve_and_version(
 ) -> None:
     spent = Spent(epsilon=2.401, delta=1e-5, gaussian=())
     order = {"hyperparams": {"dp_sgd": {"epsilon": 3}}}
-    harness.tell(experiment("e", done=1, order=order, privacy=spent))
-    harness.tell(ended("e:0001", model_topic=model(2), privacy=spent))
-    harness.tell(listing(version(0), version(2, "e:0001", parent=0, privacy=spent)))
+    harness.publish(experiment("e", done=1, order=order, privacy=spent))
+    harness.publish(round_outcome("e:0001", model_topic=model(2), privacy=spent))
+    harness.publish(index_with(version(0), version(2, "e:0001", parent=0, privacy=spent)))
     for path in ("experiments/e", "rounds/e:0001", "models/m/versions/2/about"):
         assert harness.get(path)["epsilon"] == 2.401
     assert harness.get("experiments/e/curve")["epsilon"] == [2.401]

@@ -16,15 +16,15 @@ from roost.protocol.task.state import Launch, Tally
 from roost.wire.topic import Topic
 
 from .conftest import NAME, DashboardHarness
-from .messages import ended, experiment, presence, running, task
+from .messages import experiment, open_round_state, presence, round_outcome, task
 
 
 def test_lists_reflect_retained_and_cleared_topics(harness: DashboardHarness) -> None:
     """API-001."""
-    harness.tell(
+    harness.publish(
         presence("p"),
-        running("r-2"),
-        ended("r-1", verdicts={"p": "accepted"}),
+        open_round_state("r-2"),
+        round_outcome("r-1", verdicts={"p": "accepted"}),
         task("r-2:p", proplet="p"),
     )
     rounds = harness.get("rounds")
@@ -41,8 +41,10 @@ def test_lists_reflect_retained_and_cleared_topics(harness: DashboardHarness) ->
 
 
 def test_overview_lists_running_work_and_alerts(harness: DashboardHarness) -> None:
-    harness.tell(
-        experiment("e"), running("e:0002"), ended("e:0001", "failed", message="no update came")
+    harness.publish(
+        experiment("e"),
+        open_round_state("e:0002"),
+        round_outcome("e:0001", "failed", message="no update came"),
     )
     now = harness.get("now")
     assert [each.get("round_id", each["state"]) for each in now["running"]] == ["running", "e:0002"]
@@ -111,7 +113,7 @@ def events(
         found = ""
         stream = stream_events(harness.watch, is_over, last)
         found += await anext(stream)
-        harness.tell(*messages)
+        harness.publish(*messages)
         if lose:
             harness.session.drop()
         return found + await anext(stream)
@@ -122,9 +124,9 @@ def events(
 
 def test_event_stream_resumes_from_the_last_event_id_or_resets(harness: DashboardHarness) -> None:
     """API-010."""
-    first, change = events(harness, None, running("r"))
+    first, change = events(harness, None, open_round_state("r"))
     assert json.loads(change["data"])["item"]["state"] == "open"
-    harness.tell(running("r", 1), presence("p"), running("r", 2))
+    harness.publish(open_round_state("r", 1), presence("p"), open_round_state("r", 2))
     told = events(harness, change["id"])[1:]
     assert [json.loads(each["data"])["id"] for each in told] == ["p", "r"]
     assert json.loads(told[1]["data"])["item"]["updates"] == 2
@@ -165,8 +167,8 @@ def test_content_security_policy_forbids_framing(harness: DashboardHarness) -> N
 def test_a_task_for_several_devices_is_listed_once(harness: DashboardHarness) -> None:
     """A per-device task whose group is gone is listed at the top level."""
     parts = [task(f"a:{name}", proplet=name, group="a") for name in "pq"]
-    harness.tell(task("a", tally=Tally(proplets=2, succeeded=0, failed=0)), *parts)
-    harness.tell(task("b:p", proplet="p"), task("lost:p", proplet="p", group="lost"))
+    harness.publish(task("a", tally=Tally(proplets=2, succeeded=0, failed=0)), *parts)
+    harness.publish(task("b:p", proplet="p"), task("lost:p", proplet="p", group="lost"))
 
     def listed(**query: object) -> list[str]:
         found = harness.get("tasks", **query)
@@ -182,6 +184,6 @@ def test_a_task_for_several_devices_is_listed_once(harness: DashboardHarness) ->
 def test_round_tasks_can_be_filtered_out(harness: DashboardHarness, topic: Topic) -> None:
     """Otherwise an experiment's tasks would hide all other tasks."""
     by_round = Launch(topic=topic.template, sha256="a" * 64, key="e:0001")
-    harness.tell(task("e:0001:p", launch=by_round), task("t"))
+    harness.publish(task("e:0001:p", launch=by_round), task("t"))
     assert [each["task_id"] for each in harness.get("tasks", rounds=False)["items"]] == ["t"]
     assert harness.get("tasks")["total"] == 2

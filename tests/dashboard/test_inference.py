@@ -17,7 +17,7 @@ from roost.protocol.round.topics import MODEL_INDEX
 from roost.tables import InputColumn, OutputColumn, Schema, encode_record
 
 from .conftest import DashboardHarness
-from .messages import told
+from .messages import retained_message
 
 RNG = np.random.default_rng(0)
 COLUMNS = (
@@ -73,9 +73,9 @@ def harness_with(models: dict[str, Model]) -> DashboardHarness:
             )
             for n in (1, 2)
         )  # fmt: skip
-        harness.tell(*(ReceivedMessage(each.topic, content) for each in versions))
+        harness.publish(*(ReceivedMessage(each.topic, content) for each in versions))
         lines[name] = ModelLine(latest=2, versions=versions)
-    harness.tell(told(MODEL_INDEX, ModelIndex(models=lines)))
+    harness.publish(retained_message(MODEL_INDEX, ModelIndex(models=lines)))
     return harness
 
 

@@ -20,13 +20,15 @@ from roost.site.invitations import InvitationUrl
 from tests.support.secured_broker import NOW, make_site
 
 from .conftest import DashboardHarness
-from .messages import told
+from .messages import retained_message
 
 
 def test_phone_invitation_returns_a_link_and_qr_code(harness: DashboardHarness) -> None:
     """The bridge receives only the token's digest (API-032)."""
     url = "https://192.0.2.1:8470"
-    harness.tell(told(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url)))
+    harness.publish(
+        retained_message(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url))
+    )
     bridge, got = harness.broker.session(), list[InvitePhone]()
     bridge.start()
 
@@ -34,7 +36,7 @@ def test_phone_invitation_returns_a_link_and_qr_code(harness: DashboardHarness) 
         bridge.ack(token)
         got.append(InvitePhone.decode(received.payload))
         invites = tuple(InviteLine(invite_id=i.invite_id, device=i.device) for i in got)
-        harness.tell(told(PHONES, PhonesState(invites=invites)))
+        harness.publish(retained_message(PHONES, PhonesState(invites=invites)))
 
     bridge.subscribe(INVITE.template, take)
     names = []

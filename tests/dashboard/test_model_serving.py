@@ -9,7 +9,7 @@ from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
 
 from tests.support.model_versions import version
 
-from .messages import experiment, presence, task, told
+from .messages import experiment, presence, retained_message, task
 
 
 def inputs(number, model="m"):
@@ -32,7 +32,7 @@ def rollout():
     )
     line = ModelLine(latest=2, versions=(version(2, "e:0002"),), promotions=promotions)
     return (
-        told(MODEL_INDEX, ModelIndex(models={"m": line})),
+        retained_message(MODEL_INDEX, ModelIndex(models={"m": line})),
         presence("a"),
         presence("b", "offline"),
         service("s", 1),
@@ -45,7 +45,7 @@ def rollout():
 
 
 def test_each_device_has_its_own_version_evidence_and_counts(harness):
-    harness.tell(*rollout())
+    harness.publish(*rollout())
     page = harness.get("models/m/serving", limit=2)
     fields = ("device", "version", "why", "answers", "errors", "outside_schema")
     assert [[item[field] for field in fields] for item in page["items"]] == [
@@ -56,7 +56,7 @@ def test_each_device_has_its_own_version_evidence_and_counts(harness):
     [last] = harness.get("models/m/serving", after=page["next"])["items"]
     assert (last["device"], last["version"], last["next_version"]) == ("c", 1, 2)
     update = UpdateStatus(state=UpdateState.ROLLED_BACK, devices=3, message="a: bad file")
-    harness.tell(service("s", 1, update=update))
+    harness.publish(service("s", 1, update=update))
     assert harness.get("models/m/serving")["items"][0]["rollback"] == "a: bad file"
     assert harness.call("GET", "/api/v1/models/x/serving").status_code == 404
 
@@ -64,7 +64,7 @@ def test_each_device_has_its_own_version_evidence_and_counts(harness):
 def test_only_a_rejected_candidate_raises_an_alert(harness):
     for outcome in ("promoted", "rejected"):
         decision = PromotionDecision(round=1, candidate="fl/models/m_v1", outcome=outcome, text="")
-        harness.tell(experiment(outcome, promotion=decision))
+        harness.publish(experiment(outcome, promotion=decision))
     overview = str(harness.get("now"))
     assert "Experiment rejected did not promote" in overview
     assert "Experiment promoted did not" not in overview

@@ -20,7 +20,16 @@ from roost.protocol.task.state import Durations, Tally, TaskStatus
 
 from tests.support import model_versions
 
-from .messages import ended, experiment, presence, running, schedule, task, telemetry, told
+from .messages import (
+    experiment,
+    open_round_state,
+    presence,
+    retained_message,
+    round_outcome,
+    schedule,
+    task,
+    telemetry,
+)
 
 
 def version(number: int, accuracy: float | None = None) -> ModelVersion:
@@ -33,7 +42,7 @@ def site_with(*versions: ModelVersion, name: str = "m") -> ReadModel:
     """A Roost with one model and one device."""
     site = ReadModel()
     line = ModelLine(latest=versions[-1].version, versions=versions)
-    site.apply(told(learning.MODEL_INDEX, ModelIndex(models={name: line})), 1.0)
+    site.apply(retained_message(learning.MODEL_INDEX, ModelIndex(models={name: line})), 1.0)
     site.apply(presence("p"), 1.0)
     return site
 
@@ -146,25 +155,31 @@ def test_excess_device_faults_are_summarized_as_a_count() -> None:
 
 def test_failed_round_alert_persists_until_the_next_round_completes() -> None:
     site = site_with(version(0))
-    site.apply(ended("r1", "failed", message="too few updates"), 2.0)
-    site.apply(running("r2"), 3.0)
+    site.apply(round_outcome("r1", "failed", message="too few updates"), 2.0)
+    site.apply(open_round_state("r2"), 3.0)
     (said,) = build_overview(site, connected=True).needs_a_hand
     assert (said.id, said.why) == ("r1", "too few updates")
-    site.apply(ended("r2"), 4.0)
+    site.apply(round_outcome("r2"), 4.0)
     assert build_overview(site, connected=True).needs_a_hand == ()
 
 
 def test_unadopted_model_alert_suggests_the_adopt_command() -> None:
     site = site_with(version(0))
     state = CoordinatorState(unadopted=("m",))
-    site.apply(told(learning.COORDINATOR_STATE, state), 2.0)
+    site.apply(retained_message(learning.COORDINATOR_STATE, state), 2.0)
     (said,) = build_overview(site, connected=True).needs_a_hand
     assert "`roost model adopt m`" in said.cure
 
 
 def test_running_list_omits_round_tasks_and_finished_tasks() -> None:
     site = site_with(version(0))
-    for message in (experiment("e"), running("r"), task("r:p"), task("t"), task("u", "failed")):
+    for message in (
+        experiment("e"),
+        open_round_state("r"),
+        task("r:p"),
+        task("t"),
+        task("u", "failed"),
+    ):
         site.apply(message, 2.0)
     ids = [
         next(iter(each.model_dump().values()))
@@ -187,7 +202,7 @@ def test_index_changes_add_update_and_remove_models() -> None:
     more = ModelIndex(
         models={"m": ModelLine(latest=1, versions=both), "n": ModelLine(latest=0, versions=both)}
     )
-    assert site.apply(told(learning.MODEL_INDEX, more), 2.0) == (
+    assert site.apply(retained_message(learning.MODEL_INDEX, more), 2.0) == (
         EntityChange(EntityKind.MODEL, "m"),
         EntityChange(EntityKind.MODEL, "n"),
     )
@@ -195,7 +210,7 @@ def test_index_changes_add_update_and_remove_models() -> None:
     assert isinstance(found, ModelItem)
     assert (found.latest, found.best) == (1, 0)
     less = ModelIndex(models={"m": more.models["m"]})
-    assert site.apply(told(learning.MODEL_INDEX, less), 3.0) == (
+    assert site.apply(retained_message(learning.MODEL_INDEX, less), 3.0) == (
         EntityChange(EntityKind.MODEL, "n"),
     )
     assert list_page(site, EntityKind.MODEL, Filters(), 9).ids == ("m",)
@@ -204,8 +219,8 @@ def test_index_changes_add_update_and_remove_models() -> None:
 def test_curve_takes_the_newest_versions_accuracy_from_the_index() -> None:
     """A round outside the experiment may have evaluated the version."""
     site = site_with(version(0), version(1, 0.7))
-    site.apply(ended("e:0001", model_topic="m_v1"), 2.0)
-    site.apply(ended("x", model_topic="m_v2"), 2.0)
+    site.apply(round_outcome("e:0001", model_topic="m_v1"), 2.0)
+    site.apply(round_outcome("x", model_topic="m_v2"), 2.0)
     assert experiment_curve(site, "e").accuracy == (0.7,)
     assert list_page(site, EntityKind.ROUND, Filters(experiment="e"), 9).ids == ("e:0001",)
 
@@ -213,11 +228,13 @@ def test_curve_takes_the_newest_versions_accuracy_from_the_index() -> None:
 def test_model_curve_includes_standalone_experiment_and_evicted_rounds() -> None:
     site = site_with(version(0), version(1, 0.7), version(2, 0.8))
     two, three = ("fl/models/m_v2", "fl/models/m_v3")
-    site.apply(ended("alone", model_topic=two, metrics={"loss": 0.5}), 2.0)
+    site.apply(round_outcome("alone", model_topic=two, metrics={"loss": 0.5}), 2.0)
     measured = {"accuracy": 0.9}
-    site.apply(ended("e:0001", base_model=two, model_topic=three, base_evaluation=measured), 3.0)
-    site.apply(ended("x", model_topic="fl/models/other_v4"), 3.0)
-    site.apply(ended("broken", "failed"), 4.0)
+    site.apply(
+        round_outcome("e:0001", base_model=two, model_topic=three, base_evaluation=measured), 3.0
+    )
+    site.apply(round_outcome("x", model_topic="fl/models/other_v4"), 3.0)
+    site.apply(round_outcome("broken", "failed"), 4.0)
     found = model_curve(site, "m")
     assert found.rounds == (1, 2, 3)
     assert found.round_ids == (None, "alone", "e:0001")
@@ -231,7 +248,7 @@ def test_states_missing_from_a_capped_wildcard_are_requested() -> None:
     site = ReadModel()
     site.apply(telemetry("p"), 1.0)
     site.apply(experiment("e", done=2), 1.0)
-    site.apply(ended("e:0001"), 1.0)
+    site.apply(round_outcome("e:0001"), 1.0)
     assert sorted(site.missing_topics()) == ["fl/rounds/e:0002/complete", "proplets/p/presence"]
 
 
@@ -242,7 +259,7 @@ def test_unrelated_topics_are_ignored(topic: str) -> None:
 
 def test_timeline_of_a_retained_round_infers_its_start_from_tasks() -> None:
     site = ReadModel()
-    site.apply(replace(running("r"), retain=True), 100.0)
+    site.apply(replace(open_round_state("r"), retain=True), 100.0)
     found = build_timeline(site, "r")
     assert found is not None
     assert (found.from_, found.devices) == (0.0, ())
@@ -251,7 +268,7 @@ def test_timeline_of_a_retained_round_infers_its_start_from_tasks() -> None:
     found = build_timeline(site, "r")
     assert found is not None
     assert (found.from_, found.devices[0].bars[-1].state) == (96.0, "refused")
-    site.apply(ended("r", "failed", duration_s=9.0, verdicts={"q": "missing"}), 109.0)
+    site.apply(round_outcome("r", "failed", duration_s=9.0, verdicts={"q": "missing"}), 109.0)
     found = build_timeline(site, "r")
     assert found is not None
     assert (found.from_, found.to) == (100.0, 109.0)

@@ -88,7 +88,7 @@ def test_requests_are_sent_under_the_callers_name(
 
     manager.start()
     manager.subscribe(["tasks/by/#", "tasks/t/cancel"], cancel)
-    dashboard.tell(task_state("running", "bob"))
+    dashboard.publish(task_state("running", "bob"))
     response = dashboard.call("POST", "/api/v1/tasks/t/cancel", json={}, headers=bearer(token))
     assert (response.status_code, topics) == (status, [f"{sender}tasks/t/cancel"])
 
@@ -140,7 +140,7 @@ def test_revocation_ends_an_open_event_stream(
         sent.append(message)
         if message.get("body", b"").startswith(b"id:"):
             folder.remove_user("vera")
-            dashboard.tell(task_state("running", "bob"))
+            dashboard.publish(task_state("running", "bob"))
         elif message["type"] == "http.response.body":
             ended.set()
 
@@ -151,7 +151,7 @@ def test_revocation_ends_an_open_event_stream(
 
 def test_restarting_one_member_of_a_service_is_refused(dashboard: DashboardHarness) -> None:
     member = {"task_id": "t:a", "group": "t", "state": "running", "service": {"restarts": 0}}
-    dashboard.tell(ReceivedMessage("tasks/t:a/state", json.dumps(member).encode()))
+    dashboard.publish(ReceivedMessage("tasks/t:a/state", json.dumps(member).encode()))
     refused = dashboard.call("POST", "/api/v1/tasks/t:a/restart", headers=bearer("ada"), json={})
     assert refused.status_code == 422
 
@@ -164,7 +164,7 @@ def test_a_service_is_listed_for_everyone_but_protected_by_role(
     state["deployment"] = {"desired": 3, "running": 2, "offline": 1}
     state["update"] = {"state": "rolled_back", "devices": 3, "message": "a: secret"}
     one_off = ReceivedMessage("tasks/u/state", b'{"task_id": "u", "state": "running"}')
-    dashboard.tell(ReceivedMessage("tasks/t/state", json.dumps(state).encode()), one_off)
+    dashboard.publish(ReceivedMessage("tasks/t/state", json.dumps(state).encode()), one_off)
     for name in ("vera", "ada"):
         listed = dashboard.call("GET", "/api/v1/services", headers=bearer(name))
         assert [item["deployment"]["offline"] for item in listed.json()["items"]] == [1]

@@ -6,22 +6,22 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.protocol.round.objective import VersionRank
 from roost.protocol.round.topics import MODEL_INDEX
 
-from tests.coordinator.core.test_experiments import begin, lively
-from tests.coordinator.core.test_objective import NAN, PEAK, play_round, run
+from tests.coordinator.core.test_experiments import connected_world, start_experiment
+from tests.coordinator.core.test_objective import NAN, PEAK, run, run_round
 
 from . import messages
 
 
 def show(harness, world):
     """Give the dashboard the coordinator's retained messages, and return the experiment."""
-    retained = {e.topic: e.payload for e in world.of(Publish) if e.retain}
-    index = messages.told(MODEL_INDEX, world.current_index())
-    harness.tell(index, *(ReceivedMessage(*message) for message in retained.items()))
+    retained = {e.topic: e.payload for e in world.effects_of(Publish) if e.retain}
+    index = messages.retained_message(MODEL_INDEX, world.current_index())
+    harness.publish(index, *(ReceivedMessage(*message) for message in retained.items()))
     return harness.get("experiments/e")
 
 
 def test_lowest_mean_is_not_best_if_the_coordinator_rejected_it(harness):
-    world = lively()
+    world = connected_world()
     scores = {"a": [4, 3, 2, 1], "b": [9, 8, NAN, 6]}
     best = run(scores, "mse", objective="min:mse", world=world).result.best
     for n, version in enumerate(world.versions):
@@ -40,10 +40,10 @@ def test_lowest_mean_is_not_best_if_the_coordinator_rejected_it(harness):
     ("objective", "detail"), [(None, "--objective max:dice"), ("max:dice", "best was 0.8 dice")]
 )
 def test_running_experiment_shows_its_metric(harness, objective, detail):
-    world = lively()
-    begin(world, rounds=9, k_of_n=2, objective=objective)
+    world = connected_world()
+    start_experiment(world, rounds=9, k_of_n=2, objective=objective)
     for _ in range(4):
-        play_round(world, PEAK)
+        run_round(world, PEAK)
     shown = show(harness, world)
     assert detail in shown["verdict"]["detail"]
     assert bool(shown["best"]) == bool(objective)

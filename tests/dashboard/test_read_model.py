@@ -18,13 +18,22 @@ from roost.protocol.round import topics as learning
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, MeasureOn, RoundStatus
 from roost.protocol.task.state import Durations
 
-from .messages import ended, experiment, presence, running, task, telemetry, told
+from .messages import (
+    experiment,
+    open_round_state,
+    presence,
+    retained_message,
+    round_outcome,
+    task,
+    telemetry,
+)
 
 NAMES = ("a", "b", "e:0001", "e:0002")
 MESSAGES = (
-    *(make(name) for name in NAMES for make in (running, ended, task)),
+    *(make(name) for name in NAMES for make in (open_round_state, round_outcome, task)),
     *(make(name) for name in NAMES[:2] for make in (presence, telemetry, experiment)),
-    presence("a", "offline"), task("a", "failed"), running("b", 2), experiment("b", "completed"),
+    presence("a", "offline"), task("a", "failed"), open_round_state("b", 2),
+    experiment("b", "completed"),
 )  # fmt: skip
 CLEARED = tuple(replace(message, payload=b"") for message in MESSAGES)
 BROKEN = tuple(replace(message, payload=b"{") for message in MESSAGES[:6])
@@ -88,13 +97,15 @@ def test_change_feed_signals_a_cursor_outside_its_range() -> None:
 def test_round_times_come_from_message_arrival_or_expiry() -> None:
     """The outcome takes precedence over the round's state."""
     site = ReadModel()
-    site.apply(running("e:0001", updates=1), 100.0)
-    site.apply(ended("e:0001", updates=2, duration_s=7.0, verdicts={"p": "accepted"}), 107.0)
+    site.apply(open_round_state("e:0001", updates=1), 100.0)
+    site.apply(
+        round_outcome("e:0001", updates=2, duration_s=7.0, verdicts={"p": "accepted"}), 107.0
+    )
     found = build_entity_response(site, EntityKind.ROUND, "e:0001")
     assert isinstance(found, RoundDetail)
     assert (found.state, found.updates, found.participants) == ("completed", 2, 3)
     assert (found.started_at, found.ended_at, found.experiment_id) == (100.0, 107.0, "e")
-    old = replace(ended("old", duration_s=5.0), retain=True, expiry_s=RETENTION_S - 3600)
+    old = replace(round_outcome("old", duration_s=5.0), retain=True, expiry_s=RETENTION_S - 3600)
     site.apply(old, 10_000.0)
     found = build_entity_response(site, EntityKind.ROUND, "old")
     assert isinstance(found, RoundDetail)
@@ -128,7 +139,7 @@ def test_task_is_linked_to_its_round_by_id_prefix() -> None:
     site = ReadModel()
     site.apply(task("r-1:p", proplet="p"), 1.0)
     site.apply(task("x:p"), 1.0)
-    site.apply(running("r-1"), 1.0)
+    site.apply(open_round_state("r-1"), 1.0)
     rounds = [build_entity_response(site, EntityKind.TASK, name) for name in ("r-1:p", "x:p")]
     assert [each.round_id for each in rounds if isinstance(each, TaskItem)] == ["r-1", None]
     assert list_page(site, EntityKind.ROUND, Filters(proplet="p"), 9).ids == ("r-1",)
@@ -145,7 +156,9 @@ def test_pagination_has_no_gaps_or_duplicates_while_rounds_are_added(
     """API-004."""
     site = ReadModel()
     for number, is_over in rounds:
-        site.apply((ended if is_over else running)(f"r-{number}"), float(number % 4))
+        site.apply(
+            (round_outcome if is_over else open_round_state)(f"r-{number}"), float(number % 4)
+        )
     shown, cursor = list[str](), None
     while True:
         found = list_page(site, EntityKind.ROUND, Filters(), limit, cursor)
@@ -153,7 +166,7 @@ def test_pagination_has_no_gaps_or_duplicates_while_rounds_are_added(
         cursor = found.next
         if cursor is None:
             break
-        site.apply(running(f"s-{len(shown)}"), 99.0)
+        site.apply(open_round_state(f"s-{len(shown)}"), 99.0)
     assert len(shown) == len(set(shown))
     assert {f"r-{number}" for number, _ in rounds} == {name for name in shown if name[0] == "r"}
     over = [is_over for name in shown for number, is_over in rounds if name == f"r-{number}"]
@@ -164,7 +177,7 @@ def test_curve_accuracy_comes_from_the_next_rounds_base_evaluation() -> None:
     site = ReadModel()
     for number in range(1, 6):
         site.apply(
-            ended(
+            round_outcome(
                 f"e:{number:04d}",
                 base_model=f"m_v{number - 1}",
                 model_topic=f"m_v{number}",
@@ -198,8 +211,8 @@ def test_a_curve_outlives_its_rounds() -> None:
         for number in (1, 2)
     )
     message = ExperimentCurve(experiment_id="e", points=points)
-    site.apply(told(learning.EXPERIMENT_CURVE, message, experiment_id="e", n="0"), 2.0)
-    site.apply(ended("e:0002", base_model="m_v1", model_topic="m_v2"), 3.0)
+    site.apply(retained_message(learning.EXPERIMENT_CURVE, message, experiment_id="e", n="0"), 2.0)
+    site.apply(round_outcome("e:0002", base_model="m_v1", model_topic="m_v2"), 3.0)
     found = experiment_curve(site, "e")
     assert (found.rounds, found.round_ids) == ((1, 2), (None, "e:0002"))
     assert found.accuracy == (0.2, 0.9)
@@ -227,7 +240,7 @@ def test_timeline_shows_device_metrics_only_for_evaluation_rounds() -> None:
     for round_id, measure_on in (("e:1", None), ("e:1.evaluation", MeasureOn.HELD_OUT)):
         site.apply(task(f"{round_id}:a", "succeeded", progress=told), 1.0)
         verdicts = {"a": "accepted", "b": "missing"}
-        site.apply(ended(round_id, verdicts=verdicts, measure_on=measure_on), 2.0)
+        site.apply(round_outcome(round_id, verdicts=verdicts, measure_on=measure_on), 2.0)
     found = [build_timeline(site, each) for each in ("e:1", "e:1.evaluation")]
     measured = [[lane.evaluation for lane in each.devices] for each in found if each]
     assert measured == [[{}, {}], [{"accuracy": 0.9}, {}]]
@@ -235,16 +248,18 @@ def test_timeline_shows_device_metrics_only_for_evaluation_rounds() -> None:
 
 def test_timeline_shows_update_staleness() -> None:
     site = ReadModel()
-    site.apply(running("e:0001"), 100.0)
+    site.apply(open_round_state("e:0001"), 100.0)
     site.apply(task("e:0001:b", "succeeded", durations=spent(0, 1, 8)), 109.0)
-    site.apply(running("e:0003", updates=1, staleness={"b": 2}), 107.0)
+    site.apply(open_round_state("e:0003", updates=1, staleness={"b": 2}), 107.0)
     site.apply(task("e:0003:a", durations=spent(0, 1, 0)), 108.0)
     found = build_timeline(site, "e:0003")
     assert found is not None
     assert [(each.proplet, each.rounds_late) for each in found.devices] == [("a", 0), ("b", 2)]
     site.apply(task("e:0003:a", "succeeded", durations=spent(0, 1, 3)), 111.0)
     verdicts = {"a": "accepted", "b": "accepted"}
-    outcome = ended("e:0003", updates=2, duration_s=4.0, verdicts=verdicts, staleness={"b": 2})
+    outcome = round_outcome(
+        "e:0003", updates=2, duration_s=4.0, verdicts=verdicts, staleness={"b": 2}
+    )
     site.apply(outcome, 111.0)
     found = build_timeline(site, "e:0003")
     assert found is not None
@@ -252,13 +267,13 @@ def test_timeline_shows_update_staleness() -> None:
     assert [(bar.state, bar.from_, bar.to) for bar in found.devices[1].bars] == [
         ("fetching", 100.0, 101.0), ("training", 101.0, 109.0), ("sent", 109.0, 109.0)
     ]  # fmt: skip
-    site.apply(told(learning.ROUND_STATE, None, round_id="e:0001"), 112.0)
+    site.apply(retained_message(learning.ROUND_STATE, None, round_id="e:0001"), 112.0)
     assert build_timeline(site, "e:0003") == found, "its task tells when a forgotten round began"
 
 
 def test_timeline_marks_stragglers_as_late() -> None:
     site = ReadModel()
-    site.apply(running("r"), 100.0)
+    site.apply(open_round_state("r"), 100.0)
     site.apply(task("r:a", "succeeded", durations=spent(0, 1, 2)), 104.0)
     site.apply(task("r:b", "succeeded", durations=spent(1, 1, 2)), 104.0)
     site.apply(task("r:c", durations=spent(0, 3, 0)), 103.0)
@@ -270,7 +285,7 @@ def test_timeline_marks_stragglers_as_late() -> None:
     ]  # fmt: skip
     site.apply(task("r:c", "cancelled", durations=spent(0, 3, 2)), 105.0)
     verdicts = {"a": "accepted", "b": "accepted", "c": "missing"}
-    site.apply(ended("r", updates=2, duration_s=5.0, verdicts=verdicts), 105.0)
+    site.apply(round_outcome("r", updates=2, duration_s=5.0, verdicts=verdicts), 105.0)
     found = build_timeline(site, "r")
     assert found is not None
     assert (found.from_, found.to) == (100.0, 105.0)
@@ -291,8 +306,8 @@ def test_timeline_marks_stragglers_as_late() -> None:
 def test_asynchronous_straggler_is_not_counted_as_late(said: str) -> None:
     site = ReadModel()
     site.apply(presence("a"), 1.0)
-    site.apply(ended("e:0001", verdicts={"a": said}), 1.0)
-    site.apply(ended("e:0002", verdicts={"a": "missing: it was stopped"}), 1.0)
+    site.apply(round_outcome("e:0001", verdicts={"a": said}), 1.0)
+    site.apply(round_outcome("e:0002", verdicts={"a": "missing: it was stopped"}), 1.0)
     found = build_entity_response(site, EntityKind.PROPLET, "a")
     assert isinstance(found, PropletItem)
     assert (found.late, found.recent_rounds) == (1, 2)
@@ -300,8 +315,8 @@ def test_asynchronous_straggler_is_not_counted_as_late(said: str) -> None:
 
 def test_completed_round_has_its_ignored_fields_and_last_refusal() -> None:
     site = ReadModel()
-    site.apply(running("r", last_refusal="p: bad_update"), 100.0)
-    site.apply(ended("r", ignored_fields=("ticket",)), 107.0)
+    site.apply(open_round_state("r", last_refusal="p: bad_update"), 100.0)
+    site.apply(round_outcome("r", ignored_fields=("ticket",)), 107.0)
     round_ = build_entity_response(site, EntityKind.ROUND, "r")
     assert isinstance(round_, RoundDetail)
     assert (round_.ignored_fields, round_.last_refusal) == (("ticket",), "p: bad_update")

@@ -17,7 +17,16 @@ from roost.protocol.task.report import Usage
 from tests.support.model_versions import version
 
 from .conftest import DashboardHarness
-from .messages import ended, experiment, index, launched, learned, listing, model, running
+from .messages import (
+    experiment,
+    experiment_with_curve,
+    index,
+    index_with,
+    model,
+    open_round_state,
+    round_outcome,
+    round_task,
+)
 
 #: Of 142 held-out digits, how many a real experiment got right after each of its first 39 rounds.
 RIGHT = (
@@ -38,7 +47,7 @@ def test_headline_switches_to_stopped_improving_only_once(harness: DashboardHarn
     """Regression: it reported a plateau in rounds 7, 11, 13 and 23, then improvement."""
     said = {}
     for done in range(41):
-        harness.tell(*learned("e", DIGITS[:done], rounds=41))
+        harness.publish(*experiment_with_curve("e", DIGITS[:done], rounds=41))
         said[done] = harness.get("experiments/e")["verdict"]
     assert harness.get("experiments/e/curve")["verdict"] == said[40]
     changes = [(next(ns), text) for text, ns in groupby(said, lambda n: said[n]["headline"])]
@@ -76,7 +85,7 @@ def test_degradation_is_reported_only_after_two_bad_versions() -> None:
 
 
 def test_completed_experiment_reports_the_best_stored_version(harness: DashboardHarness) -> None:
-    harness.tell(*learned("e", DIGITS, "completed"), index(*range(41)))
+    harness.publish(*experiment_with_curve("e", DIGITS, "completed"), index(*range(41)))
     found = harness.get("experiments/e")
     assert found["verdict"] == {
         "tone": "done",
@@ -85,13 +94,13 @@ def test_completed_experiment_reports_the_best_stored_version(harness: Dashboard
         "trains on.",
     }
     assert (found["far"], found["best"]["topic"]) == ("40 rounds", model(39))
-    harness.tell(index(0, 38, 40))
+    harness.publish(index(0, 38, 40))
     found = harness.get("experiments/e")
     assert found["verdict"]["detail"].endswith(
         "no longer stored; the best stored is version 38, with 91.5% accuracy."
     )
     assert (found["best"]["version"], found["best_accuracy"]) == (38, 132 / 142)
-    harness.tell(index(0))
+    harness.publish(index(0))
     assert harness.get("experiments/e")["best"] is None
 
 
@@ -112,26 +121,26 @@ def test_completed_experiment_reports_the_best_stored_version(harness: Dashboard
 def test_headline_covers_regression_unevaluated_and_failed_experiments(
     harness: DashboardHarness, measured: Any, status: str, more: Any, tone: str, headline: str
 ) -> None:
-    harness.tell(*learned("e", measured, status, **more), index(0, 1, 2))
+    harness.publish(*experiment_with_curve("e", measured, status, **more), index(0, 1, 2))
     found = harness.get("experiments/e")["verdict"]
     assert (found["tone"], found["headline"]) == (tone, headline)
 
 
 def test_verdict_prefers_test_set_metrics(harness: DashboardHarness) -> None:
     tests = [{"accuracy": each, "num_samples": 500} for each in (0.5, 0.8, 0.7)]
-    harness.tell(*learned("e", DIGITS[:3], tests=tests, rounds=9))
+    harness.publish(*experiment_with_curve("e", DIGITS[:3], tests=tests, rounds=9))
     detail = harness.get("experiments/e")["verdict"]["detail"]
     assert detail.startswith(
         "70.0% accuracy on 500 samples of the test set, after round 3. The best"
     )
-    harness.tell(*learned("e", DIGITS[:3], "completed", tests=tests))
+    harness.publish(*experiment_with_curve("e", DIGITS[:3], "completed", tests=tests))
     assert harness.get("experiments/e")["verdict"]["headline"] == "80.0% accuracy"
 
 
 def test_remaining_time_counts_down_within_a_round(harness: DashboardHarness) -> None:
     """An overdue round does not reduce the estimate for later rounds."""
     order = {"until": {"accuracy": 0.9, "seconds": 600.0, "loss": None}}
-    harness.tell(experiment("e", done=6, rounds=40, time_left_s=68.0, order=order))
+    harness.publish(experiment("e", done=6, rounds=40, time_left_s=68.0, order=order))
     found = harness.get("experiments/e")
     assert (found["goal"], found["goal_accuracy"]) == ("90% accuracy or 600 s", 0.9)
     for passed, left in ((1.5, 66.5), (100.0, 66.0)):
@@ -145,7 +154,7 @@ def test_remaining_time_counts_down_within_a_round(harness: DashboardHarness) ->
         ("stopped", "stopped", "stopped after 6 of 10 rounds"),
         ("completed", "its 5 s have passed", "completed after 6 of 10 rounds: its 5 s have passed"),
     ):
-        harness.tell(experiment("e", status, 6, message=message))
+        harness.publish(experiment("e", status, 6, message=message))
         assert harness.get("experiments/e")["far"] == far
 
 
@@ -164,30 +173,34 @@ def test_sizes_are_formatted_with_at_least_two_digits() -> None:
 
 def test_experiment_totals_duration_traffic_and_cpu_time(harness: DashboardHarness) -> None:
     """Evicted tasks are extrapolated from the rest, so the total does not shrink."""
-    harness.tell(*learned("e", DIGITS[:3]))
+    harness.publish(*experiment_with_curve("e", DIGITS[:3]))
     tasks = [(f"e:{number:04d}", who) for number in (1, 2, 3) for who in "ab"]
     for round_id, who in tasks:
-        harness.tell(launched(round_id, who, "succeeded", usage=Usage(cpu_s=0.25)))
-    harness.tell(launched("e2:0001", "a", "succeeded", usage=Usage(cpu_s=9.0)))
+        harness.publish(round_task(round_id, who, "succeeded", usage=Usage(cpu_s=0.25)))
+    harness.publish(round_task("e2:0001", "a", "succeeded", usage=Usage(cpu_s=9.0)))
     for round_id, who in tasks[:3]:
         (found,) = harness.get("experiments")["items"]
         assert (found["duration_s"], found["traffic"], found["cpu_s"]) == (4.5, 120_000, 1.5)
-        harness.tell(launched(round_id, who, None))
+        harness.publish(round_task(round_id, who, None))
 
 
 def test_version_history_is_recomputed_only_for_the_changed_experiment() -> None:
     """Regression: every round made the dashboard rescan all experiments."""
     site = ReadModel()
-    for each in (*learned("e", DIGITS, "completed"), index(39, 40)):
+    for each in (*experiment_with_curve("e", DIGITS, "completed"), index(39, 40)):
         site.apply(each, 1.0)
     steps = experiment_version_history(site, "e")
     kept = site.index.models["m"].versions
-    for each in (experiment("f"), ended("f:0001"), listing(*kept, version(41, "f:0001"))):
+    for each in (
+        experiment("f"),
+        round_outcome("f:0001"),
+        index_with(*kept, version(41, "f:0001")),
+    ):
         site.apply(each, 2.0)
     assert experiment_version_history(site, "e") is steps
-    site.apply(listing(version(40, "e:0040", evaluation={"accuracy": 0.99})), 3.0)
+    site.apply(index_with(version(40, "e:0040", evaluation={"accuracy": 0.99})), 3.0)
     assert experiment_version_history(site, "e")[-1].evaluation == {"accuracy": 0.99}
-    site.apply(ended("e:0040", base_model=model(39), model_topic=model(40)), 4.0)
+    site.apply(round_outcome("e:0040", base_model=model(39), model_topic=model(40)), 4.0)
     assert experiment_version_history(site, "e")[-1].round_id == "e:0040"
 
 
@@ -202,7 +215,7 @@ def test_experiment_list_shows_settings_that_differ_from_the_majority(
 
     def differing(**orders: Mapping[str, Any]) -> dict[str, Any]:
         for name, more in orders.items():
-            harness.tell(experiment(name, order={**usual, **more}))
+            harness.publish(experiment(name, order={**usual, **more}))
         return {
             each["experiment_id"]: each["differs"] for each in harness.get("experiments")["items"]
         }
@@ -223,7 +236,7 @@ def test_experiment_list_shows_settings_that_differ_from_the_majority(
         "k_of_n": 1, "update_type": "sum", "until": {"accuracy": 0.99},
         "task_wasm_image": f"blob:operator/{'b' * 64}",
     }  # fmt: skip
-    harness.tell(experiment("too-long"))
+    harness.publish(experiment("too-long"))
     found = differing(c={}, d={}, odd=odd)
     assert found["a"] == found["too-long"] == {}
     assert len(found["odd"].pop("Weight decay")) == 120
@@ -240,15 +253,15 @@ def test_experiment_list_shows_settings_that_differ_from_the_majority(
 
 def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) -> None:
     """Regression: a line fell from 93% to 10% between unrelated versions."""
-    harness.tell(index(0, 1))
+    harness.publish(index(0, 1))
     bases = {1: 0, 2: 1, 3: 2, 4: 0, 5: 4, 6: 5}
     for made, base in bases.items():
         numbers = {"accuracy": {1: 0.5, 2: 0.93}.get(base, 0.1), "num_samples": 142}
         fields = {"base_model": model(base), "base_evaluation": numbers}
-        harness.tell(ended(f"r{made}", model_topic=model(made), **fields))
+        harness.publish(round_outcome(f"r{made}", model_topic=model(made), **fields))
     found = harness.get("models/m/curve")
     assert (found["rounds"], found["breaks"]) == ([1, 2, 3, 4, 5, 6], [3])
     assert found["verdict"]["headline"] == "93.0% accuracy, from 10.0%"
     assert harness.get("models/m/curve", points=3)["breaks"] == [2]
-    harness.tell(running("r7", model_uri=model(6)))
+    harness.publish(open_round_state("r7", model_uri=model(6)))
     assert harness.get("models/m/curve")["verdict"]["headline"] == "Too early to tell"

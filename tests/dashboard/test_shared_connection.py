@@ -13,7 +13,7 @@ def test_a_topic_outside_the_cache_is_read_from_the_broker(
 ) -> None:
     """Regression: checking named partners' keys raised `ValueError`."""
     present, absent = (KEYS.format(proplet_id=name) for name in "pq")
-    harness.tell(ReceivedMessage(present, b"keys"))
+    harness.publish(ReceivedMessage(present, b"keys"))
     with harness.watch.sharing.wire() as connection:
         message = connection.retained(present)
         assert message is not None

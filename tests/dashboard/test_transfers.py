@@ -8,7 +8,7 @@ from roost.protocol.round.messages import RoundState
 from roost.wire.transfers import TransferDirection, TransferProgress
 
 from .conftest import DashboardHarness
-from .messages import launched, presence, running, telemetry
+from .messages import open_round_state, presence, round_task, telemetry
 
 DOWNLOAD = TransferProgress(
     task_id="r:attic", direction=TransferDirection.DOWNLOAD, bytes=5 * 10**8, total=2 * 10**9,
@@ -27,17 +27,17 @@ def round_with_transfers() -> list[ReceivedMessage]:
     return [
         presence("attic"),
         presence("barn"),
-        launched("r", "attic", "dispatched", message="its inputs are still on their way"),
-        launched("r", "barn", "succeeded"),
+        round_task("r", "attic", "dispatched", message="its inputs are still on their way"),
+        round_task("r", "barn", "succeeded"),
         telemetry("attic", transfers=(DOWNLOAD,)),
         telemetry("barn", transfers=(UPLOAD,)),
-        running("r", participants=2, transfers={"attic": DOWNLOAD, "barn": UPLOAD}),
+        open_round_state("r", participants=2, transfers={"attic": DOWNLOAD, "barn": UPLOAD}),
     ]
 
 
 def test_the_api_reports_bytes_rate_and_time_left(harness: DashboardHarness) -> None:
     """An update that is still being uploaded has not been sent (ROUND-124)."""
-    harness.tell(*round_with_transfers())
+    harness.publish(*round_with_transfers())
     upload = {
         "direction": "upload", "bytes": 19 * 10**8, "total": 2 * 10**9, "rate": 2_500_000,
         "time_left_s": 40.0,
@@ -54,7 +54,7 @@ def test_the_api_reports_bytes_rate_and_time_left(harness: DashboardHarness) -> 
 
 def test_an_old_report_is_not_shown_as_progress(harness: DashboardHarness) -> None:
     """Telemetry is retained after a download has ended or a device has gone offline."""
-    harness.tell(*round_with_transfers(), launched("r", "attic"), presence("barn", "offline"))
+    harness.publish(*round_with_transfers(), round_task("r", "attic"), presence("barn", "offline"))
     assert harness.get("tasks/r:attic")["transfer"] is None
     assert harness.get("tasks/r:barn")["transfer"]["time_left_s"] is None
 

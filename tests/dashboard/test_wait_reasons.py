@@ -21,7 +21,7 @@ from roost.protocol.task.state import Durations
 from roost.protocol.task.topics import PROPLET_STATE
 
 from .conftest import DashboardHarness
-from .messages import launched, presence, running, task, telemetry, told
+from .messages import open_round_state, presence, retained_message, round_task, task, telemetry
 
 THEN, THEN_S = "1970-01-01T00:01:40+00:00", 100.0
 LEFT = "epoch 1,000 of 4,000, about 30 seconds left"
@@ -32,14 +32,14 @@ FULL = "cannot write to /var (database or disk is full; 0 MB are free): make roo
 def phone(why: str) -> ReceivedMessage:
     """What the bridge says of the phone `p`."""
     line = PhoneLine(device="p", presence=Wakefulness.AWAKE, readiness="paused", why=why)
-    return told(PHONES, PhonesState(phones=(line,)))
+    return retained_message(PHONES, PhonesState(phones=(line,)))
 
 
 def known(status: str, **more: Any) -> ReceivedMessage:
     """What the manager knows of `p`."""
     card = Presence(proplet_id="p", status=PresenceStatus(status), boot_id="b")
     state = PropletState(proplet_id="p", status=card.status, card=card, since=THEN, **more)
-    return told(PROPLET_STATE, state, proplet_id="p")
+    return retained_message(PROPLET_STATE, state, proplet_id="p")
 
 
 def holding(*names: str) -> tuple[RunningTask, ...]:
@@ -49,7 +49,7 @@ def holding(*names: str) -> tuple[RunningTask, ...]:
 
 def of_round(who: str, status: str, **more: object) -> ReceivedMessage:
     """The task of a device in the round `r`."""
-    return launched("r", who, status, **more)
+    return round_task("r", who, status, **more)
 
 
 @pytest.mark.parametrize(
@@ -82,12 +82,12 @@ def test_wait_reason_is_consistent_across_views(
     since: Any,
 ) -> None:
     monkeypatch.setattr(protocol_versions, "VERSION", 3 if "version" in text else 1)
-    harness.tell(
+    harness.publish(
         presence("q", protocols=protocol_versions.supported_protocols()),
         of_round("q", "running"),
         *messages,
     )
-    harness.tell(running("r", k_of_n=2, participants=2), of_round("p", "queued"))
+    harness.publish(open_round_state("r", k_of_n=2, participants=2), of_round("p", "queued"))
     waits, now = harness.get("proplets/p")["waits"], harness.get("now")
     assert (waits["text"], waits["since"]) == (text, since)
     assert harness.get("tasks/r:p")["waits"] == waits
@@ -103,14 +103,16 @@ def test_wait_reason_is_consistent_across_views(
 def test_unavailable_device_raises_an_alert_only_when_blocking_work(
     harness: DashboardHarness,
 ) -> None:
-    harness.tell(presence("p", "asleep"), presence("q"), running("r"), of_round("p", "queued"))
-    harness.tell(task("up", proplet="p", service=ServiceStatus()))
+    harness.publish(
+        presence("p", "asleep"), presence("q"), open_round_state("r"), of_round("p", "queued")
+    )
+    harness.publish(task("up", proplet="p", service=ServiceStatus()))
     assert harness.get("now")["needs_a_hand"] == []
-    harness.tell(of_round("q", "failed", reason="trap"))
+    harness.publish(of_round("q", "failed", reason="trap"))
     (hand,) = harness.get("now")["needs_a_hand"]
     assert hand["why"] == "Round r cannot reach its quorum with the other devices alone."
     assert harness.get("tasks/r:q")["waits"] is None
-    harness.tell(of_round("q", "running"), task("t", "queued", proplet="p"))
+    harness.publish(of_round("q", "running"), task("t", "queued", proplet="p"))
     (hand,) = harness.get("now")["needs_a_hand"]
     assert hand["why"] == "Task t is waiting for it."
 
@@ -118,9 +120,9 @@ def test_unavailable_device_raises_an_alert_only_when_blocking_work(
 def test_long_list_of_awaited_devices_is_truncated(harness: DashboardHarness) -> None:
     """Awaited devices are listed before working devices."""
     names = [f"p{number}" for number in range(MAX_SHOWN + 3)]
-    harness.tell(presence("a"), of_round("a", "running"), running("r", k_of_n=3))
+    harness.publish(presence("a"), of_round("a", "running"), open_round_state("r", k_of_n=3))
     for name in names:
-        harness.tell(presence(name, "offline"), of_round(name, "queued"))
+        harness.publish(presence(name, "offline"), of_round(name, "queued"))
     now = harness.get("now")
     assert [each["id"] for each in now["needs_a_hand"]] == [*names[:MAX_SHOWN], None]
     assert now["needs_a_hand"][-1]["what"] == "Work is waiting for 3 more devices"
@@ -132,32 +134,32 @@ def test_long_list_of_awaited_devices_is_truncated(harness: DashboardHarness) ->
 def test_started_task_waits_for_heat_but_not_for_charger_or_drain(
     harness: DashboardHarness,
 ) -> None:
-    harness.tell(presence("p"), task("t", proplet="p"), phone("not_charging"))
+    harness.publish(presence("p"), task("t", proplet="p"), phone("not_charging"))
     assert harness.get("tasks/t")["waits"] is None
-    harness.tell(telemetry("p", running=1))
+    harness.publish(telemetry("p", running=1))
     assert harness.get("proplets/p")["waits"] is None
-    harness.tell(phone("heat"))
+    harness.publish(phone("heat"))
     assert harness.get("tasks/t")["waits"]["reason"] == "heat"
-    harness.tell(presence("p", draining=True, running=holding("t")))
+    harness.publish(presence("p", draining=True, running=holding("t")))
     assert harness.get("proplets/p")["waits"]["text"] == "is being drained"
-    harness.tell(task("t", "dispatched", proplet="p"))
+    harness.publish(task("t", "dispatched", proplet="p"))
     assert harness.get("tasks/t")["waits"] is None
 
 
 def test_dispatched_task_shows_busy_only_if_all_slots_are_taken(harness: DashboardHarness) -> None:
-    harness.tell(task("long", proplet="p"), running("r"), of_round("p", "dispatched"))
+    harness.publish(task("long", proplet="p"), open_round_state("r"), of_round("p", "dispatched"))
     for slots, text in (
         (1, "is busy with 1 other task"),
         (2, "is downloading the model and program"),
     ):
-        harness.tell(presence("p", slots=slots, running=holding("long", "r:p")))
+        harness.publish(presence("p", slots=slots, running=holding("long", "r:p")))
         now = harness.get("now")
         assert (now["at_work"]["r"]["devices"][0]["text"], now["needs_a_hand"]) == (text, [])
 
 
 def test_data_refusal_alert_uses_the_device_message_as_the_fix(harness: DashboardHarness) -> None:
-    harness.tell(presence("p"), running("r", k_of_n=3))
-    harness.tell(of_round("p", "failed", reason="data_refused", message="ask its owner"))
+    harness.publish(presence("p"), open_round_state("r", k_of_n=3))
+    harness.publish(of_round("p", "failed", reason="data_refused", message="ask its owner"))
     (hand,) = harness.get("now")["needs_a_hand"]
     assert (hand["what"], hand["cure"]) == (
         "p denies this task access to its data",
@@ -172,7 +174,7 @@ def test_exhausted_privacy_budget_is_recognized_from_the_proplet_error(
     cost = Cost(gaussian=(Gaussian(noise=0.5, rate=1.0, steps=1),))
     with pytest.raises(DataRefusedError) as refusal:
         require_budget("wards", Budget(epsilon=1.0, delta=1e-5), cost)
-    harness.tell(task("t", "failed", reason="data_refused", message=str(refusal.value)))
+    harness.publish(task("t", "failed", reason="data_refused", message=str(refusal.value)))
     assert harness.get("tasks/t")["waits"]["text"] == "has too little privacy budget left"
 
 
@@ -184,7 +186,7 @@ def test_wait_reason_change_notifies_both_device_and_task() -> None:
     both = (EntityChange(EntityKind.PROPLET, "p"), EntityChange(EntityKind.TASK, "t"))
     assert site.apply(phone("heat"), 2.0) == both
     assert site.apply(telemetry("p", load=1.0), 3.0) == both[:1]
-    assert site.apply(told(PHONES, None), 4.0) == both
+    assert site.apply(retained_message(PHONES, None), 4.0) == both
     assert build_overview(site, connected=True).needs_a_hand == ()
 
 
@@ -204,7 +206,7 @@ def test_device_progress_bar_handles_arbitrary_or_missing_reports(
     harness: DashboardHarness, status: str, progress: Any, done: Any, text: str
 ) -> None:
     said = {"progress": progress, "durations": Durations(running_s=10.0), "message": "never seen"}
-    harness.tell(running("r", measure_on=MeasureOn.ALL), of_round("p", status, **said))
+    harness.publish(open_round_state("r", measure_on=MeasureOn.ALL), of_round("p", status, **said))
     assert harness.get("now")["at_work"]["r"] == {
         "done": (done or 0.0) / 2,
         "text": "0 of 2 updates received",

@@ -9,7 +9,7 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.dashboard.adapters.http_server import WebServer
 
 from .conftest import NAME, DashboardHarness
-from .messages import ended, experiment, presence, task, telemetry
+from .messages import experiment, presence, round_outcome, task, telemetry
 
 
 def sweep(harness: DashboardHarness, times: int) -> None:
@@ -23,26 +23,30 @@ def test_topics_deleted_while_disconnected_are_removed_after_reconnect(
     harness: DashboardHarness,
 ) -> None:
     """The broker sends no later notification of the deletion (API-003)."""
-    harness.tell(task("old"), task("kept"))
+    harness.publish(task("old"), task("kept"))
     sweep(harness, 2)
     harness.session.drop()
     sweep(harness, 20)
     del harness.broker.retained["tasks/old/state"]
     assert harness.get("tasks")["total"] == 2
     harness.session.start()
-    harness.tell(task("new"))
+    harness.publish(task("new"))
     sweep(harness, 8)
     assert {each["task_id"] for each in harness.get("tasks")["items"]} == {"kept", "new"}
 
 
 def test_topics_omitted_from_a_wildcard_are_requested_by_name(harness: DashboardHarness) -> None:
     """Some brokers cap a wildcard at 100 messages, but deliver each topic by name."""
-    hidden: list[ReceivedMessage] = [presence("p"), ended("e:0001"), ended("e:0002")]
+    hidden: list[ReceivedMessage] = [
+        presence("p"),
+        round_outcome("e:0001"),
+        round_outcome("e:0002"),
+    ]
     harness.session.stop()
-    harness.tell(*hidden)
+    harness.publish(*hidden)
     held_back = {each.topic: harness.broker.retained.pop(each.topic) for each in hidden}
     harness.session.start()
-    harness.tell(telemetry("p", load=1.0), experiment("e", done=2))
+    harness.publish(telemetry("p", load=1.0), experiment("e", done=2))
     sweep(harness, 1)
     harness.broker.retained.update(held_back)
     sweep(harness, 1)
@@ -89,7 +93,7 @@ def test_wait_for_retained_succeeds_only_when_its_marker_returns(
 def test_server_responds_only_after_retained_state_is_loaded(harness: DashboardHarness) -> None:
     """API-002."""
     listening = socket.create_server(("127.0.0.1", 0))
-    server = WebServer(harness.app, listening, lambda: harness.tell(presence("p")))
+    server = WebServer(harness.app, listening, lambda: harness.publish(presence("p")))
     server.start()
     try:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}/api/v1/proplets"

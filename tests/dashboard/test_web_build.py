@@ -8,7 +8,7 @@ import pytest
 from roost.coordinator.core.strategy_loader import strategy_names
 from roost.dashboard.adapters.app import PAGE_DIR
 
-from tests.support.built_pages import ROOT, read, whole
+from tests.support.built_pages import ROOT, checked_page, read
 
 from .conftest import DashboardHarness
 
@@ -19,7 +19,7 @@ MAX_ON_DEMAND_BYTES = 50_000
 
 def test_built_dashboard_is_complete_and_within_size_limits() -> None:
     """Every referenced file exists, and there is no inline script or style."""
-    built = whole(PAGE_DIR)
+    built = checked_page(PAGE_DIR)
     initial = {place.removeprefix("./") for place in read(PAGE_DIR / "index.html").places}
     assert sum(len(built[name]) for name in initial) < MAX_INITIAL_BYTES
     assert max(len(built[name]) for name in built.keys() - initial) < MAX_ON_DEMAND_BYTES

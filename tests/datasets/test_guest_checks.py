@@ -14,7 +14,7 @@ from tests.client_wasm.runner import random_layers, safetensors_model
 
 from .graphs import bigram, evaluate, linear, run_on, spec
 from .test_images import write_images
-from .test_series import minutes, write
+from .test_series import minute_rows, write
 
 SHAPE = (1, 2, 2)
 VOCABULARY = {"type": "vocabulary", "words": ["a", "b", "é"]}
@@ -105,7 +105,7 @@ def test_numbered_classes_are_not_taken_for_next_tokens(tmp_path):
 def series(tmp_path):
     """Twenty rows of b and a, of which the last four are held out."""
     options = SeriesOptions(columns=("b", "a"), holdout=0.2)
-    import_series(write(tmp_path, minutes(range(20))), tmp_path / "out", None, options)
+    import_series(write(tmp_path, minute_rows(range(20))), tmp_path / "out", None, options)
     return tmp_path / "out"
 
 
@@ -132,7 +132,7 @@ def test_unnamed_columns_are_left_to_the_coordinator(series):
 def test_a_device_cannot_choose_its_own_targets(tmp_path):
     """DATASET-042. Another device could forecast a instead."""
     options = SeriesOptions(targets=("b",))
-    import_series(write(tmp_path, minutes(range(20))), tmp_path / "out", None, options)
+    import_series(write(tmp_path, minute_rows(range(20))), tmp_path / "out", None, options)
     assert_rejected(run_on(linear((2,), (1,), "mse"), tmp_path / "out"), 'the targets "b"')
 
 
@@ -140,7 +140,7 @@ def test_a_forecast_of_all_columns_need_not_list_them(tmp_path):
     """DATASET-042. The phone page copies `targets` from the model, which has none."""
     model, out = linear((3, 2), (2,), "mse", columns=["a", "b"]), tmp_path / "out"
     description = dict(
-        import_series(write(tmp_path, minutes(range(20))), out, spec(model)).description
+        import_series(write(tmp_path, minute_rows(range(20))), out, spec(model)).description
     )
     del description["targets"]
     (out / "dataset.json").write_text(json.dumps(description))

@@ -7,7 +7,7 @@ from roost.datasets import DatasetError
 
 from .graphs import bigram, linear
 from .test_images import write_images
-from .test_series import minutes, write
+from .test_series import minute_rows, write
 
 
 def test_image_predictions_use_class_names(tmp_path):
@@ -41,7 +41,7 @@ def test_a_truncated_prompt_is_reported():
 
 
 def test_series_predictions_give_forecasts_in_original_units_and_anomaly_scores(tmp_path):
-    file = write(tmp_path, minutes(range(3)))
+    file = write(tmp_path, minute_rows(range(3)))
     scaling = {"columns": ["a", "b"], "mean": [0, 100], "scale": [1, 2]}
     forecaster = linear((2, 2), (2, 2), "mse", bias=[1, 2, 3, 4], targets=["b", "a"], **scaling)
     assert predict_series(forecaster, file)[-1] == {

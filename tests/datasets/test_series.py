@@ -25,7 +25,7 @@ def write(folder, rows, header="time,a,b"):
     return folder / "s.csv"
 
 
-def minutes(steps, form="%Y-%m-%d %H:%M:%S"):
+def minute_rows(steps, form="%Y-%m-%d %H:%M:%S"):
     """Return rows in which `a` is the minute, and `b` is 100 more."""
     return [f"{START + dt.timedelta(minutes=n):{form}},{n},{100 + n}" for n in steps]
 
@@ -45,7 +45,7 @@ def test_windows_are_consecutive_and_train_and_holdout_share_no_row(
     steps = [n for n in range(60) if n not in absent]
     rows = [
         f"{r.rpartition(',')[0]}," if n in blank else r
-        for n, r in zip(steps, minutes(steps), strict=True)
+        for n, r in zip(steps, minute_rows(steps), strict=True)
     ]
     random.Random(seed).shuffle(rows)
     options = SeriesOptions(window=window, horizon=horizon, holdout=0.2)
@@ -66,7 +66,7 @@ def test_windows_are_consecutive_and_train_and_holdout_share_no_row(
 )
 def test_time_column_is_detected_in_various_formats(tmp_path, header, form):
     steps = range(8) if "%j" in form else range(20)  # The others pass midnight.
-    file = write(tmp_path, minutes(steps, form), header)
+    file = write(tmp_path, minute_rows(steps, form), header)
     imported = import_series(file, tmp_path / "out", None, SeriesOptions(window=2, holdout=0))
     assert imported.description["columns"] == ["a", "b"]
     assert load(tmp_path / "out")[0][:, 0, 0].tolist() == [*steps][:-1]
@@ -76,12 +76,12 @@ def test_the_model_sets_the_order_layout_and_scaling(tmp_path):
     """DATASET-030, DATASET-031."""
     scaling = {"columns": ["b", "a"], "mean": [100, 0], "scale": [1, 2], "targets": ["a"]}
     model = spec(linear((2, 3), (2,), "mse", kind="series", **scaling))
-    rows = [f"{row},{'ERR' if n == 3 else n}" for n, row in enumerate(minutes(range(20)))]
+    rows = [f"{row},{'ERR' if n == 3 else n}" for n, row in enumerate(minute_rows(range(20)))]
     import_series(write(tmp_path, rows, "time,A,b,unused"), tmp_path / "out", model)
     x, y = load(tmp_path / "out")
     assert (x[0].tolist(), y[0].tolist()) == ([[0, 1, 2], [0, 0.5, 1]], [1.5, 2])
     with pytest.raises(DatasetError, match="no column 'a'; it has 'time', 'c', 'b'"):
-        import_series(write(tmp_path, minutes(range(20)), "time,c,b"), tmp_path / "out", model)
+        import_series(write(tmp_path, minute_rows(range(20)), "time,c,b"), tmp_path / "out", model)
 
 
 def test_a_window_gets_its_most_frequent_label(tmp_path):
@@ -104,7 +104,7 @@ def test_rows_without_a_time_suit_an_autoencoder(tmp_path):
 
 
 def test_series_irregularities_are_reported_in_notes(tmp_path):
-    rows = minutes([*range(10), *range(12, 40), 20])
+    rows = minute_rows([*range(10), *range(12, 40), 20])
     rows[2], rows[15] = rows[2].removesuffix("102"), rows[15].replace(",117", ",-999")
     file, out = write(tmp_path, rows), tmp_path / "out"
     notes = "\n".join(import_series(file, out, None, SeriesOptions(window=2)).notes)
@@ -118,7 +118,7 @@ def test_series_irregularities_are_reported_in_notes(tmp_path):
 
 
 def test_totals_row_is_rejected_unless_marked_missing(tmp_path):
-    file = write(tmp_path, [*minutes(range(20)), "Total,190,2190"])
+    file = write(tmp_path, [*minute_rows(range(20)), "Total,190,2190"])
     model = spec(linear((2,), (2,), "mse", columns=["a", "b"]))
     with pytest.raises(AmbiguousTableError, match="--missing 'Total'"):
         import_series(file, tmp_path / "out", model)
@@ -129,7 +129,7 @@ def test_totals_row_is_rejected_unless_marked_missing(tmp_path):
 def test_too_many_windows_are_rejected_before_any_is_written(tmp_path, monkeypatch):
     monkeypatch.setattr(writer, "MAX_SAMPLE_BYTES", 100)
     with pytest.raises(DatasetError, match="--stride"):
-        import_series(write(tmp_path, minutes(range(20))), tmp_path / "data" / "out")
+        import_series(write(tmp_path, minute_rows(range(20))), tmp_path / "data" / "out")
     assert not (tmp_path / "data").exists()
 
 
@@ -146,7 +146,7 @@ def test_too_many_windows_are_rejected_before_any_is_written(tmp_path, monkeypat
 def test_unusable_series_are_rejected(tmp_path, steps, options, words):
     with pytest.raises(DatasetError, match=words):
         import_series(
-            write(tmp_path, minutes(steps)), tmp_path / "o", None, SeriesOptions(**options)
+            write(tmp_path, minute_rows(steps)), tmp_path / "o", None, SeriesOptions(**options)
         )
 
 
@@ -196,7 +196,7 @@ def test_unit_mismatch_with_the_model_is_rejected(tmp_path):
 
 def test_a_model_without_columns_accepts_no_choice_of_targets(tmp_path):
     """DATASET-042."""
-    file, model = write(tmp_path, minutes(range(20))), spec(linear((2,), (1,), "mse"))
+    file, model = write(tmp_path, minute_rows(range(20))), spec(linear((2,), (1,), "mse"))
     with pytest.raises(DatasetError, match="does not name its targets"):
         import_series(file, tmp_path / "out", model, SeriesOptions(targets=("b",)))
 
@@ -218,14 +218,14 @@ def test_invalid_scaling_is_rejected(scaling):
 def test_a_series_that_is_too_large_for_memory_is_rejected(tmp_path, monkeypatch):
     monkeypatch.setattr(series_table, "MAX_VALUES", 59)
     with pytest.raises(DatasetError, match="more than 59 values"):
-        import_series(write(tmp_path, minutes(range(20))), tmp_path / "out")
+        import_series(write(tmp_path, minute_rows(range(20))), tmp_path / "out")
 
 
 @pytest.mark.parametrize("columns", [(), ("a", "b")])
 @pytest.mark.parametrize("line", [20, 1100])
 def test_a_repeated_header_is_skipped(tmp_path, columns, line):
     """TABLE-019. Only its values identify this time column."""
-    rows = minutes(range(1200))
+    rows = minute_rows(range(1200))
     rows.insert(line - 2, "when,a,b")
     series = read_series(write(tmp_path, rows, "when,a,b"), ReadOptions(), columns)
     assert (list(series.columns["a"]), series.has_dates) == (list(range(1200)), True)

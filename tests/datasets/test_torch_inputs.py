@@ -9,7 +9,7 @@ from roost.datasets import import_images, import_series, import_text
 
 from .graphs import load, run_on, spec
 from .test_images import write_images
-from .test_series import minutes, write
+from .test_series import minute_rows, write
 
 torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 nn = torch.nn
@@ -63,7 +63,7 @@ def test_the_tokenizer_must_fit_the_embedding(tmp_path):
 
 
 def test_a_table_supplies_the_columns_and_their_scaling(tmp_path):
-    file = write(tmp_path, minutes(range(21)))
+    file = write(tmp_path, minute_rows(range(21)))
     model = model_from_torch(dense(6, 1), file, "mse", shape=(3, 2), targets=["b"])
     assert (spec(model).columns, spec(model).mean) == (("a", "b"), (10, 110))
     import_series(file, tmp_path / "out", spec(model))

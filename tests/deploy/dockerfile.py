@@ -17,7 +17,7 @@ class Stage:
 
     Attributes:
         name: Its name.
-        base: What it begins with.
+        base: The base image.
         steps: Instructions and their words, such as ("RUN", "uv sync").
     """
 
@@ -26,7 +26,7 @@ class Stage:
     steps: list[tuple[str, str]] = field(default_factory=list)
 
     def all(self, instruction: str) -> list[str]:
-        """What all instructions of a kind say."""
+        """Return the arguments of all instructions of a kind."""
         return [words for each, words in self.steps if each == instruction]
 
     @property
@@ -35,8 +35,8 @@ class Stage:
         pairs = [text for each, text in self.steps if each in ("ENV", "ARG")]
         return dict(re.findall(r"(\w+)=(\S+)", " ".join(pairs)))
 
-    def listed(self, instruction: str) -> list[str]:
-        """The words of the last `ENTRYPOINT` or `CMD`, which are JSON; [] where there is none."""
+    def exec_form(self, instruction: str) -> list[str]:
+        """Return the JSON arguments of the last `ENTRYPOINT` or `CMD`, or [] if there is none."""
         found = self.all(instruction)
         words: list[str] = json.loads(found[-1]) if found else []
         return words

@@ -1,6 +1,6 @@
-"""Becomes a container's process: `python enter.py SPEC`, in namespaces of its own, as root.
+"""Starts a container's process in new namespaces: `python enter.py SPEC`, as root.
 
-The root folder is made anew, of nothing but what the specification names, and is read-only. The
+The root folder is created from only the paths in the specification, and is read-only. The
 process gets the container's user, environment and command, no capability, and no way to any.
 """
 
@@ -27,7 +27,7 @@ def mount(*words: object) -> None:
 
 
 def bind(source: Path, root: Path, target: str, *, read_only: bool) -> None:
-    """Let a file or folder appear below the new root folder."""
+    """Bind-mount a file or folder below the new root."""
     place = root / target.lstrip("/")
     if source.is_dir():
         place.mkdir(parents=True, exist_ok=True)
@@ -64,8 +64,8 @@ def call(*words: int) -> None:
         raise OSError(ctypes.get_errno(), f"prctl {words}")
 
 
-def give_up_rights(uid: int, gid: int) -> None:
-    """Become a user who can never be more than that."""
+def drop_privileges(uid: int, gid: int) -> None:
+    """Switch to a user who cannot regain privileges."""
     for capability in range(int(_LAST_CAPABILITY.read_text()) + 1):
         call(_CAPBSET_DROP, capability)
     os.setgroups([])
@@ -76,7 +76,7 @@ def give_up_rights(uid: int, gid: int) -> None:
 
 
 def main() -> None:
-    """Become the process."""
+    """Execute the container's command."""
     spec = json.loads(Path(sys.argv[1]).read_text(encoding="utf-8"))
     root = Path(spec["root"])
     build(spec, root)
@@ -84,7 +84,7 @@ def main() -> None:
     os.chdir(spec["folder"])
     os.umask(0o022)
     if spec["uid"] != 0:
-        give_up_rights(spec["uid"], spec["gid"])
+        drop_privileges(spec["uid"], spec["gid"])
     if spec.get("no_writable_code"):  # MemoryDenyWriteExecute=, by the kernel's own means
         call(_MDWE, 1)
     os.execvpe(spec["argv"][0], spec["argv"], spec["environment"])

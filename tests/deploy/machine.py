@@ -1,6 +1,6 @@
-"""The containers of compose.yaml without Docker: processes in namespaces of their own.
+"""The containers of compose.yaml without Docker, as processes in separate namespaces.
 
-What a container is made of comes from compose.yaml and the Dockerfile, as written: command, entry
+A container's definition comes from compose.yaml and the Dockerfile, as written: command, entry
 point, environment, user, volumes, a read-only root folder, no capabilities. Each has an address of
 its own and knows the others by name. What is missing are the images' own systems (this machine's
 programs serve), limits on memory and processors, and a process namespace.
@@ -57,8 +57,8 @@ def chown_all(folder: Path) -> None:
         os.chown(each, int(_USER), int(_USER))
 
 
-def for_others() -> dict[str, Any]:
-    """Those of compose.yaml, for an operator who lets other machines in."""
+def services_with_remote_access() -> dict[str, Any]:
+    """Return the services of compose.yaml, configured to accept other machines."""
     found: dict[str, Any] = compose.read({"ROOST_ADDRESS": ADDRESS, "ROOST_HOST": HOST})["services"]
     return found
 
@@ -69,7 +69,7 @@ class Machine:
 
     Attributes:
         folder: Where everything is kept.
-        images: What is at /opt/roost in the image of each package.
+        images: The contents of /opt/roost in each package's image.
         services: Those of compose.yaml.
         stages: Those of the Dockerfile.
         running: Processes by service.
@@ -77,15 +77,15 @@ class Machine:
 
     folder: Path
     images: Mapping[str, Path]
-    services: Mapping[str, Any] = field(default_factory=for_others)
+    services: Mapping[str, Any] = field(default_factory=services_with_remote_access)
     stages: Mapping[str, dockerfile.Stage] = field(default_factory=dockerfile.read)
     running: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
     _ports: list[subprocess.Popen[bytes]] = field(default_factory=list)
     _count: int = 0
 
-    def plug_in(self) -> None:
+    def create_network(self) -> None:
         """Make the network, with an address for each service."""
-        ip("netns", "add", self.space("net"))
+        ip("netns", "add", self.namespace("net"))
         self._inside("net", "ip", "link", "add", "br0", "type", "bridge")
         self._inside("net", "ip", "link", "set", "br0", "up")
         self._inside("net", "ip", "address", "add", f"{ADDRESS}/24", "dev", "br0")
@@ -93,9 +93,9 @@ class Machine:
         addresses: dict[str, str] = {}
         for number, name in enumerate((*self.services, BOARD), start=2):
             outside, address = f"rd{os.getpid() % 100_000}v{number}", f"{_NETWORK}.{number}"
-            ip("netns", "add", self.space(name))
-            ip("link", "add", outside, "netns", self.space("net"), "type", "veth",
-               "peer", "name", "eth0", "netns", self.space(name))  # fmt: skip
+            ip("netns", "add", self.namespace(name))
+            ip("link", "add", outside, "netns", self.namespace("net"), "type", "veth",
+               "peer", "name", "eth0", "netns", self.namespace(name))  # fmt: skip
             self._inside("net", "ip", "link", "set", outside, "master", "br0", "up")
             self._inside(name, "ip", "link", "set", "lo", "up")
             self._inside(name, "ip", "address", "add", f"{address}/24", "dev", "eth0")
@@ -109,23 +109,23 @@ class Machine:
 
     def _publish(self, address: str, port: str, inner: str, container: str) -> None:
         words = [sys.executable, str(PUBLISH), address, port, container, inner]
-        inside = ["ip", "netns", "exec", self.space("net")]
+        inside = ["ip", "netns", "exec", self.namespace("net")]
         self._ports.append(subprocess.Popen([*inside, *words]))
 
-    def unplug(self) -> None:
-        """End what runs, then the network."""
+    def tear_down(self) -> None:
+        """Stop all processes and remove the network."""
         for process in (*self.running.values(), *self._ports):
             process.kill()
             process.wait(DEADLINE_S)
         for name in ("net", BOARD, *self.services):
-            subprocess.run(["ip", "netns", "delete", self.space(name)], check=False)
+            subprocess.run(["ip", "netns", "delete", self.namespace(name)], check=False)
 
-    def space(self, name: str) -> str:
+    def namespace(self, name: str) -> str:
         """A network namespace."""
         return f"rd{os.getpid()}-{name}"
 
     def _inside(self, name: str, *argv: object) -> None:
-        ip("netns", "exec", self.space(name), *argv)
+        ip("netns", "exec", self.namespace(name), *argv)
 
     # --- as `docker compose` would -------------------------------------------------------------
 
@@ -187,7 +187,7 @@ class Machine:
         return self.exec(name, *self.entry_point(name), *argv).stdout
 
     def stop(self) -> dict[str, int]:
-        """`docker compose stop`: who depends on nobody goes last; the exit codes."""
+        """Stop the services in reverse dependency order, and return their exit codes."""
         codes = {}
         for name in reversed(list(self.running)):
             process = self.running.pop(name)
@@ -207,11 +207,11 @@ class Machine:
         return self.stages[build.get("target", list(self.stages)[-1])]
 
     def entry_point(self, name: str) -> list[str]:
-        """What goes before every command."""
-        return self.stage(name).listed("ENTRYPOINT")
+        """Return the image's entry point."""
+        return self.stage(name).exec_form("ENTRYPOINT")
 
     def command(self, name: str) -> list[str]:
-        """What it runs."""
+        """Return a service's command."""
         words: list[str] = self.services[name]["command"]
         return words
 
@@ -240,17 +240,17 @@ class Machine:
         service = self.services[name]
         uid, gid = service["user"].split(":")
         return self._entered(
-            self.space(name), words, self._binds(name),
+            self.namespace(name), words, self._binds(name),
             uid=int(uid), gid=int(gid), read_only=service["read_only"], tmpfs=service["tmpfs"],
             environment={**self.stage(name).environment, **service.get("environment", {})},
         )  # fmt: skip
 
-    def board(self, *words: str) -> list[str]:
+    def device_argv(self, *words: str) -> list[str]:
         """A command line that runs `words` on another machine, which has Roost and /board."""
         uid, program = int(_USER), self.images["roost-cli"]
         own = [(program, "/opt/roost", True), (self.volume(BOARD), "/board", False)]
         return self._entered(
-            self.space(BOARD), words, own, uid=uid, gid=uid, read_only=True, tmpfs=["/tmp"],
+            self.namespace(BOARD), words, own, uid=uid, gid=uid, read_only=True, tmpfs=["/tmp"],
             environment={"PATH": f"/opt/roost/bin:{_PATH}", "LOGNAME": "roost"},
         )  # fmt: skip
 

@@ -35,7 +35,7 @@ def call(*words: str, check: bool = True, timeout_s: float = DEADLINE_S) -> str:
     return told.stdout
 
 
-def composed(*words: str) -> str:
+def run_compose(*words: str) -> str:
     """Call podman-compose: the installed one, or that of the package index."""
     uv = images.find_uv()
     installed = shutil.which("podman-compose")
@@ -68,7 +68,7 @@ def await_healthy(services: dict[str, Any]) -> None:
             time.sleep(0.5)
 
 
-def a_round(*options: str) -> dict[str, Any]:
+def run_round(*options: str) -> dict[str, Any]:
     """Run a round of all proplets as the operator, over TLS; its outcome."""
     order = ["with-settings", "roost", "round", "start", "-k", "3", "--json", *options]
     lines = call("podman", "exec", container("operator"), *order).splitlines()
@@ -95,18 +95,18 @@ def services() -> Iterator[dict[str, Any]]:
         options += [f"--target={build['target']}"] if "target" in build else []
         call("podman", "build", "--network=host", f"--tag={tag}", *options, ".", timeout_s=BUILD_S)
     try:
-        composed("up", "-d", "--no-build")
+        run_compose("up", "-d", "--no-build")
         await_healthy(found)
         yield found
     finally:
-        composed("down", "--volumes")
+        run_compose("down", "--volumes")
 
 
 def test_a_round_over_tls(services: dict[str, Any]) -> None:
     """All proplets take part; the operator's settings lead to the broker's TLS port."""
     shown = call("podman", "exec", container("operator"), "cat", "/roost/operator/roost.env")
     assert "ROOST_BROKER=mqtts://" in shown
-    assert a_round()["outcome"] == "completed", services.keys()
+    assert run_round()["outcome"] == "completed", services.keys()
 
 
 def test_a_killed_container_comes_back(services: dict[str, Any]) -> None:
@@ -118,15 +118,15 @@ def test_a_killed_container_comes_back(services: dict[str, Any]) -> None:
         assert time.monotonic() < deadline, state("coordinator")
         time.sleep(0.2)
     await_healthy(services)
-    assert a_round()["outcome"] == "completed"
+    assert run_round()["outcome"] == "completed"
 
 
 def test_a_restart_of_all_loses_nothing(services: dict[str, Any]) -> None:
     """Models are those of before, and the next round goes on from the newest."""
     models = ["podman", "exec", container("operator"), "with-settings", "roost", "model", "list"]
     before = call(*models, "--json")
-    composed("stop")
-    composed("start")
+    run_compose("stop")
+    run_compose("start")
     await_healthy(services)
     assert call(*models, "--json") == before
-    assert a_round()["outcome"] == "completed"
+    assert run_round()["outcome"] == "completed"

@@ -12,7 +12,7 @@ _PIECE = 65_536
 
 
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass on what comes, and its end."""
+    """Relay data until the end of the stream."""
     try:
         while piece := await reader.read(_PIECE):
             writer.write(piece)

@@ -38,11 +38,11 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         package: images.build(package, source, folder, uv) for package in {*builds} - {None}
     }
     try:
-        machine.plug_in()
+        machine.create_network()
         machine.up()
         yield machine
     finally:
-        machine.unplug()
+        machine.tear_down()
 
 
 def order() -> list[str]:
@@ -96,7 +96,7 @@ def test_invited_device_enrolls_trains_and_is_revoked(machine: Machine) -> None:
     chown_all(machine.volume(BOARD))
     with (machine.folder / "attic.log").open("wb") as log:
         board = subprocess.Popen(
-            machine.board("roost", "proplet", "join", line, "--dir", "/board", "--run"),
+            machine.device_argv("roost", "proplet", "join", line, "--dir", "/board", "--run"),
             stdout=log, stderr=log,
         )  # fmt: skip
     machine.running["attic"] = board

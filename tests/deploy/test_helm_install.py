@@ -17,7 +17,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from roost.site.certificates import create_ca, issue_certificate
 
-from tests.support.enrolled_devices import answer, command, proplet
+from tests.support.enrolled_devices import command, json_result, proplet
 from tests.support.environment import minimal_environment
 from tests.support.ports import free_port
 from tests.support.postgresql import postgresql
@@ -141,7 +141,7 @@ def await_ready(pod):
 
 
 def create_digits(folder: Path) -> Path:
-    answer("data", "digits", "--proplets", 1, "--state", folder)
+    json_result("data", "digits", "--proplets", 1, "--state", folder)
     return folder / "proplets/proplet-1/data"
 
 

@@ -19,7 +19,7 @@ from tests.support.seccomp import SOCKET, run_without
 
 from . import units
 
-UNITS = units.everyone(["attic"])
+UNITS = units.all_units(["attic"])
 SETTINGS = {f"roost-{each.name}": settings_class(each.name) for each in SERVICES}
 #: By systemd's own measure: from 0, a closed box, to 10, everything.
 MOST_EXPOSED = 2.0

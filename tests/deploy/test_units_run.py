@@ -131,7 +131,7 @@ def test_round_completes_with_the_unit_commands_and_restrictions(host: Host) -> 
                "--host", "localhost", "--workloads", "/var/lib/roost/workloads")  # fmt: skip
     host.roost("broker", "credentials", "--proplets", str(len(PROPLETS)), "--host", "localhost")
     host.roost("data", "digits", "--proplets", str(len(PROPLETS)))
-    for unit in units.everyone(PROPLETS):
+    for unit in units.all_units(PROPLETS):
         host.start(unit)
     host.await_said("roost-model-server", "broker.connected")
     host.roost("model", "init", "--arch", "mlp", "--layers", "64,32,10")

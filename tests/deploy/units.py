@@ -22,7 +22,7 @@ class Unit:
     Attributes:
         file: Where it is written.
         lines: Its assignments, in order.
-        instance: What stands for %i.
+        instance: The value of %i.
     """
 
     file: Path
@@ -45,12 +45,12 @@ class Unit:
 
     @property
     def command(self) -> list[str]:
-        """What it runs."""
+        """The unit's command."""
         return shlex.split(self.one("ExecStart") or "")
 
     @property
     def environment(self) -> dict[str, str]:
-        """What it sets itself."""
+        """The environment variables that the unit sets."""
         words = [word for each in self.all("Environment") for word in shlex.split(each)]
         return dict(word.split("=", 1) for word in words)
 
@@ -67,7 +67,7 @@ def read_file(file: Path, instance: str = "") -> Unit:
     return Unit(file, lines, instance)
 
 
-def everyone(proplets: Sequence[str]) -> list[Unit]:
+def all_units(proplets: Sequence[str]) -> list[Unit]:
     """All services, the broker first, and these proplets."""
     names = ("roost-broker", *(f"roost-{each.name}" for each in always_started_services()))
     units = [*map(read, names), *(read("roost-proplet@", each) for each in proplets)]

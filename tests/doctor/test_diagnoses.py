@@ -67,7 +67,7 @@ from roost.wire.message import Message
 
 from tests.support.cli import Roost, start
 from tests.support.ports import free_port
-from tests.support.secured_broker import SecuredBroker, make_site, running
+from tests.support.secured_broker import SecuredBroker, make_site, running_broker
 from tests.support.success_messages import breaks
 
 SINCE = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=20)
@@ -668,7 +668,7 @@ SITE = {
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, str]]]:
     """What the doctor says on a server where all of this is wrong."""
     root = tmp_path_factory.mktemp("site")
-    with running(root, make_site(root)) as broker, ExitStack() as kept:
+    with running_broker(root, make_site(root)) as broker, ExitStack() as kept:
         found = Site(broker, StateDir.at(root), kept)
         for fault in SITE.values():
             fault.seed(found)
@@ -1111,7 +1111,7 @@ BOARD = {
 def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredBroker]:
     """A broker that boards join."""
     root = tmp_path_factory.mktemp("hub")
-    with running(root, make_site(root)) as broker:
+    with running_broker(root, make_site(root)) as broker:
         broker.add("attic")
         yield broker
 

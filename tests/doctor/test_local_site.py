@@ -27,7 +27,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost
 from tests.support.ports import free_port
-from tests.support.secured_broker import make_site, running
+from tests.support.secured_broker import make_site, running_broker
 
 
 @pytest.fixture
@@ -69,7 +69,7 @@ def test_stale_shell_credentials_are_reported_without_the_password(
 ) -> None:
     """The doctor ignores these credentials for its own connection."""
     monkeypatch.setenv("ROOST_MDNS", "off")
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         state, port = StateDir.at(tmp_path), broker.site.loopback_port
         state.write_instance(LocalInstance(1, f"mqtt://127.0.0.1:{port}", "mosquitto", port, 0))
         with state.locked():
@@ -87,7 +87,7 @@ def test_foreign_broker_on_the_site_port_is_reported_with_its_pid(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ROOST_MDNS", "off")
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         state, port = StateDir.at(tmp_path), broker.site.loopback_port
         state.write_instance(LocalInstance(1, f"mqtt://127.0.0.1:{port}", "mosquitto", port, 0))
         (told,) = named(roost, state, "broker")
@@ -281,7 +281,7 @@ def test_corrupt_broker_file_is_reported_and_other_checks_continue(
     name: str, tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ROOST_MDNS", "off")
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         file = broker.folder.paths.root / name
         assert file.exists(), [*broker.folder.paths.root.iterdir()]
         file.write_text("{")
@@ -334,7 +334,7 @@ def test_edited_acl_is_regenerated_by_the_suggested_command(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ROOST_MDNS", "off")
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         call = SimpleNamespace(state=StateDir.at(tmp_path))
         broker.add("attic")
         assert not [*broker_checks.check_permissions(call)]  # type: ignore[arg-type]

@@ -6,7 +6,7 @@ from roost.doctor.round_failures import check_failed_training
 from roost.protocol.round.messages import RoundComplete, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE
 
-from tests.dashboard.messages import told
+from tests.dashboard.messages import retained_message
 
 
 @pytest.mark.parametrize(
@@ -31,5 +31,5 @@ def test_rejected_requests_are_not_reported(round_id, reason, model, expected):
         verdicts={},
     )
     site = ReadModel()
-    site.apply(told(ROUND_COMPLETE, outcome, round_id=round_id), 100.0)
+    site.apply(retained_message(ROUND_COMPLETE, outcome, round_id=round_id), 100.0)
     assert [finding.what for finding in check_failed_training(site, 101.0)] == expected

@@ -63,12 +63,14 @@ def test_recipe_creates_a_model_that_another_device_trains(tmp_path: Path, name:
     first = ScriptTask(tmp_path / "t0", proplet="a")
     done = start(name, first, *args)
     assert done.returncode == 0, done.stderr
-    made = first.first()
+    made = first.initial_model()
     base: dict[str, Any] = dict(made.tensors)
     task = ScriptTask(tmp_path / "t1", base, proplet="b", metadata=made.metadata)
     done = start(name, task, *args)
     assert done.returncode == 0, done.stderr
-    assert any(np.abs(array - base[key]).max() > 1e-4 for key, array in task.new().items())
+    assert any(
+        np.abs(array - base[key]).max() > 1e-4 for key, array in task.updated_tensors().items()
+    )
 
 
 @pytest.mark.extra

@@ -1,4 +1,4 @@
-"""Signs as cosign 3 does by itself, after the formats that its makers document.
+"""Creates signatures in the default format of cosign 3, following its documentation.
 
 Written with nothing of Roost's, so that a mistake there is not made here as well.
 """
@@ -62,7 +62,7 @@ def _bundle(**content: Any) -> bytes:
     return json.dumps({"mediaType": BUNDLE, "verificationMaterial": material, **content}).encode()
 
 
-def holder_of(bundle: bytes, manifest: str, about: str = SIGNED) -> bytes:
+def referrer_manifest(bundle: bytes, manifest: str, about: str = SIGNED) -> bytes:
     """Return the manifest that attaches a bundle to an image."""
     notes = {"dev.sigstore.bundle.content": "dsse-envelope"}
     notes["dev.sigstore.bundle.predicateType"] = about
@@ -80,8 +80,8 @@ def holder_of(bundle: bytes, manifest: str, about: str = SIGNED) -> bytes:
     ).encode()
 
 
-def list_of(*holders: bytes, **more: Any) -> bytes:
-    """Return the list of what is attached to an image."""
+def referrers_index(*holders: bytes, **more: Any) -> bytes:
+    """Return the index of an image's referrers."""
     entry = {"mediaType": MANIFEST, "artifactType": BUNDLE, **more}
     entries = [{**entry, "digest": digest(each), "size": len(each)} for each in holders]
     return json.dumps({"schemaVersion": 2, "mediaType": INDEX, "manifests": entries}).encode()
@@ -93,9 +93,9 @@ def attach(repository: str, manifest: str, *bundles: bytes) -> None:
     Args:
         repository: Its address, such as ``http://127.0.0.1:5000/v2/app``.
         manifest: Digest of the image's manifest.
-        bundles: What to attach.
+        bundles: The bundles to attach.
     """
-    holders = [holder_of(bundle, manifest) for bundle in bundles]
+    holders = [referrer_manifest(bundle, manifest) for bundle in bundles]
     with httpx.Client() as client:
         for blob in (b"{}", *bundles):
             place = client.post(f"{repository}/blobs/uploads/").headers["Location"]
@@ -104,7 +104,7 @@ def attach(repository: str, manifest: str, *bundles: bytes) -> None:
             assert done.status_code == 201, done.text
         for name, kind, body in (
             *((digest(each), MANIFEST, each) for each in holders),
-            (f"sha256-{manifest}", INDEX, list_of(*holders)),
+            (f"sha256-{manifest}", INDEX, referrers_index(*holders)),
         ):
             url = f"{repository}/manifests/{name}"
             done = client.put(url, content=body, headers={"Content-Type": kind})

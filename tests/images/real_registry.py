@@ -1,4 +1,4 @@
-"""Real registries for tests: Debian's docker-registry, with the logins and certificates wished."""
+"""Real registries for tests: Debian's docker-registry, with optional logins and certificates."""
 
 import base64
 import datetime as dt
@@ -93,8 +93,8 @@ def login_file(file: Path, host: str, username: str = USER, password: str = PASS
 
 
 @dataclass(frozen=True)
-class Authority:
-    """An authority, and a certificate for this machine that it signed.
+class CertificateAuthority:
+    """A CA and a certificate that it issued for this machine.
 
     Attributes:
         folder: Holds ca.pem, server.pem and server.key.
@@ -113,12 +113,12 @@ class Authority:
 
     @property
     def http(self) -> str:
-        """What a registry's section ``http`` says to use it."""
+        """The `http` section of a registry's configuration that uses the certificate."""
         return f"  tls: {{certificate: {self.folder}/server.pem, key: {self.folder}/server.key}}\n"
 
 
-def make_authority(folder: Path) -> Authority:
-    """Make an authority with one certificate."""
+def make_ca(folder: Path) -> CertificateAuthority:
+    """Create a CA with one certificate."""
     folder.mkdir(parents=True, exist_ok=True)
     now = dt.datetime.now(dt.UTC)
     made = certificates.create_ca("a test's authority", now)
@@ -127,20 +127,20 @@ def make_authority(folder: Path) -> Authority:
         (folder / name).write_bytes(text)
     private = load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
-    return Authority(folder, private, x509.load_pem_x509_certificate(server))
+    return CertificateAuthority(folder, private, x509.load_pem_x509_certificate(server))
 
 
 @dataclass
 class TokenServer:
-    """Gives tokens that a registry believes, to who has the password.
+    """A server that issues registry tokens to clients with the password.
 
     Attributes:
         authority: Whose server certificate signs the tokens.
         asked: Scopes that were asked for, in order.
-        tokens: How many it gave.
+        tokens: The number of tokens issued.
     """
 
-    authority: Authority
+    authority: CertificateAuthority
     asked: list[str] = field(default_factory=list)
     tokens: int = 0
 
@@ -153,14 +153,14 @@ class TokenServer:
 
     @property
     def config(self) -> str:
-        """What a registry's configuration says to believe it."""
+        """The registry configuration that trusts this server."""
         return (
             f"auth:\n  token: {{realm: '{self.url}', service: registry, issuer: tests, "
             f"rootcertbundle: {self.authority.ca}}}\n"
         )
 
     def close(self) -> None:
-        """End it."""
+        """Stop the server."""
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()
@@ -208,13 +208,13 @@ def _token_handler(tokens: TokenServer) -> type[BaseHTTPRequestHandler]:
     return Handler
 
 
-class Wire:
-    """A line to a registry that is cut, or falls silent, after so many bytes of answers.
+class FaultyRelay:
+    """A relay to a registry that disconnects or stalls after a number of response bytes.
 
     Attributes:
         cuts: After how many bytes the next connections are cut, in order; then none is.
         silent: Whether a connection falls silent instead of being cut.
-        asked: What went to the registry.
+        asked: The data sent to the registry.
     """
 
     def __init__(self, target: str, cuts: list[int], *, silent: bool = False) -> None:
@@ -227,7 +227,7 @@ class Wire:
         self._threads[0].start()
 
     def close(self) -> None:
-        """End it."""
+        """Stop the relay."""
         self._ending.set()
         self._server.shutdown(socket.SHUT_RDWR)
         self._server.close()

@@ -32,8 +32,8 @@ from .cosign3 import (
     blob_bundle_of,
     bundle_of,
     digest,
-    holder_of,
-    list_of,
+    referrer_manifest,
+    referrers_index,
 )
 from .real_registry import docker_registry
 
@@ -60,17 +60,17 @@ def signatures(host: str, manifest: str) -> tuple[Signature, ...]:
         return visit.signatures(manifest)
 
 
-def is_ours(manifest: str, found: tuple[Signature, ...]) -> bool:
-    """Tell whether our key signed an image, also after its signatures lay on a disk."""
+def is_signed_by_our_key(manifest: str, found: tuple[Signature, ...]) -> bool:
+    """Return whether our key signed an image, also after its signatures were stored on disk."""
     content = ImageDigests(PROGRAM, manifest)
     kept = decode_signature_bundle(encode_signature_bundle(found), "")
     assert (find_signer([KEY], content, kept) is KEY) == (find_signer([KEY], content, found) is KEY)
     return find_signer([KEY], content, found) is KEY
 
 
-def hold(registry: FakeRegistry, *bundles: bytes, manifest: str) -> list[bytes]:
-    """Store bundles, and what attaches them."""
-    holders = [holder_of(bundle, manifest) for bundle in bundles]
+def store_bundles(registry: FakeRegistry, *bundles: bytes, manifest: str) -> list[bytes]:
+    """Store bundles and their referrer manifests."""
+    holders = [referrer_manifest(bundle, manifest) for bundle in bundles]
     for bundle, holder in zip(bundles, holders, strict=True):
         registry.answers[f"/v2/app/blobs/{digest(bundle)}"] = (200, bundle)
         registry.answers[f"/v2/app/manifests/{digest(holder)}"] = (200, holder)
@@ -90,11 +90,11 @@ def test_bundle_is_found_by_fallback_tag_without_the_referrers_api(tmp_path: Pat
         manifest = sha256_of(body)
         assert signatures(host, manifest) == ()
         attach(f"http://{host}/v2/app", manifest, bundle_of(THEIRS, manifest))
-        assert not is_ours(manifest, signatures(host, manifest))
+        assert not is_signed_by_our_key(manifest, signatures(host, manifest))
         theirs_and_ours = (bundle_of(key, manifest) for key in (THEIRS, OURS))
         attach(f"http://{host}/v2/app", manifest, *theirs_and_ours)
         assert len(signatures(host, manifest)) == 2
-        assert is_ours(manifest, signatures(host, manifest))
+        assert is_signed_by_our_key(manifest, signatures(host, manifest))
 
 
 @pytest.mark.parametrize("notes", [{}, {"annotations": {"a": "b"}}, {"artifactType": None}])
@@ -103,10 +103,10 @@ def test_bundle_is_found_through_the_referrers_api(
 ) -> None:
     """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
-    holders = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
-    put_list(registry, manifest, list_of(*holders, **notes))
-    assert is_ours(manifest, signatures(registry.host, manifest))
-    assert not is_ours("1" * 64, signatures(registry.host, manifest))
+    holders = store_bundles(registry, bundle_of(OURS, manifest), manifest=manifest)
+    put_list(registry, manifest, referrers_index(*holders, **notes))
+    assert is_signed_by_our_key(manifest, signatures(registry.host, manifest))
+    assert not is_signed_by_our_key("1" * 64, signatures(registry.host, manifest))
 
 
 @pytest.mark.parametrize("what", [{"about": SCANNED}, {"kind": "application/json"}])
@@ -115,23 +115,25 @@ def test_attestation_does_not_count_as_a_signature(
 ) -> None:
     """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
-    holders = hold(registry, bundle_of(OURS, manifest, **what), manifest=manifest)
-    put_list(registry, manifest, list_of(*holders))
+    holders = store_bundles(registry, bundle_of(OURS, manifest, **what), manifest=manifest)
+    put_list(registry, manifest, referrers_index(*holders))
     found = signatures(registry.host, manifest)
-    assert (len(found), is_ours(manifest, found)) == (1, False)
+    assert (len(found), is_signed_by_our_key(manifest, found)) == (1, False)
 
 
 def test_signature_is_found_among_many_attestations(registry: FakeRegistry) -> None:
     """Bundles annotated with another predicate type are not fetched (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
     scans = [bundle_of(OURS, manifest, SCANNED) for _ in range(MAX_SIGNATURES)]
-    (signed,) = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
-    listed = json.loads(list_of(*hold(registry, *scans, manifest=manifest), signed))
+    (signed,) = store_bundles(registry, bundle_of(OURS, manifest), manifest=manifest)
+    listed = json.loads(
+        referrers_index(*store_bundles(registry, *scans, manifest=manifest), signed)
+    )
     for entry in listed["manifests"]:
         about = SIGNED if entry["digest"] == digest(signed) else SCANNED
         entry["annotations"] = {"dev.sigstore.bundle.predicateType": about}
     put_list(registry, manifest, json.dumps(listed).encode())
-    assert is_ours(manifest, signatures(registry.host, manifest))
+    assert is_signed_by_our_key(manifest, signatures(registry.host, manifest))
     assert not [path for path in registry.asked if digest(scans[0]) in path]
 
 
@@ -149,9 +151,9 @@ def test_malformed_bundle_does_not_hide_a_valid_signature(
 ) -> None:
     """Anyone may attach anything to an image (IMAGE-035)."""
     manifest = registry.push("app", "v1", WASM)
-    holders = hold(registry, bundle, bundle_of(OURS, manifest), manifest=manifest)
-    put_list(registry, manifest, list_of(b"what is not there", *holders))
-    assert is_ours(manifest, signatures(registry.host, manifest))
+    holders = store_bundles(registry, bundle, bundle_of(OURS, manifest), manifest=manifest)
+    put_list(registry, manifest, referrers_index(b"what is not there", *holders))
+    assert is_signed_by_our_key(manifest, signatures(registry.host, manifest))
 
 
 def test_signature_copied_from_another_image_is_rejected(registry: FakeRegistry) -> None:
@@ -159,9 +161,9 @@ def test_signature_copied_from_another_image_is_rejected(registry: FakeRegistry)
     manifest = registry.push("app", "v1", WASM)
     ours, other = (json.loads(bundle_of(OURS, name)) for name in (manifest, "1" * 64))
     ours["dsseEnvelope"]["signatures"] = other["dsseEnvelope"]["signatures"]
-    holders = hold(registry, json.dumps(ours).encode(), manifest=manifest)
-    put_list(registry, manifest, list_of(*holders))
-    assert not is_ours(manifest, signatures(registry.host, manifest))
+    holders = store_bundles(registry, json.dumps(ours).encode(), manifest=manifest)
+    put_list(registry, manifest, referrers_index(*holders))
+    assert not is_signed_by_our_key(manifest, signatures(registry.host, manifest))
 
 
 @pytest.mark.parametrize("status", [200, 400, 401, 403, 405])
@@ -175,9 +177,9 @@ def test_failed_referrers_request_falls_back_to_the_tag(
         b"<html>a page for people</html>",
     )
     assert signatures(registry.host, manifest) == ()
-    holders = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
-    registry.answers[f"/v2/app/manifests/sha256-{manifest}"] = (200, list_of(*holders))
-    assert is_ours(manifest, signatures(registry.host, manifest))
+    holders = store_bundles(registry, bundle_of(OURS, manifest), manifest=manifest)
+    registry.answers[f"/v2/app/manifests/sha256-{manifest}"] = (200, referrers_index(*holders))
+    assert is_signed_by_our_key(manifest, signatures(registry.host, manifest))
 
 
 def test_busy_registry_raises_instead_of_returning_no_signatures(registry: FakeRegistry) -> None:

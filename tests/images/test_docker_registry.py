@@ -26,12 +26,12 @@ from roost.images.signature import Signature
 from .real_registry import (
     HTPASSWD,
     PASSWORD,
-    Authority,
+    CertificateAuthority,
+    FaultyRelay,
     TokenServer,
-    Wire,
     docker_registry,
     login_file,
-    make_authority,
+    make_ca,
 )
 
 pytestmark = pytest.mark.system
@@ -49,9 +49,9 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def authority(folder: Path) -> Authority:
+def authority(folder: Path) -> CertificateAuthority:
     """Return an authority that nobody else trusts."""
-    return make_authority(folder / "authority")
+    return make_ca(folder / "authority")
 
 
 @pytest.fixture(scope="module")
@@ -62,7 +62,7 @@ def open_host(folder: Path) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def locked_host(folder: Path, authority: Authority) -> Iterator[str]:
+def locked_host(folder: Path, authority: CertificateAuthority) -> Iterator[str]:
     """Run a registry with a private authority's certificate and a password (basic)."""
     (folder / "htpasswd").write_text(HTPASSWD)
     auth = f"auth:\n  htpasswd: {{realm: here, path: {folder}/htpasswd}}\n"
@@ -71,7 +71,7 @@ def locked_host(folder: Path, authority: Authority) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def tokens(authority: Authority) -> Iterator[TokenServer]:
+def tokens(authority: CertificateAuthority) -> Iterator[TokenServer]:
     """Run a server of tokens."""
     server = TokenServer(authority)
     yield server
@@ -162,7 +162,7 @@ def test_interrupted_download_resumes_with_range_requests(
     pushed: ImageReference, tmp_path: Path
 ) -> None:
     """IMAGE-012."""
-    line = Wire(pushed.host, [200_000, 300_000, 100_000])
+    line = FaultyRelay(pushed.host, [200_000, 300_000, 100_000])
     try:
         access = RegistryOptions(TIMEOUT_S, pause=lambda _s: None)
         assert pull(access, at(pushed, line.address), tmp_path / "found") == WASM
@@ -186,7 +186,7 @@ def test_stalled_download_stops_at_the_deadline_and_can_resume(
     def pause(_seconds: float) -> None:
         late[0] += TASK_S
 
-    line = Wire(pushed.host, [200_000] * 9, silent=True)
+    line = FaultyRelay(pushed.host, [200_000] * 9, silent=True)
     try:
         access = RegistryOptions(SILENCE_S, pause=pause).within(TASK_S)
         with pytest.raises(ImageUnavailableError, match="deadline passed"):
@@ -200,7 +200,7 @@ def test_stalled_download_stops_at_the_deadline_and_can_resume(
 
 
 def test_private_registry_requires_trusted_ca_and_correct_password(
-    locked_host: str, authority: Authority, tmp_path: Path
+    locked_host: str, authority: CertificateAuthority, tmp_path: Path
 ) -> None:
     """IMAGE-011, IMAGE-015."""
     access = RegistryOptions(TIMEOUT_S, ca_file=authority.ca)

@@ -69,7 +69,7 @@ class Site:
             "outputs": [{"file": "stdout", "topic": f"printed/{task}"}],
         }  # fmt: skip
         order = ("tasks/launch", json.dumps(body).encode())
-        self.client.insist(order, f"tasks/{task}/state", lambda _: True)
+        self.client.send_until_answered(order, f"tasks/{task}/state", lambda _: True)
 
     def end(self, task: str) -> Any:
         """Wait for a task's final state."""
@@ -174,6 +174,6 @@ def test_device_without_registry_access_runs_only_signed_images_via_broker(
     assert state["state"] == "succeeded", state
     assert site.printed("t5") == b"signed and far"
     sha256 = hashlib.sha256(program("signed and far")).hexdigest()
-    assert site.client.heard(f"blobs/manager/{sha256}/manifest")
-    assert site.client.heard(f"blobs/manager/{other.digest}/signatures")
+    assert site.client.has_received(f"blobs/manager/{sha256}/manifest")
+    assert site.client.has_received(f"blobs/manager/{other.digest}/signatures")
     assert (folder / "far/images" / f"{sha256}.wasm").exists()

@@ -8,7 +8,16 @@ from roost.images.registry_options import RegistryOptions
 
 from tests.support.registry import FakeRegistry
 
-from .test_cosign3 import OURS, WASM, bundle_of, hold, is_ours, list_of, put_list, signatures
+from .test_cosign3 import (
+    OURS,
+    WASM,
+    bundle_of,
+    is_signed_by_our_key,
+    put_list,
+    referrers_index,
+    signatures,
+    store_bundles,
+)
 
 LIST = f"/v2/app/tags/list?n={MAX_TAGS}"
 
@@ -46,9 +55,9 @@ def test_endless_pagination_stops_at_the_tag_or_page_limit(registry: FakeRegistr
 def test_signature_on_a_later_page_is_found(registry: FakeRegistry) -> None:
     """IMAGE-035."""
     manifest = registry.push("app", "v1", WASM)
-    (holder,) = hold(registry, bundle_of(OURS, manifest), manifest=manifest)
-    put_list(registry, manifest, list_of())
+    (holder,) = store_bundles(registry, bundle_of(OURS, manifest), manifest=manifest)
+    put_list(registry, manifest, referrers_index())
     first = f"/v2/app/referrers/sha256:{manifest}"
     registry.next[first] = f'<{first}?page=2>; rel="next"'
-    registry.answers[f"{first}?page=2"] = (200, list_of(holder))
-    assert is_ours(manifest, signatures(registry.host, manifest))
+    registry.answers[f"{first}?page=2"] = (200, referrers_index(holder))
+    assert is_signed_by_our_key(manifest, signatures(registry.host, manifest))

@@ -30,7 +30,7 @@ TOKEN = "T" * 22
 
 
 class Operator:
-    """A client with all rights, which hears everything."""
+    """A client with all permissions that subscribes to every topic."""
 
     def __init__(self, url: str) -> None:
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
@@ -52,7 +52,7 @@ class Operator:
         assert done.get(timeout=DEADLINE_S) is None
 
     def catch_up(self) -> None:
-        """Forget what came so far: what is waited for next was published after this."""
+        """Discard the messages published so far, so that later waits see only new ones."""
         self.publish("tests/here", mark := secrets.token_bytes(8))
         while self.wait_bytes("tests/here") != mark:
             pass
@@ -82,7 +82,7 @@ class Operator:
                     came[received.topic] = said
         return came
 
-    def hear_until(self, topic: str) -> dict[str, list[bytes]]:
+    def collect_until(self, topic: str) -> dict[str, list[bytes]]:
         """Return all payloads by their topics, up to the first one on this topic."""
         heard, ends = dict[str, list[bytes]](), time.monotonic() + DEADLINE_S
         while topic not in heard:
@@ -109,12 +109,12 @@ class Bridge:
 
     @property
     def url(self) -> str:
-        """Where phones find it."""
+        """The URL that phones connect to."""
         found: str = self.card["url"]
         return found
 
-    def end(self, number: int = signal.SIGTERM) -> int:
-        """End it and return its exit code."""
+    def stop(self, number: int = signal.SIGTERM) -> int:
+        """Stop the process and return its exit code."""
         self.process.send_signal(number)
         return self.process.wait(DEADLINE_S)
 

@@ -26,7 +26,7 @@ from roost.ios_bridge.settings import BridgeSettings
 from roost.protocol.phone.messages import InvitePhone
 
 from .websocket import DEADLINE_S, WebSocketClient
-from .world import World, told, world
+from .world import World, phone_status, world
 
 TOKEN = "A" * 22
 CONTENT = random.Random(1).randbytes(10_000)
@@ -34,7 +34,7 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 LIMIT = 50_000
 
 
-class House:
+class BridgeHarness:
     """A bridge without a broker: core, HTTP side, folders."""
 
     def __init__(
@@ -69,7 +69,7 @@ class House:
             self.cache.add(path)
 
     def post(self, event: Any) -> None:
-        """Let an event happen, and its answer come back."""
+        """Handle an event and deliver its response."""
         if self.silent:
             return
         for effect in self.world.do(event).effects:
@@ -91,9 +91,9 @@ class House:
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[House]:
+def house(tmp_path: Path) -> Iterator[BridgeHarness]:
     """Return a bridge without a broker."""
-    made = House(tmp_path)
+    made = BridgeHarness(tmp_path)
     made.server.start()
     with made.http:
         yield made
@@ -101,13 +101,13 @@ def house(tmp_path: Path) -> Iterator[House]:
 
 
 @pytest.fixture
-def phone(house: House) -> tuple[str, str]:
+def phone(house: BridgeHarness) -> tuple[str, str]:
     """Return the credentials of a paired phone."""
     return house.pair()
 
 
 def test_pairing_token_is_single_use_and_secrets_are_not_stored(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-050, PHONE-051."""
     again = house.http.post("/pair", json={"token": TOKEN})
@@ -120,7 +120,7 @@ def test_pairing_token_is_single_use_and_secrets_are_not_stored(
 
 
 def test_unpairing_requires_the_password_and_revokes_access(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-054."""
     assert house.http.delete("/pair", auth=(phone[0], "x" * 22)).status_code == 401
@@ -133,7 +133,7 @@ def test_unpairing_requires_the_password_and_revokes_access(
     ("body", "status"), [(b"hello", 400), (b'{"token": "short"}', 400), (b"x" * 70_000, 413)]
 )
 def test_malformed_or_oversized_pairing_request_is_rejected(
-    house: House, body: bytes, status: int
+    house: BridgeHarness, body: bytes, status: int
 ) -> None:
     """PHONE-040, PHONE-051."""
     reply = house.http.post("/pair", content=body)
@@ -143,7 +143,7 @@ def test_malformed_or_oversized_pairing_request_is_rejected(
 
 @pytest.mark.parametrize("path", ["/images/", "/models/"])
 def test_download_by_digest_supports_ranges_and_etags(
-    house: House, phone: tuple[str, str], path: str
+    house: BridgeHarness, phone: tuple[str, str], path: str
 ) -> None:
     """PHONE-041."""
     whole = house.http.get(path + SHA, auth=phone)
@@ -166,7 +166,7 @@ def test_download_by_digest_supports_ranges_and_etags(
 
 @pytest.mark.parametrize("name", ["0" * 64, "..%2fstate.sqlite", "x"])
 def test_file_outside_the_cache_returns_404(
-    house: House, phone: tuple[str, str], name: str
+    house: BridgeHarness, phone: tuple[str, str], name: str
 ) -> None:
     """PHONE-041."""
     reply = house.http.get(f"/images/{name}", auth=phone)
@@ -182,7 +182,7 @@ def test_file_outside_the_cache_returns_404(
      {"authorization": "Bearer cGhvbmU6eA=="}, {"authorization": "Basic cGhvbmU6eA=="}],
 )  # fmt: skip
 def test_missing_or_wrong_credentials_return_401(
-    house: House, phone: tuple[str, str], method: str, path: str, headers: dict[str, str]
+    house: BridgeHarness, phone: tuple[str, str], method: str, path: str, headers: dict[str, str]
 ) -> None:
     """PHONE-050."""
     assert phone[0] == "phone"
@@ -192,7 +192,7 @@ def test_missing_or_wrong_credentials_return_401(
 
 
 def test_posted_sensor_reading_is_validated_and_stored(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-024, PHONE-026."""
     reply = house.http.post("/status", auth=phone, json={"battery": 77, "on_power": True})
@@ -203,10 +203,10 @@ def test_posted_sensor_reading_is_validated_and_stored(
 
 
 def test_upload_accepts_only_requested_outputs_within_the_size_limit(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-042."""
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     for content in (b"one", b"two"):
         reply = house.http.put("/updates/r:t/1/f", auth=phone, content=content)
@@ -221,16 +221,18 @@ def test_upload_accepts_only_requested_outputs_within_the_size_limit(
     assert (house.handed_in.attempt("phone", "r:t", 1) / "f").read_bytes() == b"two"
     assert [path.name for path in house.handed_in.folder.iterdir()] == ["phone"]
     assert house.reported.wait(DEADLINE_S)  # it is told after the answer
-    (report,) = [each for each in house.world.said("/report") if each["status"] == "failed"]
+    (report,) = [
+        each for each in house.world.take_published("/report") if each["status"] == "failed"
+    ]
     assert report["reason"] == "output_too_large"
     assert "ROOST_OUTPUT_MAX_MB" in report["message"]
 
 
 def test_upload_is_discarded_if_the_phone_is_revoked_midway(
-    house: House, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+    house: BridgeHarness, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The phone's tasks are gone, so nothing would remove the file later (PHONE-053)."""
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     entered, answer = threading.Event(), house.questions.answer
 
@@ -251,15 +253,19 @@ def test_upload_is_discarded_if_the_phone_is_revoked_midway(
     assert list(house.handed_in.folder.iterdir()) == []
 
 
-def test_upload_of_twice_the_limit_returns_413(house: House, phone: tuple[str, str]) -> None:
+def test_upload_of_twice_the_limit_returns_413(
+    house: BridgeHarness, phone: tuple[str, str]
+) -> None:
     """The bridge drains part of the body so that the client can read the response (PHONE-046)."""
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     large = house.http.put("/updates/r:t/1/f", auth=phone, content=b"x" * (2 * LIMIT))
     assert large.status_code == 413
 
 
-def test_unresponsive_core_returns_503(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unresponsive_core_returns_503(
+    house: BridgeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """PHONE-040."""
     monkeypatch.setattr(asking, "TIMEOUT_S", 0.01)
     house.silent = True
@@ -282,7 +288,7 @@ def connect(device: bytes, password: bytes) -> bytes:
     ("frame", "code"), [(connect(b"phone", b"wrong"), 1008), (b"\xc0\x00", 1008), ("text", 1008)]
 )
 def test_websocket_closes_on_wrong_password_or_invalid_first_frame(
-    house: House, phone: tuple[str, str], frame: bytes | str, code: int
+    house: BridgeHarness, phone: tuple[str, str], frame: bytes | str, code: int
 ) -> None:
     """PHONE-055."""
     assert phone[0] == "phone"
@@ -292,7 +298,7 @@ def test_websocket_closes_on_wrong_password_or_invalid_first_frame(
         assert socket.code == code
 
 
-def test_oversized_frame_before_authentication_closes_the_websocket(house: House) -> None:
+def test_oversized_frame_before_authentication_closes_the_websocket(house: BridgeHarness) -> None:
     """PHONE-055."""
     with WebSocketClient(house.port) as socket:
         socket.send(bytes(2 * MAX_PACKET + 1))
@@ -301,7 +307,7 @@ def test_oversized_frame_before_authentication_closes_the_websocket(house: House
 
 
 def test_password_is_checked_before_packets_that_follow_connect(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-055."""
     too_long = b"\x30\xff\xff\xff\x7f"
@@ -312,7 +318,7 @@ def test_password_is_checked_before_packets_that_follow_connect(
 
 
 def test_phone_revoked_while_connecting_is_disconnected(
-    house: House, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+    house: BridgeHarness, phone: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PHONE-055."""
     answer = house.questions.answer
@@ -330,14 +336,14 @@ def test_phone_revoked_while_connecting_is_disconnected(
         assert socket.receive() is None
 
 
-def test_websocket_without_the_mqtt_subprotocol_returns_403(house: House) -> None:
+def test_websocket_without_the_mqtt_subprotocol_returns_403(house: BridgeHarness) -> None:
     """PHONE-055."""
     with WebSocketClient(house.port, protocol="chat") as socket:
         assert (socket.accepted, socket.status) == (False, 403)
 
 
 def test_websocket_closes_with_1001_when_the_broker_is_unreachable(
-    house: House, phone: tuple[str, str]
+    house: BridgeHarness, phone: tuple[str, str]
 ) -> None:
     """PHONE-055."""
     with WebSocketClient(house.port) as socket:
@@ -346,7 +352,7 @@ def test_websocket_closes_with_1001_when_the_broker_is_unreachable(
         assert socket.code == 1001
 
 
-def test_error_response_has_code_name_and_suggested_fix(house: House) -> None:
+def test_error_response_has_code_name_and_suggested_fix(house: BridgeHarness) -> None:
     """PHONE-040, WIRE-021."""
     reply = house.http.post("/pair", json={"token": "B" * 22})
     assert json.loads(reply.content) == {

@@ -23,8 +23,8 @@ from roost.ios_bridge.simulator.client import (
 )
 from roost.protocol.phone.messages import InvitePhone, PhoneFile
 
-from .test_http_api import House
-from .world import told
+from .test_http_api import BridgeHarness
+from .world import phone_status
 
 VECTORS = json.loads(
     (Path(__file__).parents[2] / "specs" / "vectors" / "phone" / "http.json").read_text()
@@ -49,7 +49,7 @@ def test_bridge_responses_match_the_vectors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PHONE-002, PHONE-040."""
-    house = House(tmp_path, limit=8)
+    house = BridgeHarness(tmp_path, limit=8)
     with house.cache.temporary() as path:
         path.write_bytes(FILE)
         house.cache.add(path)
@@ -67,7 +67,7 @@ def test_bridge_responses_match_the_vectors(
             if case["means"] == "paired":
                 passwords["phone"] = reply.json()["secret"]
                 passwords["reader"] = derive_sensor_password(digest(passwords["phone"]))
-                house.world.do(told(1.0))
+                house.world.do(phone_status(1.0))
                 house.world.run_until_ready("phone", "r:t", 1.0)
             patched.undo()
     house.server.stop()

@@ -14,7 +14,7 @@ from roost.ios_bridge.invitation import build_invite
 from roost.ios_bridge.settings import BridgeSettings
 from roost.protocol.phone.messages import PhoneActivity, PhoneFeed
 
-from .test_http_api import TOKEN, House
+from .test_http_api import TOKEN, BridgeHarness
 from .websocket import WebSocketClient
 
 APP = "https://app.example"
@@ -34,22 +34,22 @@ class RetainedTopics:
 
 
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[House]:
+def house(tmp_path: Path) -> Iterator[BridgeHarness]:
     feeds = FeedReader(FileCache(tmp_path / "files", 10**6), RetainedTopics(), 1)
     api = {"feeds": feeds, "origins": (APP,), "url": "https://public.example/phone"}
-    bridge = House(tmp_path, api=api)
+    bridge = BridgeHarness(tmp_path, api=api)
     bridge.server.start()
     with bridge.http:
         yield bridge
     bridge.server.stop()
 
 
-def pair(house: House, feed: PhoneFeed | None) -> tuple[str, str]:
+def pair(house: BridgeHarness, feed: PhoneFeed | None) -> tuple[str, str]:
     house.world.do(InviteArrived(5.0, build_invite(TOKEN, "phone", 60, feed=feed)))
     return "phone", house.http.post("/pair", json={"token": TOKEN}).json()["secret"]
 
 
-def test_details_need_an_open_invitation_and_leave_it_open(house: House) -> None:
+def test_details_need_an_open_invitation_and_leave_it_open(house: BridgeHarness) -> None:
     """PHONE-067."""
 
     def read(token: str = TOKEN) -> dict[str, object]:
@@ -64,7 +64,9 @@ def test_details_need_an_open_invitation_and_leave_it_open(house: House) -> None
     assert read()["name"] == "unknown_token"
 
 
-def test_feed_reveals_only_its_entry_and_fetches_an_evicted_file_again(house: House) -> None:
+def test_feed_reveals_only_its_entry_and_fetches_an_evicted_file_again(
+    house: BridgeHarness,
+) -> None:
     """PHONE-069."""
     phone = pair(house, PhoneFeed(topic="index", path=("maps", -1)))
     download = f"/models/{ENTRY['sha256']}"
@@ -80,7 +82,7 @@ def test_feed_reveals_only_its_entry_and_fetches_an_evicted_file_again(house: Ho
     ("key", "answers"), [("open", [True, False]), ("missing", [None, None]), (None, [None, None])]
 )
 def test_activity_reveals_only_whether_a_name_is_listed(
-    house: House, key: str | None, answers: list[bool | None]
+    house: BridgeHarness, key: str | None, answers: list[bool | None]
 ) -> None:
     """PHONE-069."""
     activity = key and PhoneActivity(topic="index", key=key)
@@ -102,11 +104,13 @@ def test_activity_reveals_only_whether_a_name_is_listed(
         (PhoneFeed(topic="absent", path=()), 503),
     ],
 )
-def test_feed_without_a_usable_entry(house: House, feed: PhoneFeed | None, status: int) -> None:
+def test_feed_without_a_usable_entry(
+    house: BridgeHarness, feed: PhoneFeed | None, status: int
+) -> None:
     assert house.http.post("/feed", auth=pair(house, feed)).status_code == status
 
 
-def test_only_own_and_allowed_origins_are_served(house: House) -> None:
+def test_only_own_and_allowed_origins_are_served(house: BridgeHarness) -> None:
     """PHONE-070."""
     for origin in (APP, "http://bridge", "https://public.example:443"):
         with WebSocketClient(house.port, origin=origin) as client:

@@ -14,7 +14,7 @@ from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason
 
-from .world import IMAGE, World, notes, reported, start, stop, told, world
+from .world import IMAGE, World, notes, phone_report, phone_status, start, stop, world
 
 RUNNING, PROGRESS = PhoneReportStatus.RUNNING, PhoneReportStatus.PROGRESS
 PAUSED, SUCCEEDED, FAILED = (
@@ -26,7 +26,7 @@ REPORT = "/report"
 def awake() -> World:
     """Return a bridge with one phone that is awake and on its charger."""
     made = world("phone")
-    made.do(told(1.0))
+    made.do(phone_status(1.0))
     made.published.clear()
     return made
 
@@ -44,8 +44,8 @@ def in_phase(phase: Phase) -> World:
     made.do(start("t"))
     steps = [
         (Phase.READY, TaskFilesPrepared(2.0, "t", 1, IMAGE, (), device="phone")),
-        (Phase.RUNNING, reported("t", RUNNING)),
-        (Phase.SENDING, reported("t", SUCCEEDED)),
+        (Phase.RUNNING, phone_report("t", RUNNING)),
+        (Phase.SENDING, phone_report("t", SUCCEEDED)),
         (Phase.ENDED, OutputsSent(4.0, "t", 1, device="phone")),
         (Phase.RECORDED, stop("t", reason=StopReason.RECORDED)),
     ]
@@ -69,21 +69,21 @@ def test_successful_task_passes_through_all_phases_and_is_discarded() -> None:
     made = awake()
     decision = made.do(start("t"))
     assert kinds(decision, Prepare) != []
-    assert [each["status"] for each in made.said(REPORT)] == ["accepted"]
+    assert [each["status"] for each in made.take_published(REPORT)] == ["accepted"]
     made.do(TaskFilesPrepared(2.0, "t", 1, IMAGE, (), device="phone"))
-    order = made.order("phone")
+    order = made.last_request("phone")
     assert order["task"]["task_id"] == "t"
     assert order["task"]["outputs"] == ["f"]
     assert order["task"]["remaining_s"] == 59.0
-    made.do(reported("t", RUNNING))
-    made.do(reported("t", PROGRESS, progress={"step": 1}))
-    assert [each["status"] for each in made.said(REPORT)] == ["running", "progress"]
-    decision = made.do(reported("t", SUCCEEDED, exit_code=0, usage={"wall_s": 1.5}))
+    made.do(phone_report("t", RUNNING))
+    made.do(phone_report("t", PROGRESS, progress={"step": 1}))
+    assert [each["status"] for each in made.take_published(REPORT)] == ["running", "progress"]
+    decision = made.do(phone_report("t", SUCCEEDED, exit_code=0, usage={"wall_s": 1.5}))
     assert kinds(decision, SendOutputs) != []
-    assert "task" not in made.order("phone")
-    assert made.said(REPORT) == []
+    assert "task" not in made.last_request("phone")
+    assert made.take_published(REPORT) == []
     made.do(OutputsSent(4.0, "t", 1, device="phone"))
-    (report,) = made.said(REPORT)
+    (report,) = made.take_published(REPORT)
     assert (report["status"], report["exit_code"]) == ("succeeded", 0)
     assert report["usage"] == {"wall_s": 1.5}
     made.do(stop("t", reason=StopReason.RECORDED))
@@ -96,8 +96,8 @@ def test_successful_task_passes_through_all_phases_and_is_discarded() -> None:
 def test_guest_failure_is_forwarded_to_the_manager() -> None:
     """PHONE-032."""
     made = in_phase(Phase.RUNNING)
-    made.do(reported("t", FAILED, message="boom", stderr_tail="why", exit_code=3))
-    (report,) = made.said(REPORT)
+    made.do(phone_report("t", FAILED, message="boom", stderr_tail="why", exit_code=3))
+    (report,) = made.take_published(REPORT)
     assert (report["reason"], report["message"]) == ("trap", "boom")
     assert (report["stderr_tail"], report["exit_code"]) == ("why", 3)
 
@@ -107,18 +107,18 @@ def test_preparation_failure_fails_the_task_without_contacting_the_phone() -> No
     made = in_phase(Phase.PREPARING)
     why = AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "not there")
     made.do(PreparationFailed(2.0, "t", 1, why, device="phone"))
-    (report,) = made.said(REPORT)
+    (report,) = made.take_published(REPORT)
     assert report["reason"] == "image_unavailable"
-    assert made.said("/order") == []
+    assert made.take_published("/order") == []
 
 
 def test_pause_is_reported_as_progress_and_the_task_stays_running() -> None:
     """PHONE-033."""
     made = in_phase(Phase.RUNNING)
-    made.do(reported("t", PAUSED, pause="low_battery"))
-    assert made.said(REPORT)[-1]["progress"] == {"paused": "low_battery"}
-    made.do(reported("t", PAUSED))
-    assert made.said(REPORT)[-1]["progress"] == {"paused": "unknown"}
+    made.do(phone_report("t", PAUSED, pause="low_battery"))
+    assert made.take_published(REPORT)[-1]["progress"] == {"paused": "low_battery"}
+    made.do(phone_report("t", PAUSED))
+    assert made.take_published(REPORT)[-1]["progress"] == {"paused": "unknown"}
     assert made.phase("phone", "t") is Phase.RUNNING
 
 
@@ -129,12 +129,12 @@ def test_newer_attempt_replaces_the_old_and_stale_events_are_ignored() -> None:
     assert kinds(decision, Discard) == [Discard("t", 2, device="phone")]
     assert made.phase("phone", "t") is Phase.PREPARING
     made.published.clear()
-    for late in (reported("t", SUCCEEDED), stop("t"), start("t"),
+    for late in (phone_report("t", SUCCEEDED), stop("t"), start("t"),
                  OutputsSent(4.0, "t", 1, device="phone")):  # fmt: skip
         before = made.get(TASK, "phone/t")
         assert ("event.ignored", "stale") in notes(made.do(late))
         assert made.get(TASK, "phone/t") == before
-    assert made.said(REPORT) == []
+    assert made.take_published(REPORT) == []
 
 
 def test_start_arriving_after_its_stop_is_ignored() -> None:
@@ -155,7 +155,7 @@ def test_stop_terminates_the_attempt_in_every_phase(phase: Phase) -> None:
     made.do(stop("t"))
     assert made.phase("phone", "t") is Phase.STOPPED
     if phase in (Phase.READY, Phase.RUNNING):
-        assert "task" not in made.order("phone")
+        assert "task" not in made.last_request("phone")
 
 
 @pytest.mark.parametrize("phase", [each for each in Phase if each is not Phase.STOPPED])
@@ -169,7 +169,7 @@ def test_duplicate_start_reports_the_current_status(phase: Phase) -> None:
         Phase.RUNNING: "running", Phase.SENDING: "running", Phase.ENDED: "succeeded",
         Phase.RECORDED: "succeeded",
     }  # fmt: skip
-    assert [each["status"] for each in made.said(REPORT)] == [answers[phase]]
+    assert [each["status"] for each in made.take_published(REPORT)] == [answers[phase]]
     assert made.phase("phone", "t") is phase
 
 
@@ -190,7 +190,7 @@ def test_missing_output_is_requested_from_the_phone_again() -> None:
     made = in_phase(Phase.SENDING)
     made.do(OutputsMissing(4.0, "t", 1, device="phone"))
     assert made.phase("phone", "t") is Phase.RUNNING
-    assert made.order("phone")["task"]["task_id"] == "t"
+    assert made.last_request("phone")["task"]["task_id"] == "t"
 
 
 def test_final_report_is_resent_with_backoff_and_on_reconnect() -> None:
@@ -198,12 +198,12 @@ def test_final_report_is_resent_with_backoff_and_on_reconnect() -> None:
     made = in_phase(Phase.ENDED)
     decision = made.do(TimerFired(6.0, "retry/phone/t"))
     assert SetTimer("retry/phone/t", 10.0) in decision.effects
-    assert [each["status"] for each in made.said(REPORT)] == ["succeeded"]
+    assert [each["status"] for each in made.take_published(REPORT)] == ["succeeded"]
     made.do(Disconnected(7.0))
     made.do(TimerFired(10.0, "retry/phone/t"))
-    assert made.said(REPORT) == []
+    assert made.take_published(REPORT) == []
     made.do(Connected(11.0, 2))
-    assert [each["status"] for each in made.said(REPORT)] == ["succeeded"]
+    assert [each["status"] for each in made.take_published(REPORT)] == ["succeeded"]
 
 
 def test_events_for_an_unknown_task_are_ignored() -> None:
@@ -219,6 +219,6 @@ def test_reports_and_presence_carry_the_bridge_boot_id() -> None:
     """PHONE-036."""
     made = awake()
     made.do(start("t"))
-    assert made.said(REPORT)[0]["boot_id"] == "boot"
-    assert made.said("/presence")[-1]["boot_id"] == "boot"
+    assert made.take_published(REPORT)[0]["boot_id"] == "boot"
+    assert made.take_published("/presence")[-1]["boot_id"] == "boot"
     assert not [each for each in made.published if isinstance(each, Publish) and each.durable]

@@ -16,7 +16,7 @@ from roost.ios_bridge.adapters import mqtt_proxy
 from roost.ios_bridge.core.packet_filter import Packet, PacketFilter
 from roost.site.certificates import create_ca, issue_certificate
 
-from .test_http_api import House, connect
+from .test_http_api import BridgeHarness, connect
 from .websocket import DEADLINE_S, WebSocketClient
 
 NAME = "attic"
@@ -75,7 +75,7 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
     made.close()
 
 
-def code_of(house: House) -> int | None:
+def code_of(house: BridgeHarness) -> int | None:
     """Connect a phone until its connection ends, and return why it did."""
     house.server.start()
     try:
@@ -93,7 +93,7 @@ def code_of(house: House) -> int | None:
 def test_proxy_connects_to_the_discovered_broker(broker: Broker, tmp_path: Path, url: str) -> None:
     """The certificate is checked against the site name, not the address (PHONE-056)."""
     where: Any = {"broker": url, "site": NAME, "ca_file": broker.ca_file}
-    assert code_of(House(tmp_path, found=lambda: broker.place, **where)) == 1001
+    assert code_of(BridgeHarness(tmp_path, found=lambda: broker.place, **where)) == 1001
     packet = broker.came.get(timeout=DEADLINE_S)
     assert packet[0] == 0x10
     assert b"ios:phone" in packet
@@ -107,13 +107,13 @@ def test_broker_with_wrong_name_ca_or_expired_certificate_gets_no_data(
 ) -> None:
     """PHONE-056."""
     where: Any = {"broker": "auto", "site": NAME, "ca_file": broker.ca_file, **wrong}
-    assert code_of(House(tmp_path, found=lambda: broker.place, **where)) == 1001
+    assert code_of(BridgeHarness(tmp_path, found=lambda: broker.place, **where)) == 1001
     assert broker.came.get(timeout=DEADLINE_S) == b""
 
 
 def test_websocket_closes_with_1001_before_the_broker_is_discovered(tmp_path: Path) -> None:
     """PHONE-055, PHONE-056."""
-    assert code_of(House(tmp_path, broker="auto", site=NAME)) == 1001
+    assert code_of(BridgeHarness(tmp_path, broker="auto", site=NAME)) == 1001
 
 
 def test_forbidden_publish_is_logged_and_closes_with_a_reason(
@@ -124,7 +124,7 @@ def test_forbidden_publish_is_logged_and_closes_with_a_reason(
     monkeypatch.setattr(mqtt_proxy, "get_logger", lambda: Log(logged))
     with create_server(("127.0.0.1", 0)) as broker:
         broker.settimeout(DEADLINE_S)
-        house = House(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
+        house = BridgeHarness(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
         house.server.start()
         try:
             device, secret = house.pair()
@@ -146,7 +146,7 @@ def test_replaced_connection_receives_session_taken_over(tmp_path: Path) -> None
     """Otherwise the two connections would keep displacing each other (PHONE-055)."""
     with create_server(("127.0.0.1", 0)) as broker:
         broker.settimeout(DEADLINE_S)
-        house = House(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
+        house = BridgeHarness(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
         house.server.start()
         try:
             device, secret = house.pair()
@@ -181,7 +181,7 @@ def test_packet_flood_does_not_block_the_event_loop(
     monkeypatch.setattr(PacketFilter, "check", checking)
     with create_server(("127.0.0.1", 0)) as broker:
         broker.settimeout(DEADLINE_S)
-        house = House(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
+        house = BridgeHarness(tmp_path, broker=f"mqtt://127.0.0.1:{broker.getsockname()[1]}")
         house.server.start()
         try:
             device, secret = house.pair()
@@ -210,4 +210,4 @@ class Log:
 def test_missing_ca_file_fails_startup_and_names_the_setting(tmp_path: Path) -> None:
     """PHONE-056."""
     with pytest.raises(TLSConfigError, match="ROOST_CA_FILE"):
-        House(tmp_path, broker="auto", ca_file=tmp_path / "none")
+        BridgeHarness(tmp_path, broker="auto", ca_file=tmp_path / "none")

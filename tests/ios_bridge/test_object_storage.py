@@ -9,15 +9,15 @@ from roost.ios_bridge.settings import BridgeSettings
 from tests.support.memory_objects import shared_bucket
 from tests.support.seaweedfs import s3_bucket
 
-from .test_http_api import House
-from .world import told
+from .test_http_api import BridgeHarness
+from .world import phone_status
 
 __all__ = ["s3_bucket", "shared_bucket"]
 
 
 def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path, shared_bucket):
     """OBJ-003, OBJ-009."""
-    bucket, house = shared_bucket, House(tmp_path / "a")
+    bucket, house = shared_bucket, BridgeHarness(tmp_path / "a")
     files = bucket.take_over(tmp_path / "a")
 
     def commit_and_answer(effect, answer=house.questions.answer):
@@ -36,7 +36,7 @@ def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path, shared_bu
     try:
         with house.http:
             phone = house.pair()
-            house.world.do(told(1.0))
+            house.world.do(phone_status(1.0))
             house.world.run_until_ready("phone", "r:t", 1.0)
             reply = house.http.put("/updates/r:t/1/f", auth=phone, content=b"output")
     finally:

@@ -20,7 +20,7 @@ from roost.protocol.phone.messages import InvitePhone, PhoneReportStatus
 from roost.protocol.task.proplet_requests import StopReason
 from roost.wire.refusal import MALFORMED
 
-from .world import SHA, notes, reported, start, stop, told, world
+from .world import SHA, notes, phone_report, phone_status, start, stop, world
 
 TOKEN, SECRET = "b" * 64, "c" * 64
 
@@ -39,14 +39,16 @@ def test_token_is_single_use() -> None:
     """PHONE-051."""
     made = world()
     made.do(InviteArrived(0.0, invite()))
-    assert made.said("phones/state")[-1]["invites"] == [{"invite_id": "i-phone", "device": "phone"}]
+    assert made.take_published("phones/state")[-1]["invites"] == [
+        {"invite_id": "i-phone", "device": "phone"}
+    ]
     decision = made.do(PairingRequested(1.0, "q1", TOKEN, SECRET))
     assert answers(decision) == [Answer("q1", "phone")]
     assert made.get(PHONE, "phone").secret_sha256 == SECRET
     decision = made.do(PairingRequested(2.0, "q2", TOKEN, SECRET))
     assert answers(decision) == [Answer("q2", "", "unknown_token")]
     assert ("pairing.refused", "unknown_token") in notes(decision)
-    assert made.said("phones/state")[-1]["phones"][0]["presence"] == "asleep"
+    assert made.take_published("phones/state")[-1]["phones"][0]["presence"] == "asleep"
 
 
 def test_token_expires_as_requested_and_within_an_hour() -> None:
@@ -84,20 +86,25 @@ def test_rejected_invitations_are_counted_in_the_published_state() -> None:
     """PHONE-052."""
     made = world("phone")
     made.do(InviteArrived(1.0, invite()))
-    assert made.said("phones/state")[-1]["refusals"] == {"device_taken": 1}
+    assert made.take_published("phones/state")[-1]["refusals"] == {"device_taken": 1}
     for number in range(pairing.MAX_INVITES + 2):
         made.do(InviteArrived(1.0, invite(f"p{number}", f"{number:064x}")))
-    assert made.said("phones/state")[-1]["refusals"] == {"device_taken": 1, "too_many_invites": 2}
+    assert made.take_published("phones/state")[-1]["refusals"] == {
+        "device_taken": 1,
+        "too_many_invites": 2,
+    }
     made.do(DeadLettered(2.0, "topic=phones/invite: KeyError()"))
-    assert made.said("phones/state")[-1]["refusals"]["set_aside"] == 1, "WIRE-030"
+    assert made.take_published("phones/state")[-1]["refusals"]["set_aside"] == 1, "WIRE-030"
     made.do(OperatorRequestRejected(2.0, MALFORMED, "no JSON"))
-    assert made.said("phones/state")[-1]["last_refusal"].startswith("malformed (101): no JSON")
+    assert made.take_published("phones/state")[-1]["last_refusal"].startswith(
+        "malformed (101): no JSON"
+    )
 
 
 def test_password_digest_is_stored_but_never_published() -> None:
     """PHONE-050."""
     made = world("phone")
-    made.do(told(1.0))
+    made.do(phone_status(1.0))
     assert made.get(PHONE, "phone").secret_sha256 == SHA
     assert not [each for each in made.published if SHA.encode() in each.payload]
 
@@ -119,7 +126,7 @@ def test_authentication_requires_a_known_phone_and_its_password() -> None:
 def test_upload_is_authorized_only_for_outputs_of_the_active_attempt() -> None:
     """PHONE-042."""
     made = world("phone")
-    made.do(told(1.0))
+    made.do(phone_status(1.0))
     made.run_until_ready("phone", "t", 1.0)
 
     def ask(*output: object) -> str | None:
@@ -129,7 +136,7 @@ def test_upload_is_authorized_only_for_outputs_of_the_active_attempt() -> None:
     assert ask("t", 1, "f") is None
     for wrong in (("t", 2, "f"), ("t", 1, "g"), ("u", 1, "f")):
         assert ask(*wrong) == "not_wanted"
-    made.do(reported("t", PhoneReportStatus.SUCCEEDED))
+    made.do(phone_report("t", PhoneReportStatus.SUCCEEDED))
     assert ask("t", 1, "f") == "not_wanted"
     made.do(stop("t"))
     assert ask("t", 1, "f") == "not_wanted"
@@ -138,14 +145,14 @@ def test_upload_is_authorized_only_for_outputs_of_the_active_attempt() -> None:
 def test_revocation_fails_tasks_clears_topics_and_disconnects() -> None:
     """PHONE-053."""
     made = world("phone", "other")
-    made.do(told(1.0))
+    made.do(phone_status(1.0))
     made.do(start("t1"))
     made.do(start("t2"))
     made.do(stop("t2"))
     made.do(start("o", device="other"))
     made.published.clear()
     decision = made.do(RevocationRequested(6.0, "phone"))
-    (report,) = made.said("phone/tasks/t1/report")
+    (report,) = made.take_published("phone/tasks/t1/report")
     assert (report["reason"], "revoked" in report["message"]) == ("internal", True)
     cleared = {each.topic for each in made.published if each.retain and not each.payload}
     assert cleared == {f"proplets/phone/{name}" for name in ("presence", "telemetry", "keys")}
@@ -153,9 +160,9 @@ def test_revocation_fails_tasks_clears_topics_and_disconnects() -> None:
     assert list(made.all(TASK)) == ["other/o"]
     assert made.get(PHONE, "phone") is None
     assert made.get(LINK, "phone") is None
-    assert made.said("phones/state")[-1]["phones"][0]["device"] == "other"
+    assert made.take_published("phones/state")[-1]["phones"][0]["device"] == "other"
     made.do(RevocationRequested(7.0, "phone"))
-    assert made.said("phones/state")[-1]["refusals"] == {"unknown_phone": 1}
+    assert made.take_published("phones/state")[-1]["refusals"] == {"unknown_phone": 1}
 
 
 def test_revoking_an_invitation_invalidates_only_its_token() -> None:
@@ -164,7 +171,7 @@ def test_revoking_an_invitation_invalidates_only_its_token() -> None:
     made.do(InviteArrived(0.0, invite()))
     made.do(InviteArrived(0.0, invite("other", SHA)))
     made.do(RevocationRequested(1.0, "phone"))
-    state = made.said("phones/state")[-1]
+    state = made.take_published("phones/state")[-1]
     assert [each["device"] for each in state["invites"]] == ["other"]
     assert state["refusals"] == {}
     assert answers(made.do(PairingRequested(2.0, "q", TOKEN, SECRET)))[0].refusal == "unknown_token"
@@ -181,20 +188,20 @@ def test_timer_of_a_revoked_phone_is_ignored() -> None:
 def test_restart_marks_phones_asleep_and_keeps_their_tasks() -> None:
     """PHONE-036."""
     made = world("phone", "other")
-    made.do(told(1.0))
+    made.do(phone_status(1.0))
     made.run_until_ready("phone", "t", 1.0)
     made.restart(10.0)
-    assert made.said("phone/presence")[-1]["status"] == "asleep"
+    assert made.take_published("phone/presence")[-1]["status"] == "asleep"
     made.published.clear()
-    made.do(told(11.0))
-    assert made.order("phone")["task"]["task_id"] == "t"
+    made.do(phone_status(11.0))
+    assert made.last_request("phone")["task"]["task_id"] == "t"
 
 
 def test_attempts_of_a_task_on_two_phones_are_independent() -> None:
     """PHONE-034."""
     made = world("a", "b")
-    made.do(told(1.0, device="a"))
-    made.do(told(1.0, device="b"))
+    made.do(phone_status(1.0, device="a"))
+    made.do(phone_status(1.0, device="b"))
     made.do(start("t", attempt=1, device="a"))
     made.do(start("t", attempt=2, device="b"))
     made.do(stop("t", attempt=1, device="a"))
@@ -209,7 +216,7 @@ def test_task_beyond_the_per_phone_limit_fails_immediately() -> None:
     made.published.clear()
     decision = made.do(start("more"))
     assert ("start.ignored", "full") in notes(decision)
-    assert made.said("more/report")[-1]["reason"] == "internal"
+    assert made.take_published("more/report")[-1]["reason"] == "internal"
     assert made.phase("phone", "more") is None
     made.do(start("t0", attempt=2))
     assert isinstance(made.published[0], Publish)
@@ -233,12 +240,12 @@ def test_a_long_list_of_phones_batches_status_changes() -> None:
     names = [f"phone-{number}" for number in range(handle.MAX_LIVE_LIST + 1)]
     bridge = world(*names)
     for name in names:
-        bridge.do(told(device=name))
-    assert bridge.said("phones/state") == []
+        bridge.do(phone_status(device=name))
+    assert bridge.take_published("phones/state") == []
     bridge.do(Tick(2.0))
-    [state] = bridge.said("phones/state")
+    [state] = bridge.take_published("phones/state")
     assert {phone["presence"] for phone in state["phones"]} == {"awake"}
     bridge.pair("new")
-    assert len(bridge.said("phones/state")[-1]["phones"]) == len(names) + 1
+    assert len(bridge.take_published("phones/state")[-1]["phones"]) == len(names) + 1
     bridge.do(RevocationRequested(3.0, device="new"))
-    assert len(bridge.said("phones/state")[-1]["phones"]) == len(names)
+    assert len(bridge.take_published("phones/state")[-1]["phones"]) == len(names)

@@ -147,8 +147,8 @@ def outputs(tmp_path: Path, transport: MemoryTransport) -> OutputPublisher:
     return OutputPublisher(handed_in, FilePublisher(transport, handed_in.blob_lists), lambda: NOW)
 
 
-def hand_in(outputs: OutputPublisher, file: str, content: bytes, attempt: int = 1) -> None:
-    """Hand a file in as a phone does."""
+def upload_output(outputs: OutputPublisher, file: str, content: bytes, attempt: int = 1) -> None:
+    """Upload a file as a phone does."""
     with outputs.upload_store.temporary_upload_path() as path:
         path.write_bytes(content)
         outputs.upload_store.put(path, "phone", "t", attempt, file)
@@ -166,8 +166,8 @@ def test_small_outputs_are_published_verbatim(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
     """PHONE-042."""
-    hand_in(outputs, "a", b"one")
-    hand_in(outputs, "b", b"")
+    upload_output(outputs, "a", b"one")
+    upload_output(outputs, "b", b"")
     assert send(outputs, "a", "b") == OutputsSent(NOW, "t", 1, device="phone")
     assert [(each.topic, each.payload) for each in transport.sent] == [
         ("to/a", b"one"), ("to/b", b""),
@@ -186,7 +186,7 @@ def test_masked_input_is_forwarded_verbatim_to_the_sum_server(
     assert kept is not None
     assert kept.read_bytes() == plan
     assert event.sum.program.sha256 == file_sha256(PROGRAM)
-    hand_in(outputs, "n", b"masked")
+    upload_output(outputs, "n", b"masked")
     spec = TaskSpec(image=f"blob:op/{SHA}", outputs=(wanted,))
     list(outputs.send(SendOutputs("t", 1, spec, UNTIL, device="phone")))
     (sent,) = transport.sent
@@ -201,7 +201,7 @@ def test_no_output_is_published_if_any_is_missing(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
     """PHONE-042."""
-    hand_in(outputs, "a", b"one")
+    upload_output(outputs, "a", b"one")
     assert send(outputs, "a", "b") == OutputsMissing(NOW, "t", 1, device="phone")
     assert transport.sent == []
 
@@ -210,13 +210,13 @@ def test_large_output_is_published_as_a_blob_and_withdrawn_on_discard(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
     """PHONE-042, BLOB-006."""
-    hand_in(outputs, "a", b"x" * 1_100_000)
+    upload_output(outputs, "a", b"x" * 1_100_000)
     assert isinstance(send(outputs, "a"), OutputsSent)
     topics = [each.topic for each in transport.sent]
     assert topics[-1] == "to/a"
     assert all(topic.startswith("blobs/phone/") for topic in topics[:-1])
     assert {each.expiry_s for each in transport.sent[:-1]} == {10.0}
-    hand_in(outputs, "a", b"later", attempt=2)
+    upload_output(outputs, "a", b"later", attempt=2)
     transport.sent.clear()
     outputs.discard(Discard("t", 2, device="phone"))
     assert all(each.retain and not each.payload for each in transport.sent)
@@ -238,7 +238,7 @@ def test_broker_timeout_delays_outputs_and_rejection_fails_them(
     outputs: OutputPublisher, transport: MemoryTransport, problem: Exception, event: type
 ) -> None:
     """PHONE-032."""
-    hand_in(outputs, "a", b"one")
+    upload_output(outputs, "a", b"one")
     transport.problem = problem
     found = send(outputs, "a")
     assert isinstance(found, event)
@@ -250,7 +250,7 @@ def test_broker_timeout_delays_outputs_and_rejection_fails_them(
 def test_discard_removes_files_even_if_blob_withdrawal_fails(
     outputs: OutputPublisher, transport: MemoryTransport
 ) -> None:
-    hand_in(outputs, "a", b"x" * 1_100_000)
+    upload_output(outputs, "a", b"x" * 1_100_000)
     send(outputs, "a")
     transport.problem = FetchTimeoutError("away")
     outputs.discard(Discard("t", 2, device="phone"))
@@ -262,7 +262,7 @@ def test_blob_shared_by_two_attempts_stays_until_both_are_discarded(
 ) -> None:
     """BLOB-006."""
     for attempt in (1, 2):
-        hand_in(outputs, "a", b"x" * 1_100_000, attempt)
+        upload_output(outputs, "a", b"x" * 1_100_000, attempt)
         spec = TaskSpec(image=f"blob:op/{SHA}", outputs=(TaskOutput(file="a", topic="to/a"),))
         list(outputs.send(SendOutputs("t", attempt, spec, UNTIL, device="phone")))
     transport.sent.clear()
@@ -274,7 +274,7 @@ def test_blob_shared_by_two_attempts_stays_until_both_are_discarded(
 
 def test_truncated_blob_list_does_not_break_discard(outputs: OutputPublisher) -> None:
     """Regression: a partial line left by a power loss made every discard raise."""
-    hand_in(outputs, "a", b"x" * 1_100_000)
+    upload_output(outputs, "a", b"x" * 1_100_000)
     send(outputs, "a")
     listed = outputs.upload_store.blob_list("phone", "t", 1)
     listed.write_bytes(listed.read_bytes() + b'{"owner": "pho')

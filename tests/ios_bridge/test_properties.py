@@ -26,7 +26,7 @@ from roost.protocol.task.report import FailureReason
 
 from tests.support.hypothesis_settings import examples
 
-from .world import IMAGE, SPEC, World, reported, start, stop, told, world
+from .world import IMAGE, SPEC, World, phone_report, phone_status, start, stop, world
 
 DEVICES, TASKS = ("a", "b"), ("t1", "t2")
 DEVICE, TASK_ID, ATTEMPT = st.sampled_from(DEVICES), st.sampled_from(TASKS), st.integers(1, 3)
@@ -54,15 +54,15 @@ def happenings(draw: st.DrawFn) -> Happens:
         lambda at: start(task, attempt, device, at),
         lambda at: start(task, 1, device, at),
         lambda at: stop(task, attempt, device, at, reason),
-        lambda at: told(at, device, reading),
-        lambda at: told(at, device),
-        lambda at: told(at, device, order_id="boot-1"),
+        lambda at: phone_status(at, device, reading),
+        lambda at: phone_status(at, device),
+        lambda at: phone_status(at, device, order_id="boot-1"),
         lambda at: TaskFilesPrepared(at, *who, IMAGE, (), device=device),
         lambda at: TaskFilesPrepared(at, task, 1, IMAGE, (), device=device),
         lambda at: PreparationFailed(at, *who, BAD, device=device),
-        lambda at: reported(task, status, attempt, at, device),
-        lambda at: reported(task, PhoneReportStatus.RUNNING, 1, at, device),
-        lambda at: reported(task, PhoneReportStatus.SUCCEEDED, 1, at, device),
+        lambda at: phone_report(task, status, attempt, at, device),
+        lambda at: phone_report(task, PhoneReportStatus.RUNNING, 1, at, device),
+        lambda at: phone_report(task, PhoneReportStatus.SUCCEEDED, 1, at, device),
         lambda at: OutputsSent(at, task, 1, device=device),
         lambda at: OutputsSent(at, *who, refused=LARGE, device=device),
         lambda at: OutputsDelayed(at, *who, device=device),

@@ -31,15 +31,15 @@ from roost.site.certificates import create_ca
 from roost.sums.key_certificates import RENEW_AFTER_S, find_certificate_error
 
 from tests.proplet.guests import build
-from tests.sums.devices import known, plan_for
+from tests.sums.devices import cached_keys, plan_for
 from tests.sums.key_certificates import NOW, REGISTRAR, TRUST
 from tests.support.forks import start_service
 
 from .conftest import DEADLINE_S, Bridge, Operator
 from .test_simulator import paired
-from .world import IMAGE, PLAIN, SHA, World, start, told, world
+from .world import IMAGE, PLAIN, SHA, World, phone_status, start, world
 
-KEYS = PhoneKeys(**known(0)[1].model_dump(include=set(PhoneKeys.model_fields)))
+KEYS = PhoneKeys(**cached_keys(0)[1].model_dump(include=set(PhoneKeys.model_fields)))
 WANTED = PrivateSum(at_least=4, id="warm")
 SUMMED = PLAIN.model_copy(update={"outputs": (TaskOutput(file="n", topic="to", sum=WANTED),)})
 FILE = PhoneFile(name="plan", sha256=SHA, size=9)
@@ -59,7 +59,9 @@ WARM = """
 
 def with_keys(made: World, at: float, card: Card | None = None) -> World:
     """Let a phone say its keys, and the bridge vouch for them."""
-    (vouch,) = (each for each in made.do(told(at, keys=KEYS)).effects if isinstance(each, Vouch))
+    (vouch,) = (
+        each for each in made.do(phone_status(at, keys=KEYS)).effects if isinstance(each, Vouch)
+    )
     made.do(KeysCertified(at, vouch.device, vouch.keys, card))
     return made
 
@@ -67,15 +69,15 @@ def with_keys(made: World, at: float, card: Card | None = None) -> World:
 def test_phone_keys_are_published_survive_restart_and_clear_on_revocation() -> None:
     """SUM-040."""
     made = with_keys(world("phone"), 1.0)
-    (keys,) = made.said("phone/keys")
+    (keys,) = made.take_published("phone/keys")
     assert (keys["sign"], keys["leaves"]) == (KEYS.sign, True)
-    assert "sums" in made.said("phone/presence")[-1]["runtimes"]
+    assert "sums" in made.take_published("phone/presence")[-1]["runtimes"]
     made.restart(2.0)
-    assert made.said("phone/keys") == [keys]
-    assert "sums" in made.said("phone/presence")[-1]["runtimes"]
-    assert "lacks" not in made.said("phones/state")[-1]["phones"][0]
+    assert made.take_published("phone/keys") == [keys]
+    assert "sums" in made.take_published("phone/presence")[-1]["runtimes"]
+    assert "lacks" not in made.take_published("phones/state")[-1]["phones"][0]
     made.do(RevocationRequested(3.0, "phone"))
-    assert made.said("phone/keys") == [{}]
+    assert made.take_published("phone/keys") == [{}]
 
 
 def test_phone_key_certificate_is_issued_and_renewed(tmp_path: Path) -> None:
@@ -86,8 +88,8 @@ def test_phone_key_certificate_is_issued_and_renewed(tmp_path: Path) -> None:
     (event,) = vouching.certify(Vouch("phone", KEYS, TOKEN))
     assert find_certificate_error("phone", KEYS.sign, event.card, TRUST) is None
     made = with_keys(world("phone"), float(NOW), event.card)
-    assert made.said("phone/keys")[-1]["card"] == json.loads(event.card.model_dump_json())
-    later = made.do(told(NOW + 60.0, keys=KEYS)).effects
+    assert made.take_published("phone/keys")[-1]["card"] == json.loads(event.card.model_dump_json())
+    later = made.do(phone_status(NOW + 60.0, keys=KEYS)).effects
     assert not [each for each in later if isinstance(each, Vouch)]
     with_keys(made, NOW + RENEW_AFTER_S + 1.0, event.card)
 
@@ -100,7 +102,7 @@ def test_only_locally_invited_phones_are_certified(tmp_path: Path) -> None:
     for stranger in (Vouch("phone", KEYS, "b" * 64), Vouch("other", KEYS, TOKEN)):
         (event,) = vouching.certify(stranger)
         assert event.card is None
-    (vouch,) = world("phone").do(told(1.0, keys=KEYS)).effects[:1]
+    (vouch,) = world("phone").do(phone_status(1.0, keys=KEYS)).effects[:1]
     assert isinstance(vouch, Vouch)
     assert len(vouch.token_sha256) == len(TOKEN)
 
@@ -121,10 +123,10 @@ def test_phone_without_keys_loses_sum_support_and_gets_an_https_hint() -> None:
     """Safari has no keys over plain HTTP (SUM-041)."""
     made = with_keys(world("phone"), 1.0)
     made.published.clear()
-    made.do(told(2.0))
-    assert made.said("phone/keys") == [{}]
-    assert "sums" not in made.said("phone/presence")[-1]["runtimes"]
-    assert "HTTPS" in made.said("phones/state")[-1]["phones"][0]["lacks"]
+    made.do(phone_status(2.0))
+    assert made.take_published("phone/keys") == [{}]
+    assert "sums" not in made.take_published("phone/presence")[-1]["runtimes"]
+    assert "HTTPS" in made.take_published("phones/state")[-1]["phones"][0]["lacks"]
 
 
 def test_request_lists_the_sum_separately_from_outputs() -> None:
@@ -135,7 +137,7 @@ def test_request_lists_the_sum_separately_from_outputs() -> None:
     made = with_keys(world("phone"), 1.0)
     made.do(start("t", spec=SUMMED))
     made.do(TaskFilesPrepared(1.0, "t", 1, IMAGE, (), HIDDEN, device="phone"))
-    task = made.order("phone")["task"]
+    task = made.last_request("phone")["task"]
     assert task["outputs"] == []
     assert PhoneSum.model_validate(task["sum"]) == HIDDEN
 
@@ -188,7 +190,7 @@ def test_sum_over_phones_and_proplets_reveals_only_the_total(
             outputs=(TaskOutput(file="n", topic="outputs/house", sum=PrivateSum(at_least=4)),),
         )  # fmt: skip
         operator.publish("tasks/launch", request)
-        said = operator.hear_until("outputs/house")
+        said = operator.collect_until("outputs/house")
     assert said["outputs/house"] == [b"86\n"]
     for name in PHONES:
         (part,) = said[f"tasks/sums/warm/parts/{name}"]
@@ -204,24 +206,26 @@ def test_uncertified_keys_are_certified_again_once_after_a_restart() -> None:
     bridge = with_keys(world("phone"), 1.0)
     bridge.restart(2.0)
     with_keys(bridge, 3.0)
-    assert not any(isinstance(effect, Vouch) for effect in bridge.do(told(4.0, keys=KEYS)).effects)
+    assert not any(
+        isinstance(effect, Vouch) for effect in bridge.do(phone_status(4.0, keys=KEYS)).effects
+    )
 
 
 def test_keys_that_the_phone_dropped_during_certification_are_not_published() -> None:
     bridge = world("phone")
-    bridge.do(told(1.0, keys=KEYS))
-    bridge.do(told(2.0))
+    bridge.do(phone_status(1.0, keys=KEYS))
+    bridge.do(phone_status(2.0))
     bridge.do(KeysCertified(3.0, "phone", KEYS, None))
-    assert bridge.said("phone/keys") == []
+    assert bridge.take_published("phone/keys") == []
 
 
 def test_an_unmask_request_is_forwarded_only_while_the_phone_is_awake() -> None:
     bridge = with_keys(world("phone"), 1.0)
     bridge.do(UnmaskRequested(2.0, "phone", PhoneAsk(sum_id="warm")))
-    assert [request["sum_id"] for request in bridge.said("/ask")] == ["warm"]
+    assert [request["sum_id"] for request in bridge.take_published("/ask")] == ["warm"]
     bridge.do(Tick(60.0))
     bridge.do(UnmaskRequested(61.0, "phone", PhoneAsk(sum_id="warm")))
-    assert bridge.said("/ask") == []
+    assert bridge.take_published("/ask") == []
 
 
 @pytest.mark.parametrize(
@@ -231,12 +235,12 @@ def test_an_open_unmask_request_is_repeated_on_reconnection(at, is_answered, cou
     """SUM-046."""
     bridge = with_keys(world("phone"), 1.0)
     bridge.do(UnmaskRequested(2.0, "phone", PhoneAsk(sum_id="warm")))
-    assert len(bridge.said("/ask")) == 1
+    assert len(bridge.take_published("/ask")) == 1
     if is_answered:
         bridge.do(UnmaskAnswered(3.0, "phone", PhoneAnswer(sum_id="warm")))
     for expected in (count, 0):
-        bridge.do(told(at, connection_id="next"))
-        assert len(bridge.said("/ask")) == expected
+        bridge.do(phone_status(at, connection_id="next"))
+        assert len(bridge.take_published("/ask")) == expected
 
 
 @pytest.mark.parametrize(("step", "reply"), [("agreed", SumAgreed), ("opened", SumOpened)])

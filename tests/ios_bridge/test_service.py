@@ -235,7 +235,7 @@ def test_killed_bridge_resumes_its_task_after_restart(
     credentials = pair(operator, bridge, "phone-1")
     start_task(operator)
     operator.wait("proplets/phone-1/tasks/t1/report", lambda said: said["status"] == "accepted")
-    bridge.end(signal.SIGKILL)
+    bridge.stop(signal.SIGKILL)
     operator.wait("phones/bridge", lambda said: said["status"] == "offline")
     again = start_bridge()
     presence = operator.wait("proplets/phone-1/presence", lambda said: said["running"])
@@ -245,7 +245,7 @@ def test_killed_bridge_resumes_its_task_after_restart(
     assert phone.order(lambda order: "task" in order)["task"]["task_id"] == "t1"
     phone.mqtt.disconnect()
     phone.mqtt.loop_stop()
-    assert again.end() == 0
+    assert again.stop() == 0
     operator.wait("phones/bridge", lambda said: said["status"] == "offline")
 
 

@@ -227,7 +227,7 @@ def test_task_survives_a_bridge_kill_without_rerunning(
     guests.play = play
     report = start(operator)
     operator.wait(report, status("running"))
-    bridge.end(9)
+    bridge.stop(9)
     go.put(None)
     start_bridge(ROOST_PHONE_PORT=bridge.url.rpartition(":")[2])
     operator.wait(report, status("succeeded"))

@@ -10,7 +10,7 @@ from roost.ios_bridge.simulator.core.handset import step
 from roost.ios_bridge.simulator.core.hardware_model import HardwareState
 from roost.ios_bridge.simulator.core.states import Handset, PhoneProfile, Stage
 
-from .traces import EVENTS, event_of, want_of
+from .traces import EVENTS, event_of, serialize_effect
 
 VECTORS = Path(__file__).parents[2] / "specs" / "vectors" / "phone"
 CASES = json.loads((VECTORS / "traces.json").read_text())["cases"]
@@ -26,7 +26,7 @@ def test_handset_actions_match_the_trace(case: dict[str, Any]) -> None:
     handset = Handset(PhoneProfile("test 1", "b1"))
     for found in case["steps"]:
         handset, wants = step(handset, event_of(found["event"]))
-        assert [want_of(want) for want in wants] == found["wants"], found["event"]
+        assert [serialize_effect(want) for want in wants] == found["wants"], found["event"]
 
 
 def test_traces_cover_every_event_in_every_stage() -> None:

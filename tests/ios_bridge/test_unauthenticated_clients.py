@@ -22,9 +22,9 @@ from roost.site.certificates import create_ca, issue_certificate
 from starlette.applications import Starlette
 from wsproto.events import CloseConnection
 
-from .test_http_api import CONTENT, SHA, House
+from .test_http_api import CONTENT, SHA, BridgeHarness
 from .websocket import DEADLINE_S, WebSocketClient
-from .world import told, world
+from .world import phone_status, world
 
 NOW = datetime.now(UTC)
 HEAD = b"GET /index.html HTTP/1.1\r\nhost: bridge\r\n"
@@ -65,9 +65,9 @@ def outwait(monkeypatch: pytest.MonkeyPatch) -> Outwait:
 
 
 @pytest.fixture
-def house(tmp_path: Path, outwait: Outwait) -> Iterator[House]:
+def house(tmp_path: Path, outwait: Outwait) -> Iterator[BridgeHarness]:
     """Return a bridge whose time a test can let pass."""
-    made = House(tmp_path)
+    made = BridgeHarness(tmp_path)
     made.server.start()
     with made.http:
         yield made
@@ -90,7 +90,7 @@ def read_until(line: socket.socket, wanted: bytes) -> None:
         found += data
 
 
-def answer_to(house: House, *parts: bytes) -> bytes:
+def answer_to(house: BridgeHarness, *parts: bytes) -> bytes:
     """Send bytes, and return all that came until the other side ended the connection."""
     found = b""
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as stranger:
@@ -107,7 +107,7 @@ def answer_to(house: House, *parts: bytes) -> bytes:
     return found
 
 
-def let_time_pass(house: House, outwait: Outwait) -> None:
+def let_time_pass(house: BridgeHarness, outwait: Outwait) -> None:
     """Wait until the bridge has no more patience with one who says nothing."""
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as silent:
         assert outwait(silent) == b""
@@ -116,7 +116,7 @@ def let_time_pass(house: House, outwait: Outwait) -> None:
 @pytest.mark.parametrize("begin", [b"", b"GET / HT", HEAD])
 @pytest.mark.parametrize("is_second", [False, True])
 def test_incomplete_request_head_times_out(
-    house: House, outwait: Outwait, begin: bytes, *, is_second: bool
+    house: BridgeHarness, outwait: Outwait, begin: bytes, *, is_second: bool
 ) -> None:
     """PHONE-058."""
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as line:
@@ -151,14 +151,16 @@ def test_closed_tls_connection_logs_nothing(
     assert caplog.text == ""
 
 
-def test_oversized_request_head_is_rejected(house: House) -> None:
+def test_oversized_request_head_is_rejected(house: BridgeHarness) -> None:
     """PHONE-058."""
     with_header = answer_to(house, HEAD, b"x: " + b"y" * 1_000_000)
     assert b" 200 " not in with_header
     assert b" 200 " not in answer_to(house, HEAD, b"a: b\r\n" * 100_000)
 
 
-def test_stalled_pairing_body_returns_503(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_pairing_body_returns_503(
+    house: BridgeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """PHONE-040."""
     monkeypatch.setattr(phone_api, "BODY_TIMEOUT_S", 0.2)
     head = b"POST /pair HTTP/1.1\r\nhost: bridge\r\ncontent-length: 40\r\n\r\n{"
@@ -168,11 +170,11 @@ def test_stalled_pairing_body_returns_503(house: House, monkeypatch: pytest.Monk
 
 
 def test_websocket_and_slow_upload_outlive_the_header_timeout(
-    house: House, outwait: Outwait
+    house: BridgeHarness, outwait: Outwait
 ) -> None:
     """PHONE-058."""
     phone = house.pair()
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
 
     def slowly() -> Iterator[bytes]:
@@ -189,7 +191,7 @@ def test_websocket_and_slow_upload_outlive_the_header_timeout(
         assert line.code == 1008
 
 
-def test_bridge_sends_no_websocket_pings(house: House, outwait: Outwait) -> None:
+def test_bridge_sends_no_websocket_pings(house: BridgeHarness, outwait: Outwait) -> None:
     """Regression: paho answers pings with an invalid frame and was dropped every 20 s.
 
     PHONE-055.
@@ -201,10 +203,12 @@ def test_bridge_sends_no_websocket_pings(house: House, outwait: Outwait) -> None
         assert isinstance(line.next(), CloseConnection)
 
 
-def test_pipelined_upload_outlives_the_header_timeout(house: House, outwait: Outwait) -> None:
+def test_pipelined_upload_outlives_the_header_timeout(
+    house: BridgeHarness, outwait: Outwait
+) -> None:
     """PHONE-058."""
     device, secret = house.pair()
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     first = HEAD + b"\r\n" + half_an_output(device, secret)
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as line:
@@ -216,11 +220,11 @@ def test_pipelined_upload_outlives_the_header_timeout(house: House, outwait: Out
 
 
 def test_stalled_upload_returns_503_and_frees_its_slot(
-    house: House, monkeypatch: pytest.MonkeyPatch
+    house: BridgeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PHONE-046."""
     phone = house.pair()
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     with monkeypatch.context() as impatient:
         impatient.setattr(phone_api, "STALL_TIMEOUT_S", 0.2)
@@ -232,10 +236,10 @@ def test_stalled_upload_returns_503_and_frees_its_slot(
     assert house.http.put("/updates/r:t/1/f", auth=phone, content=b"ab").status_code == 204
 
 
-def test_uploads_beyond_the_concurrency_limit_return_503(house: House) -> None:
+def test_uploads_beyond_the_concurrency_limit_return_503(house: BridgeHarness) -> None:
     """PHONE-046."""
     phone = house.pair()
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     with ExitStack() as lines:
         for number in range(1, phone_api.MAX_UPLOADS + 1):
@@ -249,11 +253,11 @@ def test_uploads_beyond_the_concurrency_limit_return_503(house: House) -> None:
 
 
 def test_slow_disk_sync_does_not_block_other_requests(
-    house: House, monkeypatch: pytest.MonkeyPatch
+    house: BridgeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PHONE-059."""
     phone = house.pair()
-    house.world.do(told(1.0))
+    house.world.do(phone_status(1.0))
     house.world.run_until_ready("phone", "r:t", 1.0)
     began, answered = threading.Event(), threading.Event()
 
@@ -270,7 +274,7 @@ def test_slow_disk_sync_does_not_block_other_requests(
         assert put.result(DEADLINE_S).status_code == 204
 
 
-def await_uploads(house: House, number: int) -> bool:
+def await_uploads(house: BridgeHarness, number: int) -> bool:
     """Wait until a phone hands in so many outputs at once; each look is a request to the bridge."""
     ends = time.monotonic() + DEADLINE_S
     while house.web.uploads["phone"] != number and time.monotonic() < ends:
@@ -287,13 +291,13 @@ def await_uploads(house: House, number: int) -> bool:
     ],
 )  # fmt: skip
 def test_path_traversal_and_noncanonical_digests_return_404(
-    house: House, path: str, headers: dict[str, str]
+    house: BridgeHarness, path: str, headers: dict[str, str]
 ) -> None:
     """PHONE-041, PHONE-043."""
     assert house.http.get(path, auth=house.pair(), headers=headers).status_code == 404
 
 
-def test_range_requests_never_return_more_than_the_file(house: House) -> None:
+def test_range_requests_never_return_more_than_the_file(house: BridgeHarness) -> None:
     """PHONE-040, PHONE-041."""
     phone, found = house.pair(), {}
     many = ",".join(f"{at}-{at}" for at in range(0, 9_000, 2))
@@ -305,7 +309,9 @@ def test_range_requests_never_return_more_than_the_file(house: House) -> None:
     assert first == second == (200, len(CONTENT))
 
 
-def test_cross_origin_request_is_refused_without_cors_headers_or_cookies(house: House) -> None:
+def test_cross_origin_request_is_refused_without_cors_headers_or_cookies(
+    house: BridgeHarness,
+) -> None:
     """PHONE-040."""
     house.pair()
     foreign = {"origin": "http://elsewhere.example"}

@@ -7,14 +7,14 @@ from pathlib import Path
 
 from roost.ios_bridge.adapters.web_page import FOLDER, TYPES
 
-from tests.support.built_pages import ROOT, read, whole
+from tests.support.built_pages import ROOT, checked_page, read
 
 WEB = ROOT / "web" / "phone"
 MAX_BYTES = 1_000_000
 
 
 def test_built_page_is_complete_and_within_the_size_limit() -> None:
-    built = whole(FOLDER)
+    built = checked_page(FOLDER)
     assert 0 < sum(len(built[name]) for name in built if not name.endswith(".wasm")) < MAX_BYTES
     assert {Path(name).suffix for name in built} <= set(TYPES), "a file that is not served"
     icons = json.loads(built["manifest.webmanifest"])["icons"]

@@ -1,4 +1,4 @@
-"""The state traces of specs/vectors/phone, as events and wants of the simulated phone."""
+"""The state traces of specs/vectors/phone, as events and effects of the simulated phone."""
 
 import json
 from collections.abc import Callable, Mapping
@@ -33,7 +33,7 @@ _READ: Mapping[str, Callable[[Any], Any]] = {
 
 
 def event_of(found: Mapping[str, Any]) -> Any:
-    """Return the event that a trace tells."""
+    """Return the event that a trace step describes."""
     fields = {
         name: _READ[name](value) if name in _READ else value
         for name, value in found.items()
@@ -42,8 +42,8 @@ def event_of(found: Mapping[str, Any]) -> Any:
     return EVENTS[found["type"]](found["at_ms"] / 1000, **fields)
 
 
-def want_of(want: PhoneEffect) -> dict[str, Any]:
-    """Return a want as a trace tells it."""
+def serialize_effect(want: PhoneEffect) -> dict[str, Any]:
+    """Return an effect in the format of a trace."""
     match want:
         case Say(message):
             return {"say": type(message).__name__, "value": json.loads(message.encode())}

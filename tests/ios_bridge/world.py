@@ -51,43 +51,43 @@ class World(TaskWorld):
     published: list[Publish] = field(default_factory=list)
 
     def do(self, event: Any) -> Decision:
-        """Let an event happen and keep what it changes."""
+        """Handle an event and store the state changes."""
         decision = super().do(event)
         self.published += [each for each in decision.effects if isinstance(each, Publish)]
         return decision
 
-    def limited(self, output_max_mb: int) -> "World":
-        """Let the bridge take outputs up to this size."""
+    def with_output_limit(self, output_max_mb: int) -> "World":
+        """Set the largest output that the bridge accepts."""
         self.core = BridgeCore(CARD, output_max_mb)
         return self
 
     def restart(self, at: float) -> None:
-        """Lose what is volatile, as a killed process does, and begin again."""
-        self.forget()
+        """Restart the process, discarding volatile state."""
+        self.drop_volatile_state()
         self.do(Started(at))
         self.do(Connected(at, 1))
 
     def pair(self, device: str, at: float = 0.0) -> None:
-        """Make a phone of a device."""
+        """Pair a phone."""
         token = f"{hash(device) % 16**8:08x}" * 8
         invite = InvitePhone(invite_id=f"i-{device}", token_sha256=token, device=device)
         self.do(InviteArrived(at, invite))
         self.do(PairingRequested(at, "question", token, SHA))
 
     def phase(self, device: str, task_id: str) -> Phase | None:
-        """Return where a task stands."""
+        """Return a task's phase."""
         held: HeldForPhone | None = self.get(TASK, f"{device}/{task_id}")
         return None if held is None else held.phase
 
-    def said(self, ending: str) -> list[dict[str, Any]]:
-        """Return what was published on topics with this ending since the last look at any."""
+    def take_published(self, ending: str) -> list[dict[str, Any]]:
+        """Return the messages on topics with this suffix, and clear all recorded messages."""
         found = [each for each in self.published if each.topic.endswith(ending)]
         self.published = [each for each in self.published if each not in found]
         return [json.loads(each.payload) if each.payload else {} for each in found]
 
-    def order(self, device: str) -> dict[str, Any]:
-        """Return the last order to a phone."""
-        return self.said(f"ios/{device}/down/order")[-1]
+    def last_request(self, device: str) -> dict[str, Any]:
+        """Return the last request sent to a phone."""
+        return self.take_published(f"ios/{device}/down/order")[-1]
 
     def run_until_ready(self, device: str, task_id: str, at: float, spec: TaskSpec = SPEC) -> None:
         """Start a task and prepare it; the phone must be awake and willing."""
@@ -114,7 +114,7 @@ def start(
     spec: TaskSpec = SPEC,
     remaining_s: float = LIFE_S,
 ) -> StartRequested:
-    """Return a start order."""
+    """Return a start request."""
     return StartRequested(at, task_id, attempt, remaining_s, spec, device=device)
 
 
@@ -125,11 +125,11 @@ def stop(
     at: float = 5.0,
     reason: StopReason = StopReason.CANCELLED,
 ) -> StopRequested:
-    """Return a stop order."""
+    """Return a stop request."""
     return StopRequested(at, task_id, attempt, reason, device=device)
 
 
-def told(
+def phone_status(
     at: float = 1.0,
     device: str = "phone",
     reading: Reading = CHARGING,
@@ -137,7 +137,7 @@ def told(
     connection_id: str = "c1",
     **more: Any,
 ) -> PhoneStateReceived:
-    """Return what a phone that is awake says."""
+    """Return the status event of an awake phone."""
     state = PhoneState(
         connection_id=connection_id,
         boot_id="b1",
@@ -149,7 +149,7 @@ def told(
     return PhoneStateReceived(at, device, state)
 
 
-def reported(
+def phone_report(
     task_id: str,
     status: PhoneReportStatus,
     attempt: int = 1,
@@ -157,7 +157,7 @@ def reported(
     device: str = "phone",
     **more: Any,
 ) -> AttemptStatusReported:
-    """Return a phone's news of an attempt."""
+    """Return a phone's report on an attempt."""
     if status is PhoneReportStatus.FAILED:
         more.setdefault("reason", FailureReason.TRAP)
     report = PhoneReport(task_id=task_id, attempt=attempt, status=status, **more)

@@ -121,7 +121,7 @@ class Client:
         return found[0]
 
     def arrives(self, topic_filter: str, payload: bytes, patience_s: float) -> bool:
-        """Tell whether this comes in time; what arrived of these topics is taken away."""
+        """Return whether this message arrives in time, consuming the messages on these topics."""
 
         def look() -> bool:
             return any(
@@ -135,7 +135,7 @@ class Client:
         return there
 
     def wait_count(self, count: int) -> list[Message]:
-        """Wait until so many messages are there and take all."""
+        """Wait for a number of messages, and take them all."""
         with self._changed:
             there = self._changed.wait_for(lambda: len(self._arrived) >= count, DEADLINE_S)
             assert there, f"{len(self._arrived)} of {count}"

@@ -10,7 +10,7 @@ from roost.manager.adapters.wiring import forwarding_session
 
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
 from .client import DEADLINE_S, Client
-from .forwarding import RULES, Drops
+from .forwarding import RULES, DropRecorder
 from .world import EACH_BINDING, World, make_world
 
 
@@ -21,13 +21,13 @@ def world() -> World:
 
 
 @pytest.fixture
-def drops() -> Drops:
-    """Return what hears of drops."""
-    return Drops()
+def drops() -> DropRecorder:
+    """Return a recorder of dropped messages."""
+    return DropRecorder()
 
 
 @pytest.fixture
-def make_forwarder(broker: Mosquitto, drops: Drops) -> Iterator[Callable[..., Forwarder]]:
+def make_forwarder(broker: Mosquitto, drops: DropRecorder) -> Iterator[Callable[..., Forwarder]]:
     """Return a function that starts a forwarder; all are stopped in the end."""
     made: list[Forwarder] = []
 

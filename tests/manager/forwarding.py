@@ -1,4 +1,4 @@
-"""What the tests of forwarding share."""
+"""Shared helpers of the forwarding tests."""
 
 import threading
 
@@ -7,8 +7,8 @@ from .client import DEADLINE_S
 RULES = (("in/+/out", "all"),)
 
 
-class Drops:
-    """Hears what was dropped."""
+class DropRecorder:
+    """A recorder of dropped messages."""
 
     def __init__(self) -> None:
         self.heard: list[tuple[str, str]] = []
@@ -21,7 +21,7 @@ class Drops:
             self._changed.notify_all()
 
     def wait(self, count: int) -> list[tuple[str, str]]:
-        """Wait for so many."""
+        """Wait for a number of drops."""
         with self._changed:
             assert self._changed.wait_for(lambda: len(self.heard) >= count, DEADLINE_S)
         return self.heard

@@ -64,26 +64,26 @@ def bindings_of(*texts: str) -> Bindings:
     return check(read_binding(f"{i}.toml", text.encode()) for i, text in enumerate(texts))
 
 
-def holder(task: Task) -> str | None:
-    """Return the proplet at which a task is."""
+def assigned_proplet(task: Task) -> str | None:
+    """Return the proplet that a task is assigned to."""
     held = task.status in (TaskStatus.DISPATCHED, TaskStatus.RUNNING)
     return task.proplet if held and task.tally is None else None
 
 
 @dataclass
 class World:
-    """Plays runner and broker for one core; time stands still unless moved.
+    """A simulated runner and broker for one core, with a manually advanced clock.
 
     Attributes:
         at: The present, in epoch seconds.
         states: Entities by kind and id.
         timers: Times by key.
         retained: The broker's retained messages.
-        sent: What was published and not taken yet, oldest first; not what is told of proplets.
-        notes: What was logged.
+        sent: The published messages not yet taken, oldest first, except proplets' health.
+        notes: The log events.
         asked: The core's own effects.
-        answers: Whether the broker answers what is published, and says so where that is asked.
-        unanswered: What it has not answered yet.
+        answers: Whether the broker acknowledges publishes automatically.
+        unanswered: The publishes not yet acknowledged.
         passing: Timers that end with the process.
         inspects: Whether images must be inspected; otherwise all are known to be modules.
     """
@@ -115,7 +115,7 @@ class World:
         return self.states.get(kind, {})
 
     def handle(self, event: Any) -> None:
-        """Let the core decide, and do what it wants."""
+        """Handle an event and apply the core's decision."""
         decision = self.core.handle(event, self)
         for key, state in decision.puts.items():
             self._put(key, state)
@@ -135,7 +135,7 @@ class World:
                     self.asked.append(effect)
         self._check_places()
         if self.answers:
-            self.answer()
+            self.acknowledge()
 
     def _put(self, key: Key, state: Any) -> None:
         entities = self.states.setdefault(key[0], {})
@@ -154,8 +154,8 @@ class World:
         if effect.tell is not None:
             self.unanswered.append(effect.tell)
 
-    def answer(self, most: int | None = None) -> None:
-        """Let the broker answer the oldest of what waits for it, or all."""
+    def acknowledge(self, most: int | None = None) -> None:
+        """Acknowledge the oldest pending publishes, or all, as the broker does."""
         waiting, self.unanswered = (
             self.unanswered[:most],
             self.unanswered[len(self.unanswered[:most]) :],
@@ -178,7 +178,7 @@ class World:
     def _place(task: Task) -> str | None:
         if task.tally is not None:
             return " groups"
-        return holder(task) or task.request.proplet
+        return assigned_proplet(task) or task.request.proplet
 
     def _check_queues(self) -> None:
         """What any proplet may take is in its queue, in the order in which it came."""
@@ -199,7 +199,7 @@ class World:
         """Nothing waits for a proplet that is there and has room."""
         tasks = self.states.get("task", {}).values()
         taking = [task for task in tasks if not (task.request.is_service or task.preparing)]
-        loads = Counter(map(holder, taking))
+        loads = Counter(map(assigned_proplet, taking))
         ranked = {
             id_: rank
             for rank in ranking.occupied_ranks(self)
@@ -222,7 +222,7 @@ class World:
                 assert waits or not fits, (id_, queue.first)
 
     def receive(self, topic: str, payload: Any = b"", **more: Any) -> None:
-        """Take a message in; anything but bytes is sent as JSON."""
+        """Deliver a message. Payloads other than bytes are encoded as JSON."""
         body = payload if isinstance(payload, bytes) else json.dumps(payload).encode()
         event = decode(ReceivedMessage(topic, body, **more), self.at)
         if event is not None:
@@ -243,7 +243,7 @@ class World:
         self.at = end
 
     def restart(self) -> None:
-        """Lose what is in memory only, as a process that ends."""
+        """Restart the process, discarding volatile state."""
         for kind in self.core.volatile:
             self.states.pop(kind, None)
         for key in self.passing:
@@ -256,13 +256,13 @@ class World:
             self.load(bindings)
 
     def load(self, bindings: Bindings) -> None:
-        """Put bindings in force."""
+        """Load bindings."""
         self._bindings = bindings
         self.handle(BindingsRead(self.at, bindings))
         self.asked = [effect for effect in self.asked if not isinstance(effect, ApplyBindings)]
 
     def connect(self) -> None:
-        """Gain the connection."""
+        """Connect to the broker."""
         self.handle(Connected(self.at, 1))
 
     def disconnect(self) -> None:
@@ -270,13 +270,13 @@ class World:
         self.handle(Disconnected(self.at))
 
     def presence(self, proplet: str, status: str = "online", **more: Any) -> None:
-        """Let a proplet say what it is; ``retain=True``: the broker says it."""
+        """Deliver a proplet's presence, as a retained message if ``retain`` is true."""
         retain = more.pop("retain", False)
         card = {"proplet_id": proplet, "status": status, "boot_id": "b1", **more}
         self.receive(f"proplets/{proplet}/presence", card, retain=retain)
 
     def telemetry(self, proplet: str, **more: Any) -> None:
-        """Let a proplet show life."""
+        """Deliver a proplet's heartbeat."""
         card = {"load": 0.1, "memory_free_mb": more.pop("memory_free_mb", 100)}
         card["trouble"] = more.pop("trouble", None)
         card["ended"] = more.pop("ended", False)
@@ -293,8 +293,8 @@ class World:
         """Launch one task by ``tasks/launch``."""
         self.receive("tasks/launch", {"task_id": task_id, "image": IMAGE, **more})
 
-    def order(self, topic: str, payload: bytes, **more: Any) -> None:
-        """Give an order with everything that belongs to one."""
+    def send_request(self, topic: str, payload: bytes, **more: Any) -> None:
+        """Send a request with all its required fields."""
         self.handle(RequestReceived(self.at, topic, payload, **more))
 
     def take(self, ending: str = "") -> list[Publish]:
@@ -312,16 +312,16 @@ class World:
         return json.loads(self.retained[f"tasks/{task_id}/state"])
 
     def health(self, proplet: str) -> Any:
-        """Return what is told of a proplet; None: nothing."""
+        """Return a proplet's published health, or None if there is none."""
         told = self.retained.get(PROPLET_STATE.format(proplet_id=proplet))
         return json.loads(told) if told else None
 
-    def shown(self) -> Any:
+    def workloads_state(self) -> Any:
         """Return the retained ``workloads/state``."""
         return json.loads(self.retained["workloads/state"])
 
-    def noted(self, event: str) -> list[str | None]:
-        """Return the reasons of the notes of that name."""
+    def logged_reasons(self, event: str) -> list[str | None]:
+        """Return the reasons of the log events with this name."""
         return [note.reason for note in self.notes if note.event == event]
 
 
@@ -336,12 +336,12 @@ def make_world(*texts: str) -> World:
 
 
 def starts(world: World) -> list[tuple[str, int]]:
-    """Take the start orders: proplet and attempt."""
+    """Take the start requests: proplet and attempt."""
     return [(topic.split("/")[1], body["attempt"]) for topic, body in world.bodies("/start")]
 
 
 def stops(world: World) -> list[tuple[str, int, str]]:
-    """Take the stop orders: proplet, attempt, reason."""
+    """Take the stop requests: proplet, attempt and reason."""
     return [
         (topic.split("/")[1], body["attempt"], body["reason"])
         for topic, body in world.bodies("/stop")

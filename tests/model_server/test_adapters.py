@@ -70,7 +70,7 @@ BINARY = encode_safetensors(
 LARGE = encode_safetensors({"w": np.arange(300_000, dtype="<f4")}, {"name": "m"})
 
 
-class Bench:
+class AdapterHarness:
     """The adapters over a folder and an in-memory broker."""
 
     def __init__(self, folder: Path, blobs: BlobFolder | None = None) -> None:
@@ -85,9 +85,9 @@ class Bench:
         self.decode = MessageDecoder(self.files)
         self.folder = folder
 
-    def restarted(self) -> "Bench":
+    def restarted(self) -> "AdapterHarness":
         """Return the adapters of the next process."""
-        later = Bench(self.folder)
+        later = AdapterHarness(self.folder)
         later.broker = self.broker
         session = later.session = self.broker.session()
         session.start()
@@ -97,7 +97,7 @@ class Bench:
         return later
 
     def perform(self, effect: Any) -> list[Any]:
-        """Carry one effect out."""
+        """Perform one effect."""
         return list(self.performers.table()[type(effect)](effect) or ())
 
     def publish(self, payload: bytes, **more: Any) -> Any:
@@ -105,7 +105,7 @@ class Bench:
         return self.decode(ReceivedMessage("fl/models/publish", payload, **more), 5.0)
 
     def version(self, payload: bytes, number: int = 0) -> tuple[Release, Version]:
-        """Take a model in and return what releases it."""
+        """Submit a model, and return the effect that releases it."""
         version = self.version_of(self.publish(payload), number)
         return Release(version, retained=True), version
 
@@ -150,12 +150,12 @@ class Bench:
 
 
 @pytest.fixture
-def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
+def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AdapterHarness:
     """Return adapters that do not wait long for what is not there."""
     monkeypatch.setattr(submissions, "FETCH_TIMEOUT_S", 0.05)
     monkeypatch.setattr(effect_handlers, "COPY_TIMEOUT_S", 0.05)
     monkeypatch.setattr(effect_handlers, "SEND_TIMEOUT_S", 0.05)
-    return Bench(tmp_path)
+    return AdapterHarness(tmp_path)
 
 
 def test_state_topics_are_subscribed_before_request_topics() -> None:
@@ -170,7 +170,7 @@ def test_state_topics_are_subscribed_before_request_topics() -> None:
     ]
 
 
-def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
+def test_every_effect_has_a_lane_and_a_performer(bench: AdapterHarness) -> None:
     assert set(bench.performers.table()) == set(SERVICE_EFFECTS) == set(ModelServerCore.effects)
     _, version = bench.version(JSON)
     effects = (
@@ -198,7 +198,7 @@ def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
 
 @pytest.mark.parametrize(("payload", "form"), [(JSON, "json"), (BINARY, "safetensors")])
 def test_submitted_model_is_written_to_disk_before_its_event(
-    bench: Bench, payload: bytes, form: str
+    bench: AdapterHarness, payload: bytes, form: str
 ) -> None:
     event = bench.publish(payload)
     assert isinstance(event, ModelSubmitted)
@@ -216,21 +216,23 @@ def test_submitted_model_is_written_to_disk_before_its_event(
 @pytest.mark.parametrize(
     "payload", [b"", b"{}", b"rubbish", b'{"w":[NaN]}', b'{"w":1,"version":-1}']
 )
-def test_invalid_model_is_rejected_and_leaves_no_file(bench: Bench, payload: bytes) -> None:
+def test_invalid_model_is_rejected_and_leaves_no_file(
+    bench: AdapterHarness, payload: bytes
+) -> None:
     assert isinstance(bench.publish(payload), InvalidModelSubmitted)
     (event,) = bench.perform(FetchSubmission(bench.blob(payload)))
     assert isinstance(event, InvalidModelSubmitted)
     assert bench.incoming() == []
 
 
-def test_a_retained_request_is_refused(bench: Bench) -> None:
+def test_a_retained_request_is_refused(bench: AdapterHarness) -> None:
     """It would come again after every reconnect."""
     event = bench.publish(JSON, retain=True)
     assert isinstance(event, InvalidModelSubmitted)
     assert event.refusal.name == "retained_order"
 
 
-def test_model_submitted_by_manifest_is_downloaded(bench: Bench) -> None:
+def test_model_submitted_by_manifest_is_downloaded(bench: AdapterHarness) -> None:
     manifest = bench.blob(LARGE)
     event = bench.publish(manifest.encode(), content_type=MANIFEST_CONTENT_TYPE)
     assert event == ModelManifestArrived(5.0, manifest)
@@ -246,7 +248,7 @@ def test_model_submitted_by_manifest_is_downloaded(bench: Bench) -> None:
     assert isinstance(event, InvalidModelSubmitted)
 
 
-def test_round_state_yields_its_base_model_only_while_open(bench: Bench) -> None:
+def test_round_state_yields_its_base_model_only_while_open(bench: AdapterHarness) -> None:
     """MODEL-035."""
     for status, base in ((RoundStatus.OPEN, "fl/models/m_v1"), (RoundStatus.FAILED, None)):
         state = RoundState(
@@ -268,7 +270,7 @@ def test_round_state_yields_its_base_model_only_while_open(bench: Bench) -> None
         bench.decode(ReceivedMessage("fl/rounds/r/state", b"{}"), 5.0)
 
 
-def test_experiment_state_yields_its_base_model_only_while_active(bench: Bench) -> None:
+def test_experiment_state_yields_its_base_model_only_while_active(bench: AdapterHarness) -> None:
     """MODEL-035."""
     told = {"rounds": 3, "rounds_completed": 1, "model_topic": "fl/models/m_v1"}
     topic = "fl/experiments/e/state"
@@ -282,7 +284,7 @@ def test_experiment_state_yields_its_base_model_only_while_active(bench: Bench) 
 
 @pytest.mark.parametrize("payload", [JSON, BINARY], ids=["json", "safetensors"])
 def test_small_model_is_retained_inline_and_cleared_idempotently(
-    bench: Bench, payload: bytes
+    bench: AdapterHarness, payload: bytes
 ) -> None:
     release, version = bench.version(payload)
     for _ in range(2):
@@ -296,7 +298,7 @@ def test_small_model_is_retained_inline_and_cleared_idempotently(
     assert not bench.files.path(version).exists()
 
 
-def test_a_large_model_is_retained_as_a_manifest(bench: Bench) -> None:
+def test_a_large_model_is_retained_as_a_manifest(bench: AdapterHarness) -> None:
     """It announces chunks and on-demand transfers (MODEL-004)."""
     release, version = bench.version(LARGE)
     bench.perform(release)
@@ -310,7 +312,7 @@ def test_a_large_model_is_retained_as_a_manifest(bench: Bench) -> None:
 
 def test_release_shares_the_blob_locally_before_chunks_are_published(tmp_path: Path) -> None:
     """BLOB-016."""
-    bench = Bench(tmp_path, BlobFolder(tmp_path / "blobs"))
+    bench = AdapterHarness(tmp_path, BlobFolder(tmp_path / "blobs"))
     release, version = bench.version(LARGE)
     bench.perform(release)
     assert [each.topic for each in bench.broker.published] == ["fl/models/m_v0"]
@@ -322,7 +324,7 @@ def test_release_shares_the_blob_locally_before_chunks_are_published(tmp_path: P
         assert names == ["manifest", *map(str, range(5)), "manifest"]
 
 
-def test_clear_removes_topics_then_chunks_then_manifest_then_file(bench: Bench) -> None:
+def test_clear_removes_topics_then_chunks_then_manifest_then_file(bench: AdapterHarness) -> None:
     """This order leaves no orphan chunks and loses nothing if the broker is offline.
 
     MODEL-033, MODEL-061.
@@ -354,7 +356,7 @@ def test_only_the_retained_index_is_decoded() -> None:
     assert decoded(ReceivedMessage("fl/models/index", b"\xff", retain=True), 5.0).text == "\ufffd"
 
 
-def test_refresh_republishes_all_versions_with_the_index_last(bench: Bench) -> None:
+def test_refresh_republishes_all_versions_with_the_index_last(bench: AdapterHarness) -> None:
     """A refresh sends no chunks, which are reconciled separately (MODEL-036)."""
     (small, one), (large, two) = bench.version(JSON, 0), bench.version(LARGE, 1)
     bench.perform(small)
@@ -378,7 +380,7 @@ def test_refresh_republishes_all_versions_with_the_index_last(bench: Bench) -> N
 
 @pytest.mark.parametrize("kind", [Release, PublishIndex, Refresh, Clear])
 def test_effects_fail_without_queueing_while_the_broker_is_offline(
-    bench: Bench, kind: type[Any]
+    bench: AdapterHarness, kind: type[Any]
 ) -> None:
     """MODEL-052."""
     release, version = bench.version(JSON)
@@ -398,7 +400,7 @@ def test_effects_fail_without_queueing_while_the_broker_is_offline(
 
 @pytest.mark.parametrize("kind", [Release, Refresh, Clear])
 def test_disk_error_gives_a_retryable_publish_failure(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch, kind: type[Any]
+    bench: AdapterHarness, monkeypatch: pytest.MonkeyPatch, kind: type[Any]
 ) -> None:
     """MODEL-052."""
     release, version = bench.version(JSON)
@@ -423,7 +425,7 @@ def test_disk_error_gives_a_retryable_publish_failure(
 
 
 def test_files_and_directories_are_synced_before_publishing(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """MODEL-033."""
     synced: list[str] = []
@@ -442,7 +444,7 @@ def test_files_and_directories_are_synced_before_publishing(
 
 
 @pytest.mark.parametrize("damage", ["missing", "torn"])
-def test_damaged_file_is_restored_from_the_broker(bench: Bench, damage: str) -> None:
+def test_damaged_file_is_restored_from_the_broker(bench: AdapterHarness, damage: str) -> None:
     """MODEL-053."""
     versions = []
     for number, payload in enumerate([JSON, LARGE]):
@@ -464,7 +466,7 @@ def test_damaged_file_is_restored_from_the_broker(bench: Bench, damage: str) -> 
 
 @pytest.mark.parametrize("copy", ["none", "damaged", "no manifest"])
 def test_damaged_file_is_reported_and_only_intact_versions_are_published(
-    bench: Bench, copy: str
+    bench: AdapterHarness, copy: str
 ) -> None:
     """MODEL-053."""
     (small, one), (large, two) = bench.version(JSON, 0), bench.version(BINARY, 1)
@@ -492,7 +494,7 @@ def test_damaged_file_is_reported_and_only_intact_versions_are_published(
 
 
 def test_large_file_is_hashed_once_per_process(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """MODEL-053."""
     hashed: list[str] = []
@@ -510,7 +512,7 @@ def test_large_file_is_hashed_once_per_process(
     assert hashed == [bench.files.path(version).name]
 
 
-def test_a_version_whose_file_was_lost_is_not_released(bench: Bench) -> None:
+def test_a_version_whose_file_was_lost_is_not_released(bench: AdapterHarness) -> None:
     """A loss of power can take a file whose store entry survived (MODEL-053)."""
     release, _ = bench.version(JSON)
     (bench.folder / "incoming" / release.version.file).unlink()
@@ -521,7 +523,7 @@ def test_a_version_whose_file_was_lost_is_not_released(bench: Bench) -> None:
 
 
 def test_full_disk_rejects_a_blob_with_no_disk_space(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Regression: the effect raised, and the blob stayed marked as downloading."""
     manifest = bench.blob(LARGE)
@@ -537,7 +539,7 @@ def test_full_disk_rejects_a_blob_with_no_disk_space(
 
 
 def test_full_disk_leaves_no_partial_model_file(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: AdapterHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """WIRE-067."""
     path = bench.files.temporary_path()
@@ -548,7 +550,7 @@ def test_full_disk_leaves_no_partial_model_file(
     assert bench.incoming() == []
 
 
-def test_fatal_effect_from_an_earlier_process_is_ignored(bench: Bench) -> None:
+def test_fatal_effect_from_an_earlier_process_is_ignored(bench: AdapterHarness) -> None:
     """Its cause may have been fixed since (MODEL-051)."""
     told: list[str] = []
     bench.session.on_fatal = told.append
@@ -557,7 +559,7 @@ def test_fatal_effect_from_an_earlier_process_is_ignored(bench: Bench) -> None:
     assert told == ["now"]
 
 
-def test_cleanup_deletes_only_unreferenced_files_from_before_startup(bench: Bench) -> None:
+def test_cleanup_deletes_only_unreferenced_files_from_before_startup(bench: AdapterHarness) -> None:
     event = bench.publish(JSON)
     old = bench.folder / "incoming" / "old"
     old.write_bytes(b"x")
@@ -569,7 +571,7 @@ def test_cleanup_deletes_only_unreferenced_files_from_before_startup(bench: Benc
     assert bench.incoming() == [event.file]
 
 
-def test_cleanup_spares_a_download_that_arrives_with_an_old_time(bench: Bench) -> None:
+def test_cleanup_spares_a_download_that_arrives_with_an_old_time(bench: AdapterHarness) -> None:
     """A partial file that was complete before a restart keeps its time when it is moved."""
     path = bench.files.download_path(bench.blob(LARGE))
     path.write_bytes(LARGE)
@@ -581,7 +583,7 @@ def test_cleanup_spares_a_download_that_arrives_with_an_old_time(bench: Bench) -
 @pytest.mark.parametrize("is_cleanup_first", [True, False])
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_an_uncommitted_download_is_reused_if_intact(
-    bench: Bench, is_damaged: bool, is_cleanup_first: bool
+    bench: AdapterHarness, is_damaged: bool, is_cleanup_first: bool
 ) -> None:
     """MODEL-039."""
     manifest = bench.blob(LARGE)
@@ -603,7 +605,7 @@ def test_an_uncommitted_download_is_reused_if_intact(
 
 @pytest.mark.parametrize("payload", [JSON, BINARY, LARGE])
 def test_quantized_copy_is_created_on_request_and_lasts_as_long_as_its_version(
-    bench: Bench, payload: bytes
+    bench: AdapterHarness, payload: bytes
 ) -> None:
     """MODEL-005."""
     start = RoundStart(
@@ -639,7 +641,7 @@ def test_quantized_copy_is_created_on_request_and_lasts_as_long_as_its_version(
     assert not list((bench.folder / "models").iterdir())
 
 
-def test_unquantized_or_malformed_round_start_requests_no_copy(bench: Bench) -> None:
+def test_unquantized_or_malformed_round_start_requests_no_copy(bench: AdapterHarness) -> None:
     start = RoundStart(
         round_id="r", model_uri="fl/models/m_v0", task_wasm_image="oci://x", participants=("a",),
         k_of_n=1,
@@ -650,8 +652,8 @@ def test_unquantized_or_malformed_round_start_requests_no_copy(bench: Bench) -> 
 
 def test_the_index_counts_the_parameters_of_a_large_model(tmp_path: Path) -> None:
     """The size of a masked input follows from them, not from the file's size (ROUND-125)."""
-    bench, world = Bench(tmp_path), CoreHarness()
+    bench, world = AdapterHarness(tmp_path), CoreHarness()
     tensors = {"a": np.zeros((2000, 2000), "<f2"), "b": np.zeros(5, "<f8")}
     assert bench.publish(LARGE).parameters is None
-    world.happen(bench.publish(encode_safetensors(tensors, {"name": "m"})))
+    world.handle(bench.publish(encode_safetensors(tensors, {"name": "m"})))
     assert world.index.models["m"].versions[0].parameters == 4_000_005

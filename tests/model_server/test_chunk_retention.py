@@ -73,15 +73,15 @@ def test_a_round_with_a_released_device_retains_its_model_until_it_ends() -> Non
     """A restart of the model server or the coordinator does not end it early (MODEL-062)."""
     core = CoreHarness()
     core.add(300 * MB)
-    effects = core.happen(RoundStateReceived(3.0, "r", topic(0))).effects
+    effects = core.handle(RoundStateReceived(3.0, "r", topic(0))).effects
     assert [type(effect) for effect in effects] == [Verify]
-    core.happen(released_device_round("r", 0))
+    core.handle(released_device_round("r", 0))
     assert core.retained() == [0]
     core.restart()
     core.connect()
-    core.happen(RoundStateReceived(4.0, "r", topic(0)))
+    core.handle(RoundStateReceived(4.0, "r", topic(0)))
     assert core.retained() == [0]
-    core.happen(RoundStateReceived(5.0, "r", None))
+    core.handle(RoundStateReceived(5.0, "r", None))
     assert core.retained() == []
 
 
@@ -89,7 +89,7 @@ def test_a_model_that_released_devices_cannot_read_is_not_retained() -> None:
     """They reject manifests above 4 GiB (MODEL-062)."""
     core = CoreHarness()
     core.add(5000 * MB)
-    core.happen(released_device_round("r", 0))
+    core.handle(released_device_round("r", 0))
     assert core.retained() == []
 
 
@@ -97,14 +97,14 @@ def test_a_stragglers_model_stays_retained_after_its_round() -> None:
     """It is cleared once the experiment no longer lists it as in use (MODEL-062)."""
     core = CoreHarness()
     core.add(300 * MB, 300 * MB)
-    core.happen(ExperimentStateReceived(2.0, "e", topic(0)))
-    core.happen(released_device_round("e:0001", 0))
-    core.happen(RoundStateReceived(4.0, "e:0001", None))
-    core.happen(ExperimentStateReceived(4.0, "e", topic(1), (topic(0),)))
+    core.handle(ExperimentStateReceived(2.0, "e", topic(0)))
+    core.handle(released_device_round("e:0001", 0))
+    core.handle(RoundStateReceived(4.0, "e:0001", None))
+    core.handle(ExperimentStateReceived(4.0, "e", topic(1), (topic(0),)))
     assert core.retained() == [0]
-    core.happen(ExperimentStateReceived(5.0, "e", topic(1)))
+    core.handle(ExperimentStateReceived(5.0, "e", topic(1)))
     assert core.retained() == []
-    assert not core.happen(ExperimentStateReceived(6.0, "unknown", None)).puts
+    assert not core.handle(ExperimentStateReceived(6.0, "unknown", None)).puts
 
 
 def test_a_connect_publishes_only_the_chunks_that_the_broker_lacks() -> None:
@@ -112,19 +112,19 @@ def test_a_connect_publishes_only_the_chunks_that_the_broker_lacks() -> None:
     core = CoreHarness()
     core.add(2 * MB, 2 * MB, 2 * MB, 300 * MB)
     stale = served_manifest("ee" * 32, None, 5 * MB)
-    core.happen(Disconnected(3.0))
-    core.happen(Connected(4.0, 2))
-    core.happen(
+    core.handle(Disconnected(3.0))
+    core.handle(Connected(4.0, 2))
+    core.handle(
         RetainedBlobFound(4.0, core.version(0).manifest.model_copy(update={"retained": True}))
     )
-    core.happen(RetainedBlobFound(4.0, core.version(1).manifest))
-    core.happen(RetainedBlobFound(4.0, stale))
-    effects = core.happen(RetainedIndexReceived(4.0, core.text)).effects
+    core.handle(RetainedBlobFound(4.0, core.version(1).manifest))
+    core.handle(RetainedBlobFound(4.0, stale))
+    effects = core.handle(RetainedIndexReceived(4.0, core.text)).effects
     assert [effect.version.version for effect in of_type(effects, OfferBlob)] == [2, 1]
     assert of_type(effects, WithdrawBlob) == [WithdrawBlob(stale)]
     assert set(of_type(effects, Refresh)[0].retained) == {core.version(n).sha256 for n in range(3)}
-    assert core.happen(RetainedBlobFound(5.0, stale)).effects == (WithdrawBlob(stale),)
-    assert core.happen(RetainedBlobFound(5.0, core.version(1).manifest)).effects == ()
+    assert core.handle(RetainedBlobFound(5.0, stale)).effects == (WithdrawBlob(stale),)
+    assert core.handle(RetainedBlobFound(5.0, core.version(1).manifest)).effects == ()
 
 
 def test_chunks_that_failed_are_retried() -> None:
@@ -133,8 +133,8 @@ def test_chunks_that_failed_are_retried() -> None:
     core.add(2 * MB)
     stale = served_manifest("ee" * 32, None, 5 * MB)
     for manifest in (core.version(0).manifest, stale):
-        core.happen(ChunksFailed(3.0, manifest, "timed out"))
-    effects = core.happen(TimerFired(33.0, "again")).effects
+        core.handle(ChunksFailed(3.0, manifest, "timed out"))
+    effects = core.handle(TimerFired(33.0, "again")).effects
     assert effects[-2:] == (OfferBlob(core.version(0)), WithdrawBlob(stale))
 
 
@@ -143,13 +143,13 @@ def test_a_quantized_copy_counts_toward_the_budget() -> None:
     core = CoreHarness()
     core.add(90 * MB)
     version, copy = core.version(0), served_manifest("ee" * 32, None, 23 * MB)
-    assert core.happen(QuantizedCopyRequested(3.0, topic(0))).effects == (Quantize(version),)
+    assert core.handle(QuantizedCopyRequested(3.0, topic(0))).effects == (Quantize(version),)
     with_copy = replace(version, quantized=copy)
-    effects = core.happen(CopyCreated(4.0, version, copy, "file")).effects
+    effects = core.handle(CopyCreated(4.0, version, copy, "file")).effects
     assert effects == (PublishCopy(with_copy, "file", retained=True),)
-    core.happen(CopyPublished(5.0, version, copy))
+    core.handle(CopyPublished(5.0, version, copy))
     assert core.chunks == {copy.digest: copy.size}
-    effects = core.happen(QuantizedCopyRequested(6.0, topic(0))).effects
+    effects = core.handle(QuantizedCopyRequested(6.0, topic(0))).effects
     assert effects == (PublishCopy(with_copy, retained=True),)
 
 
@@ -158,9 +158,9 @@ def test_the_copy_of_a_deleted_version_is_discarded() -> None:
     core = CoreHarness()
     core.add(2 * MB)
     gone, copy = replace(core.version(0), sha256="dd" * 32), served_manifest("ee" * 32, None, MB)
-    assert core.happen(CopyCreated(4.0, gone, copy, "file")).effects == (DropIncoming("file"),)
-    assert core.happen(CopyCreated(4.0, gone, copy)).effects == ()
-    assert not core.happen(CopyPublished(4.0, gone, copy)).puts
+    assert core.handle(CopyCreated(4.0, gone, copy, "file")).effects == (DropIncoming("file"),)
+    assert core.handle(CopyCreated(4.0, gone, copy)).effects == ()
+    assert not core.handle(CopyPublished(4.0, gone, copy)).puts
 
 
 def upgraded(*sizes: int, **limits: Any) -> CoreHarness:
@@ -199,7 +199,7 @@ def test_a_new_site_does_not_count_as_upgraded_after_a_restart() -> None:
 def test_the_oldest_versions_are_evicted_to_fit_the_disk_limit(size: int, kept: list[int]) -> None:
     """Version 0, versions in use and the newest three are never evicted (MODEL-038)."""
     core = CoreHarness(disk_bytes=600 * MB)
-    core.happen(RoundStateReceived(1.0, "open", topic(1)))
+    core.handle(RoundStateReceived(1.0, "open", topic(1)))
     core.add(*[size * MB] * 10)
     assert core.numbers() == kept
 

@@ -13,13 +13,13 @@ from roost.model_server.core.events import BrokerRepublished, VersionDamaged
 
 from tests.support.memory_objects import SharedBucket
 
-from .test_adapters import LARGE, Bench
+from .test_adapters import LARGE, AdapterHarness
 from .test_serving import download
 
 DEADLINE_S = 60
 
 
-class Machine(Bench):
+class Machine(AdapterHarness):
     """The adapters of a process that starts in an empty folder, with an empty broker."""
 
     def __init__(self, folder, bucket):

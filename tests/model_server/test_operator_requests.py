@@ -23,7 +23,7 @@ from .world import MB, B, CoreHarness, topic
 
 def request(core: CoreHarness, action: str, id_: str = "q", **more: Any) -> ModelRequestOutcome:
     fields = {"action": action, "request_id": id_, "name": "global_model", **more}
-    core.happen(OperatorRequestReceived(10.0, ModelRequest(**fields)))
+    core.handle(OperatorRequestReceived(10.0, ModelRequest(**fields)))
     assert core.index.requests
     return core.index.requests[-1]
 
@@ -69,9 +69,9 @@ def test_a_rejected_deletion_deletes_nothing(fields: dict[str, Any], reason: str
     """The reason names the version and its user (MODEL-071)."""
     core = CoreHarness()
     core.fill(6)
-    core.happen(RoundStateReceived(1.0, "e:0003", topic(3)))
-    core.happen(ExperimentStateReceived(1.0, "e", topic(3), (topic(2),)))
-    core.happen(RoundStateReceived(1.0, "single", topic(4)))
+    core.handle(RoundStateReceived(1.0, "e:0003", topic(3)))
+    core.handle(ExperimentStateReceived(1.0, "e", topic(3), (topic(2),)))
+    core.handle(RoundStateReceived(1.0, "single", topic(4)))
     assert reason in str(request(core, "delete", **fields).reason)
     assert core.numbers() == list(range(6))
 
@@ -105,7 +105,7 @@ def test_a_broker_that_still_lists_a_deleted_model_is_corrected(*, is_reused: bo
     request(core, "delete")
     if is_reused:
         core.submit(0, B, "new")
-    core.happen(Disconnected(11.0))
+    core.handle(Disconnected(11.0))
     effects = core.connect(old_index)
     assert not [effect for effect in effects if isinstance(effect, Refuse)]
     (clear,) = [effect for effect in effects if isinstance(effect, Clear)]
@@ -132,7 +132,7 @@ def test_a_version_is_retained_for_the_requested_time() -> None:
     assert core.retained() == [0, 1]
     timer = SetTimer(f"hold/{topic(1)}", 70.0)
     assert timer in core.effects
-    core.happen(TimerFired(timer.at, timer.key))
+    core.handle(TimerFired(timer.at, timer.key))
     assert core.retained() == [0]
     request(core, "retain", "end", versions=(0,), seconds=0.0)
     assert core.retained() == []
@@ -153,10 +153,10 @@ def test_a_deleted_models_quantized_copy_is_not_served_for_a_new_model(*, is_lat
     old_index = core.text
     request(core, "delete")
     core.submit(0, B, "new")
-    core.happen(Disconnected(11.0))
+    core.handle(Disconnected(11.0))
     core.connect(None if is_late else old_index)
     if is_late:
-        core.happen(RetainedIndexReceived(12.0, old_index))
+        core.handle(RetainedIndexReceived(12.0, old_index))
     refresh = [effect for effect in core.effects if isinstance(effect, Refresh)][-1]
     assert refresh.stale == ("fl/models/I8/global_model_v0",)
 
@@ -169,7 +169,7 @@ def test_a_slow_check_of_a_deleted_file_does_not_affect_a_new_model() -> None:
     request(core, "delete")
     core.hold = True
     core.submit(0, B, "new")
-    core.happen(VersionDamaged(11.0, old.name, 0, "it is missing", old.file))
+    core.handle(VersionDamaged(11.0, old.name, 0, "it is missing", old.file))
     core.release()
     assert core.version(0).released
 
@@ -188,6 +188,6 @@ def test_an_analyst_cannot_delete_a_model() -> None:
     core = CoreHarness()
     core.add(2 * MB)
     deletion = ModelRequest(action="delete", request_id="q", name="global_model")
-    core.happen(OperatorRequestReceived(10.0, deletion, ADA))
+    core.handle(OperatorRequestReceived(10.0, deletion, ADA))
     assert core.index.requests
     assert (core.index.requests[-1].code, core.numbers()) == (107, [0])

@@ -21,7 +21,7 @@ def promote(core, *versions, **more):
     sent = ModelRequest(
         action="promote", request_id=f"p{next(IDS)}", name=NAME, versions=versions, **more
     )
-    core.happen(OperatorRequestReceived(10.0, sent, ADA))
+    core.handle(OperatorRequestReceived(10.0, sent, ADA))
     return core.index.find_outcome(sent.request_id)
 
 
@@ -91,7 +91,7 @@ def test_a_restored_backup_keeps_later_promotions():
     promote(core, 3)
     promote(restored, 3)
     older = core.text
-    core.happen(Disconnected(5.0))
+    core.handle(Disconnected(5.0))
     promote(core, 1)
     assert core.connect(older)[0].promoted == (f"{NAME}/1",)
     assert restored.connect(core.text)[0].promoted == (f"{NAME}/1",)

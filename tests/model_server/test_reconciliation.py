@@ -27,7 +27,7 @@ def kinds(effects: Any) -> list[str]:
 
 def reconnect(core: CoreHarness, kept: str | None) -> list[Any]:
     """Lose the connection, and get one to a broker that kept this index."""
-    core.happen(Disconnected(1.0))
+    core.handle(Disconnected(1.0))
     return core.connect(kept)
 
 
@@ -39,12 +39,12 @@ def cleared(effects: Any) -> list[str]:
 def test_nothing_is_published_before_the_retained_index_is_read() -> None:
     """MODEL-036."""
     core = CoreHarness(connected=False)
-    core.happen(Started(1.0))
+    core.handle(Started(1.0))
     core.hold = True
-    before = core.happen(Connected(1.0, 1)).effects
+    before = core.handle(Connected(1.0, 1)).effects
     assert before == (SetTimer("read-back", 1.0 + READ_BACK_S),)
     assert kinds(core.submit(0).effects) == []
-    assert kinds(core.happen(InvalidModelSubmitted(1.0, BAD_MODEL, "x")).effects) == ["Note"]
+    assert kinds(core.handle(InvalidModelSubmitted(1.0, BAD_MODEL, "x")).effects) == ["Note"]
     refresh, release = core.connect()
     assert (refresh.versions, refresh.blobs) == ((), True)
     assert ModelIndex.decode(refresh.text.encode()).refusals
@@ -57,7 +57,7 @@ def test_current_retained_index_skips_republishing_blobs() -> None:
     core.fill(2)
     (refresh,) = reconnect(core, core.text)
     assert ([each.version for each in refresh.versions], refresh.blobs) == ([0, 1], False)
-    assert core.happen(TimerFired(9.0, "read-back")) == Decision(), "it was answered"
+    assert core.handle(TimerFired(9.0, "read-back")) == Decision(), "it was answered"
 
 
 @pytest.mark.parametrize("kept", [None, "{", ModelIndex().encode().decode()])
@@ -77,10 +77,10 @@ def test_late_retained_index_still_clears_evicted_versions() -> None:
     old = core.text
     core.submit(2, B, "r2")
     reconnect(core, None)
-    effects = core.happen(RetainedIndexReceived(3.0, old)).effects
+    effects = core.handle(RetainedIndexReceived(3.0, old)).effects
     assert kinds(effects) == ["Clear"]
     assert cleared(effects) == ["fl/models/global_model_v1"]
-    assert core.happen(RetainedIndexReceived(3.0, core.text)).effects == ()
+    assert core.handle(RetainedIndexReceived(3.0, core.text)).effects == ()
 
 
 def test_pending_blob_refresh_survives_reconnect_and_restart() -> None:
@@ -120,7 +120,7 @@ def test_pending_clear_survives_a_restart() -> None:
     core.hold = True
     core.submit(2, B, "r2")
     core.held.clear()
-    assert core.happen(VersionReleased(2.0, "global_model", 2)).effects[1] == Clear(
+    assert core.handle(VersionReleased(2.0, "global_model", 2)).effects[1] == Clear(
         tuple(core.states.all("clearing").values())
     )
     core.held.clear()
@@ -139,8 +139,8 @@ def test_eviction_while_disconnected_is_cleared_after_the_refresh() -> None:
     core.fill(2)
     core.hold = True
     core.submit(2, B, "r2")
-    core.happen(Disconnected(1.0))
-    assert kinds(core.happen(VersionReleased(2.0, "global_model", 2)).effects) == ["Note"]
+    core.handle(Disconnected(1.0))
+    assert kinds(core.handle(VersionReleased(2.0, "global_model", 2)).effects) == ["Note"]
     assert kinds(core.connect(core.text)) == ["Refresh", "Clear"]
     assert core.numbers() == [0, 2]
 
@@ -162,7 +162,7 @@ def test_index_from_another_state_directory_is_fatal(change: str) -> None:
     (refuse,) = reconnect(core, theirs.text)
     assert isinstance(refuse, Refuse)
     assert "not in this state directory" in refuse.why
-    assert core.happen(TimerFired(9.0, "read-back")) == Decision()
+    assert core.handle(TimerFired(9.0, "read-back")) == Decision()
     assert kinds(core.submit(2, A, "r9").effects) == []
 
 
@@ -171,9 +171,9 @@ def test_empty_state_directory_does_not_overwrite_models_on_the_broker() -> None
     theirs = CoreHarness()
     theirs.fill(1)
     core = CoreHarness(connected=False)
-    core.happen(Connected(1.0, 1))
+    core.handle(Connected(1.0, 1))
     assert kinds(core.submit(0, B, "mine").effects) == []
-    effects = core.happen(RetainedIndexReceived(1.5, theirs.text)).effects
+    effects = core.handle(RetainedIndexReceived(1.5, theirs.text)).effects
     assert "Refuse" in kinds(effects)
     assert "Release" not in kinds(effects)
 
@@ -184,13 +184,13 @@ def test_failed_publish_is_retried_after_a_delay() -> None:
     core.fill(1)
     core.hold = True
     core.submit(1, B, "r1")
-    timer, said = core.happen(PublishFailed(5.0, "not authorized")).effects
+    timer, said = core.handle(PublishFailed(5.0, "not authorized")).effects
     assert timer == SetTimer("again", 5.0 + RETRY_S)
     assert (said.level, dict(said.fields)["why"]) == ("error", "not authorized")
-    effects = core.happen(TimerFired(5.0 + RETRY_S, "again")).effects
+    effects = core.handle(TimerFired(5.0 + RETRY_S, "again")).effects
     assert kinds(effects)[2:] == ["Refresh", "Release"]
-    core.happen(Disconnected(6.0))
-    assert core.happen(TimerFired(7.0, "again")) == Decision(), "the next connect does it"
+    core.handle(Disconnected(6.0))
+    assert core.handle(TimerFired(7.0, "again")) == Decision(), "the next connect does it"
 
 
 def test_version_lost_before_release_can_be_resubmitted() -> None:
@@ -199,16 +199,16 @@ def test_version_lost_before_release_can_be_resubmitted() -> None:
     core.hold = True
     core.submit(0, A, "r")
     assert kinds(core.submit(0, A, "r").effects) == ["DropIncoming", "Note"]
-    (said,) = core.happen(VersionDamaged(2.0, "global_model", 0, "it is missing", "file1")).effects
+    (said,) = core.handle(VersionDamaged(2.0, "global_model", 0, "it is missing", "file1")).effects
     assert (said.event, said.level) == ("model.damaged", "error")
     core.held.clear()
     core.hold = False
     core.submit(0, A, "r")
     assert core.numbers() == [0]
-    core.happen(VersionDamaged(2.0, "global_model", 0, "it is damaged", core.version(0).file))
+    core.handle(VersionDamaged(2.0, "global_model", 0, "it is damaged", core.version(0).file))
     reconnect(core, None)
     assert core.numbers() == [0], "what was listed stays so"
-    assert core.happen(VersionDamaged(2.0, "global_model", 9, "x", "file1")) == Decision()
+    assert core.handle(VersionDamaged(2.0, "global_model", 9, "x", "file1")) == Decision()
 
 
 def test_startup_cleanup_spares_files_of_pending_releases() -> None:
@@ -216,7 +216,7 @@ def test_startup_cleanup_spares_files_of_pending_releases() -> None:
     core.fill(2)
     core.hold = True
     core.submit(2, A, "on-its-way")
-    assert core.happen(Started(3.0)).effects == (Tidy(("file3",), 3.0),)
+    assert core.handle(Started(3.0)).effects == (Tidy(("file3",), 3.0),)
     (release,) = [each for each in reconnect(core, core.text) if isinstance(each, Release)]
     assert release.version.version == 2
     assert core.numbers() == [0, 1]
@@ -227,7 +227,7 @@ def test_rejection_or_duplicate_republishes_the_index() -> None:
     core = CoreHarness()
     core.fill(1)
     for news in (
-        core.happen(InvalidModelSubmitted(1.0, BAD_MODEL, "x")),
+        core.handle(InvalidModelSubmitted(1.0, BAD_MODEL, "x")),
         core.submit(0, f"{0:064x}", "r0"),
     ):
         assert [each for each in news.effects if isinstance(each, PublishIndex)]

@@ -34,10 +34,10 @@ from roost.protocol.round.messages import RoundState, RoundStatus
 from roost.protocol.round.model import digest, encode_safetensors
 from roost.wire.blob import MAX_BLOB_BYTES, Manifest
 
-from .test_adapters import LARGE, Bench
+from .test_adapters import LARGE, AdapterHarness
 
 
-def download(bench: Bench, timeout_s: float = 10.0) -> bytes:
+def download(bench: AdapterHarness, timeout_s: float = 10.0) -> bytes:
     session = bench.broker.session()
     session.start()
     RetainedFetcher(session).fetch_payload("fl/models/m_v0", timeout_s, bench.folder / "download")
@@ -46,7 +46,7 @@ def download(bench: Bench, timeout_s: float = 10.0) -> bytes:
 
 def test_a_version_without_chunks_is_served_until_it_is_cleared(tmp_path: Path) -> None:
     """The next process serves it again after its first connect (MODEL-004, MODEL-036)."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     release, version = bench.version(LARGE)
     bench.perform(replace(release, retained=False))
     assert (download(bench), bench.topics()) == (LARGE, ["fl/models/m_v0"])
@@ -61,7 +61,7 @@ def test_a_version_without_chunks_is_served_until_it_is_cleared(tmp_path: Path) 
 
 def test_the_retained_manifest_shows_whether_the_chunks_are_complete(tmp_path: Path) -> None:
     """It is the first and the last message in both directions (MODEL-061)."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     release, version = bench.version(LARGE)
     bench.perform(release)
     for effect, last in ((OfferBlob(version), True), (WithdrawBlob(version.manifest), None)):
@@ -81,7 +81,7 @@ def test_failed_chunk_publish_or_withdrawal_is_reported(
 ) -> None:
     """The core then retries them (MODEL-052)."""
     monkeypatch.setattr("roost.model_server.adapters.effect_handlers.SEND_TIMEOUT_S", 0.01)
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     release, version = bench.version(LARGE)
     bench.perform(release)
     bench.session.stop()
@@ -91,7 +91,7 @@ def test_failed_chunk_publish_or_withdrawal_is_reported(
 
 def test_a_connect_does_not_read_files_that_are_only_served_on_demand(tmp_path: Path) -> None:
     """Damage is found when a round starts from it, or before it is retained (MODEL-053)."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     release, version = bench.version(LARGE)
     bench.perform(release)
     bench.files.path(version).write_bytes(LARGE[:-1] + b"?")
@@ -104,7 +104,7 @@ def test_a_connect_does_not_read_files_that_are_only_served_on_demand(tmp_path: 
 
 def test_an_earlier_releases_quantized_copy_is_adopted(tmp_path: Path) -> None:
     """The state has no manifest for it yet (MODEL-005)."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     release, version = bench.version(LARGE)
     bench.perform(release)
     (published,) = bench.perform(PublishCopy(version))
@@ -121,7 +121,7 @@ def test_the_coordinators_model_is_linked_without_being_read(
     source.write_bytes(encode_safetensors(tensors, {"name": "m", "digest": digest(tensors)}))
     manifest = build_manifest("coordinator", source, on_demand=True, retained=False)
     folder.put(manifest, source, trusted=True)
-    bench = Bench(tmp_path, folder)
+    bench = AdapterHarness(tmp_path, folder)
     fetcher = RetainedFetcher(bench.session, folder)
     bench.performers = EffectHandlers(bench.session, fetcher, bench.files, lambda: 7.0, folder)
     for owner, name in (
@@ -143,7 +143,7 @@ def test_the_coordinators_model_is_linked_without_being_read(
 @pytest.mark.parametrize("wrong", ["sha256", "blake3"])
 def test_no_unverified_digest_of_an_operator_is_published(tmp_path: Path, wrong: str) -> None:
     """Released readers rely on SHA-256, and new ones on BLAKE3 (MODEL-039)."""
-    bench, source = Bench(tmp_path), tmp_path / "source"
+    bench, source = AdapterHarness(tmp_path), tmp_path / "source"
     source.write_bytes(LARGE)
     correct = build_manifest("operator", source)
     manifest = correct.model_copy(update={wrong: "ab" * 32})
@@ -163,7 +163,7 @@ def test_a_model_larger_than_the_free_space_is_rejected_before_the_download(tmp_
     manifest = Manifest(
         owner="operator", sha256="ab" * 32, size=MAX_BLOB_BYTES, on_demand=True, retained=False
     )
-    (event,) = Bench(tmp_path).perform(FetchSubmission(manifest))
+    (event,) = AdapterHarness(tmp_path).perform(FetchSubmission(manifest))
     assert "roost model delete" in event.refusal.cure
     assert f"cannot store {MAX_BLOB_BYTES:,} bytes" in event.detail
 
@@ -177,7 +177,7 @@ def test_a_long_upload_has_its_own_lane() -> None:
 
 def test_operator_request_is_distinguished_from_a_model(tmp_path: Path) -> None:
     """A model may have a metadata key named action (MODEL-070)."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     request = b'{"action":"delete","request_id":"q","name":"m"}'
     assert isinstance(bench.publish(request), OperatorRequestReceived)
     assert isinstance(bench.publish(b'{"action":"delete","w":[1.0]}'), ModelSubmitted)
@@ -196,13 +196,15 @@ def test_an_earlier_coordinators_rounds_retain_their_models(tmp_path: Path) -> N
         participants=1,
         updates=0,
     )
-    event = Bench(tmp_path).decode(ReceivedMessage("fl/rounds/r/state", state.encode()), 5.0)
+    event = AdapterHarness(tmp_path).decode(
+        ReceivedMessage("fl/rounds/r/state", state.encode()), 5.0
+    )
     assert event.retained == ("fl/models/m_v1", "fl/models/I8/m_v1")
 
 
 def test_a_refresh_clears_stale_quantized_copies(tmp_path: Path) -> None:
     """Devices would otherwise train from a deleted model (MODEL-072)."""
-    bench, stale = Bench(tmp_path), "fl/models/I8/m_v0"
+    bench, stale = AdapterHarness(tmp_path), "fl/models/I8/m_v0"
     publish_all(bench.session, [Publish(stale, b"old", retain=True)], 10.0)
     assert stale in bench.topics()
     bench.perform(Refresh((), "{}", blobs=True, stale=(stale,)))

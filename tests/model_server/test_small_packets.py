@@ -9,13 +9,13 @@ from roost.model_server.adapters.message_decoding import MessageDecoder
 from roost.model_server.core.effects import Clear, OfferBlob, WithdrawBlob
 from roost.model_server.core.events import RetainedBlobFound
 
-from tests.model_server.test_adapters import LARGE, Bench, encode_safetensors
+from tests.model_server.test_adapters import LARGE, AdapterHarness, encode_safetensors
 
 LIMIT = 128_000
 MEDIUM = encode_safetensors({"w": np.arange(50_000, dtype="<f4")}, {"name": "m"})
 
 
-def found_after_reconnect(bench: Bench, limit: int | None) -> RetainedBlobFound | None:
+def found_after_reconnect(bench: AdapterHarness, limit: int | None) -> RetainedBlobFound | None:
     """Return the event for the retained manifest of the only blob."""
     (message,) = [m for topic, m in bench.broker.retained.items() if topic.endswith("/manifest")]
     received = ReceivedMessage(message.topic, message.payload, retain=True)
@@ -24,7 +24,7 @@ def found_after_reconnect(bench: Bench, limit: int | None) -> RetainedBlobFound 
 
 def test_a_model_that_does_not_fit_is_retained_in_chunks(tmp_path: Path) -> None:
     """Readers need not request it, and its chunks stay for as long as its version."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     bench.session.max_packet_bytes = LIMIT
     release, version = bench.version(MEDIUM)
     bench.perform(release)
@@ -39,7 +39,7 @@ def test_a_model_that_does_not_fit_is_retained_in_chunks(tmp_path: Path) -> None
 
 def test_chunks_of_another_size_count_as_incomplete(tmp_path: Path) -> None:
     """They are then published again, to match the manifest on the version's topic."""
-    bench = Bench(tmp_path)
+    bench = AdapterHarness(tmp_path)
     bench.session.max_packet_bytes = LIMIT
     release, version = bench.version(LARGE)
     bench.perform(release)

@@ -10,7 +10,7 @@ from roost.client import connect
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model import parse_model
 
-from tests.coordinator.system_harness import SystemHarness, opened, safetensors_model
+from tests.coordinator.system_harness import SystemHarness, running_harness, safetensors_model
 
 pytestmark = pytest.mark.system
 MODEL = b'{"w":[1.0,2.0],"b":0.5,"version":0}'
@@ -20,7 +20,9 @@ LARGE = safetensors_model({"w": np.arange(400_000, dtype="<f4")}, name="large")
 @pytest.fixture
 def stage(broker: Any, tmp_path: Path) -> Iterator[SystemHarness]:
     """Open a stage with a model server that keeps two versions."""
-    with opened(broker.url, tmp_path, "model_server", ROOST_KEEP_VERSIONS="2") as opened_stage:
+    with running_harness(
+        broker.url, tmp_path, "model_server", ROOST_KEEP_VERSIONS="2"
+    ) as opened_stage:
         yield opened_stage
 
 

@@ -13,7 +13,7 @@ def announce(core, experiment, best, last, devices=2, base=None):
     population = Population(split="held_out", devices=devices, digest=str(devices))
     score = BestScore(topic=TOPIC(best), round=1, value=0.0, metrics={}, population=population)
     result = ExperimentResult(objective="min:mse", best=score, first_version=1, last_version=last)
-    core.happen(ExperimentStateReceived(0.0, experiment, base, result=result))
+    core.handle(ExperimentStateReceived(0.0, experiment, base, result=result))
 
 
 def train(core, experiment, number, parent_mse):
@@ -51,5 +51,5 @@ def test_rollback_inherits_a_verdict_and_a_later_evaluation_replaces_it():
     core.submit(4, f"{2:064x}", "restored", parent=2)
     assert (best(core), core.index.models["global_model"].objective) == (1, "min:mse")
     measured = {"mse": 2, "num_samples": 10}
-    core.happen(RoundStateReceived(0.0, "again", TOPIC(3), MeasureOn.HELD_OUT, measured))
+    core.handle(RoundStateReceived(0.0, "again", TOPIC(3), MeasureOn.HELD_OUT, measured))
     assert best(core) == 3

@@ -52,8 +52,8 @@ def test_version_is_released_before_being_indexed() -> None:
     assert (entry.metrics, entry.architecture, entry.form) == ({"acc": 0.5}, "mlp", "json")
     assert core.index.models["global_model"].latest == 0
     before = len(core.effects)
-    core.happen(VersionReleased(3.0, "global_model", 0))
-    core.happen(VersionReleased(3.0, "global_model", 7))
+    core.handle(VersionReleased(3.0, "global_model", 0))
+    core.handle(VersionReleased(3.0, "global_model", 7))
     assert len(core.effects) == before
 
 
@@ -154,13 +154,13 @@ def test_eviction_spares_version_0_and_base_models_of_open_rounds() -> None:
     """Versions are removed from the index before they are cleared (MODEL-033, MODEL-035)."""
     core = CoreHarness(keep=2)
     core.fill(2)
-    core.happen(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
+    core.handle(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
     for number in (2, 3, 4):
         core.submit(number, f"{number:064x}", f"r{number}")
     assert core.numbers() == [0, 1, 3, 4]
     kinds = [type(each) for each in core.effects]
     assert kinds.index(Clear) > kinds.index(PublishIndex)
-    core.happen(RoundStateReceived(1.0, "open", None))
+    core.handle(RoundStateReceived(1.0, "open", None))
     core.submit(5, f"{5:064x}", "r5")
     assert core.numbers() == [0, 4, 5]
     cleared = [each.version for e in core.effects if isinstance(e, Clear) for each in e.versions]
@@ -210,11 +210,11 @@ def test_version_is_kept_until_its_round_closes() -> None:
     """Otherwise the round would resubmit it and create a duplicate version (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(1)
-    core.happen(RoundStateReceived(1.0, "r1", "fl/models/global_model_v0"))
+    core.handle(RoundStateReceived(1.0, "r1", "fl/models/global_model_v0"))
     core.submit(1, A, "r1")
     core.submit(2, B, "r2")
     assert core.numbers() == [0, 1, 2]
-    core.happen(RoundStateReceived(2.0, "r1", None))
+    core.handle(RoundStateReceived(2.0, "r1", None))
     core.submit(3, A, "r3")
     assert core.numbers() == [0, 3]
 
@@ -238,15 +238,15 @@ def test_open_round_base_stays_pinned_across_a_restart() -> None:
     """Regression: pins were held only in memory, so a base could be evicted (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(2)
-    core.happen(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
+    core.handle(RoundStateReceived(1.0, "open", "fl/models/global_model_v1"))
     core.restart()
     core.connect()
     core.submit(2, B, "r2")
     assert core.numbers() == [0, 1, 2]
-    assert core.happen(RoundStateReceived(1.0, "open", "fl/models/global_model_v1")).puts == {}
-    core.happen(RoundStateReceived(1.0 + WEEK_S, "other", None))
+    assert core.handle(RoundStateReceived(1.0, "open", "fl/models/global_model_v1")).puts == {}
+    core.handle(RoundStateReceived(1.0 + WEEK_S, "other", None))
     assert set(core.states.all("round")) == {"open"}
-    core.happen(RoundStateReceived(1.0 + PIN_EXPIRY_S + 1, "other", None))
+    core.handle(RoundStateReceived(1.0 + PIN_EXPIRY_S + 1, "other", None))
     core.submit(3, A, "r3")
     assert core.numbers() == [0, 3], "no round is open for so long"
 
@@ -256,22 +256,22 @@ def test_experiment_base_is_not_evicted_between_rounds(*, state_first: bool) -> 
     """Regression: two experiments on one model evicted each other's next base (MODEL-035)."""
     core = CoreHarness(keep=1)
     core.fill(1)
-    core.happen(ExperimentStateReceived(1.0, "e", "fl/models/global_model_v0"))
-    core.happen(RoundStateReceived(1.0, "e:0001", "fl/models/global_model_v0"))
+    core.handle(ExperimentStateReceived(1.0, "e", "fl/models/global_model_v0"))
+    core.handle(RoundStateReceived(1.0, "e:0001", "fl/models/global_model_v0"))
     core.submit(1, A, "e:0001")
     goes_on = ExperimentStateReceived(2.0, "e", "fl/models/global_model_v1")
     both = [RoundStateReceived(2.0, "e:0001", None), goes_on]
-    core.happen(both[state_first])
+    core.handle(both[state_first])
     core.submit(2, B, "f:0001")
     assert core.numbers() == [0, 1, 2]
-    core.happen(both[not state_first])
+    core.handle(both[not state_first])
     core.submit(3, A, "f:0002")
     assert core.numbers() == [0, 1, 3]
-    core.happen(RoundStateReceived(3.0, "e:0002", "fl/models/global_model_v1"))
-    core.happen(ExperimentStateReceived(4.0, "e", None))
+    core.handle(RoundStateReceived(3.0, "e:0002", "fl/models/global_model_v1"))
+    core.handle(ExperimentStateReceived(4.0, "e", None))
     core.submit(4, B, "f:0003")
     assert core.numbers() == [0, 1, 4], "its last round runs on"
-    core.happen(RoundStateReceived(5.0, "e:0002", None))
+    core.handle(RoundStateReceived(5.0, "e:0002", None))
     core.submit(5, A, "f:0004")
     assert core.numbers() == [0, 5]
     assert not core.states.all("round")
@@ -282,19 +282,19 @@ def test_base_models_of_stragglers_are_not_evicted() -> None:
     core = CoreHarness(keep=1)
     core.fill(2)
     uri = "fl/models/global_model_v{}".format
-    core.happen(ExperimentStateReceived(1.0, "e", uri(1)))
+    core.handle(ExperimentStateReceived(1.0, "e", uri(1)))
     core.submit(2, A, "e:0002")
     told = ExperimentStateReceived(1.0, "e", uri(2), (uri(1),))
-    assert core.happen(told).puts
-    assert not core.happen(told).puts
-    core.happen(RoundStateReceived(1.0, "e:0003", uri(2)))
+    assert core.handle(told).puts
+    assert not core.handle(told).puts
+    core.handle(RoundStateReceived(1.0, "e:0003", uri(2)))
     core.submit(3, A, "e:0003")
     assert core.numbers() == [0, 1, 2, 3]
-    core.happen(RoundStateReceived(2.0, "e:0003", None))
-    core.happen(ExperimentStateReceived(2.0, "e", uri(3), (uri(2),)))
+    core.handle(RoundStateReceived(2.0, "e:0003", None))
+    core.handle(ExperimentStateReceived(2.0, "e", uri(3), (uri(2),)))
     core.submit(4, B, "e:0004")
     assert core.numbers() == [0, 2, 3, 4]
-    core.happen(ExperimentStateReceived(3.0, "e", None))
+    core.handle(ExperimentStateReceived(3.0, "e", None))
     core.submit(5, A, "f")
     assert core.numbers() == [0, 5]
 
@@ -302,7 +302,7 @@ def test_base_models_of_stragglers_are_not_evicted() -> None:
 def test_dead_lettered_message_is_listed_in_the_index_refusals() -> None:
     """WIRE-030."""
     core = CoreHarness()
-    core.happen(DeadLettered(1.0, "topic=fl/models/publish: KeyError()"))
+    core.handle(DeadLettered(1.0, "topic=fl/models/publish: KeyError()"))
     (refused,) = core.index.refusals
     assert (refused.code, refused.name) == (106, None)
     assert refused.reason.startswith(
@@ -314,19 +314,19 @@ def test_index_lists_only_the_latest_refusals() -> None:
     """MODEL-034."""
     core = CoreHarness()
     for number in range(25):
-        core.happen(InvalidModelSubmitted(1.0, BAD_MODEL, f"number {number}"))
+        core.handle(InvalidModelSubmitted(1.0, BAD_MODEL, f"number {number}"))
     assert len(core.index.refusals) == MAX_REFUSALS
     assert "number 24" in core.index.refusals[-1].reason
     assert core.index.refusals[-1].publish_id is None
     label = ModelLabel(name="m", version=3, publish_id="r")
-    core.happen(InvalidModelSubmitted(1.0, BAD_MODEL, "x", label))
+    core.handle(InvalidModelSubmitted(1.0, BAD_MODEL, "x", label))
     last = core.index.refusals[-1]
     assert (last.name, last.version, last.publish_id) == ("m", 3, "r")
 
 
 def test_manifest_triggers_a_download() -> None:
     manifest = Manifest(owner="a", sha256=A, size=3)
-    decision = CoreHarness().happen(ModelManifestArrived(1.0, manifest))
+    decision = CoreHarness().handle(ModelManifestArrived(1.0, manifest))
     assert decision.effects == (FetchSubmission(manifest),)
 
 
@@ -334,15 +334,15 @@ def test_repeated_manifest_is_fetched_once() -> None:
     """Regression: a second fetch waited 10 s for cleared chunks, delaying the next model."""
     core = CoreHarness()
     manifest = Manifest(owner="a", sha256="cc" * 32, size=100)
-    assert core.happen(ModelManifestArrived(1.0, manifest)).effects == (FetchSubmission(manifest),)
-    while_fetching = core.happen(ModelManifestArrived(2.0, manifest)).effects
+    assert core.handle(ModelManifestArrived(1.0, manifest)).effects == (FetchSubmission(manifest),)
+    while_fetching = core.handle(ModelManifestArrived(2.0, manifest)).effects
     assert [type(each) for each in while_fetching] == [Note]
     core.hold = True
     core.submit(0)
-    before_release = core.happen(ModelManifestArrived(3.0, manifest)).effects
+    before_release = core.handle(ModelManifestArrived(3.0, manifest)).effects
     assert [type(each) for each in before_release] == [Note]
     core.release()
-    after_release = core.happen(ModelManifestArrived(4.0, manifest)).effects
+    after_release = core.handle(ModelManifestArrived(4.0, manifest)).effects
     assert [type(each) for each in after_release] == [Note, PublishIndex]
 
 
@@ -351,16 +351,16 @@ def test_a_blob_is_fetched_once_across_a_restart() -> None:
     core, manifest = CoreHarness(), Manifest(owner="a", sha256=A, size=100)
     core.restart(DropIncoming("other"), FetchSubmission(manifest))
     assert core.effects[-1] == Tidy((f"recovered.{A}",), 1.0)
-    redelivered = core.happen(ModelManifestArrived(2.0, manifest)).effects
+    redelivered = core.handle(ModelManifestArrived(2.0, manifest)).effects
     assert [type(effect) for effect in redelivered] == [Note]
 
 
 def test_failed_blob_is_fetched_again_when_reoffered() -> None:
     core = CoreHarness()
     manifest = Manifest(owner="a", sha256=A, size=100)
-    core.happen(ModelManifestArrived(1.0, manifest))
-    core.happen(InvalidModelSubmitted(2.0, BAD_MODEL, "x", sha256=A))
-    assert core.happen(ModelManifestArrived(3.0, manifest)).effects == (FetchSubmission(manifest),)
+    core.handle(ModelManifestArrived(1.0, manifest))
+    core.handle(InvalidModelSubmitted(2.0, BAD_MODEL, "x", sha256=A))
+    assert core.handle(ModelManifestArrived(3.0, manifest)).effects == (FetchSubmission(manifest),)
 
 
 REQUESTS = st.lists(
@@ -409,22 +409,22 @@ def test_evaluation_round_result_is_not_overwritten_by_parent_evaluations() -> N
     topic = "fl/models/global_model_v1"
     mean: dict[str, Any] = {"accuracy": 0.8, "num_samples": 40}
     test: dict[str, Any] = {"accuracy": 0.7, "num_samples": 9}
-    core.happen(RoundStateReceived(3.0, "m", topic, MeasureOn.HELD_OUT))
+    core.handle(RoundStateReceived(3.0, "m", topic, MeasureOn.HELD_OUT))
     assert core.index.models["global_model"].versions[1].evaluation == {}
     for _ in range(2):
-        core.happen(RoundStateReceived(3.0, "m", topic, MeasureOn.HELD_OUT, mean))
-        core.happen(RoundStateReceived(3.0, "t", topic, MeasureOn.ALL, test))
+        core.handle(RoundStateReceived(3.0, "m", topic, MeasureOn.HELD_OUT, mean))
+        core.handle(RoundStateReceived(3.0, "t", topic, MeasureOn.ALL, test))
     core.submit(2, parent=1, parent_evaluation={"accuracy": 0.1, "num_samples": 10})
     version = core.index.models["global_model"].versions[1]
     assert (version.evaluation, version.test, version.measured_by) == (mean, test, ("m", "t"))
     assert core.index.models["global_model"].best == version
-    core.happen(RoundStateReceived(3.0, "m", "fl/models/gone_v1", MeasureOn.HELD_OUT, mean))
+    core.handle(RoundStateReceived(3.0, "m", "fl/models/gone_v1", MeasureOn.HELD_OUT, mean))
 
 
 def test_quantized_copy_is_made_only_for_an_existing_version() -> None:
     """The coordinator reports a missing version (MODEL-005)."""
     core = CoreHarness()
     core.fill(1)
-    told = core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v0")).effects
+    told = core.handle(QuantizedCopyRequested(1.0, "fl/models/global_model_v0")).effects
     assert [effect.version.version for effect in told if isinstance(effect, Quantize)] == [0]
-    assert core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v9")).effects == ()
+    assert core.handle(QuantizedCopyRequested(1.0, "fl/models/global_model_v9")).effects == ()

@@ -8,13 +8,13 @@ from roost.chassis.service import ServiceComponents
 from roost.model_server.__main__ import build, main
 from roost.model_server.settings import ModelServerSettings
 
-from tests.support.service_wiring import unconnected
+from tests.support.service_wiring import offline_context
 
 
 def wired(folder: Path, seed: int) -> ServiceComponents:
     """Return the parts of a process whose randomness begins here."""
     settings = ModelServerSettings(state_dir=folder)
-    return build(settings, unconnected(settings, seed))
+    return build(settings, offline_context(settings, seed))
 
 
 def test_every_core_effect_has_a_performer(tmp_path: Path) -> None:

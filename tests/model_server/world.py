@@ -36,7 +36,7 @@ def topic(version: int) -> str:
 
 
 class CoreHarness:
-    """A core with its states; releases are carried out at once unless held."""
+    """A core with its states. Releases are performed immediately unless held."""
 
     def __init__(self, keep: int = 50, *, connected: bool = True, **limits: Any) -> None:
         self.keep, self.states = keep, EntityStates()
@@ -52,24 +52,24 @@ class CoreHarness:
             self.connect()
 
     def connect(self, kept: str | None = None) -> list[Any]:
-        """Connect to a broker that had kept this index; return what is told, but for timers."""
-        self.happen(Connected(1.0, 1))
+        """Connect to a broker that retains this index, and return the effects except timers."""
+        self.handle(Connected(1.0, 1))
         event = TimerFired(2.0, "read-back") if kept is None else RetainedIndexReceived(1.5, kept)
-        told = self.happen(event).effects
+        told = self.handle(event).effects
         return [each for each in told if not isinstance(each, ClearTimer)]
 
     def restart(self, *unfinished: Any, **limits: Any) -> None:
-        """Lose what is in memory only, as a process that ends."""
+        """Restart the process, discarding volatile state."""
         self.core = ModelServerCore(RetentionLimits(**{"versions": self.keep, **limits}))
         kept = EntityStates()
         for kind in self.core.kinds:
             for id_, state in self.states.all(kind).items():
                 kept.put((kind, id_), state)
         self.states = kept
-        self.happen(Started(1.0, unfinished))
+        self.handle(Started(1.0, unfinished))
 
-    def happen(self, event: Any) -> Decision:
-        """Let one event happen, and what it brings about, unless that is held."""
+    def handle(self, event: Any) -> Decision:
+        """Handle an event and, unless they are held, its follow-up events."""
         decision = self.core.handle(event, self.states)
         for key, state in decision.puts.items():
             assert key[0] in {*self.core.kinds, *self.core.volatile}, "nobody would store it"
@@ -90,16 +90,16 @@ class CoreHarness:
         return decision
 
     def release(self) -> None:
-        """Carry out what waits."""
+        """Perform the held effects."""
         held, self.held = self.held, []
         for each in held:
             match each:
                 case Release(version=version):
-                    self.happen(VersionReleased(2.0, version.name, version.version))
+                    self.handle(VersionReleased(2.0, version.name, version.version))
                 case Refresh():
-                    self.happen(BrokerRepublished(2.0))
+                    self.handle(BrokerRepublished(2.0))
                 case Clear(versions=versions):
-                    self.happen(VersionsCleared(2.0, tuple(version.id for version in versions)))
+                    self.handle(VersionsCleared(2.0, tuple(version.id for version in versions)))
 
     def submit(
         self,
@@ -109,12 +109,12 @@ class CoreHarness:
         says: str | None = None,
         **more: Any,
     ) -> Decision:
-        """Let a publish request arrive whose label says this digest."""
+        """Deliver a publish request whose label has this digest."""
         self.files += 1
         said: dict[str, Any] = {"parent": version - 1 if version else None, **more}
         label = ModelLabel(version=version, publish_id=publish_id, digest=says, **said)
         event = ModelSubmitted(1.0, f"file{self.files}", label, digest, "cc" * 32, 100, "json")
-        return self.happen(event)
+        return self.handle(event)
 
     def add(self, *sizes: int) -> None:
         """Publish the next versions of the default model, with these sizes in bytes."""
@@ -122,7 +122,7 @@ class CoreHarness:
             self.files += 1
             number, digest = max(self.numbers(), default=-1) + 1, f"{self.files:064x}"
             label = ModelLabel(version=number, publish_id=f"r{number}", parent=max(number - 1, 0))
-            self.happen(ModelSubmitted(1.0, digest, label, digest, digest, size, "safetensors"))
+            self.handle(ModelSubmitted(1.0, digest, label, digest, digest, size, "safetensors"))
 
     def version(self, number: int) -> Version:
         """Return a stored version of the default model."""
@@ -140,7 +140,7 @@ class CoreHarness:
 
     @property
     def text(self) -> str:
-        """Return the last index as it was told."""
+        """Return the payload of the last published index."""
         told = [each.text for each in self.effects if isinstance(each, PublishIndex | Refresh)]
         return str(told[-1])
 

@@ -10,7 +10,7 @@ from roost.proplet.guest import Stopper
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.site.device_enrollment import _route_settings
 
-from tests.proplet.programs import order, runtime, sandboxed
+from tests.proplet.programs import run_request, runtime, sandboxed
 
 pytestmark = [pytest.mark.system, sandboxed]
 MAIN = """\
@@ -29,7 +29,7 @@ def launch(device, roost):
     def run_project(settings, *options, args=()):
         digest = device.send({"main.py": MAIN, "pyproject.toml": f"[tool.roost]\n{settings}"})
         assert roost("program", "approve", digest, *options).code == 0
-        run = order(device.root / "device", args=args)
+        run = run_request(device.root / "device", args=args)
         assert not programs.find(f"program:{digest}", 1).run(run, Stopper(), None).reason
         return json.loads((run.out / "result").read_text())
 

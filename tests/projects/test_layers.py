@@ -13,7 +13,7 @@ from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.layers import Layer, LayerRecord, LayerStore
 from roost.proplet.runtimes.program.workspace import Workspace
 
-from tests.proplet.programs import order, runtime, sandboxed
+from tests.proplet.programs import run_request, runtime, sandboxed
 from tests.support.package_index import write_files
 
 pytestmark = [pytest.mark.system, sandboxed]
@@ -52,7 +52,7 @@ class Site:
     def run(self, task_id, code=COUNT, **fields):
         """Return the value of an expression in a task, or the task's error."""
         fields = {"mounts": {"scans": self.data}, "attempt": 1, **fields}
-        run = order(self.root, task_id=f"{task_id}:clinic", args=(code,), **fields)
+        run = run_request(self.root, task_id=f"{task_id}:clinic", args=(code,), **fields)
         outcome = self.programs.find(f"program:{self.digest}", 1).run(run, Stopper(), None)
         return outcome.message or json.loads((run.out / "result").read_text())
 

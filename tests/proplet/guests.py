@@ -48,7 +48,7 @@ CREATE = "(i32.const 1)"
 
 
 def build(body: str, text: str = "", pages: int = 2) -> bytes:
-    """Return a module whose ``_start`` is the body; ``text`` lies at 1024."""
+    """Return a module whose ``_start`` is the body, with ``text`` at address 1024."""
     data = "".join(f"\\{byte:02x}" for byte in text.encode())
     return bytes(
         wat2wasm(
@@ -67,15 +67,15 @@ def large(functions: int, start: str = "") -> bytes:
     )
 
 
-def say(text: str, fd: int = 1, then: str = "") -> bytes:
-    """Print a text, then do something else."""
+def prints(text: str, fd: int = 1, then: str = "") -> bytes:
+    """Return a guest that prints a text and then runs further instructions."""
     size = len(text.encode())
     return build(
         f"(drop (call $write (i32.const {fd}) (i32.const 1024) (i32.const {size}))) {then}", text
     )
 
 
-def leave(code: int) -> str:
+def exits(code: int) -> str:
     """Exit with a code."""
     return f"(call $proc_exit (i32.const {code}))"
 
@@ -113,7 +113,7 @@ def floods(fd: int) -> bytes:
 
 
 def fills_out(then: str = "(br 1)") -> bytes:
-    """Write ``/out/big`` until it is refused, then do something else (default: go on)."""
+    """Write ``/out/big`` until a write fails, then run further instructions (default: retry)."""
     return build(
         f"""(local $fd i32)
         (local.set $fd (call $open (i32.const 3) (i32.const 1024) (i32.const 3)
@@ -125,8 +125,8 @@ def fills_out(then: str = "(br 1)") -> bytes:
     )
 
 
-def amounts(where: str, blocks: int, more: int) -> bytes:
-    """Write so many blocks of 64 KiB, and bytes, to ``stdout`` or a file of ``/out``."""
+def writes_blocks(where: str, blocks: int, more: int) -> bytes:
+    """Write a number of 64 KiB blocks and single bytes to ``stdout`` or a file of ``/out``."""
     to = "(i32.const 1)"
     if where == "out":
         to = f"(call $open (i32.const 3) (i32.const 1024) (i32.const 3) {CREATE} {WRITE})"
@@ -142,7 +142,7 @@ def amounts(where: str, blocks: int, more: int) -> bytes:
     )
 
 
-def hoards(files: int, then: str) -> bytes:
+def holds_deleted_files(files: int, then: str) -> bytes:
     """Write files of 64 KiB to ``/out`` that are deleted and stay open, then do something else."""
     return build(
         f"""(local $fd i32) (local $n i32)
@@ -172,7 +172,7 @@ def copies(dir_fd: int, name: str) -> bytes:
     )
 
 
-def intrudes(dir_fd: int, name: str = "new") -> bytes:
+def tries_to_create(dir_fd: int, name: str = "new") -> bytes:
     """Try to create a file in a folder; exit with 42 if that worked."""
     return build(
         f"""(call $need (i32.lt_s (call $open (i32.const {dir_fd}) (i32.const 1024)

@@ -22,16 +22,16 @@ PREFIXES = sorted({sys.prefix, sys.base_prefix, str(Path(sys.executable).resolve
 sandboxed = pytest.mark.skipif(find_bubblewrap() is None, reason="bubblewrap does not work here")
 
 
-def able_user() -> dict[str, str]:
-    """Return whom an entry must name here: without a sandbox only root enters root's folders."""
+def user_for_entry() -> dict[str, str]:
+    """Return the user that an entry needs: without a sandbox, only root enters root's folders."""
     return {"user": "root"} if os.geteuid() == 0 and find_bubblewrap() is None else {}
 
 
 def entry(folder: Path, command: list[str], **more: Any) -> ProgramEntry:
-    """Return what an owner may allow; it runs in a folder of that name."""
+    """Return an allowlist entry that runs in a folder of that name."""
     (folder / "work").mkdir(exist_ok=True)
     said = {"command": command, "folder": str(folder / "work"), "read": PREFIXES}
-    return ProgramEntry.model_validate_json(json.dumps({**said, **able_user(), **more}))
+    return ProgramEntry.model_validate_json(json.dumps({**said, **user_for_entry(), **more}))
 
 
 def allow(folder: Path, **entries: ProgramEntry) -> Path:
@@ -60,13 +60,13 @@ def runtime(folder: Path, *, most: int = 2) -> ProgramRuntime:
     )
 
 
-def find(folder: Path, command: list[str], **more: Any) -> Program:
+def allowed_program(folder: Path, command: list[str], **more: Any) -> Program:
     """Allow a command as ``x`` and return it."""
     allow(folder, x=entry(folder, command, **more))
     return runtime(folder).find("program:x", 1.0)
 
 
-def order(folder: Path, *, wall_s: float = 60.0, **more: Any) -> RunRequest:
+def run_request(folder: Path, *, wall_s: float = 60.0, **more: Any) -> RunRequest:
     """Return an attempt with an input ``x`` that holds ``content``."""
     inputs = folder / "in"
     inputs.mkdir(exist_ok=True)

@@ -1,4 +1,4 @@
-"""What hides outputs in private sums, on a device that plays with given keys."""
+"""The output masker of a simulated device, for tests of secure sums."""
 
 from pathlib import Path
 
@@ -10,8 +10,8 @@ from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
 from tests.support.memory_broker import MemoryTransport
 
 
-def private_sums(folder: Path, transport: MemoryTransport, name: str = "p1") -> OutputMasker:
-    """Return a device's part of private sums; its keys are made when they are needed."""
+def make_masker(folder: Path, transport: MemoryTransport, name: str = "p1") -> OutputMasker:
+    """Return a device's output masker, whose keys are created on first use."""
     folder = folder / name
     folder.mkdir(exist_ok=True)
     keys = SumKeys(folder)

@@ -62,7 +62,7 @@ def test_large_files_survive_kill_9(
         )
     )
     assert (progress.task_id, progress.direction, progress.total) == ("t:1", "download", SIZE)
-    running.end(signal.SIGKILL)
+    running.stop(signal.SIGKILL)
     [partial] = (tmp_path / "state" / PARTIALS_NAME).iterdir()
     stored_bytes = partial.stat().st_size
     is_restored.set()
@@ -74,7 +74,7 @@ def test_large_files_survive_kill_9(
     operator.report("t:1", "succeeded")
     operator.stop("t:1", StopReason.RECORDED)
     operator.presence(lambda card: (card.running, card.serving) == ((), ("t:1",)))
-    running.end(signal.SIGKILL)
+    running.stop(signal.SIGKILL)
     running.start()
     assert operator.fetcher.fetch_bytes(output, WAIT_S) == body
     boot_id = operator.presence(lambda card: card.serving == ("t:1",)).boot_id

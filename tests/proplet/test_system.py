@@ -55,7 +55,7 @@ class Broker(Protocol):
 
 
 class Operator:
-    """Plays the manager: sends orders, hears everything."""
+    """A stand-in for the manager that sends requests and receives all messages."""
 
     def __init__(self, url: str, name: str = "operator") -> None:
         settings = BrokerSettings(broker=url)
@@ -73,7 +73,7 @@ class Operator:
         self.heard.put(received)
 
     def until(self, wanted: Callable[[ReceivedMessage], Any]) -> Any:
-        """Return the first thing that the function finds in what is heard.
+        """Wait until the function finds a result in the received messages, and return it.
 
         Messages have an order within their topic only, so what came before on others is kept.
         """
@@ -136,7 +136,7 @@ class Operator:
         return found
 
     def start(self, task_id: str, attempt: int = 1, left_s: float = 600.0, **spec: Any) -> None:
-        """Order an attempt."""
+        """Request an attempt."""
         task = TaskSpec.model_validate(spec, strict=False)
         order = StartTask(attempt=attempt, remaining_s=left_s, task=task)
         topic = topics.START.format(proplet_id="p1", task_id=task_id)
@@ -176,8 +176,8 @@ class Process:
         )
         return self.process
 
-    def end(self, how: signal.Signals) -> int:
-        """End it and return its exit code."""
+    def stop(self, how: signal.Signals) -> int:
+        """Stop the process and return its exit code."""
         self.process.send_signal(how)
         return self.process.wait(WAIT_S)
 
@@ -210,7 +210,7 @@ def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Proc
 
 
 def test_task_runs_from_start_request_to_output(running: Process, operator: Operator) -> None:
-    image = running.image("a.wasm", guests.say('{"n": 1}\n'))
+    image = running.image("a.wasm", guests.prints('{"n": 1}\n'))
     operator.start("t:1", image=image, outputs=[{"file": "f", "topic": "out/1"}])
     operator.report("t:1", "accepted")
     operator.presence(lambda card: [task.task_id for task in card.running] == ["t:1"])
@@ -249,7 +249,7 @@ def test_each_failure_reports_its_reason_and_the_next_task_runs(
     bad = {
         "trap": guests.TRAPS,
         "time_limit": guests.SLEEPS,
-        "exit_code": guests.build(guests.leave(3)),
+        "exit_code": guests.build(guests.exits(3)),
         "stdout_limit": guests.floods(1),
         "output_limit": guests.fills_out(),
         "memory_limit": guests.grows(1000, "unreachable"),
@@ -271,7 +271,7 @@ def test_each_failure_reports_its_reason_and_the_next_task_runs(
     report = operator.report("unknown", "failed")
     assert report.reason is not None
     assert report.reason.value == "mount_unknown"
-    operator.start("good", image=running.image("good.wasm", guests.say("x")))
+    operator.start("good", image=running.image("good.wasm", guests.prints("x")))
     operator.report("good", "succeeded")
 
 
@@ -365,14 +365,14 @@ def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
 
 
 def test_stop_kills_the_guest_and_frees_its_slot(running: Process, operator: Operator) -> None:
-    image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
+    image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     operator.report("t:1", "progress")
     assert len(workers(running.process.pid)) == 1
     operator.presence(lambda card: [task.task_id for task in card.running] == ["t:1"])
     operator.stop("t:1", StopReason.CANCELLED)
     operator.presence(lambda card: card.running == ())
-    operator.start("t:2", image=running.image("b.wasm", guests.say("x")))
+    operator.start("t:2", image=running.image("b.wasm", guests.prints("x")))
     operator.report("t:2", "succeeded")
     # The stop of the first is told before its guest is gone, by another thread than the second's.
     operator.until(lambda _heard: True if not workers(running.process.pid) else None)
@@ -382,10 +382,10 @@ def test_killed_proplet_goes_offline_and_reruns_the_attempt_after_restart(
     running: Process, operator: Operator
 ) -> None:
     """TASK-023, TASK-027."""
-    image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
+    image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     first = operator.report("t:1", "progress")
-    running.end(signal.SIGKILL)
+    running.stop(signal.SIGKILL)
     operator.presence(lambda card: card.status is PresenceStatus.OFFLINE)
     running.start()
     card = operator.presence(lambda card: card.status is PresenceStatus.ONLINE)
@@ -414,10 +414,10 @@ def test_sigterm_exits_zero_and_reports_offline_without_waiting_for_guests(
     running: Process, operator: Operator
 ) -> None:
     """TASK-023."""
-    image = running.image("a.wasm", guests.say('{"n": 1}\n', then=guests.SLEEP))
+    image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     operator.report("t:1", "progress")
-    assert running.end(signal.SIGTERM) == 0
+    assert running.stop(signal.SIGTERM) == 0
     operator.presence(lambda card: card.status is PresenceStatus.OFFLINE)
 
 
@@ -425,7 +425,7 @@ def test_unrecorded_report_is_resent_after_a_broker_restart(
     running: Process, operator: Operator, broker: Broker
 ) -> None:
     """TASK-036."""
-    operator.start("t:1", image=running.image("a.wasm", guests.say("x")))
+    operator.start("t:1", image=running.image("a.wasm", guests.prints("x")))
     operator.report("t:1", "succeeded")
     broker.kill()
     broker.start()

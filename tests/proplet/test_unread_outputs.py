@@ -13,7 +13,7 @@ from roost.proplet.adapters.task_folders import AttemptFolder
 from roost.proplet.runtimes.self_update.runtime import SelfUpdate
 from roost.updater.release_store import ReleaseStore
 
-from .test_wiring import wired
+from .test_wiring import build_proplet
 
 
 @pytest.mark.parametrize("component", [IdleWatcher, SelfUpdate])
@@ -31,7 +31,7 @@ def test_a_proplet_is_busy_until_its_output_is_gone(
     monkeypatch.setattr(maintenance, "find_updatable_release_store", Mock(return_value=releases))
     monkeypatch.setattr(maintenance, component.__name__, create)
     monkeypatch.setattr(proplet, "StoredOutputs", Mock(return_value=stored))
-    wired(tmp_path, idle_s=60)
+    build_proplet(tmp_path, idle_s=60)
     [instance], folder = created, AttemptFolder(tmp_path / "attempt")
     assert not instance.is_busy()
     stored.begin_serving(folder, "t:1", "f", lambda: None)

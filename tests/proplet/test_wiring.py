@@ -16,18 +16,18 @@ from roost.proplet.settings import PropletSettings
 from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import Presence, PresenceStatus
 
-from tests.support.service_wiring import unconnected
+from tests.support.service_wiring import offline_context
 
 
-def wired(folder: Path, **more: Any) -> ServiceComponents:
-    """Return the parts of a proplet with this state folder."""
+def build_proplet(folder: Path, **more: Any) -> ServiceComponents:
+    """Return the components of a proplet with this state folder."""
     settings = PropletSettings(proplet_id="p1", state_dir=folder, **more)
-    return build(settings, build_presence(settings, "boot"), unconnected(settings))
+    return build(settings, build_presence(settings, "boot"), offline_context(settings))
 
 
 def test_every_effect_has_a_performer_and_every_request_a_subscription(tmp_path: Path) -> None:
     """WIRE-007."""
-    wiring = wired(tmp_path)
+    wiring = build_proplet(tmp_path)
     assert set(wiring.performers) == set(wiring.core.effects)
     orders = {
         *(f"proplets/p1/tasks/+/{order}" for order in ("start", "stop", "resend")),
@@ -42,7 +42,7 @@ def test_every_effect_has_a_performer_and_every_request_a_subscription(tmp_path:
 def test_newest_large_input_stays_cached_across_restarts(tmp_path: Path) -> None:
     """BLOB-017."""
     settings = PropletSettings(proplet_id="p1", state_dir=tmp_path / "state")
-    before, after = unconnected(settings), unconnected(settings)
+    before, after = offline_context(settings), offline_context(settings)
     for context in (before, after):
         build(settings, build_presence(settings, "boot"), context)
     (tmp_path / "input").write_text("content")
@@ -54,7 +54,7 @@ def test_newest_large_input_stays_cached_across_restarts(tmp_path: Path) -> None
 @pytest.mark.parametrize("slots", [1, 4])
 def test_worker_pool_has_two_threads_more_than_run_slots(tmp_path: Path, slots: int) -> None:
     """Stops and sweeps need a free thread while every slot is busy (TASK-032)."""
-    wiring = wired(tmp_path, slots=slots)
+    wiring = build_proplet(tmp_path, slots=slots)
     assert wiring.workers >= slots + 2
 
 
@@ -68,7 +68,7 @@ def test_sweep_keeps_attempts_created_after_startup(tmp_path: Path) -> None:
     """TASK-080."""
     old, new = (tmp_path / "tasks" / name / "1" for name in ("old", "new"))
     old.mkdir(parents=True)
-    wiring = wired(tmp_path)
+    wiring = build_proplet(tmp_path)
     new.mkdir(parents=True)
     wiring.performers[Sweep](Sweep(()))
     assert not old.exists()
@@ -85,7 +85,7 @@ def test_startup_removes_partial_downloads_unless_recent_and_shared(
     for path in left:
         path.mkdir(parents=True)
     os.utime(left[1], (left[0].stat().st_mtime - 2 * STALE_S,) * 2)
-    wired(tmp_path, **({"images_dir": folder} if shared else {}))
+    build_proplet(tmp_path, **({"images_dir": folder} if shared else {}))
     assert [path.exists() for path in left] == [shared, False, shared]
 
 

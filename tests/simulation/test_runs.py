@@ -21,7 +21,7 @@ from roost.simulation.runs.record import RunJournal
 from roost.simulation.runs.retention import enforce_disk_bound
 
 from tests.support.cli import CommandResult
-from tests.support.fault_injection import await_true
+from tests.support.fault_injection import wait_until
 
 pytestmark = pytest.mark.usefixtures("in_tmp_path")
 
@@ -77,7 +77,7 @@ def test_interrupted_run_resumes_to_the_same_tensors(
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
     ) as process:
         try:
-            await_true((stop / "reached").exists, "round 3 never began")
+            wait_until((stop / "reached").exists, "round 3 never began")
             assert "is running in" in roost("try", *options).err
             assert roost("try", "--name", "straight", *options).code == 0
             assert [run.status for run in load_runs()] == ["running", "finished"]

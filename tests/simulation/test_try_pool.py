@@ -17,7 +17,7 @@ from roost.site.state_dir import StateDir
 from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
-from tests.support.fault_injection import await_true
+from tests.support.fault_injection import wait_until
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
@@ -161,11 +161,11 @@ def test_killing_the_command_terminates_all_descendants(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "roost.cli", "try", "train.py", "--devices", "1"]
     with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:
         try:
-            await_true(lambda: is_sleeping(process), "the script never started `sleep`")
+            wait_until(lambda: is_sleeping(process), "the script never started `sleep`")
             descendants = process.children(recursive=True)
         finally:
             process.kill()
-    await_true(lambda: not any(map(is_alive, descendants)), "some processes are still running")
+    wait_until(lambda: not any(map(is_alive, descendants)), "some processes are still running")
 
 
 def is_sleeping(process: psutil.Process) -> bool:

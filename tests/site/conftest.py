@@ -1,6 +1,22 @@
 """Fixtures for a broker with TLS and users, and for the `roost` command."""
 
 from tests.support.cli import roost, state
-from tests.support.secured_broker import connect, folder, secured, serve, shared, witness
+from tests.support.secured_broker import (
+    admin_client,
+    connect,
+    folder,
+    secured_broker,
+    serve,
+    shared_broker,
+)
 
-__all__ = ["connect", "folder", "roost", "secured", "serve", "shared", "state", "witness"]
+__all__ = [
+    "admin_client",
+    "connect",
+    "folder",
+    "roost",
+    "secured_broker",
+    "serve",
+    "shared_broker",
+    "state",
+]

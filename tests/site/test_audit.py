@@ -24,7 +24,7 @@ from roost.site.user_changes import record_user_changes
 from roost.site.users import BrokerUsers, Role, User
 from roost.wire.requester import Requester
 
-from tests.manager.core.test_schedules import Timed
+from tests.manager.core.test_schedules import ClockedWorld
 from tests.manager.world import EACH_BINDING, IMAGE, bindings_of
 from tests.support.audit import ADA, BOB, CLEO, open_trail
 
@@ -46,7 +46,7 @@ class AuditedCore(ManagerCore):
         return decision
 
 
-class Site(Timed):
+class Site(ClockedWorld):
     """A manager with the devices a and b, and its audit trail."""
 
     folder: Path
@@ -167,7 +167,7 @@ def test_analysts_manage_only_their_own_tasks_and_schedules(
     assert (site.all("task"), site.all("schedule")) == before
     assert "analyst bob may not" in site.rows()[-1].detail
     site.send(allowed, topic, payload)
-    assert site.noted("order.refused") == ["forbidden"]
+    assert site.logged_reasons("order.refused") == ["forbidden"]
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,7 @@ def test_analysts_cannot_administer(site: Site, topic: str, payload: Any) -> Non
     site.send(ADA, topic, payload)
     assert not site.all("task")
     site.send(CLEO, topic, payload)
-    assert site.noted("order.refused") == ["forbidden"]
+    assert site.logged_reasons("order.refused") == ["forbidden"]
 
 
 def roost_audit(site: Site, capsys: pytest.CaptureFixture[str], *options: str) -> str:

@@ -12,7 +12,7 @@ from roost.site.login_check import log_in
 from roost.site.users import Role, new_password
 
 from tests.support.enrolled_devices import DEADLINE_S
-from tests.support.secured_broker import make_site, running
+from tests.support.secured_broker import make_site, running_broker
 
 #: For a signal that would be sent at once.
 SOON_S = 1.0
@@ -28,7 +28,7 @@ def has_open(pid: int, file: Path) -> bool:
 @pytest.mark.system
 def test_user_added_during_a_reload_can_log_in(tmp_path: Path) -> None:
     """Regression: mosquitto drops a SIGHUP that arrives during a reload."""
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         folder, pid, password = broker.folder, broker.process.pid, new_password()
         with folder.paths.acl.open("a") as rights:
             rights.write("# long to read\n" * 2_000_000)

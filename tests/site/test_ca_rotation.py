@@ -25,7 +25,7 @@ from roost.site.certificates import CA_DAYS, create_ca, issue_certificate
 from roost.site.mdns import AddressAndCertificateRefresher
 
 from tests.support.full_disk import fill_the_disk
-from tests.support.secured_broker import DEADLINE_S, NOW, SecuredBroker, Serve, await_shown
+from tests.support.secured_broker import DEADLINE_S, NOW, SecuredBroker, Serve, await_certificate
 
 HERE = "127.0.0.1"
 OLD_AGE = NOW + timedelta(days=CA_DAYS) - ROTATE_CA_BEFORE + timedelta(days=1)
@@ -150,13 +150,13 @@ def test_device_keeps_at_most_four_cas(
 
 @pytest.mark.system
 def test_running_device_trusts_the_new_ca_without_a_restart(
-    secured: SecuredBroker, tmp_path: Path, serve: Serve
+    secured_broker: SecuredBroker, tmp_path: Path, serve: Serve
 ) -> None:
     """BROKER-040, BROKER-009."""
-    secured.add("p1")
-    serve(secured.folder)
-    password = SecretStr(secured.passwords["p1"])
-    settings = joined(secured.folder, tmp_path, username="p1", password=password)
+    secured_broker.add("p1")
+    serve(secured_broker.folder)
+    password = SecretStr(secured_broker.passwords["p1"])
+    settings = joined(secured_broker.folder, tmp_path, username="p1", password=password)
     session = Session(settings, "p1", rng=random.Random(1))
     connected = threading.Semaphore(0)
     session.on_connected = lambda _generation: connected.release()
@@ -165,16 +165,16 @@ def test_running_device_trusts_the_new_ca_without_a_restart(
     session.start()
     try:
         assert connected.acquire(timeout=DEADLINE_S)
-        rotate_ca(secured.folder.paths, secured.site, NOW)
-        secured.folder.paths.cross_certificates.unlink()
-        old = secured.folder.paths.certificate.read_bytes()
-        secured.folder.reload()
+        rotate_ca(secured_broker.folder.paths, secured_broker.site, NOW)
+        secured_broker.folder.paths.cross_certificates.unlink()
+        old = secured_broker.folder.paths.certificate.read_bytes()
+        secured_broker.folder.reload()
         watch.poll()
         assert count(settings) == 2
-        renew_server_certificate(secured.folder.paths, secured.site, NOW)
-        assert secured.folder.paths.certificate.read_bytes() != old
-        secured.folder.reload()
-        await_shown(secured)
+        renew_server_certificate(secured_broker.folder.paths, secured_broker.site, NOW)
+        assert secured_broker.folder.paths.certificate.read_bytes() != old
+        secured_broker.folder.reload()
+        await_certificate(secured_broker)
         session._client.socket().shutdown(2)
         assert connected.acquire(timeout=DEADLINE_S)
     finally:

@@ -32,10 +32,10 @@ from tests.support.secured_broker import (
     NOW,
     SecuredBroker,
     Serve,
-    await_shown,
-    invited,
+    await_certificate,
+    invitation_url,
     make_site,
-    running,
+    running_broker,
 )
 
 YEAR = timedelta(days=365)
@@ -66,7 +66,7 @@ def future_authority() -> CertificateAuthority:
 @pytest.fixture
 def late(tmp_path: Path) -> Iterator[SecuredBroker]:
     """A broker whose certificate the test replaces."""
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         broker.add("p1")
         yield broker
 
@@ -95,7 +95,7 @@ def why(broker: SecuredBroker, least: datetime | None) -> str:
 def test_least_time_overrides_a_clock_that_is_behind(late: SecuredBroker) -> None:
     """BROKER-050."""
     show(late.folder, create_ca("elsewhere", NOW), FUTURE - YEAR, FUTURE)
-    await_shown(late)
+    await_certificate(late)
     before, said, after = datetime.now(UTC), why(late, None), datetime.now(UTC)
     assert "not yet valid" in said
     assert any(f"clock shows {moment:%Y-%m-%d}" in said for moment in (before, after))
@@ -109,7 +109,7 @@ def test_least_time_overrides_a_clock_that_is_behind(late: SecuredBroker) -> Non
 def test_certificate_expired_before_least_time_is_rejected(late: SecuredBroker) -> None:
     """BROKER-050."""
     show(late.folder, create_ca("elsewhere", NOW), NOW - YEAR, NOW)
-    await_shown(late)
+    await_certificate(late)
     assert why(late, None) == "trusted"
     assert "certificate has expired" in why(late, FUTURE)
     with pytest.raises(NoBroker, match="expired"):
@@ -124,7 +124,7 @@ def test_existing_tls_context_uses_the_clock_after_correction(
     authority = create_ca("elsewhere", begin)
     show(folder, authority, begin, begin)
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     monkeypatch.setattr(tls, "time", SimpleNamespace(time=lambda: clock[0]))
     trusting = tls.new_context(begin.timestamp())
     trusting.load_verify_locations(cadata=authority.certificate.decode())
@@ -150,7 +150,7 @@ def test_device_without_a_clock_enrolls_and_derives_least_time(
     authority = future_authority()
     show(folder, authority, FUTURE - timedelta(days=9), FUTURE)
     serve(folder, NOW)
-    line = invited(folder, "attic")
+    line = invitation_url(folder, "attic")
     password = new_password()
     joined = device_enrollment.redeem_invitation(
         line, password, device_enrollment.fetch_ca_certificate(line)
@@ -171,7 +171,7 @@ def test_enrollment_stores_least_time_site_name_and_join_port(
 ) -> None:
     """BROKER-051, JOIN-008."""
     serve(folder, NOW)
-    line = invited(folder, "attic")
+    line = invitation_url(folder, "attic")
     authority = device_enrollment.fetch_ca_certificate(line)
     password = new_password()
     joined = device_enrollment.redeem_invitation(line, password, authority)

@@ -28,7 +28,7 @@ from roost.site.enrollment import JoinRequest, JoinResponse, redeem_invitation_t
 from roost.site.invitations import EnrollmentError, InvitationStore, InvitationUrl
 from roost.site.users import Role, new_password
 
-from tests.support.secured_broker import DEADLINE_S, NOW, Serve, invited
+from tests.support.secured_broker import DEADLINE_S, NOW, Serve, invitation_url
 
 HOUR = timedelta(hours=1)
 
@@ -60,7 +60,7 @@ def test_enrollment_creates_a_broker_user_and_device_settings(
     folder: BrokerFolder, serve: Serve, tmp_path: Path
 ) -> None:
     serve(folder)
-    line = invited(folder, "attic", room="attic")
+    line = invitation_url(folder, "attic", room="attic")
     board = DeviceFolder(tmp_path / "board")
     authority = fetch_ca_certificate(line)
     password = board.password_for_invitation(line)
@@ -137,7 +137,7 @@ def test_join_response_cannot_inject_settings(what: str, more: str) -> None:
 
 def test_token_is_stored_only_as_a_hash(folder: BrokerFolder) -> None:
     """A copy of the folder must not allow enrollment (JOIN-002)."""
-    line = invited(folder)
+    line = invitation_url(folder)
     assert len(base64.urlsafe_b64decode(line.token + "==")) == 16
     for file in (each for each in folder.paths.root.rglob("*") if each.is_file()):
         assert line.token not in file.name
@@ -148,7 +148,7 @@ def test_token_is_stored_only_as_a_hash(folder: BrokerFolder) -> None:
 
 def test_each_invitation_has_a_unique_token(folder: BrokerFolder) -> None:
     """JOIN-002."""
-    lines = [invited(folder) for _ in range(20)]
+    lines = [invitation_url(folder) for _ in range(20)]
     assert len({line.token for line in lines}) == 20
 
 
@@ -157,7 +157,7 @@ def test_invitation_expires_after_its_lifetime(
     folder: BrokerFolder, late: timedelta, *, good: bool
 ) -> None:
     """JOIN-002."""
-    request = JoinRequest(token=invited(folder).token, password=new_password())
+    request = JoinRequest(token=invitation_url(folder).token, password=new_password())
     if good:
         assert redeem_invitation_token(folder, request, NOW + late).name == "board-1"
     else:
@@ -170,7 +170,7 @@ def test_used_invitation_is_accepted_again_only_with_the_same_password(
     folder: BrokerFolder,
 ) -> None:
     """A device must be able to retry after a lost response (JOIN-004)."""
-    line = invited(folder)
+    line = invitation_url(folder)
     request = JoinRequest(token=line.token, password=new_password())
     first = redeem_invitation_token(folder, request, NOW)
     assert redeem_invitation_token(folder, request, NOW) == first
@@ -180,7 +180,7 @@ def test_used_invitation_is_accepted_again_only_with_the_same_password(
 
 def test_repeated_join_repairs_password_files_after_a_crash(folder: BrokerFolder) -> None:
     """JOIN-004."""
-    request = JoinRequest(token=invited(folder, "attic").token, password=new_password())
+    request = JoinRequest(token=invitation_url(folder, "attic").token, password=new_password())
     before = {name: folder.paths.passwords(name).read_text() for name in ("devices", "everyone")}
     redeem_invitation_token(folder, request, NOW)
     for name, text in before.items():
@@ -202,7 +202,7 @@ def test_device_reuses_its_password_for_the_same_invitation(tmp_path: Path) -> N
 def test_only_one_concurrent_redemption_succeeds(folder: BrokerFolder, serve: Serve) -> None:
     """JOIN-004."""
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     authority = fetch_ca_certificate(line)
 
     def attempt(_number: int) -> bool:
@@ -223,14 +223,14 @@ def test_invite_rejects_taken_or_invalid_names_and_generates_free_names(
     folder.add_user("anna", Role.OPERATOR, new_password())
     for name in ("anna", "coordinator", "a/b", "+"):
         with pytest.raises(UsageError):
-            invited(folder, name)
+            invitation_url(folder, name)
     names = [device_admin.invite(folder, None, {}, NOW, HOUR)[1] for _ in range(3)]
     assert names == ["board-1", "board-2", "board-3"]
 
 
 def test_newer_invitation_replaces_the_older(folder: BrokerFolder) -> None:
     """JOIN-005."""
-    lost, found = invited(folder, "attic"), invited(folder, "attic")
+    lost, found = invitation_url(folder, "attic"), invitation_url(folder, "attic")
     with pytest.raises(EnrollmentError, match="newer one"):
         redeem_invitation_token(folder, JoinRequest(token=lost.token, password=new_password()), NOW)
     assert redeem_invitation_token(
@@ -240,7 +240,7 @@ def test_newer_invitation_replaces_the_older(folder: BrokerFolder) -> None:
 
 def test_revoked_device_cannot_reuse_its_invitation(folder: BrokerFolder) -> None:
     """JOIN-006."""
-    request = JoinRequest(token=invited(folder, "attic").token, password=new_password())
+    request = JoinRequest(token=invitation_url(folder, "attic").token, password=new_password())
     redeem_invitation_token(folder, request, NOW)
     assert device_admin.revoke(folder, "attic") is device_admin.RevocationOutcome.STOPPED
     assert folder.users().names_with_role(Role.DEVICE) == []
@@ -250,7 +250,7 @@ def test_revoked_device_cannot_reuse_its_invitation(folder: BrokerFolder) -> Non
 
 def test_pending_invitation_is_revoked_by_name(folder: BrokerFolder) -> None:
     """JOIN-006."""
-    line = invited(folder, "attic")
+    line = invitation_url(folder, "attic")
     assert device_admin.revoke(folder, "attic") is device_admin.RevocationOutcome.UNINVITED
     with pytest.raises(EnrollmentError):
         redeem_invitation_token(folder, JoinRequest(token=line.token, password=new_password()), NOW)
@@ -260,7 +260,7 @@ def test_pending_invitation_is_revoked_by_name(folder: BrokerFolder) -> None:
 
 
 def test_expired_and_damaged_invitations_are_deleted(folder: BrokerFolder) -> None:
-    invited(folder, "attic")
+    invitation_url(folder, "attic")
     (folder.paths.invites / "x.json").write_text("{")
     device_admin.invite(folder, "cellar", {}, NOW + 2 * HOUR, HOUR)
     waiting = InvitationStore(folder.paths.invites).pending(NOW + 2 * HOUR)
@@ -272,7 +272,7 @@ def test_token_is_not_sent_if_the_ca_fingerprint_differs(
     folder: BrokerFolder, serve: Serve, tmp_path: Path
 ) -> None:
     """JOIN-003."""
-    line = invited(folder)
+    line = invitation_url(folder)
     other = BrokerFolder(tmp_path / "other")
     other.setup(folder.site(), NOW)
     serve(other)
@@ -283,11 +283,11 @@ def test_token_is_not_sent_if_the_ca_fingerprint_differs(
 def test_ca_rotation_invalidates_pending_invitations(folder: BrokerFolder, serve: Serve) -> None:
     """JOIN-003."""
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     rotate_ca(folder.paths, folder.site(), NOW)
     with pytest.raises(RoostError, match="since been renewed"):
         fetch_ca_certificate(line)
-    assert fetch_ca_certificate(invited(folder)) == folder.paths.ca_file.read_bytes()
+    assert fetch_ca_certificate(invitation_url(folder)) == folder.paths.ca_file.read_bytes()
 
 
 def test_man_in_the_middle_gets_no_token(folder: BrokerFolder, tmp_path: Path) -> None:
@@ -299,7 +299,7 @@ def test_man_in_the_middle_gets_no_token(folder: BrokerFolder, tmp_path: Path) -
     context.load_cert_chain(tmp_path / "chain")
     heard: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     authority = folder.paths.ca_file.read_bytes()
-    line = invited(folder)
+    line = invitation_url(folder)
 
     def in_the_middle(listening: socket.socket) -> None:
         for _ in range(2):
@@ -331,7 +331,7 @@ def test_token_is_not_sent_if_the_certificate_hostname_differs(
 ) -> None:
     """The certificate could be from the right CA but stolen from another machine (JOIN-003)."""
     site = folder.site()
-    line = invited(folder)
+    line = invitation_url(folder)
     folder.setup(replace(site, hosts=("elsewhere.example",)), NOW)
     renew_server_certificate(folder.paths, folder.site(), NOW)
     serve(folder)
@@ -343,7 +343,7 @@ def test_token_is_not_sent_if_the_certificate_hostname_differs(
 
 def test_unreachable_server_error_mentions_the_firewall(folder: BrokerFolder) -> None:
     with pytest.raises(NoBroker, match="firewall"):
-        fetch_ca_certificate(invited(folder))
+        fetch_ca_certificate(invitation_url(folder))
 
 
 @pytest.mark.parametrize("text", ["x", "=", "a=", "=b", "a=b c", "a=b,c=d", "a='b'"])

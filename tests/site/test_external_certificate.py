@@ -22,8 +22,8 @@ from tests.support.secured_broker import (
     Client,
     SecuredBroker,
     Serve,
-    await_shown,
-    invited,
+    await_certificate,
+    invitation_url,
     make_site,
 )
 
@@ -159,7 +159,7 @@ def test_first_host_becomes_the_site_name_for_discovery(
     changed = replace(folder.site(), listen="127.0.0.1", join_port=ports.join_port)
     folder.setup(changed, TODAY)
     serve(folder)
-    board, line = DeviceFolder(tmp_path / "board"), invited(folder)
+    board, line = DeviceFolder(tmp_path / "board"), invitation_url(folder)
     authority = fetch_ca_certificate(line)
     settings = board.save_enrollment(
         redeem_invitation(line, "p" * 43, authority), "p" * 43, authority
@@ -172,14 +172,14 @@ def test_first_host_becomes_the_site_name_for_discovery(
 
 @pytest.mark.system
 def test_certificate_is_replaced_without_dropping_connections(
-    secured: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
+    secured_broker: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
     """BROKER-014."""
-    staying = connect(secured, "coordinator")
-    site = replace(secured.site, hosts=("localhost",), given_certificate=True)
+    staying = connect(secured_broker, "coordinator")
+    site = replace(secured_broker.site, hosts=("localhost",), given_certificate=True)
     for number in range(2):
-        Elsewhere.made(tmp_path / str(number), "localhost").taken(secured.folder, site)
-        await_shown(secured)
+        Elsewhere.made(tmp_path / str(number), "localhost").taken(secured_broker.folder, site)
+        await_certificate(secured_broker)
     staying.subscribe("fml/updates")
     assert staying.ended.empty()
 

@@ -22,7 +22,7 @@ from roost.site.invitations import InvitationUrl
 from roost.site.join_server import MAX_CONNECTIONS
 from roost.site.users import Role, new_password
 
-from tests.support.secured_broker import DEADLINE_S, Serve, invited
+from tests.support.secured_broker import DEADLINE_S, Serve, invitation_url
 
 
 def hostile(line: InvitationUrl) -> ssl.SSLContext:
@@ -52,7 +52,7 @@ def test_unknown_paths_invalid_bodies_and_unknown_tokens_are_rejected(
 ) -> None:
     """JOIN-007."""
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     unknown = json.dumps({"token": "A" * 22, "password": new_password()}).encode()
     weak = json.dumps({"token": line.token, "password": "123"}).encode()
     assert asked(line, "GET", "/")[0] == 404
@@ -72,7 +72,7 @@ def test_unknown_paths_invalid_bodies_and_unknown_tokens_are_rejected(
 
 def test_server_survives_non_tls_connections(folder: BrokerFolder, serve: Serve) -> None:
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     for nonsense in (b"", b"GET / HTTP/1.0\r\n\r\n", bytes(200)):
         with socket.create_connection((line.host, line.port), timeout=DEADLINE_S) as plain:
             plain.sendall(nonsense)
@@ -92,7 +92,7 @@ def test_idle_connection_times_out_before_the_tls_handshake(
 ) -> None:
     """JOIN-007."""
     serve(folder, connection_s=0.2)
-    line = invited(folder)
+    line = invitation_url(folder)
     address = (line.host, line.port)
     for holder in [
         socket.create_connection(address, timeout=DEADLINE_S) for _ in range(MAX_CONNECTIONS)
@@ -113,7 +113,7 @@ def test_incomplete_request_times_out_after_the_tls_handshake(
 
     monkeypatch.setattr(join_server.threading, "Timer", timer)
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     with (
         socket.create_connection((line.host, line.port), timeout=DEADLINE_S) as plain,
         hostile(line).wrap_socket(plain) as tls,
@@ -126,7 +126,7 @@ def test_incomplete_request_times_out_after_the_tls_handshake(
 def test_too_many_connections_are_refused(folder: BrokerFolder, serve: Serve) -> None:
     """JOIN-007."""
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     address = (line.host, line.port)
     holders = [
         socket.create_connection(address, timeout=DEADLINE_S) for _ in range(MAX_CONNECTIONS)
@@ -141,7 +141,7 @@ def test_reset_before_the_handshake_does_not_leak_a_connection_slot(
     folder: BrokerFolder, serve: Serve
 ) -> None:
     server = serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     for _ in range(4 * MAX_CONNECTIONS):
         with socket.create_connection((line.host, line.port), timeout=DEADLINE_S) as gone:
             gone.sendall(b"x")
@@ -156,7 +156,7 @@ def test_missing_certificate_does_not_leak_a_connection_slot(
 ) -> None:
     """The file can be missing briefly during a renewal (JOIN-007)."""
     server = serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     away = folder.paths.certificate.rename(folder.paths.certificate.with_suffix(".away"))
     for _ in range(MAX_CONNECTIONS):
         with socket.create_connection((line.host, line.port), timeout=DEADLINE_S) as unserved:
@@ -172,7 +172,7 @@ def test_damaged_folder_gives_an_internal_error_without_details(
 ) -> None:
     """JOIN-007."""
     serve(folder)
-    line = invited(folder)
+    line = invitation_url(folder)
     folder.paths.users.write_text("{")
     with pytest.raises(RoostError, match="internal error on the broker's machine") as caught:
         redeem_invitation(line, new_password(), fetch_ca_certificate(line))

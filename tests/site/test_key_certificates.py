@@ -39,7 +39,7 @@ from roost.sums.key_certificates import (
     key_fingerprint,
 )
 
-from tests.support.secured_broker import NOW, Serve, invited
+from tests.support.secured_broker import NOW, Serve, invitation_url
 
 HERE = "127.0.0.1"
 Join = Callable[..., "Member"]
@@ -53,7 +53,7 @@ class Member:
     ) -> None:
         self.keys, self.name, self.now = board.sum_keys, name, NOW.timestamp()
         self.told: list[DeviceKeys] = []
-        line, password = invited(folder, name), new_password()
+        line, password = invitation_url(folder, name), new_password()
         authority = fetch_ca_certificate(line)
         key = self.keys.public.sign if sends_key else None
         joined = redeem_invitation(line, password, authority, key)

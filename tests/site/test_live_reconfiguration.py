@@ -28,7 +28,7 @@ from tests.support.secured_broker import (
     Client,
     SecuredBroker,
     make_site,
-    running,
+    running_broker,
 )
 
 pytestmark = pytest.mark.system
@@ -39,20 +39,20 @@ CONNACK = b"\x20"
 
 
 def eventually_accepted(
-    connect: Connect, secured: SecuredBroker, user: str, *, wanted: bool
+    connect: Connect, secured_broker: SecuredBroker, user: str, *, wanted: bool
 ) -> bool:
     """Connect until the broker has read what changed."""
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
-        if connect(secured, user).accepted is wanted:
+        if connect(secured_broker, user).accepted is wanted:
             return True
     return False
 
 
-def shown(secured: SecuredBroker, authority: Path) -> bytes:
+def shown(secured_broker: SecuredBroker, authority: Path) -> bytes:
     """The certificate that the broker shows to one who trusts this authority (DER)."""
     context = ssl.create_default_context(cafile=str(authority))
-    address = ("127.0.0.1", secured.site.port)
+    address = ("127.0.0.1", secured_broker.site.port)
     with (
         socket.create_connection(address, timeout=DEADLINE_S) as plain,
         context.wrap_socket(plain, server_hostname="127.0.0.1") as tls,
@@ -62,30 +62,30 @@ def shown(secured: SecuredBroker, authority: Path) -> bytes:
         return found
 
 
-def await_other(secured: SecuredBroker, authority: Path, before: bytes) -> bytes:
+def await_other(secured_broker: SecuredBroker, authority: Path, before: bytes) -> bytes:
     """The certificate that the broker shows after its renewal."""
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
-        if (now := shown(secured, authority)) != before:
+        if (now := shown(secured_broker, authority)) != before:
             return now
     raise AssertionError("the broker still shows its old certificate")
 
 
 def test_device_is_added_and_removed_without_disconnecting_others(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-007."""
-    secured.add("p1")
-    assert eventually_accepted(connect, secured, "p1", wanted=True)
-    others = [connect(secured, name) for name in ("coordinator", "manager", "operator")]
-    secured.add("p2")
-    assert eventually_accepted(connect, secured, "p2", wanted=True)
-    doomed = connect(secured, "p2", will="proplets/p2/presence")
-    watcher = connect(secured, None, port=secured.site.loopback_port)
+    secured_broker.add("p1")
+    assert eventually_accepted(connect, secured_broker, "p1", wanted=True)
+    others = [connect(secured_broker, name) for name in ("coordinator", "manager", "operator")]
+    secured_broker.add("p2")
+    assert eventually_accepted(connect, secured_broker, "p2", wanted=True)
+    doomed = connect(secured_broker, "p2", will="proplets/p2/presence")
+    watcher = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     watcher.subscribe("#")
-    secured.folder.remove_user("p2")
+    secured_broker.folder.remove_user("p2")
     assert doomed.ended.get(timeout=DEADLINE_S)
-    assert eventually_accepted(connect, secured, "p2", wanted=False)
+    assert eventually_accepted(connect, secured_broker, "p2", wanted=False)
     watcher.publish("the/end")
     assert watcher.until("the/end") == []
     for other in others:
@@ -99,7 +99,7 @@ def test_revocation_clears_only_that_devices_session_and_retained_messages(
 ) -> None:
     """JOIN-006."""
     more = {} if is_nameless_let_in else {"loopback_port": None}
-    with running(tmp_path, make_site(tmp_path, **more)) as secured:
+    with running_broker(tmp_path, make_site(tmp_path, **more)) as secured:
         for name in ("p1", "p2"):
             secured.add(name)
             device = connect(secured, name, properties=session_of(3600), clean=False)
@@ -123,15 +123,15 @@ def test_revocation_clears_only_that_devices_session_and_retained_messages(
 
 
 def test_revoking_again_clears_the_presence_of_a_removed_device(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """Regression: a device revoked while the broker was down stayed listed (JOIN-006)."""
-    secured.add("p2")
-    connect(secured, "p2").publish("proplets/p2/presence", retain=True)
-    secured.folder.remove_user("p2")
-    assert revoke(secured.folder, "p2") is RevocationOutcome.FORGOTTEN
+    secured_broker.add("p2")
+    connect(secured_broker, "p2").publish("proplets/p2/presence", retain=True)
+    secured_broker.folder.remove_user("p2")
+    assert revoke(secured_broker.folder, "p2") is RevocationOutcome.FORGOTTEN
     with pytest.raises(RoostError, match="unknown proplet p2"):
-        revoke(secured.folder, "p2")
+        revoke(secured_broker.folder, "p2")
 
 
 def own_topics(name: str) -> list[str]:
@@ -157,7 +157,7 @@ def test_broker_started_as_root_drops_privileges_and_still_reloads(connect: Conn
     with TemporaryDirectory() as name:
         root = Path(name)
         root.chmod(0o755)
-        with running(root, make_site(root, run_as="mosquitto")) as secured:
+        with running_broker(root, make_site(root, run_as="mosquitto")) as secured:
             owner = Path(f"/proc/{secured.process.pid}").owner()
             secured.add("p1")
             assert eventually_accepted(connect, secured, "p1", wanted=True)
@@ -172,54 +172,54 @@ def test_broker_started_as_root_drops_privileges_and_still_reloads(connect: Conn
         # Regression: after a `chown -R root` the broker ended at once, at each start.
         for file in (root / "broker").rglob("*"):
             os.chown(file, 0, 0)
-        with running(root, secured.site) as again:
+        with running_broker(root, secured.site) as again:
             assert connect(again, "manager").accepted
 
 
 def test_certificate_is_renewed_without_dropping_connections(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-009."""
-    staying = connect(secured, "coordinator")
-    before = shown(secured, secured.authority)
-    renew_server_certificate(secured.folder.paths, secured.site, NOW)
-    assert secured.folder.reload()
-    assert await_other(secured, secured.authority, before) != before
+    staying = connect(secured_broker, "coordinator")
+    before = shown(secured_broker, secured_broker.authority)
+    renew_server_certificate(secured_broker.folder.paths, secured_broker.site, NOW)
+    assert secured_broker.folder.reload()
+    assert await_other(secured_broker, secured_broker.authority, before) != before
     staying.subscribe("fml/updates")
     assert staying.ended.empty()
 
 
 def test_clients_with_any_earlier_ca_connect_after_rotations(
-    secured: SecuredBroker, connect: Connect, tmp_path: Path
+    secured_broker: SecuredBroker, connect: Connect, tmp_path: Path
 ) -> None:
     """BROKER-009."""
     known = []
     for number in range(3):
         known.append(tmp_path / f"ca-{number}.pem")
-        known[-1].write_bytes(secured.authority.read_bytes())
-        before = shown(secured, known[0])
-        rotate_ca(secured.folder.paths, secured.site, NOW)
-        secured.folder.reload()
-        await_other(secured, known[0], before)
-    for authority in (*known, secured.authority):
-        assert connect(secured, "coordinator", authority=authority).accepted
+        known[-1].write_bytes(secured_broker.authority.read_bytes())
+        before = shown(secured_broker, known[0])
+        rotate_ca(secured_broker.folder.paths, secured_broker.site, NOW)
+        secured_broker.folder.reload()
+        await_other(secured_broker, known[0], before)
+    for authority in (*known, secured_broker.authority):
+        assert connect(secured_broker, "coordinator", authority=authority).accepted
 
 
 def test_client_with_an_unrelated_ca_rejects_the_broker(
-    secured: SecuredBroker, tmp_path: Path
+    secured_broker: SecuredBroker, tmp_path: Path
 ) -> None:
     """BROKER-001."""
     stranger = tmp_path / "stranger.pem"
     stranger.write_bytes(create_ca("stranger", NOW).certificate)
     with pytest.raises(ssl.SSLCertVerificationError):
-        shown(secured, stranger)
+        shown(secured_broker, stranger)
 
 
 def test_certificates_are_valid_from_1970_for_devices_without_a_clock(
-    secured: SecuredBroker,
+    secured_broker: SecuredBroker,
 ) -> None:
     """BROKER-010."""
-    for file in (secured.authority, secured.folder.paths.certificate):
+    for file in (secured_broker.authority, secured_broker.folder.paths.certificate):
         text = file.read_bytes()
         from_then = ssl.cert_time_to_seconds("Jan 1 00:00:00 1970 GMT")
         assert begins(file) <= from_then + BEFORE_TIME_WAS_TOLD
@@ -232,9 +232,9 @@ def begins(file: Path) -> float:
     return ssl.cert_time_to_seconds(decoded["notBefore"])
 
 
-def test_plaintext_connections_are_refused_on_tls_ports(secured: SecuredBroker) -> None:
+def test_plaintext_connections_are_refused_on_tls_ports(secured_broker: SecuredBroker) -> None:
     """BROKER-001."""
-    for port in (secured.site.port, secured.site.people_port):
+    for port in (secured_broker.site.port, secured_broker.site.people_port):
         with socket.create_connection(("127.0.0.1", port), timeout=DEADLINE_S) as plain:
             plain.sendall(bytes.fromhex("101000044d5154540502003c000003707331"))
             try:
@@ -244,12 +244,14 @@ def test_plaintext_connections_are_refused_on_tls_ports(secured: SecuredBroker) 
             assert answer[:1] != CONNACK
 
 
-def test_files_are_owner_only_and_hold_no_plaintext_device_password(secured: SecuredBroker) -> None:
+def test_files_are_owner_only_and_hold_no_plaintext_device_password(
+    secured_broker: SecuredBroker,
+) -> None:
     """BROKER-011."""
     password = new_password()
     assert len(password) == 43
-    secured.folder.add_user("p1", Role.DEVICE, password)
-    root = secured.folder.paths.root
+    secured_broker.folder.add_user("p1", Role.DEVICE, password)
+    root = secured_broker.folder.paths.root
     for file in (each for each in root.rglob("*") if each.is_file()):
         assert password not in file.read_text(errors="ignore")
         if file.name != "lock" and file.parent.name != "store":

@@ -28,7 +28,13 @@ from roost.site.paths import SitePaths
 
 from tests.support.mosquitto_releases import mosquittos
 from tests.support.ports import free_port, wait_open
-from tests.support.secured_broker import DEADLINE_S, NOT_AUTHORIZED, Client, make_site, running
+from tests.support.secured_broker import (
+    DEADLINE_S,
+    NOT_AUTHORIZED,
+    Client,
+    make_site,
+    running_broker,
+)
 
 Connect = Callable[..., Client]
 RELEASES = (
@@ -143,7 +149,7 @@ def test_authentication_and_acl_are_enforced_before_and_after_reload(
     program: str, tmp_path: Path, connect: Connect
 ) -> None:
     """BROKER-016."""
-    with running(tmp_path, make_site(tmp_path), program) as secured:
+    with running_broker(tmp_path, make_site(tmp_path), program) as secured:
         site = secured.site
         for name in ("p1", "p2"):  # each lets the broker read its files again
             secured.add(name)
@@ -169,14 +175,14 @@ def test_acl_applies_to_offline_queues_after_a_broker_restart(
     lasting = Properties(PacketTypes.CONNECT)
     lasting.SessionExpiryInterval = 600
     site = make_site(tmp_path)
-    with running(tmp_path, site, program) as secured:
+    with running_broker(tmp_path, site, program) as secured:
         secured.add("p1")
         device = connect(secured, "p1", clean=False, properties=lasting)
         device.subscribe("#")
         device.close()
         secured.process.terminate()
         secured.process.wait(DEADLINE_S)
-    with running(tmp_path, site, program) as again:
+    with running_broker(tmp_path, site, program) as again:
         again.passwords["p1"] = secured.passwords["p1"]
         operator = connect(again, None, port=site.loopback_port)
         operator.publish("proplets/p2/tasks/secret/start")

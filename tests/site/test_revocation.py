@@ -7,7 +7,7 @@ import pytest
 from roost.site import device_admin
 from roost.site.login_check import broker_settings_from_env, find_login_error
 
-from tests.support.secured_broker import make_site, running
+from tests.support.secured_broker import make_site, running_broker
 
 #: Mosquitto looks for sessions that have expired once a second.
 TWO_LOOKS_S = 2.5
@@ -19,7 +19,7 @@ def test_broker_survives_revoking_an_offline_device(
 ) -> None:
     """Mosquitto 2.0 lists a waiting session twice once its password is gone, and frees it once."""
     monkeypatch.setenv("GLIBC_TUNABLES", "glibc.malloc.perturb=90:glibc.malloc.tcache_count=0")
-    with running(tmp_path, make_site(tmp_path)) as broker:
+    with running_broker(tmp_path, make_site(tmp_path)) as broker:
         broker.add("attic")
         board = broker_settings_from_env(
             broker.folder.environment("attic", broker.passwords["attic"], broker.site.url)

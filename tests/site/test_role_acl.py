@@ -33,7 +33,7 @@ from tests.support.secured_broker import (
     Client,
     SecuredBroker,
     make_site,
-    running,
+    running_broker,
 )
 
 Connect = Callable[..., Client]
@@ -113,7 +113,7 @@ def test_no_user_gains_access_from_the_device_role(
     workloads, prefix = shutil.copytree(WORKLOADS, tmp_path / "workloads"), "site/" * chained
     (workloads / "chain.toml").write_text(CHAINED * chained)
     site = make_site(tmp_path, workloads=str(workloads), prefix=prefix)
-    with running(tmp_path, site, program) as broker:
+    with running_broker(tmp_path, site, program) as broker:
         folder, port = broker.folder, site.loopback_port
         team = team_admin.add_team(folder, Team.new("red", str(WORKLOADS)))
         add_users(team, {"p1": Role.DEVICE})
@@ -159,7 +159,7 @@ def test_enrollment_changes_no_rule_in_a_prepared_site(
     monkeypatch.setattr(doctor, "LARGE_FLEET", 200)
     (own := tmp_path / "workloads").mkdir()
     site = make_site(tmp_path, workloads=str(own), builtin_workloads=str(WORKLOADS))
-    with running(tmp_path, site) as broker:
+    with running_broker(tmp_path, site) as broker:
         folder = broker.folder
         enlarge(folder)
         [finding] = doctor._check_per_device_rules(folder)
@@ -199,21 +199,24 @@ def test_enrollment_changes_no_rule_in_a_prepared_site(
 
 @pytest.mark.system
 def test_revoked_users_do_not_keep_the_device_role(
-    secured: SecuredBroker, connect: Connect, tmp_path: Path
+    secured_broker: SecuredBroker, connect: Connect, tmp_path: Path
 ) -> None:
     """A removal may be interrupted before it reaches the password files (BROKER-122)."""
-    folder = secured.folder
+    folder = secured_broker.folder
     enlarge(folder)
-    secured.add("eye", Role.VIEWER)
+    secured_broker.add("eye", Role.VIEWER)
     passwords = folder.paths.passwords("devices").read_text()
     folder.remove_user("eye")
     assert folder.modified_auth_files() == []
     late_user = f"late:{hash_password(PASSWORD)}\n"  # Its login proves the reload.
     write_private(folder.paths.passwords("devices"), passwords + late_user)
     folder.reload()
-    log_in(folder.environment("late", PASSWORD, secured.site.url))
-    assert connect(secured, "eye").publish("proplets/eye/presence") == NOT_AUTHORIZED
-    assert connect(secured, secured.add("eye")).publish("proplets/eye/presence") < NOT_AUTHORIZED
+    log_in(folder.environment("late", PASSWORD, secured_broker.site.url))
+    assert connect(secured_broker, "eye").publish("proplets/eye/presence") == NOT_AUTHORIZED
+    assert (
+        connect(secured_broker, secured_broker.add("eye")).publish("proplets/eye/presence")
+        < NOT_AUTHORIZED
+    )
 
     log, console = (tmp_path / "mosquitto.log").read_text(), io.StringIO()
     with closing(LogSink(tmp_path / "logs", console, ["broker"])) as sink:

@@ -8,7 +8,7 @@ import pytest
 from roost.site.users import Role
 
 from tests.site.test_role_acl import PASSWORD, add_users, enlarge, measure_access
-from tests.support.secured_broker import WORKLOADS, make_site, running
+from tests.support.secured_broker import WORKLOADS, make_site, running_broker
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/tasks/streams.md"
 WIDE = """
@@ -41,7 +41,7 @@ def test_sensors_write_only_declared_inputs_in_both_kinds_of_acl(tmp_path, conne
         *(("b1", "read", topic) for topic in (*readings[:2], *others)),
         ("b1", "write", "alarms/b1"),
     }
-    with running(tmp_path, site) as broker:
+    with running_broker(tmp_path, site) as broker:
         add_users(broker.folder, roles)
         broker.add("first")
         port = site.loopback_port

@@ -33,7 +33,7 @@ from tests.support.secured_broker import (
     Client,
     SecuredBroker,
     Serve,
-    invited,
+    invitation_url,
 )
 from tests.system.security.test_multiple_hosts import Host, hosts  # noqa: F401 - a fixture
 
@@ -47,7 +47,9 @@ def team(site: BrokerFolder, name: str) -> BrokerFolder:
     return team_admin.add_team(site, Team.new(name, str(WORKLOADS)))
 
 
-def everybody(secured: SecuredBroker, folder: BrokerFolder, connect: Connect) -> dict[str, Client]:
+def everybody(
+    secured_broker: SecuredBroker, folder: BrokerFolder, connect: Connect
+) -> dict[str, Client]:
     """Connect a user of each kind that a team or site has, by their names at the broker."""
     passwords = {"operator": folder.read_environment("people", "operator")["ROOST_PASSWORD"]}
     for name in folder.users().names_with_role(Role.SERVICE, Role.BRIDGE):
@@ -55,7 +57,7 @@ def everybody(secured: SecuredBroker, folder: BrokerFolder, connect: Connect) ->
     for name, role in (("eye", Role.VIEWER), ("owl", Role.SENSOR), ("attic", Role.DEVICE)):
         passwords[name] = new_password()
         folder.add_user(name, role, passwords[name])
-    site = secured.site
+    site = secured_broker.site
     log_in(folder.environment("attic", passwords["attic"], site.url))
     found = {}
     for name, user in folder.users().by_name.items():
@@ -63,7 +65,7 @@ def everybody(secured: SecuredBroker, folder: BrokerFolder, connect: Connect) ->
             site.people_port if user.role in _PEOPLES else site.port,
             folder.user_name(name),
         )
-        found[known_as] = connect(secured, known_as, password=passwords[name], port=port)
+        found[known_as] = connect(secured_broker, known_as, password=passwords[name], port=port)
         assert found[known_as].accepted, known_as
     return found
 
@@ -77,14 +79,18 @@ def in_use(folder: BrokerFolder) -> list[str]:
 @pytest.mark.system
 @pytest.mark.slow
 def test_users_cannot_read_or_write_outside_their_team(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """One team's name is a prefix of the other's, and the site has no topic prefix (BROKER-070)."""
-    folders = [secured.folder, team(secured.folder, "red"), team(secured.folder, "red-2")]
-    users = [everybody(secured, each, connect) for each in folders]
+    folders = [
+        secured_broker.folder,
+        team(secured_broker.folder, "red"),
+        team(secured_broker.folder, "red-2"),
+    ]
+    users = [everybody(secured_broker, each, connect) for each in folders]
     topics = [in_use(each) for each in folders]
     topics[0] = [each for each in topics[0] if not each.startswith("teams/")]
-    root = connect(secured, None, port=secured.site.loopback_port)
+    root = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     for topic in (topic for each in topics for topic in each):
         assert root.publish(topic, retain=True) != NOT_AUTHORIZED
     for own, clients in zip(topics, users, strict=True):
@@ -102,36 +108,36 @@ def test_users_cannot_read_or_write_outside_their_team(
 
 @pytest.mark.system
 def test_operator_cannot_disconnect_another_team_by_guessing_client_ids(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-071."""
-    red, blue = team(secured.folder, "red"), team(secured.folder, "blue")
+    red, blue = team(secured_broker.folder, "red"), team(secured_broker.folder, "blue")
     manager = red.read_environment("services", "manager")
     other = blue.read_environment("people", "operator")
     log_in(other)
-    assert manager["ROOST_BROKER"] == secured.site.url
+    assert manager["ROOST_BROKER"] == secured_broker.site.url
     victim = connect(
-        secured, manager["ROOST_USERNAME"], password=manager["ROOST_PASSWORD"],
+        secured_broker, manager["ROOST_USERNAME"], password=manager["ROOST_PASSWORD"],
         client_id="teams/red/manager",
     )  # fmt: skip
-    login = {"password": other["ROOST_PASSWORD"], "port": secured.site.people_port}
+    login = {"password": other["ROOST_PASSWORD"], "port": secured_broker.site.people_port}
     for guess in ("teams/red/manager", "red.manager", "red" + blue.user_name("manager")[4:]):
-        assert connect(secured, other["ROOST_USERNAME"], client_id=guess, **login).accepted
+        assert connect(secured_broker, other["ROOST_USERNAME"], client_id=guess, **login).accepted
     assert victim.publish("teams/red/tasks/t/state") != NOT_AUTHORIZED
     assert victim.ended.empty()
 
 
 @pytest.mark.system
 def test_same_named_devices_are_enrolled_and_revoked_per_team(
-    secured: SecuredBroker, serve: Serve, tmp_path: Path
+    secured_broker: SecuredBroker, serve: Serve, tmp_path: Path
 ) -> None:
     """BROKER-072."""
-    site = secured.folder
+    site = secured_broker.folder
     folders = {"site": site, "red": team(site, "red"), "blue": team(site, "blue")}
     serve(site)
     places = {name: device_enrollment.DeviceFolder(tmp_path / name) for name in folders}
     joined = {
-        n: device_enrollment.enroll(places[n], invited(each, "attic"))[1]
+        n: device_enrollment.enroll(places[n], invitation_url(each, "attic"))[1]
         for n, each in folders.items()
     }
     prefixes = [each.get("ROOST_TOPIC_PREFIX") for each in joined.values()]
@@ -140,7 +146,7 @@ def test_same_named_devices_are_enrolled_and_revoked_per_team(
     assert renew_key_certificate(
         site, KeyCertificateRequest(name="attic", password=password, key=key), NOW
     ).card
-    device_enrollment.unenroll(joined["red"], secured.authority.read_bytes())
+    device_enrollment.unenroll(joined["red"], secured_broker.authority.read_bytes())
     assert [each.users().names_with_role(Role.DEVICE) for each in folders.values()] == [
         ["attic"],
         [],
@@ -157,45 +163,45 @@ def test_same_named_devices_are_enrolled_and_revoked_per_team(
 
 @pytest.mark.system
 def test_removing_a_team_clears_only_its_connections_and_messages(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-073."""
-    red = everybody(secured, team(secured.folder, "red"), connect)
-    blue = everybody(secured, team(secured.folder, "blue"), connect)
-    root = connect(secured, None, port=secured.site.loopback_port)
+    red = everybody(secured_broker, team(secured_broker.folder, "red"), connect)
+    blue = everybody(secured_broker, team(secured_broker.folder, "blue"), connect)
+    root = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     for topic in ("teams/red/x", "teams/blue/x", "x"):
         root.publish(topic, retain=True)
-    team_admin.remove_team(secured.folder, "red")
+    team_admin.remove_team(secured_broker.folder, "red")
     assert all(client.ended.get(timeout=DEADLINE_S) for client in red.values())
     root.subscribe("#")
     root.publish("end")
     assert sorted(root.until("end")) == ["teams/blue/x", "x"]
     assert all(client.ended.empty() for client in blue.values())
-    rights = secured.folder.paths.acl.read_text()
-    secured.folder.setup(secured.site, NOW)
-    assert secured.folder.paths.acl.read_text() == rights
+    rights = secured_broker.folder.paths.acl.read_text()
+    secured_broker.folder.setup(secured_broker.site, NOW)
+    assert secured_broker.folder.paths.acl.read_text() == rights
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("then", ["remove", "add"])
 def test_messages_that_could_not_be_cleared_never_reach_a_later_team(
-    secured: SecuredBroker, connect: Connect, monkeypatch: pytest.MonkeyPatch, then: str
+    secured_broker: SecuredBroker, connect: Connect, monkeypatch: pytest.MonkeyPatch, then: str
 ) -> None:
     """A second `remove`, or the `add` of that name, finishes the removal (BROKER-073)."""
 
     def fail(*_: object) -> None:
         raise NoBroker("the broker went away")
 
-    team(secured.folder, "red")
-    root = connect(secured, None, port=secured.site.loopback_port)
+    team(secured_broker.folder, "red")
+    root = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     root.publish("teams/red/secret", retain=True)
     with monkeypatch.context() as patch:
         patch.setattr(team_admin, "clear_retained", fail)
         with pytest.raises(RoostError):
-            team_admin.remove_team(secured.folder, "red")
+            team_admin.remove_team(secured_broker.folder, "red")
         with pytest.raises(RoostError, match="roost team remove red"):
-            team(secured.folder, "red")
-    (team_admin.remove_team if then == "remove" else team)(secured.folder, "red")
+            team(secured_broker.folder, "red")
+    (team_admin.remove_team if then == "remove" else team)(secured_broker.folder, "red")
     root.subscribe("#")
     root.publish("end")
     assert "teams/red/secret" not in root.until("end")
@@ -204,15 +210,15 @@ def test_messages_that_could_not_be_cleared_never_reach_a_later_team(
 @pytest.mark.system
 @pytest.mark.parametrize("step", ["roost.site.broker_folder.BrokerFolder.reload", "shutil.rmtree"])
 def test_an_interrupted_removal_passes_no_password_on_to_a_later_team(
-    secured: SecuredBroker, monkeypatch: pytest.MonkeyPatch, step: str
+    secured_broker: SecuredBroker, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     """The new team does not inherit the removed team's users (BROKER-073)."""
-    old = team(secured.folder, "red").read_environment("people", "operator")
+    old = team(secured_broker.folder, "red").read_environment("people", "operator")
     with monkeypatch.context() as patch:
         patch.setattr(step, Mock(side_effect=PermissionError))
         with pytest.raises(PermissionError):
-            team_admin.remove_team(secured.folder, "red")
-    new = team(secured.folder, "red").read_environment("people", "operator")
+            team_admin.remove_team(secured_broker.folder, "red")
+    new = team(secured_broker.folder, "red").read_environment("people", "operator")
     assert new["ROOST_PASSWORD"] != old["ROOST_PASSWORD"]
 
 

@@ -1,4 +1,4 @@
-"""Collects the rules of the specification, and who names them.
+"""Collects the specification's rule ids and the files that cite them.
 
 ``python tests/specs/rules.py`` brings ``rules_without_test.txt`` up to date.
 """
@@ -21,13 +21,13 @@ _RULE: Final = re.compile(r"^\* \*\*([A-Z]+-[0-9]{3})\*\* ", re.MULTILINE)
 _OWN: Final = ("tests/specs/rules.py", "tests/specs/test_rules.py")
 
 
-def defined(pages: Iterable[Path]) -> list[str]:
+def defined_rules(pages: Iterable[Path]) -> list[str]:
     """Return the ids of all rules on these pages, in order, doubles included."""
     return [id_ for page in pages for id_ in _RULE.findall(page.read_text(encoding="utf-8"))]
 
 
-def named(files: Iterable[Path]) -> dict[str, set[str]]:
-    """Return who names each rule, by id, as paths relative to the repository."""
+def rule_citations(files: Iterable[Path]) -> dict[str, set[str]]:
+    """Return the files that cite each rule, as paths relative to the repository."""
     found: dict[str, set[str]] = {}
     for file in files:
         for id_ in _ID.findall(file.read_text(encoding="utf-8")):
@@ -67,12 +67,12 @@ def untested() -> list[str]:
 
 def without_test(rules: Iterable[str], tests: Iterable[Path]) -> list[str]:
     """Return the rules that no test names."""
-    proved = named(tests)
+    proved = rule_citations(tests)
     return sorted(set(rules) - set(proved))
 
 
 if __name__ == "__main__":
-    missing = without_test(defined(pages()), proving_files())
+    missing = without_test(defined_rules(pages()), proving_files())
     head = "# Rules that no test names yet; kept exact by test_rules.py.\n"
     UNTESTED.write_text(head + "".join(f"{id_}\n" for id_ in missing), encoding="utf-8")
-    print(f"{len(missing)} of {len(defined(pages()))} rules are named by no test")
+    print(f"{len(missing)} of {len(defined_rules(pages()))} rules are named by no test")

@@ -65,5 +65,5 @@ class MemoryLog:
             yield there[offset][1]
 
     def commit(self, record: Record) -> None:
-        """Note how far."""
+        """Commit the read offset."""
         self.log.read[self.name, record.topic] = record.offset + 1

@@ -37,7 +37,7 @@ from tests.support.kafka import PASSWORD, SecuredKafka, login, secured_kafka
 from tests.support.ports import free_port
 
 from .conftest import Log, MemoryLog
-from .test_tasks import given
+from .test_tasks import make_task
 
 __all__ = ["roost", "state"]
 
@@ -205,7 +205,7 @@ def test_old_responses_of_other_nodes_are_skipped(
     for number in range(2):
         delegate_task(
             Counting(kafka.servers, tasks, login()),
-            given(tmp_path, f"t{number}"),
+            make_task(tmp_path, f"t{number}"),
             "north",
             (tasks, answers),
         )

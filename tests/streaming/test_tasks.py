@@ -43,7 +43,7 @@ def log() -> Log:
     return Log()
 
 
-def given(folder: Path, task_id: str, *args: str, text: str = "to be or not") -> ProgramTask:
+def make_task(folder: Path, task_id: str, *args: str, text: str = "to be or not") -> ProgramTask:
     """Return a task as a proplet gives it."""
     inputs, outputs = folder / task_id / "in", folder / task_id / "out"
     inputs.mkdir(parents=True)
@@ -75,7 +75,7 @@ def test_delegated_task_returns_outputs_and_skips_unrelated_responses(
 ) -> None:
     MemoryLog(log, "x").send("answers", [("", b"no JSON"), ("", b"1"), ("", b'{"task_id": "b"}')])
     worker = start_work(log)
-    task = given(tmp_path, "a")
+    task = make_task(tmp_path, "a")
     delegate_task(MemoryLog(log, "ask"), task, "north", TOPICS, lambda: 0.0)
     worker.join()
     assert (task.outputs / "count").read_text() == "4"
@@ -85,7 +85,7 @@ def test_remote_failure_is_raised_with_the_program_error(log: Log, tmp_path: Pat
     worker = start_work(log)
     with pytest.raises(RemoteTaskError, match="exit code 1: no cake here"):
         delegate_task(
-            MemoryLog(log, "ask"), given(tmp_path, "a", "cake"), "north", TOPICS, lambda: 0.0
+            MemoryLog(log, "ask"), make_task(tmp_path, "a", "cake"), "north", TOPICS, lambda: 0.0
         )
     worker.join()
 
@@ -96,14 +96,14 @@ def test_unanswered_task_times_out_and_is_skipped_by_a_late_worker(
     times = iter([0.0, 61.0])
     with pytest.raises(RemoteTaskError, match="north did not respond within 57 s"):
         delegate_task(
-            MemoryLog(log, "ask"), given(tmp_path, "old"), "north", TOPICS, lambda: next(times)
+            MemoryLog(log, "ask"), make_task(tmp_path, "old"), "north", TOPICS, lambda: next(times)
         )
     ask_other = {"node": "south", "task_id": "other", "until": 99.0}
     strange = json.dumps({**ask_other, "args": [], "env": {}, "in": {"a": {}}})
     MemoryLog(log, "x").send("tasks", [("south", json.dumps(ask_other).encode())])
     MemoryLog(log, "x").send("tasks", [("north", b"?"), ("north", strange.encode())])
     worker = start_work(log, now=61.0, tasks=4)
-    delegate_task(MemoryLog(log, "ask"), given(tmp_path, "new"), "north", TOPICS, lambda: 61.0)
+    delegate_task(MemoryLog(log, "ask"), make_task(tmp_path, "new"), "north", TOPICS, lambda: 61.0)
     worker.join()
     told = [json.loads(value) for _, value in log.topics["answers"]]
     assert [each["task_id"] for each in told] == [None, "other", "new"]
@@ -126,12 +126,12 @@ def test_delegation_retries_during_a_log_outage_until_the_deadline(
         return now
 
     worker = start_work(log)
-    delegate_task(connection, given(tmp_path, "a"), "north", TOPICS, clock)
+    delegate_task(connection, make_task(tmp_path, "a"), "north", TOPICS, clock)
     worker.join()
     assert len(log.topics["tasks"]) == 1
     connection.is_down, later = True, iter([0.0, 1.0, 61.0])
     with pytest.raises(LogUnavailableError):
-        delegate_task(connection, given(tmp_path, "b"), "north", TOPICS, lambda: next(later))
+        delegate_task(connection, make_task(tmp_path, "b"), "north", TOPICS, lambda: next(later))
 
 
 def test_malformed_response_is_mentioned_in_the_timeout_error(log: Log, tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_malformed_response_is_mentioned_in_the_timeout_error(log: Log, tmp_path
     times = iter([0.0, 1.0, 61.0])
     with pytest.raises(RemoteTaskError, match="is not a JSON object with a task_id"):
         delegate_task(
-            MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: next(times)
+            MemoryLog(log, "ask"), make_task(tmp_path, "a"), "north", TOPICS, lambda: next(times)
         )
 
 
@@ -228,10 +228,10 @@ def test_outputs_that_kafka_rejects_fail_the_task_with_the_reason(log: Log) -> N
 
 def test_duplicate_response_after_a_worker_crash_is_ignored(log: Log, tmp_path: Path) -> None:
     first = start_work(log)  # ends before it can commit
-    delegate_task(MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
+    delegate_task(MemoryLog(log, "ask"), make_task(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
     first.join()
     second = start_work(log, tasks=2)
-    later = given(tmp_path, "b", text="to be")
+    later = make_task(tmp_path, "b", text="to be")
     delegate_task(MemoryLog(log, "ask"), later, "north", TOPICS, lambda: 0.0)
     second.join()
     told = [json.loads(value)["task_id"] for _, value in log.topics["answers"]]
@@ -244,13 +244,13 @@ def test_invalid_response_fails_the_task(log: Log, tmp_path: Path, answer: dict[
     told = json.dumps({"task_id": "a", "node": "north", **answer}).encode()
     MemoryLog(log, "x").send("answers", [("north", told)])
     with pytest.raises(RemoteTaskError, match="north sent an invalid response"):
-        delegate_task(MemoryLog(log, "ask"), given(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
+        delegate_task(MemoryLog(log, "ask"), make_task(tmp_path, "a"), "north", TOPICS, lambda: 0.0)
 
 
 def test_output_names_cannot_escape_the_output_folder(log: Log, tmp_path: Path) -> None:
     told = {"task_id": "a", "out": {"../../x": {"json": 1}}}
     MemoryLog(log, "x").send("answers", [("north", json.dumps(told).encode())])
-    task = given(tmp_path, "a")
+    task = make_task(tmp_path, "a")
     delegate_task(MemoryLog(log, "ask"), task, "north", TOPICS, lambda: 0.0)
     assert [each.name for each in task.outputs.iterdir()] == ["x"]
 

@@ -25,14 +25,14 @@ from roost.sum_server.core.handle import SumServerCore
 from roost.sums import masks
 from roost.sums.plan import PublishedSumPlan
 
-from tests.sums.devices import Device, added, known, name, words
+from tests.sums.devices import Device, add_masks, cached_keys, device_name, to_words
 
 SUM = "sum-1"
 TOPIC = "outputs/sum-server/sum-1"
 
 
 class CoreHarness:
-    """A core, and devices of which some are away."""
+    """A core and its devices, some of which are offline."""
 
     def __init__(self, size: int = 5, away: Iterable[int] = ()) -> None:
         self.core, self.states = SumServerCore(), EntityStates()
@@ -48,10 +48,10 @@ class CoreHarness:
         self.said: list[SumState] = []
         self.total: list[int] | None = None
         for number in range(size):
-            self.happen(KeysPublished(0.0, name(number), known(number)[1]))
+            self.handle(KeysPublished(0.0, device_name(number), cached_keys(number)[1]))
 
-    def happen(self, event: Any) -> None:
-        """Let one event happen, and what follows from it."""
+    def handle(self, event: Any) -> None:
+        """Handle an event and its follow-up events."""
         decision = self.core.handle(event, self.states)
         for key, state in decision.puts.items():
             assert key[0] in {*self.core.kinds, *self.core.volatile}, "nobody would store it"
@@ -61,47 +61,47 @@ class CoreHarness:
             self._do(effect)
 
     def restart(self) -> None:
-        """Lose what is in memory only, as a process that ends."""
+        """Restart the process, discarding volatile state."""
         kept = EntityStates()
         for kind in self.core.kinds:
             for id_, state in self.states.all(kind).items():
                 kept.put((kind, id_), state)
         self.states = kept
 
-    def order(self, at_least: int = 3, id_: str = SUM, **more: Any) -> None:
-        """Let the manager order a sum of all devices."""
+    def request_sum(self, at_least: int = 3, id_: str = SUM, **more: Any) -> None:
+        """Request a sum over all devices, as the manager does."""
         self.id = id_
-        devices = tuple(name(n) for n in range(self.size))
+        devices = tuple(device_name(n) for n in range(self.size))
         fields = {"devices": devices, "at_least": at_least, "topic": TOPIC, "within_s": 60.0}
-        self.happen(SumRequested(self.now, self.id, OrderSum.model_validate({**fields, **more})))
+        self.handle(SumRequested(self.now, self.id, OrderSum.model_validate({**fields, **more})))
 
     def wait(self) -> str:
         """Let time pass until the next timer; return its key."""
         key = min(self.timers, key=self.timers.__getitem__)
         self.now = self.timers.pop(key)
-        self.happen(TimerFired(self.now, key))
+        self.handle(TimerFired(self.now, key))
         return key
 
-    def hand_in(self, number: int, numbers: Iterable[int] = (1, 2)) -> None:
-        """Let a device hand in."""
-        device = Device(self.plan, number, words([*numbers]), Random(number))
+    def submit(self, number: int, numbers: Iterable[int] = (1, 2)) -> None:
+        """Submit a device's masked input."""
+        device = Device(self.plan, number, to_words([*numbers]), Random(number))
         self.devices[number] = device
-        self.arrive(number, device.payload)
+        self.deliver_input(number, device.payload)
 
-    def arrive(self, number: int, payload: bytes) -> None:
-        """Let a payload arrive as a device's part."""
+    def deliver_input(self, number: int, payload: bytes) -> None:
+        """Deliver a payload as a device's masked input."""
         file = f"{number}-{next(self._arrivals)}"
         self.files[file] = payload
         head, offset = read_header(payload, len(payload))
-        self.happen(MaskedInputSaved(self.now, self.id, name(number), file, head, offset))
+        self.handle(MaskedInputSaved(self.now, self.id, device_name(number), file, head, offset))
 
-    def end(self, number: int, *, succeeded: bool, why: str | None = None) -> None:
-        """Let a device's task end."""
-        self.happen(TaskFinished(self.now, f"{self.id}:{name(number)}", succeeded, why))
+    def finish_task(self, number: int, *, succeeded: bool, why: str | None = None) -> None:
+        """Finish a device's task."""
+        self.handle(TaskFinished(self.now, f"{self.id}:{device_name(number)}", succeeded, why))
 
     @property
     def last(self) -> SumState:
-        """Where the sum stands."""
+        """The sum's latest state."""
         return self.said[-1]
 
     def _do(self, effect: Any) -> None:
@@ -131,12 +131,12 @@ class CoreHarness:
                 self._answer(number, message)
 
     def _answer(self, number: int, message: Publish) -> None:
-        own = known(number)[0]
+        own = cached_keys(number)[0]
         if SUM_AGREE.match(message.topic):
             present = AgreeOnSum.decode(message.payload).present
-            device = self.devices.get(number) or Device(self.plan, number, words([0]), Random(0))
+            device = self.devices.get(number) or Device(self.plan, number, to_words([0]), Random(0))
             signed = SumAgreed(signature=device.agree(present).hex())
-            self.happen(SignatureReceived(self.now, self.id, name(number), signed))
+            self.handle(SignatureReceived(self.now, self.id, device_name(number), signed))
             return
         wish = OpenSum.decode(message.payload)
         signatures = {int(n): bytes.fromhex(each) for n, each in wish.signatures.items()}
@@ -149,7 +149,7 @@ class CoreHarness:
         )
         if number in self.refuse:
             answer = SumOpened(refused="already decrypted different shares for this sum")
-        self.happen(SharesReceived(self.now, self.id, name(number), answer))
+        self.handle(SharesReceived(self.now, self.id, device_name(number), answer))
 
     def _add(self, effect: Add) -> None:
         total = [0] * effect.count
@@ -164,6 +164,6 @@ class CoreHarness:
                 total = [(a + b) % 2**32 for a, b in zip(total, numbers, strict=True)]
             else:
                 left.append(masks.Mask(bytes.fromhex(step[1:]), added=step[0] == "+"))
-        opened = added(words(total), left)
+        opened = add_masks(to_words(total), left)
         self.total = [int.from_bytes(opened[n : n + 4], "little") for n in range(0, len(opened), 4)]
-        self.happen(TotalComputed(self.now, effect.sum_id))
+        self.handle(TotalComputed(self.now, effect.sum_id))

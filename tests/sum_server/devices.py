@@ -1,4 +1,4 @@
-"""A device that hands in to sums with what the proplet really uses, and may be killed meanwhile."""
+"""A device that submits masked inputs with the proplet's real code, and can be killed."""
 
 import io
 import shutil
@@ -21,22 +21,22 @@ from roost.protocol.task.sums import PrivateSum
 from roost.sums.masked_addition import Uint32File, add
 from roost.sums.masks import Mask
 
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 
 class Killed(BaseException):
-    """The process ends here: nobody catches it on the way."""
+    """A simulated kill, which no exception handler catches."""
 
 
 @dataclass(frozen=True, slots=True)
-class Breakable(ReplayGuard):
-    """What was done once; the process may end before it is written down, and after."""
+class CrashingReplayGuard(ReplayGuard):
+    """A replay guard whose process may be killed before or after it stores a claim."""
 
     instant: Callable[[], None] = lambda: None
 
     def claim(self, action: str, content: bytes, *, durable: bool = True) -> bool:
-        """Do as it does."""
+        """Store a claim, with a crash point on each side."""
         self.instant()
         found = ReplayGuard.claim(self, action, content, durable=durable)
         self.instant()
@@ -44,8 +44,8 @@ class Breakable(ReplayGuard):
 
 
 @dataclass(frozen=True, slots=True)
-class Masking(OutputMasker):
-    """Masks as a proplet does, and tells with what; the process may end before and after."""
+class RecordingMasker(OutputMasker):
+    """A masker that records its masks. The process may be killed before or after masking."""
 
     instant: Callable[[], None] = lambda: None
     covers: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
@@ -64,8 +64,8 @@ class Masking(OutputMasker):
 
 
 @dataclass
-class Board:
-    """One device: its disk, and the process that lives now.
+class SimulatedDevice:
+    """One device: its disk and its current process.
 
     Attributes:
         name: Its id.
@@ -73,9 +73,9 @@ class Board:
         transport: Brings plans.
         draw: Chance.
         attempt: Which run of its program is the last one; 0: none has ended.
-        numbers: What each run printed.
-        breaks: How likely the process ends at any instant.
-        covers: What hides each masked output that it ever made.
+        numbers: The value that each run printed.
+        breaks: The probability of a kill at each crash point.
+        covers: The masks of each input that the device has produced.
     """
 
     name: str
@@ -91,11 +91,11 @@ class Board:
         self.start()
 
     def start(self) -> None:
-        """Begin another life with what is on the disk."""
-        found = private_sums(self.folder, self.transport, self.name)
+        """Start a new process with the state on disk."""
+        found = make_masker(self.folder, self.transport, self.name)
         state = self.folder / self.name
-        self.sums = Masking(
-            self.name, found.keys, Breakable(state / "used", instant=self._instant),
+        self.sums = RecordingMasker(
+            self.name, found.keys, CrashingReplayGuard(state / "used", instant=self._instant),
             found.plans, self.draw.randbytes, self._instant, self.covers,
         )  # fmt: skip
         self.requests = CommitteeMember(
@@ -112,7 +112,7 @@ class Board:
             raise Killed
 
     def run(self) -> None:
-        """Let its program run, once more: what it measures is never the same."""
+        """Run the device's program, which produces a different value each time."""
         self.attempt += 1
         self.numbers[self.attempt] = self.draw.randrange(-(10**9), 10**9)
         shutil.rmtree(self._attempt(self.attempt - 1), ignore_errors=True)
@@ -127,8 +127,8 @@ class Board:
         """The folders of its runs."""
         return list((self.folder / self.name).glob("attempt-*"))
 
-    def part(self, wanted: PrivateSum) -> bytes | PropletError | None:
-        """Return what it hands in, why it does not, or None: not now.
+    def masked_input(self, wanted: PrivateSum) -> bytes | PropletError | None:
+        """Return the masked input, the reason for a refusal, or None if it must wait.
 
         Raises:
             Killed: its process ended meanwhile.
@@ -143,7 +143,7 @@ class Board:
             return None
 
     def answer(self, topic: str, payload: bytes) -> tuple[str, bytes] | None:
-        """Return what it answers the server; None: nothing now.
+        """Return the response to the server, or None if there is none yet.
 
         Raises:
             Killed: its process ended meanwhile.
@@ -155,8 +155,8 @@ class Board:
         return said.topic, said.payload
 
 
-def set_back(board: Board, copy: Path) -> None:
-    """Put an older copy of a device's disk in its place; what it has used up stays used up."""
+def restore_disk(board: SimulatedDevice, copy: Path) -> None:
+    """Restore an older copy of a device's disk, keeping its record of used masks."""
     state = board.folder / board.name
     used = (state / "used").read_bytes() if (state / "used").exists() else b""
     shutil.rmtree(state)

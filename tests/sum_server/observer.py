@@ -1,4 +1,4 @@
-"""Who runs the broker and the sum server, and has the keys of one device: what can he read?
+"""An adversary who runs the broker and the sum server, and has one device's keys.
 
 He knows every message, also those that never arrived. A part is numbers and masks added up, so what
 he can find out are sums of parts, each taken some times, in which no mask is left that he does not
@@ -27,8 +27,8 @@ _PRIME: Final = 2**61 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class SeenPart:
-    """A part of a device, as anybody could read it."""
+class ObservedInput:
+    """A device's masked input, as any subscriber can read it."""
 
     device: int
     head: PartHead
@@ -36,25 +36,25 @@ class SeenPart:
 
 
 class Observer:
-    """Collects what is said, and in the end what it tells."""
+    """A recorder of all messages, which checks what they reveal."""
 
     def __init__(self, friend: str, own: SumKeys) -> None:
         """Begin.
 
         Args:
-            friend: A device that tells all that it knows.
+            friend: A device that colludes with the observer.
             own: Its keys.
         """
         self._friend, self._own = friend, own
         self.plans: dict[str, PublishedSumPlan] = {}
-        self._parts: dict[str, dict[bytes, SeenPart]] = defaultdict(dict)
+        self._parts: dict[str, dict[bytes, ObservedInput]] = defaultdict(dict)
         self._asked: dict[tuple[str, str], list[OpenSum]] = defaultdict(list)
         self._lists: dict[str, set[tuple[int, ...]]] = defaultdict(set)
         self._signed: dict[str, set[bytes]] = defaultdict(set)
         self._told: list[tuple[str, str, bytes]] = []
 
-    def hear(self, topic: str, payload: bytes) -> None:
-        """Note one message."""
+    def record(self, topic: str, payload: bytes) -> None:
+        """Record one message."""
         if SUM_PLAN.match(topic):
             plan = PublishedSumPlan(payload)
             self.plans[plan.digest.hex()] = plan
@@ -62,7 +62,7 @@ class Observer:
             line, _, numbers = payload.partition(b"\n")
             head = PartHead.decode(line)
             place = self.plans[head.plan].indexes[ids["proplet_id"]]
-            self._parts[head.plan][payload] = SeenPart(place, head, numbers)
+            self._parts[head.plan][payload] = ObservedInput(place, head, numbers)
         elif ids := SUM_AGREE.match(topic):
             self._lists[AgreeOnSum.decode(payload).plan].add(AgreeOnSum.decode(payload).present)
         elif (ids := SUM_AGREED.match(topic)) and (signed := SumAgreed.decode(payload)).signature:
@@ -74,11 +74,11 @@ class Observer:
             self._told.append((ids["sum_id"], ids["proplet_id"], bytes.fromhex(told.shares)))
 
     def check(self, covers: Mapping[bytes, Sequence[str]] | None = None) -> int:
-        """Assert that nobody's numbers can be read, and that no mask was used twice.
+        """Assert that no device's values can be recovered, and that no mask was used twice.
 
         Args:
-            covers: What really hides the numbers of each part, as the program is told that adds it;
-                None: what the parts themselves say.
+            covers: The masks of each input, as passed to the masking program;
+                None: the masks that the inputs declare.
 
         Returns:
             Of how many plans he can read the total, as he should.
@@ -92,9 +92,11 @@ class Observer:
             friend = plan.indexes[self._friend]
             honest = [part for part in parts if part.device != friend]
             known = self._known(plan, parts)
-            sums = readable(
+            sums = unmasking_combinations(
                 [
-                    unknown(covers[part.numbers] if covers else said_of(plan, part), known)
+                    unknown_masks(
+                        covers[part.numbers] if covers else declared_masks(plan, part), known
+                    )
                     for part in honest
                 ]
             )
@@ -120,7 +122,7 @@ class Observer:
             ]
             assert sum(signed) <= 1, f"{device.id} has signed two lists"
 
-    def _known(self, plan: PublishedSumPlan, parts: Sequence[SeenPart]) -> set[str]:
+    def _known(self, plan: PublishedSumPlan, parts: Sequence[ObservedInput]) -> set[str]:
         """Return the keys of the masks that he knows."""
         friend, found = plan.indexes[self._friend], set[str]()
         own = self._own.private(plan.content.devices[friend].agree)
@@ -131,7 +133,7 @@ class Observer:
             )
             low, high = sorted((part.device, friend))
             seed = keys.derive_key(secret, plan.digest, f"mask {low} {high}", masks.SEED_BYTES)
-            found |= names_of(seed)
+            found |= mask_identifiers(seed)
             if friend in plan.content.members:
                 number = plan.content.members.index(friend)
                 key = keys.derive_key(secret, plan.digest, f"box {part.device} {friend}", 32)
@@ -150,11 +152,11 @@ class Observer:
         for each in collected.values():
             if len(each) >= plan.content.need:
                 chosen = dict(sorted(each.items())[: plan.content.need])
-                found |= names_of(secret_sharing.recover_secret(chosen))
+                found |= mask_identifiers(secret_sharing.recover_secret(chosen))
         return found
 
     def _answers(self, plan: PublishedSumPlan) -> list[tuple[int, OpenSum, bytes]]:
-        """Return what members told, by their number from 1, and what they were asked for."""
+        """Return the committee members' responses, numbered from 1, and the requests."""
         found = []
         for sum_id, device, text in self._told:
             asked = self._asked[plan.digest.hex(), device] if sum_id == plan.content.sum_id else ()
@@ -165,26 +167,26 @@ class Observer:
         return found
 
 
-def names_of(seed: bytes) -> set[str]:
-    """Return what a seed's mask is called: its key, and by what parts let it be recognised."""
+def mask_identifiers(seed: bytes) -> set[str]:
+    """Return the identifiers of a seed's mask: its key, and its check value."""
     return {derive_keystream_key(seed).hex(), masks.seed_check_value(seed).hex()}
 
 
-def said_of(plan: PublishedSumPlan, part: SeenPart) -> list[str]:
-    """Return what hides a part's numbers, as it says itself."""
+def declared_masks(plan: PublishedSumPlan, part: ObservedInput) -> list[str]:
+    """Return the masks that a masked input declares."""
     size, said = 2 * masks.CHECK_BYTES, part.head.checks
     checks = [said[at : at + size] for at in range(0, len(said), size)]
     signs = ["+", *("+" if part.device < each else "-" for each in plan.neighbours(part.device))]
     return [sign + check for sign, check in zip(signs, checks, strict=True)]
 
 
-def unknown(cover: Sequence[str], known: set[str]) -> dict[str, int]:
-    """Return the masks of a part that he does not know, with their signs."""
+def unknown_masks(cover: Sequence[str], known: set[str]) -> dict[str, int]:
+    """Return the masks of an input that the observer does not know, with their signs."""
     return {step[1:]: 1 if step[0] == "+" else -1 for step in cover if step[1:] not in known}
 
 
-def readable(parts: Sequence[Mapping[str, int]]) -> list[list[int]]:
-    """Return how often to take each part so that no mask is left: all independent ways."""
+def unmasking_combinations(parts: Sequence[Mapping[str, int]]) -> list[list[int]]:
+    """Return all independent linear combinations of inputs in which the masks cancel."""
     columns = sorted({check for part in parts for check in part})
     rows = [
         [part.get(check, 0) for check in columns] + [int(at == n) for n in range(len(parts))]

@@ -9,7 +9,7 @@ from .core_harness import SUM, CoreHarness
 def test_a_failed_sum_is_recorded_with_its_reason() -> None:
     """AUDIT-021."""
     server = CoreHarness()
-    server.order()
+    server.request_sum()
     ((key, due),) = server.timers.items()
     event = TimerFired(due, key)
     (entry,) = audit(event, None, server.core.handle(event, server.states), server.states)

@@ -15,7 +15,7 @@ from roost.sum_server.core.events import (
 )
 from roost.wire.blob import Manifest
 
-from tests.sums.devices import Device, name, plan_for, words
+from tests.sums.devices import Device, device_name, plan_for, to_words
 
 from .core_harness import SUM, CoreHarness
 
@@ -27,14 +27,14 @@ def reasons(core: CoreHarness) -> list[str]:
 
 def test_large_masked_input_is_fetched_once() -> None:
     """SUM-015."""
-    core, manifest = CoreHarness(), Manifest(owner=name(1), sha256="ab" * 32, size=2_000_000)
-    core.order()
-    offered = MaskedInputOffered(1.0, SUM, name(1), manifest)
-    core.happen(offered)
-    core.hand_in(1)
-    core.happen(offered)
+    core, manifest = CoreHarness(), Manifest(owner=device_name(1), sha256="ab" * 32, size=2_000_000)
+    core.request_sum()
+    offered = MaskedInputOffered(1.0, SUM, device_name(1), manifest)
+    core.handle(offered)
+    core.submit(1)
+    core.handle(offered)
     fetched = [each for each in core.done if isinstance(each, FetchPart)]
-    assert fetched == [FetchPart(SUM, name(1), manifest)]
+    assert fetched == [FetchPart(SUM, device_name(1), manifest)]
     assert fetched[0].lane == "fetch:sum-1/device-1"
     lanes = {SendTotal(SUM, "t", None).lane, DropTotal(SUM).lane}
     assert lanes == {Add(SUM, "t", None, 1, (), None).lane} == {"add:sum-1"}
@@ -43,8 +43,8 @@ def test_large_masked_input_is_fetched_once() -> None:
 def test_masked_input_for_another_plan_is_ignored() -> None:
     """The input's masks would not cancel (SUM-011)."""
     core = CoreHarness()
-    core.order()
-    core.arrive(0, Device(plan_for(4), 0, words([1]), Random(0)).payload)
+    core.request_sum()
+    core.deliver_input(0, Device(plan_for(4), 0, to_words([1]), Random(0)).payload)
     assert (core.last.parts, core.files) == (0, {})
     assert "part.ignored" in reasons(core)
 
@@ -52,9 +52,9 @@ def test_masked_input_for_another_plan_is_ignored() -> None:
 def test_too_few_inputs_of_equal_length_fail_the_sum() -> None:
     """SUM-016."""
     core = CoreHarness()
-    core.order(at_least=4)
+    core.request_sum(at_least=4)
     for number in range(5):
-        core.hand_in(number, range(3 * (number // 3 + 1)))
+        core.submit(number, range(3 * (number // 3 + 1)))
     assert core.last.message == (
         "3 of 5 devices submitted inputs of equal length, 4 are required; "
         "lengths: 2 from device-3, 2 from device-4, 1 from device-0, 1 from device-1, "
@@ -66,9 +66,9 @@ def test_wrong_share_is_replaced_by_another_committee_member() -> None:
     """Four of five shares are required, and one of the first four is wrong (SUM-013)."""
     core = CoreHarness()
     core.lies = {1}
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     assert "sum.closed" in reasons(core)
     assert core.total == [5, 10]
 
@@ -77,22 +77,22 @@ def test_sum_completes_when_one_committee_member_refuses() -> None:
     """SUM-013."""
     core = CoreHarness()
     core.refuse = {2}
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     assert "member.refused" in reasons(core)
     assert core.total == [5, 10]
 
 
 def test_finished_sum_ignores_late_events_and_eventually_expires() -> None:
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     said = len(core.said)
-    core.happen(TotalComputed(1.0, SUM))
-    core.happen(TaskFinished(1.0, SUM, succeeded=False, cancelled=True))
-    core.happen(SharesReceived(1.0, SUM, name(0), SumOpened(refused="late")))
+    core.handle(TotalComputed(1.0, SUM))
+    core.handle(TaskFinished(1.0, SUM, succeeded=False, cancelled=True))
+    core.handle(SharesReceived(1.0, SUM, device_name(0), SumOpened(refused="late")))
     assert len(core.said) == said
     while core.wait() != f"until {SUM}":
         pass
@@ -104,10 +104,10 @@ def test_finished_sum_ignores_late_events_and_eventually_expires() -> None:
 def test_progress_updates_are_throttled_for_large_sums() -> None:
     """Progress is published at most twenty times per sum."""
     core = CoreHarness(40)
-    core.order()
-    core.hand_in(0)
+    core.request_sum()
+    core.submit(0)
     assert len(core.said) == 1
-    core.hand_in(1)
+    core.submit(1)
     assert len(core.said) == 2
 
 

@@ -5,19 +5,19 @@ from roost.protocol.task.sums import SumStatus
 from roost.sum_server.core.events import KeysPublished
 
 from tests.sum_server.core_harness import CoreHarness
-from tests.sums.devices import known, name
-from tests.sums.key_certificates import carded
+from tests.sums.devices import cached_keys, device_name
+from tests.sums.key_certificates import certified_device
 
 
 def test_sum_completes_when_the_last_input_arrives() -> None:
     """SUM-010."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(5):
         assert core.last.state is SumStatus.COLLECTING
-        core.hand_in(number, [number, 10])
+        core.submit(number, [number, 10])
     assert (core.total, core.last.state, core.last.parts) == ([10, 50], SumStatus.ADDED, 5)
-    core.order()  # the same order again begins nothing
+    core.request_sum()  # the same order again begins nothing
     assert core.last.state is SumStatus.ADDED
 
 
@@ -25,41 +25,41 @@ def test_request_that_arrives_before_the_keys_waits_for_the_keys() -> None:
     """At startup the broker delivers retained requests and keys in any order (SUM-050)."""
     core = CoreHarness()
     core.restart()
-    core.order()
+    core.request_sum()
     for number in range(5):
         assert not core.said
-        core.happen(KeysPublished(1.0, name(number), known(number)[1]))
+        core.handle(KeysPublished(1.0, device_name(number), cached_keys(number)[1]))
     assert (core.last.state, core.last.devices) == (SumStatus.COLLECTING, 5)
 
 
 def test_sum_does_not_wait_for_a_failed_device() -> None:
     """SUM-014."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(4):
-        core.hand_in(number)
-    core.end(4, succeeded=False)
-    assert (core.total, core.last.parts, core.last.missing) == ([4, 8], 4, (name(4),))
+        core.submit(number)
+    core.finish_task(4, succeeded=False)
+    assert (core.total, core.last.parts, core.last.missing) == ([4, 8], 4, (device_name(4),))
 
 
 def test_sum_closes_at_the_deadline_and_ignores_late_inputs() -> None:
     """SUM-014."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(3):
-        core.hand_in(number)
+        core.submit(number)
     assert core.wait() == "until sum-1"
     assert (core.total, core.last.parts) == ([3, 6], 3)
-    core.hand_in(3)
+    core.submit(3)
     assert (core.total, len(core.files)) == ([3, 6], 3)
 
 
 def test_sum_with_too_few_inputs_fails_and_lists_missing_devices() -> None:
     """SUM-014."""
     core = CoreHarness()
-    core.order(at_least=4)
+    core.request_sum(at_least=4)
     for number in range(3):
-        core.hand_in(number)
+        core.submit(number)
     core.wait()
     assert (core.total, core.last.state, core.last.reason) == (
         None,
@@ -75,9 +75,9 @@ def test_sum_with_too_few_inputs_fails_and_lists_missing_devices() -> None:
 def test_failure_message_includes_the_first_device_error() -> None:
     """The error identifies the device that the others do not trust (SUM-004)."""
     core = CoreHarness(3)
-    core.order()
+    core.request_sum()
     for number, why in enumerate((None, "nobody vouches for device-2", "other words")):
-        core.end(number, succeeded=False, why=why)
+        core.finish_task(number, succeeded=False, why=why)
     assert str(core.last.message).endswith("; device-1: nobody vouches for device-2")
 
 
@@ -85,8 +85,8 @@ def test_devices_without_keys_are_listed_with_an_upgrade_hint() -> None:
     """These devices run a release that predates secure sums (SUM-001)."""
     core = CoreHarness(4)
     for number in (1, 3):
-        core.happen(KeysPublished(0.0, name(number), None))
-    core.order()
+        core.handle(KeysPublished(0.0, device_name(number), None))
+    core.request_sum()
     start = core.now
     while not core.said:
         assert core.wait() == "keys sum-1"
@@ -98,18 +98,18 @@ def test_devices_without_keys_are_listed_with_an_upgrade_hint() -> None:
 def test_sum_is_unmasked_with_one_committee_member_offline(away: set[int]) -> None:
     """SUM-013."""
     core = CoreHarness(away=away)
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     assert core.total == [5, 10]
 
 
 def test_sum_fails_after_retries_if_too_few_committee_members_respond() -> None:
     """SUM-013."""
     core = CoreHarness(away={1, 2})
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     asked = 0
     while core.last.state is not SumStatus.FAILED:
         asked += core.wait() == "again sum-1"
@@ -122,10 +122,10 @@ def test_sum_fails_after_retries_if_too_few_committee_members_respond() -> None:
 def test_sum_survives_a_restart_at_every_step() -> None:
     """SUM-015."""
     core = CoreHarness(away=range(5))
-    core.order()
+    core.request_sum()
     for number in range(5):
         core.restart()
-        core.hand_in(number)
+        core.submit(number)
     core.restart()
     core.away = set()
     core.wait()
@@ -135,20 +135,20 @@ def test_sum_survives_a_restart_at_every_step() -> None:
 def test_input_with_a_minority_length_is_excluded() -> None:
     """SUM-016."""
     core = CoreHarness()
-    core.order()
-    core.hand_in(0, [1, 2, 3])
+    core.request_sum()
+    core.submit(0, [1, 2, 3])
     for number in range(1, 5):
-        core.hand_in(number)
-    assert (core.total, core.last.missing) == ([4, 8], (name(0),))
+        core.submit(number)
+    assert (core.total, core.last.missing) == ([4, 8], (device_name(0),))
 
 
 def test_device_excluded_for_its_input_length_is_reported() -> None:
     """Regression: the device was dropped from the total without an explanation (SUM-016)."""
     core = CoreHarness()
-    core.order()
-    core.hand_in(0, range(6))
+    core.request_sum()
+    core.submit(0, range(6))
     for number in range(1, 5):
-        core.hand_in(number, range(9))
+        core.submit(number, range(9))
     assert (core.last.state, core.last.message) == (
         SumStatus.ADDED,
         "device-0 sent a different number of values than the others, who sent 3",
@@ -159,9 +159,9 @@ def test_device_excluded_for_its_input_length_is_reported() -> None:
 def test_each_length_is_reported_if_all_inputs_differ(limit: float | None, words: int) -> None:
     """Lengths count values, not words; a value from a text output takes three words (SUM-016)."""
     core = CoreHarness(3)
-    core.order(limit=limit)
+    core.request_sum(limit=limit)
     for number in range(3):
-        core.hand_in(number, range((number + 1) * words))
+        core.submit(number, range((number + 1) * words))
     assert core.last.message == (
         "1 of 3 devices submitted inputs of equal length, 3 are required; "
         "lengths: 1 from device-0, 2 from device-1, 3 from device-2"
@@ -173,9 +173,9 @@ def test_masked_inputs_of_the_last_five_sums_are_retained() -> None:
     core = CoreHarness()
     for number in range(7):
         core.now = float(number)
-        core.order(id_=f"sum-{number}")
+        core.request_sum(id_=f"sum-{number}")
         for device in range(5):
-            core.hand_in(device)
+            core.submit(device)
     assert len(core.files) == 25
     kept = {each.id for each in core.states.all("sum").values() if each.plan}
     assert kept == {f"sum-{number}" for number in range(2, 7)}
@@ -184,8 +184,8 @@ def test_masked_inputs_of_the_last_five_sums_are_retained() -> None:
 def test_missing_input_of_a_succeeded_task_is_requested_again() -> None:
     """SUM-015."""
     core = CoreHarness()
-    core.order()
-    core.end(0, succeeded=True)
+    core.request_sum()
+    core.finish_task(0, succeeded=True)
     assert core.wait() == "again sum-1"
     assert core.last.state is SumStatus.COLLECTING
 
@@ -195,9 +195,9 @@ def test_sum_is_marked_vouched_only_if_all_devices_have_key_certificates() -> No
     for unvouched in (0, 1):
         core = CoreHarness(3)
         for number in range(unvouched, 3):
-            told = known(number)[1].model_copy(update={"card": carded(number).card})
-            core.happen(KeysPublished(0.0, name(number), told))
-        core.order()
+            told = cached_keys(number)[1].model_copy(update={"card": certified_device(number).card})
+            core.handle(KeysPublished(0.0, device_name(number), told))
+        core.request_sum()
         assert core.last.vouched is not bool(unvouched)
 
 
@@ -205,12 +205,14 @@ def test_uncertified_phones_do_not_count_toward_the_certified_minimum() -> None:
     """Certified devices would refuse to unmask the sum (SUM-009)."""
     core = CoreHarness(5)
     for number in range(5):
-        more = {"card": carded(number).card} if number < 3 else {"leaves": True}
-        core.happen(KeysPublished(0.0, name(number), known(number)[1].model_copy(update=more)))
-    core.order()
+        more = {"card": certified_device(number).card} if number < 3 else {"leaves": True}
+        core.handle(
+            KeysPublished(0.0, device_name(number), cached_keys(number)[1].model_copy(update=more))
+        )
+    core.request_sum()
     for number in range(1, 5):
-        core.hand_in(number)
-    core.end(0, succeeded=False)
+        core.submit(number)
+    core.finish_task(0, succeeded=False)
     assert (
         "4 of 5 devices submitted inputs; 2 of them have key certificates, 3 are required"
         in str(core.last.message)
@@ -221,9 +223,9 @@ def test_uncertified_phones_do_not_count_toward_the_certified_minimum() -> None:
 def test_extended_inputs_are_summed_up_to_the_shortest_length(short):
     """The masks of the common prefix cancel regardless of the input lengths (SUM-017)."""
     core = CoreHarness()
-    core.order(extension_factor=2)
+    core.request_sum(extension_factor=2)
     for number in range(5):
-        core.hand_in(number, (1, 2) if number in short else (1, 2, 3, 4, 5))
+        core.submit(number, (1, 2) if number in short else (1, 2, 3, 4, 5))
     assert core.total == ([5, 10] if short else [5, 10, 15, 20, 25])
     assert core.last.unextended == (tuple(f"device-{n}" for n in short) or None)
     assert (core.last.missing, core.last.message) == ((), None)
@@ -231,7 +233,7 @@ def test_extended_inputs_are_summed_up_to_the_shortest_length(short):
 
 def test_slightly_longer_input_is_excluded_not_treated_as_extended():
     core = CoreHarness()
-    core.order(extension_factor=2)
+    core.request_sum(extension_factor=2)
     for number, count in enumerate((2, 3, 2, 4, 4)):
-        core.hand_in(number, range(1, count + 1))
+        core.submit(number, range(1, count + 1))
     assert (core.total, core.last.missing) == ([4, 8], ("device-1",))

@@ -17,5 +17,5 @@ def test_random_fault_history_gives_a_correct_total_or_none_and_leaks_no_input(
     """Devices, server and broker go offline, return and are rolled back (SUM-010, SUM-015)."""
     monkeypatch.setattr(os, "fsync", lambda _file: None)  # nobody loses power here
     world = World(tmp_path, seed)
-    world.live()
+    world.run()
     world.check()

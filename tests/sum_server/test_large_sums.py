@@ -35,9 +35,9 @@ FETCH = FetchPart(
 
 def complete(core: CoreHarness, sum_id: str = SUM, **request: object) -> None:
     """Run a sum in which every device submits two values."""
-    core.order(id_=sum_id, **request)
+    core.request_sum(id_=sum_id, **request)
     for number in range(core.size):
-        core.hand_in(number)
+        core.submit(number)
 
 
 @pytest.mark.parametrize("on_demand", [None, True])
@@ -45,7 +45,7 @@ def test_the_request_decides_whether_transfers_are_on_demand(*, on_demand: bool 
     """Without `on_demand`, the plan is the same as in earlier releases (SUM-055)."""
     core = CoreHarness()
     complete(core, on_demand=on_demand)
-    core.happen(TotalResendRequested(0.0, SUM))
+    core.handle(TotalResendRequested(0.0, SUM))
     assert (b"on_demand" in core.plan.text) == bool(on_demand)
     sent = [effect.on_demand for effect in core.done if isinstance(effect, Add | SendTotal)]
     assert sent == [bool(on_demand)] * 2
@@ -55,8 +55,8 @@ def test_the_request_decides_whether_transfers_are_on_demand(*, on_demand: bool 
 def test_cancelling_a_sum_ends_its_downloads() -> None:
     """SUM-055."""
     core = CoreHarness()
-    core.order(on_demand=True)
-    core.happen(TaskFinished(1.0, SUM, succeeded=False, cancelled=True))
+    core.request_sum(on_demand=True)
+    core.handle(TaskFinished(1.0, SUM, succeeded=False, cancelled=True))
     assert CancelFetches(SUM) in core.done
 
 

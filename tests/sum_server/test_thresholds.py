@@ -14,7 +14,7 @@ from roost.sums.fixed_point import encode_text_numbers
 from tests.support.memory_broker import MemoryTransport
 
 from .core_harness import SUM, CoreHarness
-from .test_totals import adding
+from .test_totals import make_total_store
 
 
 def thresholds(rule: str, cells: int = 3) -> SumThresholds:
@@ -23,7 +23,7 @@ def thresholds(rule: str, cells: int = 3) -> SumThresholds:
 
 
 def add(folder: Path, transport: MemoryTransport, applied: SumThresholds):
-    store = adding(folder, transport)
+    store = make_total_store(folder, transport)
     for name, text in (("a", b"1 4000 9000"), ("b", b"1 711 999")):
         (store.parts / name).write_bytes(encode_text_numbers(text))
     effect = Add(SUM, "total", None, 9, ("u32:0:a", "u32:0:b"), None)
@@ -62,12 +62,12 @@ def test_a_failed_threshold_leaves_no_total(
 def test_the_state_confirms_thresholds_and_the_masked_inputs_are_deleted() -> None:
     """SUM-065."""
     core = CoreHarness(3)
-    core.order(thresholds=thresholds("merge"))
+    core.request_sum(thresholds=thresholds("merge"))
     core.restart()
     for number in range(3):
-        core.hand_in(number)
+        core.submit(number)
     assert [done.thresholds for done in core.done if isinstance(done, Add)] == [thresholds("merge")]
     assert (core.last.state, core.last.min_count, core.files) == (SumStatus.ADDED, 5, {})
     assert core.states.all("sum")[SUM].answers == {}
-    core.happen(TotalResendRequested(0.0, SUM))
+    core.handle(TotalResendRequested(0.0, SUM))
     assert isinstance(core.done[-1], SendTotal)

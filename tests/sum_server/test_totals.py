@@ -17,7 +17,7 @@ from roost.sum_server.core.events import (
     TotalResendRequested,
 )
 
-from tests.sums.devices import words
+from tests.sums.devices import to_words
 from tests.support.memory_broker import MemoryTransport
 
 from .core_harness import SUM, CoreHarness
@@ -25,12 +25,12 @@ from .core_harness import SUM, CoreHarness
 ADD = Add(SUM, "total", None, 3, ("u32:0:a", "u32:0:b"), None)
 
 
-def adding(folder: Path, transport: MemoryTransport) -> TotalStore:
-    """What adds two parts that lie there."""
+def make_total_store(folder: Path, transport: MemoryTransport) -> TotalStore:
+    """Return a store with two masked inputs on disk."""
     parts, totals = folder / "parts", folder / "totals"
     parts.mkdir(exist_ok=True)
     for name, number in (("a", 1_000_000), ("b", 48_576)):
-        (parts / name).write_bytes(words([number, 0, 0]))
+        (parts / name).write_bytes(to_words([number, 0, 0]))
     return TotalStore(
         parts, totals, FilePublisher(transport, lambda: totals.glob(f"*/{BLOB_LIST}")), lambda: 7.0
     )
@@ -39,7 +39,7 @@ def adding(folder: Path, transport: MemoryTransport) -> TotalStore:
 def test_total_is_published_on_retry_after_a_broker_outage(tmp_path: Path) -> None:
     """SUM-051."""
     transport = MemoryTransport(away=True)
-    made = adding(tmp_path, transport)
+    made = make_total_store(tmp_path, transport)
     with pytest.raises(BrokerUnavailableError):
         made.add(ADD)
     transport.away = False
@@ -50,8 +50,8 @@ def test_total_is_published_on_retry_after_a_broker_outage(tmp_path: Path) -> No
 def test_total_can_be_resent_after_a_restart_until_dropped(tmp_path: Path) -> None:
     """SUM-051."""
     transport = MemoryTransport()
-    adding(tmp_path, transport).add(ADD)
-    later = adding(tmp_path, transport)
+    make_total_store(tmp_path, transport).add(ADD)
+    later = make_total_store(tmp_path, transport)
     for part in later.parts.iterdir():
         part.unlink()
     later.prune([SUM])
@@ -66,12 +66,12 @@ def test_total_can_be_resent_after_a_restart_until_dropped(tmp_path: Path) -> No
 def test_prune_removes_orphaned_inputs_and_totals_but_keeps_new_files(tmp_path: Path) -> None:
     """SUM-015."""
     transport = MemoryTransport()
-    adding(tmp_path, transport).add(ADD)
+    make_total_store(tmp_path, transport).add(ADD)
     files = MaskedInputFiles(tmp_path / "parts", lambda: "new")
     files.temporary().write_bytes(b"")
     files.prune(["b"])
     assert {each.name for each in files.folder.iterdir()} == {"b", "new"}
-    later = adding(tmp_path, transport)
+    later = make_total_store(tmp_path, transport)
     later.prune([])
     assert not list(later.folder.iterdir())
 
@@ -79,10 +79,10 @@ def test_prune_removes_orphaned_inputs_and_totals_but_keeps_new_files(tmp_path: 
 def test_total_expires_after_an_hour() -> None:
     """SUM-051."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     assert asked(core, TotalResendRequested(0.0, SUM)) == []
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     send = SendTotal(SUM, core.last.topic, None)
     assert asked(core, TotalResendRequested(0.0, SUM)) == [send]
     core.restart()
@@ -97,9 +97,9 @@ def test_total_expires_after_an_hour() -> None:
 def test_discarding_a_total_is_idempotent() -> None:
     """SUM-051."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(5):
-        core.hand_in(number)
+        core.submit(number)
     assert asked(core, TotalDiscarded(0.0, SUM)) == [DropTotal(SUM)]
     assert asked(core, TotalDiscarded(0.0, SUM)) == []
 
@@ -108,10 +108,10 @@ def test_discarding_a_total_is_idempotent() -> None:
 def test_cancelled_sum_fails_immediately_even_with_enough_inputs(parts: int) -> None:
     """SUM-052."""
     core = CoreHarness()
-    core.order()
+    core.request_sum()
     for number in range(parts):
-        core.hand_in(number)
-    core.happen(TaskFinished(1.0, SUM, succeeded=False, why=None, cancelled=True))
+        core.submit(number)
+    core.handle(TaskFinished(1.0, SUM, succeeded=False, why=None, cancelled=True))
     assert (core.last.state, core.last.reason) == (SumStatus.FAILED, "cancelled")
     assert (core.total, core.files) == (None, {})
 
@@ -119,5 +119,5 @@ def test_cancelled_sum_fails_immediately_even_with_enough_inputs(parts: int) -> 
 def asked(core: CoreHarness, event: object) -> list[object]:
     """What the server does on its disk for an event."""
     core.done.clear()
-    core.happen(event)
+    core.handle(event)
     return [each for each in core.done if isinstance(each, SendTotal | DropTotal | Tidy)]

@@ -1,7 +1,7 @@
-"""One sum in a world where everything goes wrong: messages, devices, server, broker and disks.
+"""One secure sum under random faults of messages, devices, the server, the broker and disks.
 
-The server's core decides, and each device does what a proplet does. An observer has heard all that
-was said, also what never arrived, and has the keys of one device.
+The server's core decides, and each device behaves like a proplet. An observer records every
+message, including those that never arrive, and has the keys of one device.
 """
 
 import copy
@@ -43,10 +43,10 @@ from roost.sum_server.core.states import Phase
 from roost.sums import masks
 from roost.wire.ids import DERIVED_SEPARATOR
 
-from tests.sums.devices import added, words
+from tests.sums.devices import add_masks, to_words
 from tests.support.memory_broker import MemoryTransport
 
-from .devices import Board, Killed, set_back
+from .devices import Killed, SimulatedDevice, restore_disk
 from .observer import Observer
 
 SUM: Final = "s"
@@ -60,7 +60,7 @@ WANTED: Final = PrivateSum(id=SUM)
 
 @dataclass
 class Disk:
-    """What the sum server has stored: a copy of it may come back."""
+    """The sum server's stored state, which can be restored from a copy."""
 
     states: EntityStates = field(default_factory=EntityStates)
     timers: dict[str, float] = field(default_factory=dict)
@@ -70,12 +70,12 @@ class Disk:
 
 
 class World:
-    """A sum server, devices, a broker, and chance.
+    """A sum server, devices, a broker and a random number generator.
 
     Attributes:
-        observer: Has heard everything.
-        totals: Each total that was published, with the devices that the server said were in it.
-        said: What the server told of the sum.
+        observer: The recorder of all messages.
+        totals: Each published total, with the devices that the server listed for it.
+        said: The published states of the sum.
     """
 
     def __init__(self, folder: Path, seed: int) -> None:
@@ -83,7 +83,8 @@ class World:
         self.core, self.disk, self.now = SumServerCore(), Disk(), 0.0
         self.broker = MemoryTransport()
         self.boards = [
-            Board(f"d{n}", folder, self.broker, self.draw) for n in range(self.draw.randint(3, 6))
+            SimulatedDevice(f"d{n}", folder, self.broker, self.draw)
+            for n in range(self.draw.randint(3, 6))
         ]
         self.vanished: set[str] = set()
         self.ended: dict[str, bool] = {}
@@ -100,8 +101,8 @@ class World:
 
     # What happens to the server.
 
-    def tell_retained(self) -> None:
-        """The broker tells what it retains, in any order."""
+    def deliver_retained(self) -> None:
+        """Deliver the retained messages in random order."""
         told: list[Any] = [
             KeysPublished(self.now, board.name, board.keys.public) for board in self.boards
         ]
@@ -115,10 +116,10 @@ class World:
         told.append(SumRequested(self.now, SUM, order))
         self.draw.shuffle(told)
         for event in told:
-            self.happen(event)
+            self.handle(event)
 
-    def happen(self, event: Any) -> None:
-        """Let the core decide; what follows is stored, and done later."""
+    def handle(self, event: Any) -> None:
+        """Handle an event, store the changes and queue the effects."""
         decision = self.core.handle(event, self.disk.states)
         for entity, state in decision.puts.items():
             self.disk.states.put(entity, state)
@@ -132,17 +133,17 @@ class World:
                     self.disk.outbox.append(effect)
 
     def perform(self) -> None:
-        """Do one thing that the server has decided; it may end before it notes that."""
+        """Perform one queued effect. The server may crash before it records the completion."""
         if self.disk.outbox:
             effect = self.disk.outbox[0]
             news = self._do(effect)
             if self.draw.random() < 0.9:
                 self.disk.outbox.remove(effect)
                 for event in news:
-                    self.happen(event)
+                    self.handle(event)
 
     def restart_server(self) -> None:
-        """Lose what is in memory; what was decided and not done is done by the next process."""
+        """Restart the server, which then performs the unfinished effects."""
         kept = EntityStates()
         for kind in self.core.kinds:
             for id_, state in self.disk.states.all(kind).items():
@@ -152,23 +153,23 @@ class World:
             each for each in self.disk.outbox if not isinstance(each, Publish) or each.durable
         ]
         self.broker.topics.update(self.disk.retained)
-        self.tell_retained()
+        self.deliver_retained()
 
-    def set_server_back(self) -> None:
-        """Put an older copy of its disk in the place of the server's, or make one."""
+    def roll_back_server(self) -> None:
+        """Restore the server's disk from an older copy, or make a copy."""
         if self.server_copy is None:
             self.server_copy = copy.deepcopy(self.disk)
         else:
             self.disk = copy.deepcopy(self.server_copy)
             self.restart_server()
 
-    def pass_time(self) -> None:
-        """Let the next timer fire, but not that which forgets the sum."""
+    def advance_time(self) -> None:
+        """Fire the next timer, except the one that removes the sum."""
         soon = [key for key, at in self.disk.timers.items() if at < FORGOTTEN_S]
         if soon:
             key = min(soon, key=self.disk.timers.__getitem__)
             self.now = max(self.now, self.disk.timers.pop(key))
-            self.happen(TimerFired(self.now, key))
+            self.handle(TimerFired(self.now, key))
 
     def _do(self, effect: Any) -> tuple[Any, ...]:
         """Do it, and return what comes of that."""
@@ -180,7 +181,7 @@ class World:
                 self._add(effect)
                 return (TotalComputed(self.now, effect.sum_id),)
             case Publish(topic=topic, payload=payload):
-                self.observer.hear(topic, payload)
+                self.observer.record(topic, payload)
                 if effect.retain:
                     self.disk.retained[topic] = self.broker.topics[topic] = payload
                 if SUM_STATE.match(topic):
@@ -199,7 +200,7 @@ class World:
             present.add(file.partition(" ")[0])
             part = read_words(self.disk.files[file][int(offset) :])
             total = [a + b for a, b in zip(total, part, strict=True)]
-        self.totals.append((frozenset(present), read_words(added(words(total), left))))
+        self.totals.append((frozenset(present), read_words(add_masks(to_words(total), left))))
 
     # What happens on the way.
 
@@ -208,16 +209,16 @@ class World:
         self.on_way += [arrive] * self.draw.choice((0, 1, 1, 1, 1, 1, 2))
 
     def deliver(self) -> None:
-        """Let one message arrive, whichever."""
+        """Deliver one randomly chosen message."""
         if self.on_way:
             self.on_way.pop(self.draw.randrange(len(self.on_way)))()
 
     def lose_broker(self) -> None:
-        """Lose all that is on its way, and all that is retained until it is published again."""
+        """Lose all messages in transit, and all retained ones until they are published again."""
         self.on_way.clear()
         self.broker.topics.clear()
         self.on_way.append(lambda: self.broker.topics.update(self.disk.retained))
-        self.tell_retained()
+        self.deliver_retained()
 
     # What happens to devices.
 
@@ -225,7 +226,7 @@ class World:
         """Let a question of the server arrive."""
         if ids := RESEND.match(topic):
             name = ids["task_id"].rpartition(DERIVED_SEPARATOR)[2]
-            self.hand_in(next(each for each in self.boards if each.name == name))
+            self.submit(next(each for each in self.boards if each.name == name))
             return
         ids = SUM_AGREE.match(topic) or SUM_OPEN.match(topic)
         assert ids is not None, topic
@@ -233,62 +234,62 @@ class World:
         with self._living(board) as lives:
             answer = board.answer(topic, payload) if lives else None
             if answer is not None:
-                self.observer.hear(*answer)
+                self.observer.record(*answer)
                 self._travel(lambda: self._hear(*answer))
 
     def _hear(self, topic: str, payload: bytes) -> None:
-        """Let something arrive at the server that a device said."""
+        """Deliver a device's message to the server."""
         if ids := SUM_AGREED.match(topic):
             signed = SumAgreed.decode(payload)
-            self.happen(SignatureReceived(self.now, SUM, ids["proplet_id"], signed))
+            self.handle(SignatureReceived(self.now, SUM, ids["proplet_id"], signed))
         elif ids := SUM_OPENED.match(topic):
-            self.happen(SharesReceived(self.now, SUM, ids["proplet_id"], SumOpened.decode(payload)))
+            self.handle(SharesReceived(self.now, SUM, ids["proplet_id"], SumOpened.decode(payload)))
         elif ids := SUM_PART.match(topic):
             file = f"{ids['proplet_id']} {self.draw.getrandbits(32)}"
             self.disk.files[file] = payload
             head, offset = read_header(payload, len(payload))
-            self.happen(MaskedInputSaved(self.now, SUM, ids["proplet_id"], file, head, offset))
+            self.handle(MaskedInputSaved(self.now, SUM, ids["proplet_id"], file, head, offset))
         else:
             name = topic
             told = TaskFinished(self.now, f"{SUM}{DERIVED_SEPARATOR}{name}", self.ended[name])
-            self.happen(told)
+            self.handle(told)
 
-    def _living(self, board: Board) -> "Life":
-        return Life(board, board.name not in self.vanished)
+    def _living(self, board: SimulatedDevice) -> "CrashScope":
+        return CrashScope(board, board.name not in self.vanished)
 
-    def hand_in(self, board: Board) -> None:
-        """Let a device hand in, run its program first if it never did, and tell how that ended."""
+    def submit(self, board: SimulatedDevice) -> None:
+        """Submit a device's input, running its program first if needed, and report the result."""
         with self._living(board) as lives:
             if not lives:
                 return
             if not board.attempt:
                 board.run()
-            part = board.part(WANTED)
+            part = board.masked_input(WANTED)
             if part is None:
                 return
             if isinstance(part, bytes):
                 topic = SUM_PART.format(sum_id=SUM, proplet_id=board.name)
-                self.observer.hear(topic, part)
+                self.observer.record(topic, part)
                 self.sent.setdefault(board.name, board.numbers[board.attempt])
                 self._travel(lambda: self._hear(topic, part))
             self.ended[board.name] = not isinstance(part, PropletError)
             self._travel(lambda: self._hear(board.name, b""))
 
-    def run_again(self, board: Board) -> None:
+    def run_again(self, board: SimulatedDevice) -> None:
         """Let a device run its program once more: the manager took its first run for lost."""
         with self._living(board) as lives:
             if lives:
                 board.run()
 
-    def vanish(self, board: Board) -> None:
-        """Take a device away for ever, now and then."""
+    def drop_device(self, board: SimulatedDevice) -> None:
+        """Occasionally remove a device permanently."""
         if self.draw.random() < _RARE:
             self.vanished.add(board.name)
 
-    def set_back(self, board: Board) -> None:
-        """Put an older copy of its disk in the place of a device's, or make one."""
+    def roll_back_device(self, board: SimulatedDevice) -> None:
+        """Restore a device's disk from an older copy, or make a copy."""
         if board.name in self.copies:
-            set_back(board, self.copies[board.name])
+            restore_disk(board, self.copies[board.name])
             board.attempt = max(
                 (int(each.name.partition("-")[2]) for each in board.attempts()), default=0
             )
@@ -299,22 +300,22 @@ class World:
 
     # A history.
 
-    def live(self) -> None:
-        """Let anything happen, then let what is left come to its end."""
-        self.tell_retained()
+    def run(self) -> None:
+        """Run random steps, then let the sum finish."""
+        self.deliver_retained()
         chances: list[tuple[int, Callable[[], None]]] = [
             (40, self.perform),
             (40, self.deliver),
-            (20, lambda: self.hand_in(self._any())),
+            (20, lambda: self.submit(self._any())),
             (3, lambda: self._any().start()),
             (3, self.restart_server),
-            (2, self.pass_time),
+            (2, self.advance_time),
             (2, lambda: self.run_again(self._any())),
-            (2, self.tell_retained),
-            (1, lambda: self.vanish(self._any())),
+            (2, self.deliver_retained),
+            (1, lambda: self.drop_device(self._any())),
             (1, self.lose_broker),
-            (2, self.set_server_back),
-            (2, lambda: self.set_back(self._any())),
+            (2, self.roll_back_server),
+            (2, lambda: self.roll_back_device(self._any())),
         ]
         often = [self.draw.choice((0, 1, 4)) for _ in chances]
         steps = [step for _, step in chances]
@@ -326,11 +327,11 @@ class World:
             self.draw.choices(steps, weights)[0]()
         self.settle()
         if self.server_copy is not None:
-            self.set_server_back()  # long after its end
+            self.roll_back_server()  # long after its end
             self.settle()
 
     def settle(self) -> None:
-        """Let nothing more go wrong, until the sum has ended."""
+        """Run without further faults until the sum has finished."""
         for board in self.boards:
             board.breaks = 0.0
         for _ in range(1000):
@@ -341,20 +342,20 @@ class World:
                 return
             for board in self.boards:
                 if board.name not in self.ended:
-                    self.hand_in(board)
-            self.pass_time()
+                    self.submit(board)
+            self.advance_time()
         raise AssertionError("the sum does not end")
 
     def is_open(self) -> bool:
-        """Whether the server goes on with the sum."""
+        """Whether the sum is still in progress."""
         told = self.disk.states.get("sum", SUM)
         return told is None or told.phase is not Phase.ENDED
 
-    def _any(self) -> Board:
+    def _any(self) -> SimulatedDevice:
         return self.draw.choice(self.boards)
 
     def check(self) -> None:
-        """Nobody was read; the total is that of those in it, or it is said who was missing."""
+        """Check that no input leaked, and that the total is right or names the missing devices."""
         covers = {k: each for board in self.boards for k, each in board.covers.items()}
         for found in (covers, None):
             assert self.observer.check(found) >= bool(self.totals), "not even the total can be read"
@@ -372,10 +373,10 @@ class World:
 
 
 @dataclass
-class Life:
-    """The time in which a device does something; killed then, it lives on with its disk."""
+class CrashScope:
+    """A context in which a device may be killed, after which it restarts from its disk."""
 
-    board: Board
+    board: SimulatedDevice
     lives: bool
 
     def __enter__(self) -> bool:
@@ -388,11 +389,11 @@ class Life:
 
 
 def read_words(text: bytes) -> list[int]:
-    """Numbers of a part."""
+    """Decode the words of a masked input."""
     return [int.from_bytes(text[at : at + 4], "little") for at in range(0, len(text), 4)]
 
 
 def as_words(number: int) -> list[int]:
-    """Return a whole number as a part of a text has it: in millionths, of 20 bits a word."""
+    """Encode an integer as a text input does: in millionths, with 20 bits per word."""
     value = number * 1_000_000
     return [value & 0xFFFFF, value >> 20 & 0xFFFFF, (value >> 40) % 2**32]

@@ -1,4 +1,4 @@
-"""Devices of a private sum without processes: their keys, and what they hand in and answer."""
+"""In-process devices of a secure sum: their keys, masked inputs and responses."""
 
 import struct
 from collections.abc import Sequence
@@ -15,8 +15,8 @@ from roost.sums.plan import PublishedSumPlan, make_plan
 CURVE = ec.SECP256R1()
 
 
-def private(number: int) -> PrivateKeys:
-    """The same keys for everybody, for the device of this number."""
+def private_keys(number: int) -> PrivateKeys:
+    """Return the fixed private keys of the device with this number."""
     draw = Random(number)
     return PrivateKeys(*(ec.derive_private_key(draw.getrandbits(250) + 1, CURVE) for _ in "sa"))
 
@@ -24,45 +24,48 @@ def private(number: int) -> PrivateKeys:
 _KNOWN: dict[int, tuple[PrivateKeys, DeviceKeys]] = {}
 
 
-def known(number: int) -> tuple[PrivateKeys, DeviceKeys]:
-    """A device's keys, made once for all tests."""
+def cached_keys(number: int) -> tuple[PrivateKeys, DeviceKeys]:
+    """Return a device's keys, created once for all tests."""
     if number not in _KNOWN:
-        own = private(number)
+        own = private_keys(number)
         _KNOWN[number] = own, keys.public_device_keys(own)
     return _KNOWN[number]
 
 
-def name(number: int) -> str:
-    """The id of a device."""
+def device_name(number: int) -> str:
+    """Return the id of the device with this number."""
     return f"device-{number}"
 
 
 def partnership(*numbers: int, task: str = "task") -> Partnership:
     """The devices of these numbers as named partners."""
-    return Partnership(tuple(format_partner(name(n), known(n)[1].sign) for n in numbers), task)
+    return Partnership(
+        tuple(format_partner(device_name(n), cached_keys(n)[1].sign) for n in numbers), task
+    )
 
 
 def plan_for(size: int, at_least: int = 3, limit: float | None = None) -> PublishedSumPlan:
-    """A plan for so many devices, as the server makes it."""
+    """Return a plan for a number of devices, as the server creates it."""
     devices = [
-        SummingDevice(id=name(n), **known(n)[1].model_dump(exclude={"v"})) for n in range(size)
+        SummingDevice(id=device_name(n), **cached_keys(n)[1].model_dump(exclude={"v"}))
+        for n in range(size)
     ]
     return PublishedSumPlan(make_plan("sum-1", devices, at_least, limit).encode())
 
 
-def words(numbers: Sequence[int]) -> bytes:
-    """Numbers as a part has them."""
+def to_words(numbers: Sequence[int]) -> bytes:
+    """Encode values as the words of a masked input."""
     return struct.pack(f"<{len(numbers)}I", *(each % 2**32 for each in numbers))
 
 
-def added(numbers: bytes, *covers: Sequence[masks.Mask]) -> bytes:
-    """Numbers with masks, as the program adds them."""
+def add_masks(numbers: bytes, *covers: Sequence[masks.Mask]) -> bytes:
+    """Add masks to values, as the program does."""
     found = struct.unpack(f"<{len(numbers) // 4}I", numbers)
     for mask in (each for cover in covers for each in cover):
         stream = struct.unpack(f"<{len(found)}I", keystream_bytes(mask.key, len(numbers)))
         sign = 1 if mask.added else -1
         found = tuple((a + sign * b) % 2**32 for a, b in zip(found, stream, strict=True))
-    return words(found)
+    return to_words(found)
 
 
 @dataclass
@@ -79,26 +82,26 @@ class Device:
     def __post_init__(self) -> None:
         cover = masks.generate_masks(self.plan, self.number, self.own, self.draw.randbytes)
         self.cover = add_partner_masks(
-            cover, self.plan, name(self.number), self.own, self.partnership
+            cover, self.plan, device_name(self.number), self.own, self.partnership
         )
 
     @property
     def own(self) -> PrivateKeys:
-        """Its keys."""
-        return known(self.number)[0]
+        """The device's keys."""
+        return cached_keys(self.number)[0]
 
     @property
     def part(self) -> bytes:
-        """Its masked numbers."""
-        return added(self.numbers, self.cover.masks)
+        """The device's masked input."""
+        return add_masks(self.numbers, self.cover.masks)
 
     @property
     def payload(self) -> bytes:
-        """What it sends."""
+        """The message that the device sends."""
         return (
             self.cover.build_header(self.plan, len(self.numbers) // 4).encode() + b"\n" + self.part
         )
 
     def agree(self, present: Sequence[int]) -> bytes:
-        """Its signature of who is in the sum."""
+        """Return the device's signature of the list of included devices."""
         return keys.sign(self.own.sign, self.plan.device_list_statement(present))

@@ -10,7 +10,7 @@ from roost.protocol.task.sums import SummingDevice
 from roost.sums import keys, masks
 from roost.sums.plan import PublishedSumPlan, make_plan
 
-from .devices import known, name
+from .devices import cached_keys, device_name
 from .shared_vectors import SECOND
 
 FILE: Final = Path(__file__).parents[2] / "specs/vectors/sum_graphs.json"
@@ -20,7 +20,7 @@ PRESENT: Final = range(0, SIZE, 2)
 
 def expand_plan(case: dict[str, Any]) -> PublishedSumPlan:
     """Return a case's plan, in which all devices have the same keys to keep the file small."""
-    devices = [{"id": name(n), **case["keys"]} for n in range(case["size"])]
+    devices = [{"id": device_name(n), **case["keys"]} for n in range(case["size"])]
     return PublishedSumPlan(
         json.dumps({**case["plan"], "devices": devices}, separators=(",", ":")).encode()
     )
@@ -31,7 +31,7 @@ def reveal_page(case: dict[str, Any], page: int, nonce_bytes: int = 12) -> bytes
     plan, nonces = expand_plan(case), [bytes(nonce_bytes)] * len(PRESENT)
     signatures = dict.fromkeys(range(1, 21), bytes.fromhex(case["signature"]))
     return masks.reveal_shares(
-        plan, plan.content.members[0], known(SECOND)[0], PRESENT, signatures, nonces, page
+        plan, plan.content.members[0], cached_keys(SECOND)[0], PRESENT, signatures, nonces, page
     )
 
 
@@ -46,9 +46,9 @@ def graph_cases() -> list[list[float]]:
 
 def record() -> None:
     """Write the vectors."""
-    own, public = known(SECOND)
+    own, public = cached_keys(SECOND)
     shared = public.model_dump(include={"sign", "agree", "signature"})
-    devices = [SummingDevice(id=name(n), **shared) for n in range(SIZE)]
+    devices = [SummingDevice(id=device_name(n), **shared) for n in range(SIZE)]
     plan = make_plan("sum-1", devices, 3, None, graph=private_graph(SIZE, 0.9))
     case = {
         "size": SIZE,

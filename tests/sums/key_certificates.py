@@ -1,4 +1,4 @@
-"""A site that vouches for the keys of the devices in tests."""
+"""A site that certifies the keys of test devices."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -8,7 +8,7 @@ from roost.protocol.task.sums import SummingDevice
 from roost.sums import key_certificates, keys
 from roost.sums.key_certificates import CertificateRegistrar, TrustAnchors
 
-from tests.sums.devices import CURVE, known, name
+from tests.sums.devices import CURVE, cached_keys, device_name
 
 NOW: Final = 1_700_000_000
 YEAR_S: Final = 365 * 86_400
@@ -19,25 +19,25 @@ REGISTRAR: Final = key_certificates.certify_registrar(
 TRUST: Final = TrustAnchors((keys.public_key_bytes(AUTHORITY),), NOW)
 
 
-def carded(
+def certified_device(
     number: int,
     of: str | None = None,
     by: CertificateRegistrar = REGISTRAR,
     until: float = NOW + 60,
 ) -> SummingDevice:
-    """Return a device with a card, which may be one of another name."""
-    told = known(number)[1]
-    card = key_certificates.issue_certificate(by, of or name(number), told.sign, until)
+    """Return a device with a key certificate, optionally issued for another name."""
+    told = cached_keys(number)[1]
+    card = key_certificates.issue_certificate(by, of or device_name(number), told.sign, until)
     given = told.model_copy(update={"card": card})
-    return SummingDevice(id=name(number), **given.model_dump(exclude={"v"}))
+    return SummingDevice(id=device_name(number), **given.model_dump(exclude={"v"}))
 
 
 def phone(number: int) -> SummingDevice:
-    """Return a device that may leave, and has no card."""
-    told = known(number)[1].model_copy(update={"leaves": True})
-    return SummingDevice(id=name(number), **told.model_dump(exclude={"v"}))
+    """Return a device that may drop out and has no key certificate."""
+    told = cached_keys(number)[1].model_copy(update={"leaves": True})
+    return SummingDevice(id=device_name(number), **told.model_dump(exclude={"v"}))
 
 
-def all_but(number: int, size: int = 4) -> Iterable[SummingDevice]:
-    """Return the other devices of a sum, all with cards."""
-    return (carded(each) for each in range(size) if each != number)
+def other_devices(number: int, size: int = 4) -> Iterable[SummingDevice]:
+    """Return the other devices of a sum, all with key certificates."""
+    return (certified_device(each) for each in range(size) if each != number)

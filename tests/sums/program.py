@@ -14,14 +14,14 @@ from roost.sums import PROGRAM
 
 @dataclass(frozen=True)
 class Run:
-    """What came of one run."""
+    """The result of one run."""
 
     code: int
     stderr: str
     out: bytes | None
 
     def read(self, kind: str = "I") -> tuple[Any, ...]:
-        """Return the numbers of a run that went well."""
+        """Return the values of a successful run."""
         assert (self.code, self.stderr) == (0, "")
         assert self.out is not None
         return struct.unpack(f"<{len(self.out) // 4}{kind}", self.out)

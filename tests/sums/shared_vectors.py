@@ -1,6 +1,6 @@
-"""What a phone must make of a sum as this package does: ``python -m tests.sums.shared_vectors``.
+"""Secure sum test vectors for phones: ``python -m tests.sums.shared_vectors``.
 
-Writes ``specs/vectors/sums.json`` anew. Signatures of keys differ each time; all else follows from
+Regenerates ``specs/vectors/sums.json``. Signatures of keys differ each time; all else follows from
 the numbers here.
 """
 
@@ -18,7 +18,7 @@ from roost.sums.fixed_point import InvalidNumbersError, encode_text_numbers, fix
 from roost.sums.keys import sign
 from roost.sums.plan import PublishedSumPlan, find_plan_error, make_plan
 
-from .devices import added, known, name, plan_for, private
+from .devices import add_masks, cached_keys, device_name, plan_for, private_keys
 
 FILE: Final = Path(__file__).parents[2] / "specs" / "vectors" / "sums.json"
 TEXTS: Final = (
@@ -36,14 +36,14 @@ NUMBERS: Final = b"21.5 -3\n"
 
 
 def text_case(text: str) -> dict[str, Any]:
-    """Return what becomes of a text."""
+    """Return the vector for encoding a text."""
     try:
         return {"text": text, "words": encode_text_numbers(text.encode()).hex()}
     except InvalidNumbersError as why:
         return {"text": text, "why": str(why)}
 
 
-def bent(plan: PublishedSumPlan, change: Callable[[dict[str, Any]], Any]) -> str:
+def tampered_plan(plan: PublishedSumPlan, change: Callable[[dict[str, Any]], Any]) -> str:
     """Return a plan's text after a change."""
     content = json.loads(plan.text)
     change(content)
@@ -51,15 +51,15 @@ def bent(plan: PublishedSumPlan, change: Callable[[dict[str, Any]], Any]) -> str
 
 
 def plan_case(case: str, text: str, device: str, own: DeviceKeys) -> dict[str, Any]:
-    """Return what a device says to a plan."""
+    """Return a plan with a device's verdict on it."""
     keys = own.model_dump(include={"sign", "agree", "signature"})
     why = find_plan_error(PublishedSumPlan(text.encode()), "sum-1", device, own)
     return {"name": case, "plan": text, "device": device, "own": keys, "why": why}
 
 
 def plan_cases() -> list[dict[str, Any]]:
-    """Return plans, most of which somebody bent."""
-    plan, own = plan_for(SIZE), known(SECOND)[1]
+    """Return plans, most of which were tampered with."""
+    plan, own = plan_for(SIZE), cached_keys(SECOND)[1]
     changes: dict[str, Callable[[dict[str, Any]], Any]] = {
         "as it was made": lambda _plan: None,
         "of another sum": lambda plan: plan.update(sum_id="sum-2"),
@@ -75,17 +75,20 @@ def plan_cases() -> list[dict[str, Any]]:
         "without this device": lambda plan: plan["devices"][SECOND].update(id="other"),
     }
     return [
-        plan_case(case, bent(plan, change), name(SECOND), own) for case, change in changes.items()
+        plan_case(case, tampered_plan(plan, change), device_name(SECOND), own)
+        for case, change in changes.items()
     ]
 
 
 def member_cases() -> list[dict[str, Any]]:
-    """Return who opens a sum."""
+    """Return the vectors for committee selection."""
     found = []
     for size, leaving in ((3, 3), (5, 2), (6, 2), (30, 0), (70, 20)):
         devices = [
             SummingDevice(
-                id=name(n), leaves=n < leaving, **known(0)[1].model_dump(exclude={"v", "leaves"})
+                id=device_name(n),
+                leaves=n < leaving,
+                **cached_keys(0)[1].model_dump(exclude={"v", "leaves"}),
             )
             for n in range(size)
         ]
@@ -95,10 +98,11 @@ def member_cases() -> list[dict[str, Any]]:
 
 
 def neighbour_case() -> dict[str, Any]:
-    """Return with whom a device shares masks where there are many."""
+    """Return the vector for a device's mask partners in a large sum."""
     size, device = 70, 39
     devices = [
-        SummingDevice(id=name(n), **known(0)[1].model_dump(exclude={"v"})) for n in range(size)
+        SummingDevice(id=device_name(n), **cached_keys(0)[1].model_dump(exclude={"v"}))
+        for n in range(size)
     ]
     plan = PublishedSumPlan(make_plan("sum-1", devices, 3, None).encode())
     vars(plan)["digest"] = digest = sha256(b"a plan").digest()
@@ -108,9 +112,9 @@ def neighbour_case() -> dict[str, Any]:
     }  # fmt: skip
 
 
-def part_case() -> dict[str, Any]:
-    """Return all that a device hands in."""
-    plan, own = plan_for(SIZE), private(SECOND)
+def masked_input_case() -> dict[str, Any]:
+    """Return the vector for a device's masked input."""
+    plan, own = plan_for(SIZE), private_keys(SECOND)
     drawn: list[bytes] = []
     draw = Random(1)
 
@@ -121,35 +125,40 @@ def part_case() -> dict[str, Any]:
     cover, numbers = masks.generate_masks(plan, SECOND, own, chance), encode_text_numbers(NUMBERS)
     pkcs8 = own.agree.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     part = (
-        cover.build_header(plan, len(numbers) // 4).encode() + b"\n" + added(numbers, cover.masks)
+        cover.build_header(plan, len(numbers) // 4).encode()
+        + b"\n"
+        + add_masks(numbers, cover.masks)
     )
     return {
-        "plan": plan.text.decode(), "device": name(SECOND), "agree_pkcs8": pkcs8.hex(),
-        "keys": known(SECOND)[1].model_dump(include={"sign", "agree", "signature"}),
+        "plan": plan.text.decode(), "device": device_name(SECOND), "agree_pkcs8": pkcs8.hex(),
+        "keys": cached_keys(SECOND)[1].model_dump(include={"sign", "agree", "signature"}),
         "output": NUMBERS.decode(), "chance": b"".join(drawn).hex(),
         "masks": [mask.instruction for mask in cover.masks], "part": part.hex(),
     }  # fmt: skip
 
 
-def opening_case() -> dict[str, Any]:
-    """Return what a member answers, when one device is missing."""
+def unmasking_case() -> dict[str, Any]:
+    """Return a committee member's response when one device is missing."""
     plan, present, draw = plan_for(SIZE), (0, 2, 3, 4), Random(2)
     text = plan.device_list_statement(present)
-    covers = [masks.generate_masks(plan, each, private(each), draw.randbytes) for each in present]
+    covers = [
+        masks.generate_masks(plan, each, private_keys(each), draw.randbytes) for each in present
+    ]
     place = plan.content.members.index(SECOND)
     boxes = [cover.boxes[place] for cover in covers]
     signatures = {
-        plan.content.members.index(each) + 1: sign(private(each).sign, text) for each in present
+        plan.content.members.index(each) + 1: sign(private_keys(each).sign, text)
+        for each in present
     }
-    shares = masks.reveal_shares(plan, SECOND, private(SECOND), present, signatures, boxes)
+    shares = masks.reveal_shares(plan, SECOND, private_keys(SECOND), present, signatures, boxes)
     return {
-        "plan": plan.text.decode(), "device": name(SECOND), "present": present,
+        "plan": plan.text.decode(), "device": device_name(SECOND), "present": present,
         "signatures": {str(n): each.hex() for n, each in signatures.items()},
         "boxes": [each.hex() for each in boxes], "shares": shares.hex(),
     }  # fmt: skip
 
 
-def made() -> dict[str, Any]:
+def all_cases() -> dict[str, Any]:
     """Return all cases."""
     return {
         "texts": [text_case(text) for text in TEXTS],
@@ -159,10 +168,10 @@ def made() -> dict[str, Any]:
         "plans": plan_cases(),
         "members": member_cases(),
         "neighbours": neighbour_case(),
-        "part": part_case(),
-        "opening": opening_case(),
+        "part": masked_input_case(),
+        "opening": unmasking_case(),
     }
 
 
 if __name__ == "__main__":
-    FILE.write_text(json.dumps(made(), indent=1) + "\n")
+    FILE.write_text(json.dumps(all_cases(), indent=1) + "\n")

@@ -15,7 +15,7 @@ from roost.protocol.task.sum_graph import (
 from roost.sums import masks
 from roost.sums.plan import MAX_COMMITTEE_SIZE, find_plan_error, unmask_threshold
 
-from .devices import known, name
+from .devices import cached_keys, device_name
 from .graph_vectors import FILE, PRESENT, expand_plan, graph_cases, reveal_page
 from .shared_vectors import SECOND
 
@@ -85,7 +85,7 @@ def test_specification_states_the_computed_figures() -> None:
 def test_device_rejects_a_weakened_plan(change) -> None:
     """SUM-081."""
     plan = expand_plan(OPENING | {"plan": OPENING["plan"] | change})
-    error = find_plan_error(plan, "sum-1", name(0), known(SECOND)[1])
+    error = find_plan_error(plan, "sum-1", device_name(0), cached_keys(SECOND)[1])
     assert error == ("its committee or masking graph was tampered with" if change else None)
 
 

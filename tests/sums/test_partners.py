@@ -8,25 +8,35 @@ from roost.sums import masks
 from roost.sums.partners import Partnership, find_partner_error
 from roost.sums.plan import PublishedSumPlan
 
-from tests.sums.devices import Device, added, known, name, partnership, plan_for, words
+from tests.sums.devices import (
+    Device,
+    add_masks,
+    cached_keys,
+    device_name,
+    partnership,
+    plan_for,
+    to_words,
+)
 
 VALUES = {0: [1, 2], 1: [10, 20], 2: [100, 200]}
 
 
 def strip(plan: PublishedSumPlan, number: int, named: Partnership) -> bytes:
     """Return a device's input without the masks whose seeds the committee holds."""
-    device = Device(plan, number, words(VALUES[number]), Random(number), named)
+    device = Device(plan, number, to_words(VALUES[number]), Random(number), named)
     recoverable = masks.generate_masks(plan, number, device.own, Random(number).randbytes)
     assert device.cover.boxes == recoverable.boxes, "the committee receives no partner seed"
-    return added(device.part, [masks.Mask(mask.key, not mask.added) for mask in recoverable.masks])
+    return add_masks(
+        device.part, [masks.Mask(mask.key, not mask.added) for mask in recoverable.masks]
+    )
 
 
 def total(*inputs: bytes) -> bytes:
-    return words([sum(int.from_bytes(x[n : n + 4], "little") for x in inputs) for n in (0, 4)])
+    return to_words([sum(int.from_bytes(x[n : n + 4], "little") for x in inputs) for n in (0, 4)])
 
 
 def plain_total(*numbers: int) -> bytes:
-    return total(*(words(VALUES[number]) for number in numbers))
+    return total(*(to_words(VALUES[number]) for number in numbers))
 
 
 def test_without_partners_the_committee_reveals_a_device() -> None:
@@ -55,10 +65,10 @@ def test_masks_do_not_cancel_across_plans_or_tasks() -> None:
 
 def test_a_partner_must_be_listed_with_its_key() -> None:
     """SUM-070, SUM-071."""
-    named, keys = partnership(0, 1).partners, {name(1): known(1)[1].sign}
-    assert find_partner_error(name(0), named, keys) is None
-    assert "requires the partner device-1" in find_partner_error(name(0), named, {})
-    changed = find_partner_error(name(0), named, {name(1): known(2)[1].sign})
+    named, keys = partnership(0, 1).partners, {device_name(1): cached_keys(1)[1].sign}
+    assert find_partner_error(device_name(0), named, keys) is None
+    assert "requires the partner device-1" in find_partner_error(device_name(0), named, {})
+    changed = find_partner_error(device_name(0), named, {device_name(1): cached_keys(2)[1].sign})
     assert "The owner of device-1 must run `roost data fingerprint`" in changed
 
 
@@ -67,5 +77,6 @@ def test_an_earlier_server_rejects_an_input_with_partner_masks() -> None:
     plan = plan_for(3)
     for named, version in ((Partnership(), 1), (partnership(0), 1), (partnership(1), 2)):
         assert (
-            Device(plan, 0, words([1]), Random(0), named).cover.build_header(plan, 1).v == version
+            Device(plan, 0, to_words([1]), Random(0), named).cover.build_header(plan, 1).v
+            == version
         )

@@ -10,7 +10,7 @@ from roost.sums.fixed_point import encode_text_numbers
 from roost.sums.plan import PublishedSumPlan, find_plan_error
 
 from . import shared_vectors
-from .devices import added, private
+from .devices import add_masks, private_keys
 
 KEPT: dict[str, Any] = json.loads(shared_vectors.FILE.read_text())
 ANEW = "run `python -m tests.sums.shared_vectors`, and the page's tests"
@@ -18,7 +18,7 @@ ANEW = "run `python -m tests.sums.shared_vectors`, and the page's tests"
 
 def test_encodings_committees_and_neighbours_match_the_vectors() -> None:
     """SUM-043."""
-    made = json.loads(json.dumps(shared_vectors.made()))
+    made = json.loads(json.dumps(shared_vectors.all_cases()))
     for part in ("texts", "steps", "members", "neighbours"):
         assert made[part] == KEPT[part], ANEW
 
@@ -47,9 +47,11 @@ def test_masked_input_matches_the_vector_given_the_same_randomness() -> None:
         return chance[at - size : at]
 
     place = plan.indexes[case["device"]]
-    cover = masks.generate_masks(plan, place, private(place), draw)
+    cover = masks.generate_masks(plan, place, private_keys(place), draw)
     part = (
-        cover.build_header(plan, len(numbers) // 4).encode() + b"\n" + added(numbers, cover.masks)
+        cover.build_header(plan, len(numbers) // 4).encode()
+        + b"\n"
+        + add_masks(numbers, cover.masks)
     )
     assert part.hex() == case["part"], ANEW
 
@@ -61,7 +63,7 @@ def test_revealed_shares_match_the_vector() -> None:
     place = plan.indexes[case["device"]]
     signatures = {int(n): bytes.fromhex(each) for n, each in case["signatures"].items()}
     boxes = [bytes.fromhex(each) for each in case["boxes"]]
-    own, present = private(place), case["present"]
+    own, present = private_keys(place), case["present"]
     assert (
         masks.reveal_shares(plan, place, own, present, signatures, boxes).hex() == case["shares"]
     ), ANEW

@@ -16,7 +16,7 @@ from roost.sums.fixed_point import (
 from roost.sums.plan import PublishedSumPlan, find_plan_error, make_plan, unmask_threshold
 from roost.sums.secret_sharing import recover_secret, split_secret
 
-from tests.sums.devices import Device, added, known, name, plan_for, words
+from tests.sums.devices import Device, add_masks, cached_keys, device_name, plan_for, to_words
 from tests.support.hypothesis_settings import examples
 
 NUMBERS = 5
@@ -49,22 +49,22 @@ def test_total_is_exact_despite_device_and_committee_dropouts(data: st.DataObjec
     """SUM-010, SUM-013."""
     size = data.draw(st.integers(3, 9))
     plan, draw = plan_for(size), Random(data.draw(st.integers(0, 9)))
-    inputs = {n: words([draw.getrandbits(32) for _ in range(NUMBERS)]) for n in range(size)}
+    inputs = {n: to_words([draw.getrandbits(32) for _ in range(NUMBERS)]) for n in range(size)}
     devices = {n: Device(plan, n, inputs[n], draw) for n in range(size)}
     present = sorted(data.draw(st.sets(st.integers(0, size - 1), min_size=3)))
     members = range(1, len(plan.content.members) + 1)
     answering = data.draw(st.sets(st.sampled_from(members), min_size=plan.content.need))
     left = open_sum(plan, devices, present, sorted(answering))
-    total = words([0] * NUMBERS)
+    total = to_words([0] * NUMBERS)
     plain = total
     for each in present:
         total, plain = plus(total, devices[each].part), plus(plain, inputs[each])
-    assert added(total, left) == plain
+    assert add_masks(total, left) == plain
 
 
 def plus(a: bytes, b: bytes) -> bytes:
     """Add numbers."""
-    return words([x + y for x, y in zip(numbers(a), numbers(b), strict=True)])
+    return to_words([x + y for x, y in zip(numbers(a), numbers(b), strict=True)])
 
 
 def numbers(text: bytes) -> list[int]:
@@ -75,7 +75,7 @@ def numbers(text: bytes) -> list[int]:
 def test_unmasking_requires_enough_devices_and_signatures_on_the_same_list() -> None:
     """SUM-012."""
     plan, draw = plan_for(5), Random(1)
-    devices = {n: Device(plan, n, words([n]), draw) for n in range(5)}
+    devices = {n: Device(plan, n, to_words([n]), draw) for n in range(5)}
     everybody = [0, 1, 2, 3, 4]
     with pytest.raises(
         masks.UnmaskError, match="3 committee members signed this device list, 4 are required"
@@ -92,7 +92,7 @@ def test_unmasking_requires_enough_devices_and_signatures_on_the_same_list() -> 
 def test_wrong_share_is_detected_and_excluded() -> None:
     """SUM-013."""
     plan, draw = plan_for(6), Random(2)
-    devices = {n: Device(plan, n, words([n]), draw) for n in range(6)}
+    devices = {n: Device(plan, n, to_words([n]), draw) for n in range(6)}
     present = list(range(6))
     signatures = {n: devices[n - 1].agree(present) for n in range(1, 7)}
     answers = {
@@ -114,13 +114,13 @@ def test_wrong_share_is_detected_and_excluded() -> None:
 
 def test_tampered_plan_is_rejected() -> None:
     """SUM-011."""
-    plan, own = plan_for(5), known(2)[1]
-    assert find_plan_error(plan, "sum-1", name(2), own) is None
-    assert "correct keys" in str(find_plan_error(plan, "sum-1", name(2), known(3)[1]))
+    plan, own = plan_for(5), cached_keys(2)[1]
+    assert find_plan_error(plan, "sum-1", device_name(2), own) is None
+    assert "correct keys" in str(find_plan_error(plan, "sum-1", device_name(2), cached_keys(3)[1]))
     assert "correct keys" in str(find_plan_error(plan, "sum-1", "stranger", own))
     says = plan.content
     devices = list(says.devices)
-    devices[0] = devices[0].model_copy(update={"agree": known(4)[1].agree})
+    devices[0] = devices[0].model_copy(update={"agree": cached_keys(4)[1].agree})
     for change, why in (
         ({"need": 1}, "tampered with"),
         ({"members": (0, 1, 2)}, "tampered with"),
@@ -129,7 +129,7 @@ def test_tampered_plan_is_rejected() -> None:
     ):
         bent = SumPlan.model_validate({**says.model_dump(), **change})
         assert why in str(
-            find_plan_error(PublishedSumPlan(bent.encode()), "sum-1", name(2), own)
+            find_plan_error(PublishedSumPlan(bent.encode()), "sum-1", device_name(2), own)
         ), change
 
 
@@ -158,7 +158,7 @@ decimals = st.decimals(-(10**11), 10**11, allow_nan=False, places=6)
 def test_text_numbers_sum_exactly_to_six_decimal_places(found: list[object], devices: int) -> None:
     """SUM-020."""
     text = "\n".join(f"{each:f}" for each in found).encode()
-    total = words([0] * 3 * len(found))
+    total = to_words([0] * 3 * len(found))
     for _ in range(devices):
         total = plus(total, encode_text_numbers(text))
     expected = [each * devices for each in found]  # type: ignore[operator]

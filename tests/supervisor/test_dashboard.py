@@ -17,8 +17,8 @@ from roost.site.state_dir import StateDir
 from roost.supervisor.dashboard_port import open_dashboard_port
 from safetensors.numpy import load
 
-from tests.support.cli import GREETER, Roost, RunningRoost, kill_outright, wasm
-from tests.support.fault_injection import await_true
+from tests.support.cli import GREETER, Roost, RunningRoost, kill_and_wait, wasm
+from tests.support.fault_injection import wait_until
 
 
 def changes(lines: Iterator[str]) -> Iterator[dict[str, Any]]:
@@ -34,7 +34,7 @@ def test_round_runs_through_the_http_api_after_a_dashboard_restart(running: Runn
     with httpx.Client(base_url=f"{url}/api/v1/", timeout=60) as api:
         with api.stream("GET", "events") as events:
             last = next(events.iter_lines()).removeprefix("id: ")
-        kill_outright(running.ready["pids"]["dashboard"])
+        kill_and_wait(running.ready["pids"]["dashboard"])
         assert api.get("now").json()["counts"]["proplets_online"] == 2
         with api.stream("GET", "events", headers={"Last-Event-ID": last}) as events:
             told = changes(events.iter_lines())
@@ -65,7 +65,7 @@ def succeeded(api: httpx.Client, task_id: str) -> dict[str, Any]:
         told.update(api.get(task_id).json())
         return told.get("state") == "succeeded"
 
-    await_true(look, lambda: f"{task_id} has not succeeded: {told}")
+    wait_until(look, lambda: f"{task_id} has not succeeded: {told}")
     return told
 
 

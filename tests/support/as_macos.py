@@ -1,5 +1,5 @@
 """A pytest plugin that emulates macOS: `make test ARGS="-p tests.support.as_macos"`."""
 
-from tests.support.platform_emulation import play
+from tests.support.platform_emulation import emulate
 
-play("darwin")
+emulate("darwin")

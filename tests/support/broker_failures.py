@@ -1,4 +1,4 @@
-"""What is said of a broker that is not found, or not fit: no service has to run for these rows."""
+"""Scenarios with a missing or unsuitable broker, which need no running service."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ Scenario = Callable[[Path], str]
 LOOKING: dict[str, Scenario] = {}
 
 
-def says(words: str) -> Callable[[Scenario], Scenario]:
-    """Register what makes the page's words come."""
+def produces_message(words: str) -> Callable[[Scenario], Scenario]:
+    """Register the scenario that produces a documented message."""
 
     def register(scenario: Scenario) -> Scenario:
         LOOKING[words] = scenario
@@ -37,8 +37,8 @@ def says(words: str) -> Callable[[Scenario], Scenario]:
     return register
 
 
-def looked(look: Browse, **said: Any) -> str:
-    """Why no broker is dialled by who looks for one."""
+def discovery_error(look: Browse, **said: Any) -> str:
+    """Return the reason why broker discovery selects no broker."""
     settings = BrokerSettings(broker="auto", **{"mdns": "all", **said})
     try:
         BrokerLocator(settings, look).dial(1.0).close()
@@ -47,44 +47,44 @@ def looked(look: Browse, **said: Any) -> str:
     raise AssertionError("one was dialled")
 
 
-def telling(*seen: ServiceRecord) -> Browse:
-    """A network that tells of these."""
+def fake_discovery(*seen: ServiceRecord) -> Browse:
+    """Return a stand-in for a network that announces these brokers."""
     return lambda _interfaces: seen
 
 
-@says("no broker found on this network")
+@produces_message("no broker found on this network")
 def _(_tmp: Path) -> str:
-    return looked(telling())
+    return discovery_error(fake_discovery())
 
 
-@says("found several brokers on this network: …")
+@produces_message("found several brokers on this network: …")
 def _(_tmp: Path) -> str:
-    return looked(telling(HUB, BARN))
+    return discovery_error(fake_discovery(HUB, BARN))
 
 
-@says("no broker named … (ROOST_SITE) found on this network; found only")
+@produces_message("no broker named … (ROOST_SITE) found on this network; found only")
 def _(_tmp: Path) -> str:
-    return looked(telling(HUB), site="barn")
+    return discovery_error(fake_discovery(HUB), site="barn")
 
 
-@says("no broker that ROOST_CA_FILE trusts found on this network; found only")
+@produces_message("no broker that ROOST_CA_FILE trusts found on this network; found only")
 def _(tmp: Path) -> str:
     authority = certificates.create_ca("ours", datetime.now(UTC))
     (tmp / "ca.pem").write_bytes(authority.certificate)
-    return looked(telling(HUB), ca_file=tmp / "ca.pem")
+    return discovery_error(fake_discovery(HUB), ca_file=tmp / "ca.pem")
 
 
-@says("broker discovery needs ROOST_CA_FILE or ROOST_SITE")
+@produces_message("broker discovery needs ROOST_CA_FILE or ROOST_SITE")
 def _(_tmp: Path) -> str:
-    return looked(telling(HUB), username="p", password=SecretStr("secret"))
+    return discovery_error(fake_discovery(HUB), username="p", password=SecretStr("secret"))
 
 
-@says("cannot discover brokers with ROOST_MDNS=…")
+@produces_message("cannot discover brokers with ROOST_MDNS=…")
 def _(_tmp: Path) -> str:
-    return looked(discover_services, mdns=NOWHERE)
+    return discovery_error(discover_services, mdns=NOWHERE)
 
 
-@says("cannot verify the broker at …")
+@produces_message("cannot verify the broker at …")
 def _(tmp: Path) -> str:
     said: list[str] = []
 
@@ -96,7 +96,7 @@ def _(tmp: Path) -> str:
             said.append(why)
 
     with socket.create_server(("127.0.0.1", 0)) as stranger:
-        look = telling(replace(HUB, port=stranger.getsockname()[1]))
+        look = fake_discovery(replace(HUB, port=stranger.getsockname()[1]))
         locator = BrokerLocator(BrokerSettings(broker="auto", mdns="all", site="hub"), look)
         locator._log = Log()
         locator.dial(1.0).close()
@@ -105,7 +105,7 @@ def _(tmp: Path) -> str:
 
 
 def refused_handshake(tmp: Path) -> ssl.SSLCertVerificationError:
-    """What TLS says of a certificate that nobody vouches for."""
+    """Return the TLS error for an untrusted certificate."""
     now = datetime.now(UTC)
     shown, key = certificates.issue_certificate(certificates.create_ca("theirs", now), ["hub"], now)
     (tmp / "shown.pem").write_bytes(shown + key)
@@ -127,7 +127,7 @@ def refused_handshake(tmp: Path) -> ssl.SSLCertVerificationError:
     raise AssertionError("it was trusted")
 
 
-@says("the broker … Roost needs …")
+@produces_message("the broker … Roost needs …")
 def _(_tmp: Path) -> str:
     properties = Properties(PacketTypes.CONNACK)
     properties.RetainAvailable = 0

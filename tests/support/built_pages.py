@@ -1,4 +1,4 @@
-"""Pages for browsers as they are checked in: whole and strict."""
+"""Checks that the committed web pages are complete and satisfy a strict content policy."""
 
 import shutil
 from html.parser import HTMLParser
@@ -7,7 +7,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 
 
-class Reader(HTMLParser):
+class PageParser(HTMLParser):
     """Collects what a page refers to, and what a strict policy forbids."""
 
     def __init__(self) -> None:
@@ -37,9 +37,9 @@ class Reader(HTMLParser):
             self.forbidden.append(data)
 
 
-def read(place: Path) -> Reader:
+def read(place: Path) -> PageParser:
     """Read an HTML file."""
-    reader = Reader()
+    reader = PageParser()
     reader.feed(place.read_text(encoding="utf-8"))
     return reader
 
@@ -53,7 +53,7 @@ def files(folder: Path) -> dict[str, bytes]:
     }
 
 
-def whole(folder: Path) -> dict[str, bytes]:
+def checked_page(folder: Path) -> dict[str, bytes]:
     """Return a built page; fail if it lacks a file, or has what a strict policy forbids."""
     built = files(folder)
     page = read(folder / "index.html")

@@ -1,11 +1,11 @@
-"""The processes that a process began."""
+"""Lookup of a process's children."""
 
 from contextlib import suppress
 from pathlib import Path
 
 
 def children(pid: int) -> set[int]:
-    """Return the pids of its children, of whichever thread, also of those nobody has awaited.
+    """Return the pids of the children of all threads of a process, including zombies.
 
     By the parent that each process names (proc(5)): a thread that ends meanwhile would take its
     list away.
@@ -21,5 +21,5 @@ def children(pid: int) -> set[int]:
 
 
 def workers(pid: int) -> set[int]:
-    """Return the processes that run a proplet's guests; one that stays loaded began them."""
+    """Return the worker processes that run a proplet's guests, which a fork server started."""
     return {worker for starter in children(pid) for worker in children(starter)}

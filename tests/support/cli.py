@@ -29,7 +29,7 @@ BROKERS = ("mosquitto", "embedded")
 
 @dataclass(frozen=True)
 class CommandResult:
-    """What a command line printed and how it ended."""
+    """A command's output and exit code."""
 
     code: int
     out: str
@@ -77,13 +77,13 @@ def broker(request: pytest.FixtureRequest, state: StateDir) -> Iterator[BrokerLa
 
 
 def start(*args: object) -> subprocess.Popen[str]:
-    """A `roost` process of its own."""
+    """Start a `roost` command in a separate process."""
     argv = [sys.executable, "-m", "roost.cli", *map(str, args)]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-def kill_outright(pid: int) -> None:
-    """`kill -9`, and wait until it is gone: until then its port still answers."""
+def kill_and_wait(pid: int) -> None:
+    """Send SIGKILL and wait for the exit, until which the process's port still answers."""
     process, pause = psutil.Process(pid), threading.Event()  # conda's Python has no `pidfd_open`.
     process.kill()
     with suppress(psutil.NoSuchProcess):
@@ -151,7 +151,7 @@ class RunningRoost:
 
     @property
     def at(self) -> list[object]:
-        """Options that lead commands to it."""
+        """The options that direct a command to this site."""
         return ["--state", self.state.root]
 
 

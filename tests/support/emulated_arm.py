@@ -2,7 +2,7 @@
 
     python -m tests.support.emulated_arm [--root DIR] [tests] [task] [demo] [-- WORDS FOR PYTEST]
 
-The board is a Debian of its own below `build/arm`, with a copy of this repository. Each step has
+The board is a separate Debian below `build/arm`, with a copy of this repository. Each step has
 its own mounts, processes and network there, so that nothing of it outlives the step.
 """
 
@@ -52,8 +52,8 @@ _ROUNDS = 3
 _LEARNT = 0.8
 
 
-def refuse_unfit_machine() -> None:
-    """End with the cure, unless this machine can play a board."""
+def check_requirements() -> None:
+    """Exit with instructions unless this machine can emulate the board."""
     if os.geteuid() != 0:
         sys.exit("error: making an aarch64 system takes root: sudo make arm")
     if not all(map(shutil.which, ("debootstrap", "ip", "unshare"))):
@@ -154,7 +154,7 @@ def main() -> int:
     options = parser.parse_args(said[:cut])
     if unknown := set(options.steps) - set(STEPS):
         parser.error(f"there is no step {', '.join(sorted(unknown))}")
-    refuse_unfit_machine()
+    check_requirements()
     root, failed = options.root.absolute(), False
     prepare(root)
     for name in options.steps or STEPS:

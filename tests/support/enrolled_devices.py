@@ -1,4 +1,4 @@
-"""A site and its boards as processes, for tests: `roost up --listen`, and what a board runs."""
+"""A site and its enrolled devices as processes: `roost up --listen` and proplets."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ DEADLINE_S = 120.0
 
 
 def command(*args: object, **more: Any) -> subprocess.Popen[str]:
-    """A `roost` process of its own."""
+    """Start a `roost` command in a separate process."""
     argv = [sys.executable, "-m", "roost.cli", *map(str, args)]
     return subprocess.Popen(
         argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **more
     )
 
 
-def answer(*args: object, **more: Any) -> dict[str, Any]:
-    """The last JSON object that a command printed, and nothing else; it must succeed."""
+def json_result(*args: object, **more: Any) -> dict[str, Any]:
+    """Return the last JSON object of a command, which must succeed and print only JSON."""
     with command(*args, "--json", **more) as process:
         out, _ = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 0, out
@@ -38,7 +38,7 @@ def answer(*args: object, **more: Any) -> dict[str, Any]:
 
 @contextmanager
 def up(*args: object, **more: Any) -> Iterator[None]:
-    """`roost up` until it says that it is ready, and then for the length of a block."""
+    """Run `roost up` for the duration of a block, once it reports that it is ready."""
     process = command("up", "--json", *args, **more)
     said = []
     assert process.stdout is not None
@@ -56,7 +56,7 @@ def up(*args: object, **more: Any) -> Iterator[None]:
 
 
 def await_online(name: str, *at: object) -> None:
-    """Wait until a proplet's presence is at the broker: it is connected before it says so."""
+    """Wait until the broker has a proplet's presence, which is published after it connects."""
     ends, seen = time.monotonic() + DEADLINE_S, ""
     while f'"{name}"' not in seen:
         assert time.monotonic() < ends, seen
@@ -66,7 +66,7 @@ def await_online(name: str, *at: object) -> None:
 
 @contextmanager
 def proplet(settings: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """The proplet of a board, with what joining wrote."""
+    """Run a device's proplet with the settings that enrollment wrote."""
     lines = (line.partition("=") for line in settings.read_text().splitlines())
     env = {**minimal_environment(), **{key: value for key, _, value in lines}}
     argv = [sys.executable, "-m", "roost.proplet"]
@@ -81,8 +81,8 @@ def proplet(settings: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @contextmanager
-def kept_up(settings: Path) -> Iterator[Path]:
-    """The proplet of a board, started again whenever it ends, as systemd does; yields its log."""
+def supervised_proplet(settings: Path) -> Iterator[Path]:
+    """Run a device's proplet and restart it when it exits, as systemd does. Yield its log."""
     loop = (
         f"set -a; . {settings}; while true; do {sys.executable} -m roost.proplet; sleep 0.2; done"
     )

@@ -1,4 +1,4 @@
-"""A Roost to which bad things are done: services stopped, killed, short of disk, doubled."""
+"""A site for fault injection: services are paused, killed, duplicated or denied disk space."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from roost.site.state_dir import StateDir
 from tests.support.child_processes import children
 from tests.support.ports import free_port
 
-from .cli import Roost, kill_outright, start
+from .cli import Roost, kill_and_wait, start
 
 DEADLINE_S = 60.0
 # Said always: a broker that was killed may come back with the presence of a board long gone.
@@ -30,8 +30,8 @@ MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")
 
 
 @dataclass(frozen=True)
-class Place:
-    """A running `roost up` whose terminal is a file.
+class FaultSite:
+    """A running `roost up` whose output goes to a file.
 
     Attributes:
         state: its state folder.
@@ -47,27 +47,27 @@ class Place:
 
     @property
     def at(self) -> list[object]:
-        """Options that lead commands to it."""
+        """The options that direct a command to this site."""
         return ["--state", self.state.root]
 
-    def said(self) -> str:
-        """What it printed so far."""
+    def read_output(self) -> str:
+        """Return the output so far."""
         return self.terminal.read_text(errors="replace")
 
     def pid(self, program: str) -> int:
-        """The process that runs a program now; its command line ends so, or has a setting so."""
+        """Return the pid of a program, found by the end of its command line or by a setting."""
         found: list[int] = []
 
         def look() -> bool:
             found[:] = [pid for pid in children(self.process.pid) if program in command(pid)]
             return bool(found)
 
-        await_true(look, f"no process {program}")
+        wait_until(look, f"no process {program}")
         return found[0]
 
     @contextmanager
-    def away(self, program: str) -> Iterator[None]:
-        """Stop a process, as a machine that hangs would, and let it go on."""
+    def paused(self, program: str) -> Iterator[None]:
+        """Pause a process for the duration of a block, as if its machine hung."""
         pid = self.pid(program)
         os.kill(pid, signal.SIGSTOP)
         try:
@@ -76,14 +76,14 @@ class Place:
             os.kill(pid, signal.SIGCONT)
 
     def kill(self, program: str) -> None:
-        """End a process outright; the supervisor starts it again."""
-        kill_outright(self.pid(program))
+        """Kill a process, which the supervisor then restarts."""
+        kill_and_wait(self.pid(program))
 
     @contextmanager
-    def beside(
+    def extra_service(
         self, module: str, log: Path, **settings: object
     ) -> Iterator[subprocess.Popen[bytes]]:
-        """Run a service by hand at the same broker.
+        """Run an additional service on the same broker.
 
         Args:
             module: which service.
@@ -105,16 +105,18 @@ class Place:
             process.kill()
             process.wait(DEADLINE_S)
 
-    def await_said(self, words: Callable[[str], bool], since: int, log: Path | None = None) -> str:
-        """Wait until it, or a service beside it, printed something."""
+    def await_output(
+        self, words: Callable[[str], bool], since: int, log: Path | None = None
+    ) -> str:
+        """Wait until the site or an additional service has printed a text."""
         texts = [""]
 
         def look() -> bool:
             beside = log.read_text(errors="replace") if log is not None else ""
-            texts[0] = self.said()[since:] + beside
+            texts[0] = self.read_output()[since:] + beside
             return words(texts[0])
 
-        await_true(look, "it was not said")
+        wait_until(look, "it was not said")
         return texts[0]
 
 
@@ -124,7 +126,7 @@ def limit_files(pid: int, size: int) -> None:
 
 
 def pid_of(supervisor: int, name: str) -> int:
-    """The process that runs a service or a proplet now; an earlier one may still lie dead."""
+    """Return the current pid of a service or proplet, ignoring zombies."""
     shown = {f"ROOST_PROPLET_ID={name}", f"roost.{name}"}
     found: list[int] = []
 
@@ -132,7 +134,7 @@ def pid_of(supervisor: int, name: str) -> int:
         found[:] = [pid for pid in children(supervisor) if shown & set(command(pid).split())]
         return bool(found)
 
-    await_true(look, f"no process {name}")
+    wait_until(look, f"no process {name}")
     return found[0]
 
 
@@ -147,8 +149,8 @@ def command(pid: int) -> str:
     return " ".join([argv.strip(), *ids])
 
 
-def await_true(is_so: Callable[[], bool], problem: str | Callable[[], str]) -> None:
-    """Wait until something is so; a problem that is a function is asked when the time is up."""
+def wait_until(is_so: Callable[[], bool], problem: str | Callable[[], str]) -> None:
+    """Wait for a condition. A callable `problem` is evaluated only on timeout."""
     deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
     while not is_so():
         assert time.monotonic() < deadline, problem if isinstance(problem, str) else problem()
@@ -156,7 +158,7 @@ def await_true(is_so: Callable[[], bool], problem: str | Callable[[], str]) -> N
 
 
 @contextmanager
-def open_place(folder: Path) -> Iterator[Place]:
+def running_fault_site(folder: Path) -> Iterator[FaultSite]:
     """Two proplets with digits, a model, a broker, all started by `roost up`."""
     state, port, terminal = StateDir.at(folder / "state"), free_port(), folder / "terminal"
     partition_digits(state, ["proplet-1", "proplet-2"], 0)
@@ -166,9 +168,9 @@ def open_place(folder: Path) -> Iterator[Place]:
         process = subprocess.Popen(
             [sys.executable, "-m", "roost.cli", "up", *map(str, options)], stdout=out, stderr=out
         )
-    place = Place(state, terminal, process, port)
+    place = FaultSite(state, terminal, process, port)
     try:
-        place.await_said(lambda text: "Roost is up: 2 proplets" in text, 0)
+        place.await_output(lambda text: "Roost is up: 2 proplets" in text, 0)
         with start(*MODEL, "--state", state.root) as init:
             assert init.wait(DEADLINE_S) == 0
         yield place
@@ -177,8 +179,8 @@ def open_place(folder: Path) -> Iterator[Place]:
         process.wait(DEADLINE_S)
 
 
-def run_round(place: Place, roost: Roost, *args: object) -> str:
-    """Everything that `roost round start` prints; two participants unless said otherwise.
+def run_round(place: FaultSite, roost: Roost, *args: object) -> str:
+    """Return the output of `roost round start`, by default with two participants.
 
     It waits longer than a person: what the scenario before killed may only be starting.
     """

@@ -1,7 +1,7 @@
-"""Services as copies of one process that has loaded them, and which runs none itself.
+"""Services forked from a server process that has preloaded their code.
 
 The tests start services hundreds of times, and a new interpreter takes a second for its
-imports. A copy has a process id, an environment and an exit code of its own.
+imports. A fork has its own process id, environment and exit code.
 """
 
 import ctypes
@@ -27,7 +27,7 @@ _CONTEXT.set_forkserver_preload([*_MAINS, "cryptography.hazmat.primitives.asymme
 
 
 class Fork:
-    """A function that runs in such a copy, as ``subprocess.Popen`` shows a process."""
+    """A function in a forked process, with the interface of ``subprocess.Popen``."""
 
     def __init__(
         self, run: Callable[[], None], env: Mapping[str, str], log: Path, netns: Path | None = None

@@ -10,7 +10,7 @@ import pytest
 
 
 def fill_the_disk(monkeypatch: pytest.MonkeyPatch, after: int) -> None:
-    """Let no file get to the disk any more, but for the next few."""
+    """Make all file writes fail, except the next few."""
     sync, left = os.fsync, [after]
 
     def full(handle: int) -> None:

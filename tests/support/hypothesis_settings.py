@@ -19,7 +19,7 @@ EXPLORING: Final = FACTOR > 1
 def examples(
     count: int = USUAL, *, suppress_health_check: Collection[HealthCheck] = (), **more: Any
 ) -> settings:
-    """Return the settings of a test that usually tries so many examples.
+    """Return the Hypothesis settings of a test with this base number of examples.
 
     None is judged by the time it takes: a busy machine would make tests fail.
     """
@@ -33,6 +33,6 @@ def examples(
 
 
 def choose_examples() -> None:
-    """Let tests without settings of their own take these, too."""
+    """Apply the scaled number of examples to tests without explicit settings."""
     settings.register_profile("roost", examples())
     settings.load_profile("roost")

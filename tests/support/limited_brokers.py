@@ -1,4 +1,4 @@
-"""Brokers that lack something: a real one behind a proxy that takes it away, and an old one."""
+"""Brokers that lack a feature: a real one behind a proxy that removes it, and an old one."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ Forward = Callable[[socket.socket, socket.socket], None]
 
 
 def drop_retain_flags(first: int, body: bytearray) -> tuple[int, bytearray]:
-    """Keep nothing, and say nothing of it."""
+    """Silently clear the retain flag."""
     return (first & ~1 if first >> 4 == _PUBLISH else first), body
 
 
-def keep_from_wildcards(first: int, body: bytearray) -> tuple[int, bytearray]:
+def skip_retained_for_wildcards(first: int, body: bytearray) -> tuple[int, bytearray]:
     """As RabbitMQ 4: a subscription with wildcards gets no retained messages."""
     if first >> 4 == _SUBSCRIBE:
         at = 3 + body[2]  # after packet id and properties, which are short
@@ -42,8 +42,8 @@ def keep_from_wildcards(first: int, body: bytearray) -> tuple[int, bytearray]:
     return first, body
 
 
-def forget_expiry(first: int, body: bytearray) -> tuple[int, bytearray]:
-    """Keep messages for ever."""
+def drop_expiry(first: int, body: bytearray) -> tuple[int, bytearray]:
+    """Remove the expiry of messages."""
     at = body.find(_EXPIRY) if first >> 4 == _PUBLISH else -1
     if at >= 0:
         body[at + 1 : at + 5] = b"\xff" * 4
@@ -70,16 +70,16 @@ def split_at_dots(first: int, body: bytearray) -> tuple[int, bytearray]:
     return first, body
 
 
-def leave_politely(first: int, body: bytearray) -> tuple[int, bytearray]:
-    """Change no packet; see ``altered``."""
+def suppress_last_will(first: int, body: bytearray) -> tuple[int, bytearray]:
+    """Change no packet; see ``altered_broker``."""
     return first, body
 
 
 @contextmanager
-def altered(port: int, alter: Alter) -> Iterator[str]:
-    """Yield the URL of a broker that is the one at `port`, but for what clients' packets lack.
+def altered_broker(port: int, alter: Alter) -> Iterator[str]:
+    """Yield the URL of a proxy to the broker at `port` that alters clients' packets.
 
-    With ``leave_politely`` it never learns that a client vanished, so it publishes no last will.
+    With ``suppress_last_will`` it never learns that a client vanished, so it sends no last will.
     """
 
     class Connection(socketserver.StreamRequestHandler):
@@ -90,7 +90,7 @@ def altered(port: int, alter: Alter) -> Iterator[str]:
                 with suppress(OSError):
                     for packet in _packets(self.rfile, alter):
                         broker.sendall(packet)
-                    if alter is leave_politely:
+                    if alter is suppress_last_will:
                         broker.sendall(_GOODBYE)
                 with suppress(OSError):
                     broker.shutdown(socket.SHUT_RDWR)
@@ -303,7 +303,7 @@ def _proxy(choose_port: Callable[[], int], up: Forward, down: Forward) -> Iterat
 def old_broker(*, refuses: bool) -> Iterator[str]:
     """Yield the URL of a broker that knows MQTT 3.1.1 alone.
 
-    To MQTT 5 it says that it does not know it, or nothing: it hangs up.
+    It answers MQTT 5 with an unsupported-version code, or just closes the connection.
     """
 
     class Connection(socketserver.BaseRequestHandler):

@@ -6,11 +6,11 @@ from contextlib import suppress
 
 
 class Network:
-    """Carries connections to a port of this machine.
+    """A relay to a local port.
 
     Attributes:
         port: Where it listens.
-        loses: What begins with these bytes is lost, without a word; with b"" everything is.
+        loses: Data with this prefix is dropped silently; b"" drops everything.
         carried: The number of bytes delivered, in both directions.
         is_offline: Whether new connections are closed immediately.
     """
@@ -60,7 +60,7 @@ class Network:
         self.cut()
 
     def close(self) -> None:
-        """End them, and take no more."""
+        """Close all connections and stop listening."""
         with self._listener:
             self._listener.shutdown(socket.SHUT_RDWR)
         self.cut()

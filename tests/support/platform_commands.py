@@ -1,4 +1,4 @@
-"""`roost` commands on a Mac or on Windows, as `tests.support.platform_emulation` plays them."""
+"""`roost` commands on macOS or Windows, as `tests.support.platform_emulation` emulates them."""
 
 import json
 import os
@@ -17,12 +17,12 @@ _EMULATOR = Path(__file__).with_name("platform_emulation.py")
 
 
 def argv_on(system: str, *args: object) -> list[str]:
-    """The words of a `roost` command on `darwin`, `win32` or `linux`."""
+    """Return the arguments of a `roost` command on `darwin`, `win32` or `linux`."""
     how = ["-m"] if system == "linux" else ["-P", str(_EMULATOR), system]
     return [sys.executable, *how, "roost.cli", *map(str, args)]
 
 
-def said_on(system: str, *args: object, **more: Any) -> subprocess.CompletedProcess[str]:
+def run_on(system: str, *args: object, **more: Any) -> subprocess.CompletedProcess[str]:
     """Run a command to its end."""
     return subprocess.run(
         argv_on(system, *args), capture_output=True, text=True, check=False, timeout=DEADLINE_S,
@@ -30,8 +30,8 @@ def said_on(system: str, *args: object, **more: Any) -> subprocess.CompletedProc
     )  # fmt: skip
 
 
-class Talking:
-    """A command that goes on, and prints JSON."""
+class BackgroundCommand:
+    """A running command that prints JSON lines."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
@@ -47,8 +47,8 @@ class Talking:
             self._lines.put(line)
         self._lines.put(None)
 
-    def says(self, wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
-        """Wait for the next line that is wanted."""
+    def await_line(self, wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
+        """Wait for the next matching line."""
         while True:
             try:
                 line = self._lines.get(timeout=DEADLINE_S)
@@ -58,21 +58,21 @@ class Talking:
             if line.startswith("{") and wanted(found := json.loads(line)):
                 return dict(found)
 
-    def notes(self, words: str) -> str:
-        """Wait for a note with these words."""
-        return str(self.says(lambda said: words in said.get("note", ""))["note"])
+    def await_note(self, words: str) -> str:
+        """Wait for a note that contains this text."""
+        return str(self.await_line(lambda said: words in said.get("note", ""))["note"])
 
 
 @contextmanager
-def going_on(
+def running_on(
     system: str, name: str, *args: object, cwd: Path, **settings: str
-) -> Iterator[Talking]:
+) -> Iterator[BackgroundCommand]:
     """Run a command while the block runs, and end it with Ctrl-C."""
     with subprocess.Popen(
         argv_on(system, name, "--json", *args), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         text=True, cwd=cwd, env={**os.environ, "ROOST_MDNS": "off", **settings},
     ) as process:  # fmt: skip
-        talking = Talking(process)
+        talking = BackgroundCommand(process)
         try:
             yield talking
         finally:

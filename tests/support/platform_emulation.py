@@ -1,10 +1,10 @@
-"""Plays macOS or Windows: takes from Roost's modules what Python has on Linux alone.
+"""Emulates macOS or Windows by hiding Python's Linux-only features from Roost's modules.
 
     python -m tests.support.platform_emulation win32 roost.cli task list
     python -m tests.support.platform_emulation darwin program.py
 
 run `python -m roost.cli task list` and `python program.py` so. Libraries and Python's own modules
-keep all they have: they know these systems. Each Python that is started from there plays along.
+are unchanged, since they support these systems. Child Python processes inherit the emulation.
 
 Windows also has its ways with files and processes here: see `_files_as_on_windows`. The file that
 ELSEWHERE_LAPTOP names says, as JSON, what a laptop's `battery` has, whether it is `plugged`, and
@@ -143,7 +143,7 @@ class _Finder(importlib.abc.MetaPathFinder):
         return spec
 
 
-def play(system: str) -> None:
+def emulate(system: str) -> None:
     """Let the modules of Roost that are imported from now on see `darwin` or `win32`."""
     windows = system == "win32"
     gone = frozenset(LINUX_MODULES + (UNIX_MODULES if windows else ()))
@@ -272,14 +272,14 @@ def _with_reparse_tag(path: Any) -> SimpleNamespace:
 
 
 def _without_owners(handle: int) -> os.stat_result:
-    """What Windows says of an open file: who may write it is everybody or nobody."""
+    """Return an open file's status as on Windows: writable by everybody or nobody."""
     found = os.fstat(handle)
     mode = found.st_mode | (0o666 if found.st_mode & stat.S_IWUSR else 0o444)
     return os.stat_result((mode, *found[1:]))
 
 
 def _open_files_alone(path: Any, flags: int, mode: int = 0o777) -> int:
-    """Open a file as Windows does: never a folder, and as text unless told.
+    """Open a file as Windows does: never a folder, and as text by default.
 
     A text that is opened to read and write loses a Ctrl-Z at its end.
     """
@@ -318,7 +318,7 @@ def _hide_proc() -> None:
 
 if __name__ == "__main__":
     del select, signal, socket  # imported to be in sys.modules
-    play(sys.argv[1])
+    emulate(sys.argv[1])
     sys.argv[:] = sys.argv[2:]
     if sys.argv[0] == "-c":
         exec(sys.argv.pop(1), {"__name__": "__main__"})

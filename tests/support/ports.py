@@ -1,4 +1,4 @@
-"""Ports for the servers of tests, of which the kernel gives none to anybody.
+"""Ports for test servers, outside the kernel's ephemeral range.
 
 A port that was free when it was asked for may be another's by the time that its server begins:
 a server of a test that runs beside, or the near end of a connection. So these lie below the
@@ -37,7 +37,7 @@ _HELD_MAX: Final = 50
 
 
 def free_port(others: int = 0) -> int:
-    """Return a port that nobody uses; nor are the next ones, as many of three as are wanted."""
+    """Return a free port, followed by up to three more free ports on request."""
     for _ in range(_EACH // _ROW):
         first = next(_ROWS)
         if _hold(first) and all(_is_free(port) for port in range(first, first + 1 + others)):

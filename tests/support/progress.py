@@ -1,4 +1,4 @@
-"""Says how far a run is, a line every few seconds, also where no terminal is."""
+"""A pytest plugin that prints progress every few seconds, even without a terminal."""
 
 import os
 import time
@@ -11,7 +11,7 @@ ERROR_LINES: Final = 5
 
 
 class Progress:
-    """Tells percent and time instead of a dot for each test, and at once what failed."""
+    """A reporter of the percentage and time, instead of dots, and of failures as they occur."""
 
     def __init__(self, reporter: pytest.TerminalReporter, began: float) -> None:
         self._reporter, self._began = reporter, began
@@ -38,7 +38,7 @@ class Progress:
         self._total = len(session.items) or self._total
 
     def pytest_runtest_logfinish(self) -> None:
-        """Tell it now and then."""
+        """Print the progress periodically."""
         self._done += 1
         if time.monotonic() >= self._next:
             self._next = time.monotonic() + EVERY_S

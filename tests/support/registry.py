@@ -1,4 +1,4 @@
-"""An OCI registry in this process, as far as pulling goes; honest unless told otherwise."""
+"""An in-process OCI registry for pulls, with optional faults."""
 
 import hashlib
 import json
@@ -18,7 +18,7 @@ def digest(body: bytes) -> str:
 
 @dataclass
 class FakeRegistry:
-    """Serves what it was given.
+    """A registry that serves the images pushed to it.
 
     Attributes:
         answers: Status and body by path.
@@ -27,9 +27,9 @@ class FakeRegistry:
         cuts: After how many bytes a path's next answers are cut, in order.
         ranges: The ``Range`` headers that came, in order.
         busy: How often a path is answered with 503 first.
-        stall: Paths whose answer goes on for ever after its first half, byte by byte.
+        stall: Paths whose response trickles without end after its first half.
         silent: Paths that are never answered.
-        next: Header ``Link`` that says where a list goes on, by path.
+        next: The ``Link`` header for the next page of a list, by path.
     """
 
     answers: dict[str, tuple[int, bytes]] = field(default_factory=dict)
@@ -53,7 +53,7 @@ class FakeRegistry:
         self._thread.start()
 
     def close(self) -> None:
-        """End it."""
+        """Stop the server."""
         self._closing.set()
         self._server.shutdown()
         self._server.server_close()
@@ -66,7 +66,7 @@ class FakeRegistry:
         wasm: bytes,
         change: Callable[[dict[str, Any]], None] = lambda _manifest: None,
     ) -> str:
-        """Store an image, its manifest changed as wished; return the manifest's digest."""
+        """Store an image with optional manifest changes, and return the manifest's digest."""
         manifest: dict[str, Any] = {
             "schemaVersion": 2,
             "mediaType": MANIFEST_TYPE,
@@ -86,14 +86,14 @@ class FakeRegistry:
         self.answers[f"/v2/{name}/blobs/{digest(wasm)}"] = (200, wasm)
         return digest(body).removeprefix("sha256:")
 
-    def hear(self, path: str) -> None:
-        """Note what is asked for; what is never answered ends with this registry."""
+    def record_request(self, path: str) -> None:
+        """Record a request. A stalled request blocks until the registry closes."""
         self.asked.append(path)
         if path in self.silent:
             self._closing.wait()
 
     def drip(self, write: Callable[[bytes], Any]) -> None:
-        """Send a byte now and then, for ever."""
+        """Send single bytes slowly, without end."""
         while not self._closing.wait(0.02):
             try:
                 write(b"x")
@@ -104,7 +104,7 @@ class FakeRegistry:
 def _handler(registry: FakeRegistry) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            registry.hear(self.path)
+            registry.record_request(self.path)
             status, body = registry.answers.get(self.path, (404, b""))
             if "/manifests/" in self.path and MANIFEST_TYPE not in self.headers["Accept"]:
                 status, body = 404, b""  # as Debian's docker-registry does

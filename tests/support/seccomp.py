@@ -1,4 +1,4 @@
-"""A process that meets system calls which fail, as on an old kernel or in a unit of systemd."""
+"""Processes in which system calls fail, as on an old kernel or in a systemd unit."""
 
 import ctypes
 import os
@@ -39,7 +39,7 @@ def forbid(call: int, error: int, but: Sequence[int] = ()) -> None:
 
 
 def run_without(call: int, error: int, code: str, folder: Path, but: Sequence[int] = ()) -> str:
-    """Run a piece of Python that meets such a call; return what it prints."""
+    """Run Python code with a system call blocked, and return its output."""
     arguments = f"{call}, {error}, {tuple(map(int, but))}"
     begin = f"from tests.support.seccomp import forbid; forbid({arguments})\n"
     done = subprocess.run(

@@ -46,16 +46,16 @@ class SecuredBroker:
 
     @property
     def site(self) -> SiteSettings:
-        """What it was generated from."""
+        """The settings that the configuration was generated from."""
         return self.folder.site()
 
     @property
     def authority(self) -> Path:
-        """What clients trust."""
+        """The CA certificate that clients trust."""
         return self.folder.paths.ca_file
 
     def add(self, name: str, role: Role = Role.DEVICE) -> str:
-        """Let somebody connect; returns when the broker does."""
+        """Add a user, and wait until the broker accepts the login."""
         password = self.passwords[name] = new_password()
         self.folder.add_user(name, role, password)
         url = self.site.operator_url if role in REQUESTERS else self.site.url
@@ -69,7 +69,7 @@ class SecuredBroker:
 
 
 def make_site(folder: Path, **more: Any) -> SiteSettings:
-    """A site of which only the addresses are a test's: everything stays on the loopback."""
+    """Return default site settings with loopback addresses."""
     ports = {name: free_port() for name in ("port", "people_port", "join_port", "loopback_port")}
     return SiteSettings(
         **{
@@ -82,7 +82,7 @@ def make_site(folder: Path, **more: Any) -> SiteSettings:
 
 
 @contextmanager
-def running(
+def running_broker(
     root: Path, site: SiteSettings, program: str | None = None, max_queued: int | None = None
 ) -> Iterator[SecuredBroker]:
     """Set a folder up and run mosquitto on it: the installed one, or another program."""
@@ -113,7 +113,7 @@ def running(
 
 
 def await_connected(log: Path, process: subprocess.Popen[bytes]) -> None:
-    """Wait until a service is connected: what is ordered before that is lost."""
+    """Wait until a service is connected, since earlier requests are lost."""
     for _ in range(int(STARTED_WITHIN_S * 20)):
         if "broker.connected" in log.read_text():
             return
@@ -125,8 +125,8 @@ def await_connected(log: Path, process: subprocess.Popen[bytes]) -> None:
     raise AssertionError(log.read_text())
 
 
-def await_shown(broker: SecuredBroker) -> None:
-    """Wait until mosquitto shows the certificate that is in its folder."""
+def await_certificate(broker: SecuredBroker) -> None:
+    """Wait until Mosquitto presents the certificate in its folder."""
     wanted = certificates.fingerprint(broker.folder.paths.certificate.read_bytes())
     for _ in range(int(DEADLINE_S * 100)):
         shown = ssl.get_server_certificate(("127.0.0.1", broker.site.port), timeout=DEADLINE_S)
@@ -136,10 +136,10 @@ def await_shown(broker: SecuredBroker) -> None:
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredBroker]:
+def shared_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredBroker]:
     """One broker for tests that leave it as it was, with the devices p1 and p2."""
     root = tmp_path_factory.mktemp("secured")
-    with running(root, make_site(root)) as secured:
+    with running_broker(root, make_site(root)) as secured:
         secured.add("p1")
         secured.add("p2")
         secured.add("eye", Role.VIEWER)
@@ -147,14 +147,14 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredBroker]:
 
 
 @pytest.fixture
-def secured(tmp_path: Path) -> Iterator[SecuredBroker]:
-    """A broker of the test's own."""
-    with running(tmp_path, make_site(tmp_path)) as secured:
+def secured_broker(tmp_path: Path) -> Iterator[SecuredBroker]:
+    """Return a secured broker for one test."""
+    with running_broker(tmp_path, make_site(tmp_path)) as secured:
         yield secured
 
 
 class Client:
-    """A connection of one user, and what came by it."""
+    """One user's connection and its received messages."""
 
     def __init__(  # noqa: PLR0913 - what a connection can be told
         self,
@@ -208,7 +208,7 @@ class Client:
 
     @property
     def accepted(self) -> bool:
-        """Whether the broker let it in."""
+        """Whether the broker accepted the connection."""
         return not self.reason.is_failure
 
     def subscribe(self, *filters: str) -> list[int]:
@@ -224,7 +224,7 @@ class Client:
         return reason
 
     def await_acks(self, number: int) -> None:
-        """Wait until so many publishes were acknowledged."""
+        """Wait until a number of publishes have been acknowledged."""
         for _ in range(number):
             self._acks.get(timeout=DEADLINE_S)
 
@@ -235,8 +235,8 @@ class Client:
             found.append(message.topic)
         return found
 
-    def vanish(self) -> None:
-        """End the connection without a goodbye, so that the last will is sent."""
+    def drop_connection(self) -> None:
+        """Close the connection without a DISCONNECT, so that the last will is sent."""
         sock = self.paho.socket()
         assert sock is not None
         sock.shutdown(2)
@@ -264,9 +264,11 @@ def connect() -> Iterator[Callable[..., Client]]:
 
 
 @pytest.fixture
-def witness(shared: SecuredBroker, connect: Callable[..., Client]) -> Client:
-    """One who may do everything: on the loopback, without a name."""
-    client = connect(shared, None, port=shared.site.loopback_port, client_id="witness")
+def admin_client(shared_broker: SecuredBroker, connect: Callable[..., Client]) -> Client:
+    """Return an anonymous loopback client, which has all permissions."""
+    client = connect(
+        shared_broker, None, port=shared_broker.site.loopback_port, client_id="witness"
+    )
     client.subscribe("#")
     client.publish("the/beginning")
     client.until("the/beginning")
@@ -300,6 +302,6 @@ def serve() -> Iterator[Serve]:
         server.server_close()
 
 
-def invited(folder: BrokerFolder, name: str | None = None, **labels: str) -> InvitationUrl:
-    """The line for one board."""
+def invitation_url(folder: BrokerFolder, name: str | None = None, **labels: str) -> InvitationUrl:
+    """Return the invitation URL for one device."""
     return device_admin.invite(folder, name, labels, NOW, timedelta(hours=1))[0]

@@ -1,4 +1,4 @@
-"""What a service's adapters are given, for tests of how its parts fit together."""
+"""A service context for wiring tests."""
 
 import random
 import threading
@@ -10,8 +10,8 @@ from roost.chassis.settings import ServiceSettings
 from roost.chassis.transfer.fetcher import RetainedFetcher
 
 
-def unconnected(settings: ServiceSettings, seed: int = 1) -> ServiceContext:
-    """Return the context of a process that never connects; its randomness begins here."""
+def offline_context(settings: ServiceSettings, seed: int = 1) -> ServiceContext:
+    """Return the context of a process that never connects, with a seeded random generator."""
     rng = random.Random(seed)
     session = Session(settings, "test", rng=rng, clean=True)
     return ServiceContext(

@@ -12,13 +12,13 @@ _NAMED = re.compile(r"^@breaks\(([^)]*)\)", re.MULTILINE)
 
 
 def breaks(*names: str) -> Callable[[Test], Test]:
-    """Say which sentences a test sees, and sees no more once their thing is broken."""
-    del names  # `tried` reads them: not every run collects every test
+    """Mark the success messages that a test sees, and stops seeing once their condition fails."""
+    del names  # `covered_messages` reads them: not every run collects every test
     return lambda test: test
 
 
-def tried(tests: Path) -> set[str]:
-    """Return the names of all sentences that a test below this folder breaks."""
+def covered_messages(tests: Path) -> set[str]:
+    """Return the names of the success messages that the tests below this folder break."""
     texts = (file.read_text(encoding="utf-8") for file in sorted(tests.rglob("test_*.py")))
     return {
         name for text in texts for said in _NAMED.findall(text) for name in re.findall(r"\w+", said)

@@ -1,4 +1,4 @@
-"""Runs uv, for tests that install Roost into an environment of their own."""
+"""Runs uv, for tests that install Roost into a separate environment."""
 
 import os
 import shutil

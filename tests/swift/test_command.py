@@ -16,7 +16,7 @@ from roost.tables import import_table
 from tests.ios_bridge.conftest import DEADLINE_S, Operator
 from tests.support.cli import GREETER, up, wasm
 from tests.support.ports import free_port
-from tests.system.browser.webdriver import missing, running
+from tests.system.browser.webdriver import missing_requirement, running
 
 from .world import WITH_SWIFT, App, Roost
 
@@ -64,7 +64,7 @@ def test_app_completes_three_mixed_rounds_despite_sleep_and_kill(
     roost: Roost, app: App, tmp_path: Path
 ) -> None:
     """PHONE-019."""
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path) as page:
         page.open(roost.run("phone", "invite", "page")["link"])
@@ -74,19 +74,19 @@ def test_app_completes_three_mixed_rounds_despite_sleep_and_kill(
         page.click("data-demo")
         page.run("const p = document.querySelector('[data-testid=power]'); p.checked || p.click()")
         everyone = (*LINUX, "page", app.device)
-        roost.order("first", *everyone)
+        roost.start_round("first", *everyone)
         roost.finish("first")
 
-        app.command.tell("sleep")
+        app.command.send_line("sleep")
         roost.await_presence(app.device, "asleep")
-        roost.order("second", *everyone)
+        roost.start_round("second", *everyone)
         roost.operator.wait_bytes("fl/rounds/second/updates/page")
-        app.command.tell("start")
+        app.command.send_line("start")
         roost.finish("second")
 
         app.command.expect("sent second")
         app.command.kill()
-        roost.order("third", *everyone)
+        roost.start_round("third", *everyone)
         app.launch()
         roost.finish("third")
     app.command.expect("sent third")
@@ -118,7 +118,7 @@ def test_update_is_byte_identical_to_the_wasm_guest(roost: Roost, tmp_path: Path
         for number, (model, kind, settings) in enumerate(cases):
             name, given = f"same-{number}", json.dumps({**settings, "seed": number})
             options = ("--model", model, "--update-type", kind, "--hyperparams", given)
-            roost.order(name, LINUX[0], "twin", options=options)
+            roost.start_round(name, LINUX[0], "twin", options=options)
             heard = roost.finish(name)
             ours, theirs = (
                 heard[f"fl/rounds/{name}/updates/{who}"][0] for who in ("twin", LINUX[0])
@@ -134,7 +134,7 @@ def test_dp_noise_differs_between_rounds_with_the_same_seed(roost: Roost, app: A
     numbers = []
     for name in ("noise-1", "noise-2"):
         options = ("--model", base, "--epsilon", 8, "--hyperparams", '{"seed": 1}')
-        roost.order(name, app.device, options=options)
+        roost.start_round(name, app.device, options=options)
         numbers.append(roost.finish(name)[f"fl/rounds/{name}/updates/{app.device}"][0][-1000:])
     assert numbers[0] != numbers[1]
 
@@ -143,7 +143,7 @@ def test_app_masks_its_update_and_reveals_shares_in_secure_aggregation(
     roost: Roost, app: App
 ) -> None:
     """SUM-040, SUM-043, SUM-044, SUM-046."""
-    roost.order("masked", *LINUX, app.device, options=("--update-type", "sum"))
+    roost.start_round("masked", *LINUX, app.device, options=("--update-type", "sum"))
     heard = roost.finish("masked")
     assert f"fl/rounds/masked/updates/{app.device}" not in heard
     assert any(b'"shares"' in each for each in heard[f"ios/{app.device}/up/answer"])
@@ -157,7 +157,7 @@ def test_upload_interrupted_by_a_kill_is_completed_on_the_next_launch(
 ) -> None:
     """The relaunched app has no data, so it cannot train again (PHONE-019)."""
     app.network.loses = b"PUT "
-    roost.order("killed", app.device)
+    roost.start_round("killed", app.device)
     app.command.expect("sending killed")
     app.command.kill()
     app.network.loses, app.mounts = None, {}
@@ -172,7 +172,7 @@ def test_app_detects_a_silent_network_and_resumes_after_reconnecting(
     app.network.loses = b""
     app.command.expect("unreachable")
     app.network.loses = b"GET /images"
-    roost.order("cut", app.device)
+    roost.start_round("cut", app.device)
     app.command.expect("fetching cut")
     app.network.loses = None
     app.network.cut()
@@ -187,12 +187,14 @@ def test_idle_app_keeps_the_same_connection(roost: Roost, app: App) -> None:
 
 def test_low_battery_and_sleep_pause_a_running_task(roost: Roost, app: App) -> None:
     """PHONE-016, PHONE-019."""
-    roost.order("long", app.device, options=("--hyperparams", '{"epochs": 100000, "lr": 0.001}'))
+    roost.start_round(
+        "long", app.device, options=("--hyperparams", '{"epochs": 100000, "lr": 0.001}')
+    )
     report(roost, app, "long", '"epoch"')
-    app.command.tell('{"battery": 15}')
+    app.command.send_line('{"battery": 15}')
     report(roost, app, "long", '"paused": "low_battery"')
     app.command.expect("resting low_battery")
-    app.command.tell('{"battery": 80}')
+    app.command.send_line('{"battery": 80}')
     report(roost, app, "long", '"epoch"')
     app.command.process.send_signal(signal.SIGTERM)
     report(roost, app, "long", '"paused": "asleep"')
@@ -200,10 +202,10 @@ def test_low_battery_and_sleep_pause_a_running_task(roost: Roost, app: App) -> N
 
 
 def test_background_wakeup_runs_the_queued_task_and_sleeps_again(roost: Roost, app: App) -> None:
-    app.command.tell("sleep")
+    app.command.send_line("sleep")
     app.command.expect("asleep")
-    roost.order("night", app.device)
-    app.command.tell("work 10")
+    roost.start_round("night", app.device)
+    app.command.send_line("work 10")
     roost.finish("night")
     app.command.expect("asleep")
 
@@ -233,7 +235,7 @@ def test_newer_connection_replaces_the_older_and_revocation_deletes_data(
 def test_leaving_deletes_state_and_the_invitation_cannot_be_reused(roost: Roost, app: App) -> None:
     """PHONE-051, PHONE-054."""
     link = app.command.process.args[-1]
-    app.command.tell("leave")
+    app.command.send_line("leave")
     assert app.command.expect("left") == "left\n"
     roost.operator.wait("phones/state", lambda said: app.device not in json.dumps(said))
     assert app.command.process.wait(DEADLINE_S) == 0

@@ -47,12 +47,12 @@ class Command:
             self._lines.put(line)
         self._lines.put("")
 
-    def tell(self, line: str) -> None:
-        """Play the person, or the system."""
+    def send_line(self, line: str) -> None:
+        """Send a line that simulates an action of the user or the system."""
         print(line, file=self.process.stdin)
 
     def expect(self, begin: str) -> str:
-        """Return the next line that begins so."""
+        """Return the next line with this prefix."""
         while not (line := self._lines.get(timeout=DEADLINE_S)).startswith(begin):
             assert line, f"it ended with {self.process.wait()} before it said {begin!r}"
         return line
@@ -72,7 +72,7 @@ class AppDriver(Command):
 
     def request(self, action: str, **fields: object) -> Any:
         """Perform an action, and return the reply."""
-        self.tell(json.dumps({"action": action, **fields}, default=str))
+        self.send_line(json.dumps({"action": action, **fields}, default=str))
         return json.loads(self.expect("{"))
 
 
@@ -85,7 +85,7 @@ class Roost:
     port: int
 
     def run(self, *words: object) -> Any:
-        """Run a command, and return the last thing that it said."""
+        """Run a command, and return its last JSON object."""
         options = ("--json", "--state", self.state.root)
         done = subprocess.run(
             [sys.executable, "-m", "roost.cli", *map(str, words), *options],
@@ -94,7 +94,9 @@ class Roost:
         assert done.returncode == 0, done.stdout + done.stderr
         return json.loads(done.stdout.splitlines()[-1])
 
-    def order(self, round_id: str, *participants: str, options: tuple[object, ...] = ()) -> None:
+    def start_round(
+        self, round_id: str, *participants: str, options: tuple[object, ...] = ()
+    ) -> None:
         """Start a round, and do not wait for it."""
         who = ",".join(participants)
         self.run("round", "start", "--id", round_id, "--participants", who, "--detach", *options)
@@ -102,14 +104,14 @@ class Roost:
     def finish(self, round_id: str) -> dict[str, list[bytes]]:
         """Return what was published until a round ended, which it must do with all updates."""
         end = f"fl/rounds/{round_id}/complete"
-        heard = self.operator.hear_until(end)
+        heard = self.operator.collect_until(end)
         outcome = json.loads(heard[end][0])
         assert outcome["outcome"] == "completed", outcome
         assert set(outcome["verdicts"].values()) == {"accepted"}, outcome
         return heard
 
     def await_presence(self, device: str, status: str) -> None:
-        """Wait until the bridge says this of a phone."""
+        """Wait until a phone's presence has these values."""
         self.operator.wait(f"proplets/{device}/presence", lambda said: said["status"] == status)
 
     @contextmanager

@@ -22,7 +22,7 @@ from roost.site.users import Role
 from tests.support import cli
 from tests.support.cli import CommandResult
 from tests.support.large_site import Site
-from tests.support.secured_broker import DEADLINE_S, make_site, running
+from tests.support.secured_broker import DEADLINE_S, make_site, running_broker
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -34,7 +34,7 @@ NAMES = [f"pi-{number}" for number in range(1300)]
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """Return a site with 1,300 proplets."""
     root = tmp_path_factory.mktemp("fleet")
-    with running(root, make_site(root), max_queued=1000) as broker:
+    with running_broker(root, make_site(root), max_queued=1000) as broker:
         site = Site(root, broker, has_short_queue=True)
         try:
             site.start("manager")

@@ -26,7 +26,7 @@ from roost.site.login_check import broker_settings_from_env, find_login_error
 from roost.site.mosquitto import find_mosquitto
 
 from tests.support.cli import GREETER, wasm
-from tests.support.enrolled_devices import answer, command, proplet
+from tests.support.enrolled_devices import command, json_result, proplet
 from tests.support.loopback_site import DEADLINE_S, SERVICES, Machine, eventually, machine
 from tests.support.ports import free_port, wait_open
 from tests.support.postgresql import running_postgresql
@@ -120,7 +120,7 @@ class Site:
 
     def run(self, *args: object) -> dict[str, Any]:
         """Run a command on the active server, and return its last result."""
-        return answer(*args, *self.server.at, cwd=self.root)
+        return json_result(*args, *self.server.at, cwd=self.root)
 
     def invite(self, name: str) -> str:
         """Return an invitation for a device."""
@@ -128,7 +128,7 @@ class Site:
 
     def join(self, invitation: str, name: str) -> Path:
         """Enroll a device, and return its settings file."""
-        answer("proplet", "join", invitation, "--dir", self.root / name, cwd=self.root)
+        json_result("proplet", "join", invitation, "--dir", self.root / name, cwd=self.root)
         return self.root / name / "proplet.env"
 
     def create_model(self, name: str, size: str) -> None:

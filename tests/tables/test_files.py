@@ -22,7 +22,9 @@ FRUIT = "weight,redness,kind\n0.9,0.1,0\n1.0,0.2,0\n0.2,0.9,1\n0.3,0.8,1\n"
 X = np.float32([[0.9, 0.1], [1.0, 0.2], [0.2, 0.9], [0.3, 0.8]])
 
 
-def taken(folder: Path, content: str | bytes, label: str = "kind", **said: Any) -> ImportedTable:
+def import_content(
+    folder: Path, content: str | bytes, label: str = "kind", **said: Any
+) -> ImportedTable:
     """Import a file's content."""
     file = folder / "t.csv"
     file.write_bytes(content.encode() if isinstance(content, str) else content)
@@ -81,7 +83,7 @@ def labels(folder: Path) -> list[Any]:
 )
 def test_common_csv_variants_import_as_the_same_table(tmp_path: Path, content: str | bytes) -> None:
     """Covers encodings, line endings, delimiters, decimal commas, titles and totals."""
-    done = taken(tmp_path, content)
+    done = import_content(tmp_path, content)
     assert [column.name for column in done.features] == ["weight", "redness"]
     np.testing.assert_array_equal(features(tmp_path), X)
     assert labels(tmp_path) == [0, 0, 1, 1]
@@ -89,7 +91,7 @@ def test_common_csv_variants_import_as_the_same_table(tmp_path: Path, content: s
 
 
 def test_numeric_table_is_stored_in_the_legacy_format(tmp_path: Path) -> None:
-    taken(tmp_path, FRUIT)
+    import_content(tmp_path, FRUIT)
     names = {file.name for file in (tmp_path / "data").iterdir()}
     assert names == {"x.npy", "y.npy", "table.json", "analysis.json"}
     assert features(tmp_path).dtype == np.float32
@@ -108,8 +110,8 @@ def test_numeric_table_is_stored_in_the_legacy_format(tmp_path: Path) -> None:
 def test_tables_that_older_programs_would_misread_use_new_file_names(
     tmp_path: Path, text: str, files: set[str]
 ) -> None:
-    taken(tmp_path, FRUIT)
-    taken(tmp_path, text, "k")
+    import_content(tmp_path, FRUIT)
+    import_content(tmp_path, text, "k")
     assert {file.name for file in (tmp_path / "data").iterdir()} == {*files, "analysis.json"}
 
 
@@ -132,7 +134,7 @@ def test_float64_is_used_when_float32_would_merge_values(
     before = 10_001 if cells[0] == "184320000" else 1
     rows = "".join(f"{cells[0]},{n},{cells[0]}\n" for n in range(before))
     rows += "".join(f"{cell},{n},{cell}\n" for n, cell in enumerate(cells)) + f"{cells[0]},1,\n"
-    taken(tmp_path, "a,b,k\n" + rows, "k", predict="number")
+    import_content(tmp_path, "a,b,k\n" + rows, "k", predict="number")
     found, label = features(tmp_path), np.load(tmp_path / "data" / "label.npy")
     assert (found.dtype, label.dtype) == (kind, kind)
     if kind is np.float64:
@@ -140,9 +142,9 @@ def test_float64_is_used_when_float32_would_merge_values(
 
 
 def test_reimport_preserves_unrelated_files(tmp_path: Path) -> None:
-    taken(tmp_path, FRUIT)
+    import_content(tmp_path, FRUIT)
     (tmp_path / "data" / "notes.txt").write_text("mine")
-    taken(tmp_path, FRUIT)
+    import_content(tmp_path, FRUIT)
     assert (tmp_path / "data" / "notes.txt").read_text() == "mine"
 
 
@@ -157,7 +159,7 @@ def test_numeric_first_line_that_names_the_label_is_the_header(
     tmp_path: Path, text: str, label: str, x: list[list[float]]
 ) -> None:
     """The first release always read a header, so existing scripts omit --header."""
-    taken(tmp_path, text, label)
+    import_content(tmp_path, text, label)
     assert features(tmp_path).tolist() == x
 
 
@@ -183,7 +185,7 @@ def test_ambiguous_table_suggests_options_and_writes_nothing(
     tmp_path: Path, text: str, label: str, said: str, cure: str
 ) -> None:
     with pytest.raises(AmbiguousTableError) as caught:
-        taken(tmp_path, text, label)
+        import_content(tmp_path, text, label)
     assert said in str(caught.value)
     assert cure in str(caught.value)
     assert [file.name for file in tmp_path.iterdir()] == ["t.csv"]
@@ -208,7 +210,7 @@ def test_ambiguous_table_suggests_options_and_writes_nothing(
 def test_suggested_option_resolves_the_ambiguity(
     tmp_path: Path, text: str, label: str, said: dict[str, Any], x: list[list[float]]
 ) -> None:
-    taken(tmp_path, text, label, **said)
+    import_content(tmp_path, text, label, **said)
     np.testing.assert_allclose(features(tmp_path), x, rtol=1e-6)
 
 
@@ -237,7 +239,7 @@ def test_suggested_option_resolves_the_ambiguity(
 def test_formatted_numbers_booleans_dates_and_missing_values_are_parsed(
     tmp_path: Path, text: str, x: list[list[float]]
 ) -> None:
-    taken(tmp_path, text, "k")
+    import_content(tmp_path, text, "k")
     np.testing.assert_allclose(features(tmp_path), x, rtol=1e-6)
 
 
@@ -258,13 +260,13 @@ def test_unit_is_recognized_only_if_all_cells_share_it(
     tmp_path: Path, cells: str, unit: str | None
 ) -> None:
     rows = "".join(f"{cell},{n}\n" for n, cell in enumerate(cells.split(",")))
-    [column] = taken(tmp_path, "a,k\n" + rows, "k").features
+    [column] = import_content(tmp_path, "a,k\n" + rows, "k").features
     assert (column.kind, column.unit) == (("number", unit) if unit else ("words", ""))
 
 
 def test_unicode_is_normalized_and_case_only_classes_get_a_note(tmp_path: Path) -> None:
     text = "größe,a,k\n1,caf\u00e9,OK\n2,cafe\u0301,ok\n"
-    done = taken(tmp_path, text.replace("ö", "o\u0308"), "k")
+    done = import_content(tmp_path, text.replace("ö", "o\u0308"), "k")
     assert done.features[0].name == "größe"
     assert list(done.features[1].words) == ["caf\u00e9"]
     assert "'OK' and 'ok' are separate categories in column 'k'" in map(str, done.notes)
@@ -273,13 +275,13 @@ def test_unicode_is_normalized_and_case_only_classes_get_a_note(tmp_path: Path) 
 def test_text_in_a_date_column_is_ambiguous(tmp_path: Path) -> None:
     rows = "".join(f"2024-01-{n},{n},{n % 2}\n" for n in range(10, 20))
     with pytest.raises(AmbiguousTableError, match="dates, but also 'Total'; answer with --missing"):
-        taken(tmp_path, f"d,a,k\n{rows}Total,7,\n", "k")
+        import_content(tmp_path, f"d,a,k\n{rows}Total,7,\n", "k")
 
 
 def test_single_cell_with_a_different_unit_is_ambiguous(tmp_path: Path) -> None:
     for many, one in (("3 kg", "3000 g"), ("3", "3 kg"), ("3 kg", "ERR"), ("3 kg", "3")):
         with pytest.raises(AmbiguousTableError, match=f"but also '{one}'"):
-            taken(tmp_path, "a,k\n" + f"{many},0\n{many},1\n" * 5 + f"{one},1\n", "k")
+            import_content(tmp_path, "a,k\n" + f"{many},0\n{many},1\n" * 5 + f"{one},1\n", "k")
 
 
 @pytest.mark.parametrize(
@@ -294,12 +296,12 @@ def test_unrecognized_numbers_and_possible_sentinels_get_a_note(
     tmp_path: Path, cells: str, told: str
 ) -> None:
     rows = "".join(f"{cell},{n % 2}\n" for n, cell in enumerate(cells.split(",")))
-    assert told in "\n".join(map(str, taken(tmp_path, "a,k\n" + rows, "k").notes))
+    assert told in "\n".join(map(str, import_content(tmp_path, "a,k\n" + rows, "k").notes))
 
 
 def test_numeric_missing_marker_matches_any_spelling(tmp_path: Path) -> None:
     text = 'a,k\n10,x\n-9999.0,y\n-9999,y\n"1,000",x\n'
-    taken(tmp_path, text, "k", missing=frozenset(["-9999", "1"]))
+    import_content(tmp_path, text, "k", missing=frozenset(["-9999", "1"]))
     np.testing.assert_array_equal(features(tmp_path), [[10], [np.nan], [np.nan], [1000]])
 
 
@@ -330,29 +332,29 @@ def test_classes_are_the_same_in_each_code_page(tmp_path: Path, page: str, words
     """Excel uses the system code page, while another device may use UTF-8."""
     size, kind, *fruit = words.split()
     text = f"{size},{kind}\n" + "".join(f"{n},{each}\n" for n, each in enumerate(fruit * 2))
-    done = taken(tmp_path, text.encode(page), kind)
+    done = import_content(tmp_path, text.encode(page), kind)
     assert [column.name for column in done.features] == [size]
     assert list(done.label.classes) == sorted(fruit)
     is_told = any("encoding was guessed" in str(note) for note in done.notes)
     assert is_told == (not page.startswith("utf"))
-    told = taken(tmp_path, text.encode(page), kind, encoding=page).notes
+    told = import_content(tmp_path, text.encode(page), kind, encoding=page).notes
     assert not any("encoding was guessed" in str(note) for note in told)
 
 
 def test_label_name_disambiguates_the_code_page(tmp_path: Path) -> None:
     """The same byte is a French letter in cp1252 and a Polish letter in cp1250."""
     text = "a,ręka\n1,x\n2,y\n".encode("cp1250")
-    assert taken(tmp_path, text, "ręka").label.column.name == "ręka"
-    done = taken(tmp_path, "a,k\n1,ręka\n2,noga\n".encode("cp1250"), "k")
+    assert import_content(tmp_path, text, "ręka").label.column.name == "ręka"
+    done = import_content(tmp_path, "a,k\n1,ręka\n2,noga\n".encode("cp1250"), "k")
     assert "guessed as Windows-1252: 'rêka' (override with --encoding NAME" in str(done.notes[0])
 
 
 def test_wrong_or_unknown_encoding_is_rejected(tmp_path: Path) -> None:
     polish = "Długość;k\n1;0\n2;1\n".encode("cp1250")
     with pytest.raises(TableError, match="--encoding"):
-        taken(tmp_path, polish, "k", encoding="utf-8")
+        import_content(tmp_path, polish, "k", encoding="utf-8")
     with pytest.raises(TableError, match="unknown encoding 'polish'"):
-        taken(tmp_path, polish, "k", encoding="polish")
+        import_content(tmp_path, polish, "k", encoding="polish")
 
 
 @pytest.mark.parametrize(
@@ -369,7 +371,7 @@ def test_wrong_or_unknown_encoding_is_rejected(tmp_path: Path) -> None:
 def test_class_names_are_sorted_deterministically(
     tmp_path: Path, text: str, label: str, classes: list[str], numbers: list[int]
 ) -> None:
-    done = taken(tmp_path, text, label)
+    done = import_content(tmp_path, text, label)
     assert list(done.label.classes) == classes
     if classes != ["no", "yes"]:
         assert labels(tmp_path) == numbers
@@ -388,12 +390,12 @@ def test_class_names_are_sorted_deterministically(
 def test_boolean_like_and_two_level_headers_are_detected(
     tmp_path: Path, text: str, names: list[str]
 ) -> None:
-    assert [column.name for column in taken(tmp_path, text, "k").features] == names
+    assert [column.name for column in import_content(tmp_path, text, "k").features] == names
 
 
 def test_dropping_a_totals_row_preserves_category_indices(tmp_path: Path) -> None:
     rows = "red,1,2,0\nodd,3,4,\nblue,5,6,1\npink,7,8,1\n"
-    done = taken(tmp_path, f"c,a,b,k\n{rows}red,1,1,0\nTotal,14,17,2\n", "k")
+    done = import_content(tmp_path, f"c,a,b,k\n{rows}red,1,1,0\nTotal,14,17,2\n", "k")
     [colour, *_] = done.features
     assert [list(colour.words)[int(row[0])] for row in features(tmp_path)] == [
         *("red", "blue", "pink", "red")
@@ -402,7 +404,9 @@ def test_dropping_a_totals_row_preserves_category_indices(tmp_path: Path) -> Non
 
 
 def test_notes_name_the_column_and_the_override_option(tmp_path: Path) -> None:
-    done = taken(tmp_path, "patient_id,age,ill\n100482,61,1\n100513,,0\n100777,58,1\n5,5,\n", "ill")
+    done = import_content(
+        tmp_path, "patient_id,age,ill\n100482,61,1\n100513,,0\n100777,58,1\n5,5,\n", "ill"
+    )
     told = "\n".join(map(str, done.notes))
     assert "'patient_id' looks like an identifier" in told
     assert "--leave-out 'patient_id'" in told
@@ -412,10 +416,10 @@ def test_notes_name_the_column_and_the_override_option(tmp_path: Path) -> None:
 
 def test_decimal_comma_or_text_in_the_last_row_is_detected(tmp_path: Path) -> None:
     rows = "".join(f"{n};{n};{n % 2}\n" for n in range(12_000))
-    taken(tmp_path, "a;b;k\n" + rows + "1,5;7;0\n", "k")
+    import_content(tmp_path, "a;b;k\n" + rows + "1,5;7;0\n", "k")
     assert features(tmp_path)[-1].tolist() == [1.5, 7]
     with pytest.raises(AmbiguousTableError, match="also 'x'"):
-        taken(tmp_path, "a;b;k\n" + rows + "x;7;0\n", "k")
+        import_content(tmp_path, "a;b;k\n" + rows + "x;7;0\n", "k")
 
 
 def _zipped(*names: str) -> bytes:
@@ -457,14 +461,14 @@ def test_invalid_table_error_names_the_file_and_location(
     tmp_path: Path, content: str | bytes, said: str
 ) -> None:
     with pytest.raises(TableError) as caught:
-        taken(tmp_path, content, "k")
+        import_content(tmp_path, content, "k")
     assert said in str(caught.value)
     assert "t.csv" in str(caught.value)
 
 
 def test_unnamed_column_gets_a_unique_name(tmp_path: Path) -> None:
     text = "a,,column 2,k\n1,5,7,0\n2,8,9,1\n"
-    done = taken(tmp_path, text, "k")
+    done = import_content(tmp_path, text, "k")
     assert [each.name for each in done.features] == ["a", "column 2 without a name", "column 2"]
     [schema, _] = merge_schemas({"one": done.description()})
     [[_, inputs]] = encode_table(tmp_path / "t.csv", schema, ReadOptions())[1]
@@ -476,7 +480,7 @@ def test_import_is_fsynced_so_data_survives_the_loss_of_power(
 ) -> None:
     kept: set[int] = set()
     monkeypatch.setattr("os.fsync", lambda handle: kept.add(os.fstat(handle).st_ino))
-    taken(tmp_path, "a,k\n1,0\n2,1\n", "k")
+    import_content(tmp_path, "a,k\n1,0\n2,1\n", "k")
     folder = tmp_path / "data"
     paths = (folder.parent, folder, *folder.iterdir(), tmp_path / "data.mapping.json")
     paths += (tmp_path / ".data.history", *tmp_path.glob(".data.history/*.rows"))
@@ -487,7 +491,7 @@ def test_import_is_fsynced_so_data_survives_the_loss_of_power(
 def test_first_row_with_an_odd_cell_is_not_read_as_units(tmp_path: Path, odd: str) -> None:
     rows = "".join(f"{n},{20 + n},{'xy'[n % 2]}\n" for n in range(8))
     text = f"age,weight,ill\n34,{odd},x\n{rows}"
-    done = taken(tmp_path, text, "ill", missing=frozenset(["about 61.5", "(61)"]))
+    done = import_content(tmp_path, text, "ill", missing=frozenset(["about 61.5", "(61)"]))
     assert done.rows == 9
     assert [each.unit for each in done.features] == ["", ""]
 
@@ -496,14 +500,14 @@ def test_stray_byte_does_not_change_the_utf8_encoding(tmp_path: Path) -> None:
     text = "stadt,größe,k\nKöln,1,0\nZürich,2,1\nMälmö,3,1\n".encode().replace(
         "Kö".encode(), b"K\xf6"
     )
-    done = taken(tmp_path, text, "k")
+    done = import_content(tmp_path, text, "k")
     assert list(done.features[0].words) == ["K\ufffdln", "Zürich", "Mälmö"]
     assert "'K\ufffdln' contains a corrupt character" in "\n".join(map(str, done.notes))
 
 
 def test_row_names_are_dropped_and_a_named_counter_gets_a_note(tmp_path: Path) -> None:
     rows = "".join(f'"Car {n}",{n},{n * 7 % 5},{n % 2}\n' for n in range(30))
-    done = taken(tmp_path, f'"","RECORD","x","k"\n{rows}', "k")
+    done = import_content(tmp_path, f'"","RECORD","x","k"\n{rows}', "k")
     assert [each.name for each in done.features] == ["RECORD", "x"]
     assert done.left_out == {"column 1, which has no name,": "it only names the rows"}
     assert [str(note) for note in done.notes] == [
@@ -515,5 +519,5 @@ def test_row_names_are_dropped_and_a_named_counter_gets_a_note(tmp_path: Path) -
 def test_localized_spreadsheet_errors_and_markers_are_missing_values(
     tmp_path: Path, cell: str
 ) -> None:
-    taken(tmp_path, f"a;k\n1;x\n{cell};y\n3;x\n", "k")
+    import_content(tmp_path, f"a;k\n1;x\n{cell};y\n3;x\n", "k")
     np.testing.assert_array_equal(features(tmp_path), [[1], [np.nan], [3]])

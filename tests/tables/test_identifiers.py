@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tables.test_files import taken
+from tests.tables.test_files import import_content
 
 FIRST = ["Ilka", "Joren", "Mavi", "Odo", "Pia", "Runa"]
 PEOPLE = [f"{first} {last}" for last in ("Varn", "Quell", "Teske", "Ulm") for first in FIRST]
@@ -37,10 +37,10 @@ def table(name: str, values: Sequence[object], visits: int = 1) -> str:
 def test_personal_identifiers_are_dropped_unless_listed_in_words(
     tmp_path: Path, name: str, values: list[str], visits: int
 ) -> None:
-    done = taken(tmp_path, table(name, values, visits), "k")
+    done = import_content(tmp_path, table(name, values, visits), "k")
     assert f"--words {name!r}" in done.left_out[name]
     assert values[0] not in (tmp_path / "data" / "table.json").read_text()
-    kept = taken(tmp_path, table(name, values, visits), "k", words=frozenset([name]))
+    kept = import_content(tmp_path, table(name, values, visits), "k", words=frozenset([name]))
     assert any(name in note.text and "leave the device" in note.text for note in kept.notes)
 
 
@@ -63,27 +63,27 @@ def test_possible_identifiers_get_a_warning(
     tmp_path: Path, name: str, values: list[str], visits: int
 ) -> None:
     """They may also be ordinary categories, so they are kept."""
-    done = taken(tmp_path, table(name, values, visits), "k")
+    done = import_content(tmp_path, table(name, values, visits), "k")
     [note] = [note for note in done.notes if "leave the device" in note.text]
     assert note.option == f"--leave-out {name!r}"
 
 
 def test_a_label_of_names_gets_a_warning(tmp_path: Path) -> None:
     """Classes are part of the model."""
-    done = taken(tmp_path, table("surname", FIRST, 5), "surname")
+    done = import_content(tmp_path, table("surname", FIRST, 5), "surname")
     assert any("leave the device" in note.text for note in done.notes)
 
 
 @pytest.mark.parametrize("name", ["colour", "patient_group", "drug_name", "valid"])
 def test_ordinary_categories_are_kept_without_a_warning(tmp_path: Path, name: str) -> None:
     """A header that only mentions a person or a name is not enough."""
-    done = taken(tmp_path, table(name, ["red", "green", "blue"], 10), "k")
+    done = import_content(tmp_path, table(name, ["red", "green", "blue"], 10), "k")
     assert (done.left_out, done.notes) == ({}, ())
 
 
 @pytest.mark.parametrize("name", ["email", "phone", "address"])
 def test_yes_no_column_with_a_personal_header_is_kept(tmp_path: Path, name: str) -> None:
-    assert not taken(tmp_path, table(name, ["Yes", "No", "Unknown"], 10), "k").left_out
+    assert not import_content(tmp_path, table(name, ["Yes", "No", "Unknown"], 10), "k").left_out
 
 
 @pytest.mark.parametrize(
@@ -101,11 +101,11 @@ def test_repeated_identifiers_get_a_note_about_validation(
 ) -> None:
     for repeated in (0, 2):
         text = table(name, [*values, *values[-2:][:repeated]])
-        done = taken(tmp_path, text, "k", leave_out=frozenset(leave_out))
+        done = import_content(tmp_path, text, "k", leave_out=frozenset(leave_out))
         notes = [note.text for note in done.notes if "optimistic" in note.text]
         assert [repr(name) in text for text in notes] == [True] * bool(repeated)
 
 
 def test_unlabeled_rows_do_not_count_as_repeats(tmp_path: Path) -> None:
     rows = "".join(f"{n}7,1.5,\n{n}7,2.5,{n % 2}\n" for n in range(9))
-    assert "optimistic" not in str(taken(tmp_path, "record_id,dose,k\n" + rows, "k").notes)
+    assert "optimistic" not in str(import_content(tmp_path, "record_id,dose,k\n" + rows, "k").notes)

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from roost.tables import ImportedTable, TableError
 
-from tests.tables.test_files import features, taken
+from tests.tables.test_files import features, import_content
 
 TOWNS = """\
 beds   rate  town        k
@@ -42,7 +42,7 @@ def cells(folder: Path, done: ImportedTable) -> dict[str, list[object]]:
 )
 def test_a_fixed_width_table_is_read_by_position(tmp_path: Path, text: str) -> None:
     """Values may contain spaces."""
-    done = taken(tmp_path, text, "k")
+    done = import_content(tmp_path, text, "k")
     assert cells(tmp_path, done) == {
         "beds": [12, 9, 15],
         "rate": [40.5, 22, 51.5],
@@ -94,14 +94,14 @@ def test_a_fixed_width_table_is_read_by_position(tmp_path: Path, text: str) -> N
 def test_space_separated_cells_stay_in_their_columns(
     tmp_path: Path, text: str, expected: dict[str, list[object]]
 ) -> None:
-    assert cells(tmp_path, taken(tmp_path, text, "k")) == expected
+    assert cells(tmp_path, import_content(tmp_path, text, "k")) == expected
 
 
 def test_column_positions_come_from_all_lines(tmp_path: Path) -> None:
     """The first value with a space is beyond the part of the file that shows the header."""
     pad = " " * 200
     text = f"town{pad}n  k\n" + f"Reno{pad}1  x\n" * 1400 + f"Reno Nevada{pad[7:]}2  y\n"
-    assert taken(tmp_path, text, "k").features[0].words == {"Reno": 1400, "Reno Nevada": 1}
+    assert import_content(tmp_path, text, "k").features[0].words == {"Reno": 1400, "Reno Nevada": 1}
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def test_column_positions_come_from_all_lines(tmp_path: Path) -> None:
 )
 def test_unaligned_values_with_spaces_are_rejected(tmp_path: Path, text: str) -> None:
     with pytest.raises(TableError, match=r"line 2: .*double quotes"):
-        taken(tmp_path, text, "k")
+        import_content(tmp_path, text, "k")
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_stray_quotes_are_part_of_their_cells(
 ) -> None:
     """Stray quotes neither stop the import nor join rows."""
     rows = [("n", "remark", "k"), *((str(n), text, "xy"[n % 2]) for n, text in enumerate(remarks))]
-    done = taken(tmp_path, "".join(separator.join(row) + "\n" for row in rows), "k")
+    done = import_content(tmp_path, "".join(separator.join(row) + "\n" for row in rows), "k")
     assert cells(tmp_path, done)["remark"] == remarks
 
 
@@ -139,16 +139,16 @@ def test_line_that_overflows_its_column_is_rejected(tmp_path: Path) -> None:
     """The line must not be mistaken for the end of the header."""
     text = "town    n  k\nReno    1  a\nSanta Rosa Beach  2  b\nTulsa   3  b\n"
     with pytest.raises(TableError, match="line 3"):
-        taken(tmp_path, text, "k")
+        import_content(tmp_path, text, "k")
 
 
 def test_a_header_above_row_names_is_found_without_numbers(tmp_path: Path) -> None:
     """Every data row has more non-empty cells than the header."""
-    assert taken(tmp_path, ",c,k\nr1,red,u\nr2,blue,v\n", "k").rows == 2
+    assert import_content(tmp_path, ",c,k\nr1,red,u\nr2,blue,v\n", "k").rows == 2
 
 
 def test_a_quoted_cell_may_still_span_lines(tmp_path: Path) -> None:
-    done = taken(tmp_path, 'k\tn\tremark\nx\t1\t"two\nlines"\ny\t2\tfine\n', "k")
+    done = import_content(tmp_path, 'k\tn\tremark\nx\t1\t"two\nlines"\ny\t2\tfine\n', "k")
     assert cells(tmp_path, done)["remark"] == ["two\nlines", "fine"]
 
 
@@ -168,7 +168,7 @@ def test_a_quoted_cell_may_still_span_lines(tmp_path: Path) -> None:
 def test_unsupported_format_is_named_in_the_error(tmp_path: Path, start: bytes, name: str) -> None:
     """The error suggests exporting the table as CSV."""
     with pytest.raises(TableError, match=f"is an? {name} .*CSV"):
-        taken(tmp_path, start, "k")
+        import_content(tmp_path, start, "k")
 
 
 JOINED = 'remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n'
@@ -180,7 +180,7 @@ JOINED = 'remark,k\nfine,x\n"a,y\nfine,x\npipe 5",y\nfine,y\n'
 def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end, last):
     """The file is valid CSV with four rows, but was probably meant to have six."""
     text = f"{JOINED}{last},x\n".replace(",", separator).replace("\n", end)
-    done = taken(tmp_path, text.encode(), "k")
+    done = import_content(tmp_path, text.encode(), "k")
     assert done.rows == 4
     assert "lines 3 to 5 are read as one row" in str(done.notes[0])
 
@@ -196,4 +196,4 @@ def test_quotes_that_may_have_joined_rows_are_reported(tmp_path, separator, end,
     ids=["all quoted", "inches", "incomplete line", "mostly prose"],
 )
 def test_intended_quotes_are_not_reported(tmp_path, text):
-    assert not any("one row" in note.text for note in taken(tmp_path, text, "k").notes)
+    assert not any("one row" in note.text for note in import_content(tmp_path, text, "k").notes)

@@ -19,7 +19,7 @@ from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
 
 from tests.tables.fixture_recorder import FIXTURES
-from tests.tables.test_vectors import assert_is
+from tests.tables.test_vectors import assert_matches_case
 
 pytestmark = pytest.mark.skipif(not shutil.which("node"), reason="SKIPPED LOUDLY: needs node")
 
@@ -87,7 +87,7 @@ def compare_imports(folder, tables):
         (folder / "t.csv").write_bytes(text.encode("latin-1"))
         table = import_table(folder / "t.csv", folder / str(number), label)
         x = np.array(page["x"], float).reshape(-1, page["features"])
-        assert_is(page | {"inputs": page["columns"], "x": x}, folder / str(number))
+        assert_matches_case(page | {"inputs": page["columns"], "x": x}, folder / str(number))
         notes = (note for note in page["notes"] if not PAGE_ONLY.match(note))
         assert shared_parts(notes) == shared_parts(note.text for note in table.notes), text
     return Counter("same" if "x" in page else next(iter(page)) for page in results)

@@ -31,11 +31,11 @@ def test_import_matches_the_shared_test_vectors(tmp_path: Path, case: dict[str, 
         assert not isinstance(caught.value, AmbiguousTableError)
     else:
         take()
-        assert_is(case, tmp_path / "data")
+        assert_matches_case(case, tmp_path / "data")
 
 
-def assert_is(case: dict[str, Any], folder: Path) -> None:
-    """Compare a folder of data with what a case wants."""
+def assert_matches_case(case: dict[str, Any], folder: Path) -> None:
+    """Compare a data folder with a case's expected values."""
     table = json.loads((folder / "table.json").read_text())
     told = ("name", "kind", "unit", "words", "classes", "numbers")
     found = [

@@ -11,7 +11,7 @@ from roost.tables import AmbiguousTableError, ReadOptions, TableError
 from roost.tables.files import fast_parsers
 from roost.tables.importing.preview import preview_table
 
-from tests.tables.test_files import features, taken
+from tests.tables.test_files import features, import_content
 
 LATE = 1200
 
@@ -45,7 +45,7 @@ def _every_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
 def test_column_with_many_leading_missing_values_is_imported(
     tmp_path: Path, early: str, late: str, kind: str
 ) -> None:
-    column = taken(tmp_path, table([early] * LATE + [late] * 3), "k").features[0]
+    column = import_content(tmp_path, table([early] * LATE + [late] * 3), "k").features[0]
     assert (column.name, column.kind, column.count, column.missing) == ("a", kind, 3, LATE)
 
 
@@ -53,18 +53,20 @@ def test_column_with_many_leading_missing_values_is_imported(
 def test_rows_before_the_first_number_are_data(tmp_path: Path, blank: int) -> None:
     """The rows must not be mistaken for unit rows."""
     text = "a,k\n" + ",off\n" * blank + "1.5,on\n2.5,off\n" * 10
-    done = taken(tmp_path, text, "k")
+    done = import_content(tmp_path, text, "k")
     assert (done.rows, done.features[0].missing) == (blank + 20, blank)
 
 
 def test_a_first_row_of_categories_alone_is_data(tmp_path: Path) -> None:
-    done = taken(tmp_path, "age,finding,k\n,asthma,relapsed\n61,gout,well\n58,gout,well\n", "k")
+    done = import_content(
+        tmp_path, "age,finding,k\n,asthma,relapsed\n61,gout,well\n58,gout,well\n", "k"
+    )
     assert (done.rows, done.features[1].unit) == (3, "")
 
 
 def test_no_header_keeps_the_first_row_of_a_table_without_numbers(tmp_path: Path) -> None:
-    assert taken(tmp_path, "red,a\nblue,b\nred,b\n", "2", header=False).rows == 3
-    assert taken(tmp_path, "red,,a\nblue,1,b\nred,2,a\n", "3", header=False).rows == 3
+    assert import_content(tmp_path, "red,a\nblue,b\nred,b\n", "2", header=False).rows == 3
+    assert import_content(tmp_path, "red,,a\nblue,1,b\nred,2,a\n", "3", header=False).rows == 3
 
 
 def test_the_preview_offers_a_late_column_as_the_label(tmp_path: Path) -> None:
@@ -90,7 +92,7 @@ def test_the_preview_offers_a_late_column_as_the_label(tmp_path: Path) -> None:
 def test_late_date_disambiguates_day_and_month(
     tmp_path: Path, cells: list[str], first: int
 ) -> None:
-    taken(tmp_path, table(cells), "k")
+    import_content(tmp_path, table(cells), "k")
     assert features(tmp_path)[0, 0] == first
 
 
@@ -111,24 +113,24 @@ def test_ambiguity_is_detected_in_early_and_late_rows(
 ) -> None:
     for ordered in (cells, cells[::-1]):
         with pytest.raises(AmbiguousTableError, match=question):
-            taken(tmp_path, table(ordered), "k")
+            import_content(tmp_path, table(ordered), "k")
 
 
 def test_late_codes_are_not_merged_into_yes_and_no(tmp_path: Path) -> None:
     """The codes n and f would both be 0."""
-    column = taken(tmp_path, table(["n"] * LATE + ["f", "t"]), "k").features[0]
+    column = import_content(tmp_path, table(["n"] * LATE + ["f", "t"]), "k").features[0]
     assert column.words == {"n": LATE, "f": 1, "t": 1}
 
 
 def test_others_missing_keeps_a_late_decimal_comma(tmp_path: Path) -> None:
     """Only cells that are not numbers become missing values."""
-    taken(tmp_path, table([1, "ERR", *range(LATE), "1,5"], ";"), "k", others_missing=True)
+    import_content(tmp_path, table([1, "ERR", *range(LATE), "1,5"], ";"), "k", others_missing=True)
     assert features(tmp_path)[-1, 0] == 1.5
 
 
 def test_late_large_integers_stay_distinct(tmp_path: Path) -> None:
     """As float32, both would be 184320000."""
-    taken(tmp_path, table([1] * 10_500 + [184320000, 184320003, 1]), "k")
+    import_content(tmp_path, table([1] * 10_500 + [184320000, 184320003, 1]), "k")
     assert features(tmp_path)[-3:-1, 0].tolist() == [184320000, 184320003]
 
 
@@ -137,7 +139,7 @@ def test_unnamed_column_with_late_data_is_not_an_index(
     tmp_path: Path, early: Iterable[object]
 ) -> None:
     """The first 10,000 rows look like an index."""
-    done = taken(tmp_path, table([*early, 0.25, 7.5]).removeprefix("a"), "k")
+    done = import_content(tmp_path, table([*early, 0.25, 7.5]).removeprefix("a"), "k")
     assert [column.name for column in done.features] == ["column 1", "b"]
 
 
@@ -145,20 +147,20 @@ def test_unnamed_column_with_late_data_is_not_an_index(
 def test_a_late_stray_byte_does_not_change_the_encoding(tmp_path: Path, tail: bytes) -> None:
     """The UTF-8 letters that prove the encoding are far above it."""
     text = table(["Zürich"] * 9 + ["x" * 200] * 1400).encode() + tail
-    assert "Zürich" in taken(tmp_path, text, "k").features[0].words
+    assert "Zürich" in import_content(tmp_path, text, "k").features[0].words
 
 
 @pytest.mark.parametrize("cell", ["171", "2026-01-14", "08:15", "red", "yes"])
 def test_a_column_filled_only_in_unlabeled_rows_is_empty(tmp_path: Path, cell: str) -> None:
     """A longitudinal export has its baseline values in rows without an outcome."""
-    done = taken(tmp_path, "a,b,k\n" + f"{cell},,\n,80.5,x\n{cell},,\n,61,y\n", "k")
+    done = import_content(tmp_path, "a,b,k\n" + f"{cell},,\n,80.5,x\n{cell},,\n,61,y\n", "k")
     assert ([column.name for column in done.features], done.empty) == (["b"], ("a",))
     np.testing.assert_array_equal(features(tmp_path), [[80.5], [61]])
 
 
 def test_a_column_of_sentinel_values_is_empty(tmp_path: Path) -> None:
     """The option matches any spelling of the number."""
-    done = taken(tmp_path, table(["-999.0"] * 4), "k", missing=frozenset(["-999"]))
+    done = import_content(tmp_path, table(["-999.0"] * 4), "k", missing=frozenset(["-999"]))
     assert done.empty == ("a",)
 
 
@@ -168,12 +170,12 @@ def test_free_text_is_named_as_the_reason_for_having_no_features(
 ) -> None:
     text = "k,text\n" + "".join(f"{n % 2},message {n} about lunch\n" for n in range(1100))
     with pytest.raises(TableError, match=r"text.*free text is not supported as a feature"):
-        taken(tmp_path, text, "k", words=frozenset(words))
+        import_content(tmp_path, text, "k", words=frozenset(words))
 
 
 def test_every_dropped_column_is_named_when_no_feature_is_left(tmp_path: Path) -> None:
     with pytest.raises(TableError, match=r"a is left out: it is empty.*b is left out: as"):
-        taken(tmp_path, table([""] * 4), "k", leave_out=frozenset("b"))
+        import_content(tmp_path, table([""] * 4), "k", leave_out=frozenset("b"))
 
 
 @pytest.mark.parametrize(
@@ -187,12 +189,12 @@ def test_every_dropped_column_is_named_when_no_feature_is_left(tmp_path: Path) -
     ids=["units", "header", "zeros", "serial dates"],
 )
 def test_a_possible_misreading_gets_a_note(tmp_path: Path, text: str, note: str) -> None:
-    assert any(note in each.text for each in taken(tmp_path, text, "k").notes)
+    assert any(note in each.text for each in import_content(tmp_path, text, "k").notes)
 
 
 def test_dates_that_contradict_day_first_suggest_month_first(tmp_path: Path) -> None:
     text = table(["03.04.2026"] * LATE + ["03.14.2026"])
     with pytest.raises(AmbiguousTableError, match="--dates month"):
-        taken(tmp_path, text, "k")
-    taken(tmp_path, text, "k", dates="month")
+        import_content(tmp_path, text, "k")
+    import_content(tmp_path, text, "k", dates="month")
     assert features(tmp_path)[0, 0] == day(2026, 3, 4)

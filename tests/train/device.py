@@ -24,7 +24,7 @@ PROPLET = "device-1"
 
 @dataclass
 class ScriptTask:
-    """One task: what the script finds, and where it writes."""
+    """One task's inputs and output paths."""
 
     folder: Path
     base: Tensors | None = None
@@ -55,7 +55,7 @@ class ScriptTask:
 
     @property
     def paths(self) -> dict[str, str]:
-        """Where everything is, as a program that stays loaded is told."""
+        """The task's paths, as a program that stays loaded receives them."""
         return {
             "task": str(self.folder / "task.json"),
             "in": str(self.folder / "in"),
@@ -65,20 +65,20 @@ class ScriptTask:
 
     @property
     def environ(self) -> dict[str, str]:
-        """The same for a program that is started."""
+        """The task's paths, as the environment of a new process."""
         return {f"ROOST_{name.upper()}": path for name, path in self.paths.items()}
 
     def update(self) -> Update:
         """Read the update as the coordinator does."""
         return parse_update((self.folder / "out/update").read_bytes())
 
-    def new(self) -> dict[str, np.ndarray[Any, Any]]:
+    def updated_tensors(self) -> dict[str, np.ndarray[Any, Any]]:
         """Return the update's tensors."""
         file = self.folder / "new"
         file.write_bytes(self.update().file)
         return read_model(file)
 
-    def first(self) -> Model:
+    def initial_model(self) -> Model:
         """Read the first version of a model, as the model server does."""
         return parse_model((self.folder / "out/model").read_bytes())
 
@@ -103,7 +103,7 @@ def run(
     )
 
 
-class Loaded:
+class WarmScript:
     """A script that stays loaded."""
 
     def __init__(self, process: subprocess.Popen[str], control: socket.socket) -> None:
@@ -112,31 +112,31 @@ class Loaded:
         self._lines = control.makefile("r")
 
     def await_done(self) -> None:
-        """Wait until it says that the present task is done."""
+        """Wait until the script reports that the current task is done."""
         line = self._lines.readline()
         assert line, self.process.communicate(timeout=DEADLINE_S)
         assert json.loads(line) == {"done": True}
 
-    def give(self, given: ScriptTask) -> None:
-        """Give it another task, and wait until that is done."""
+    def run_task(self, given: ScriptTask) -> None:
+        """Send another task, and wait until it is done."""
         self._control.sendall(json.dumps(given.paths).encode() + b"\n")
         self.await_done()
 
-    def end(self) -> tuple[str, str]:
-        """Give it no further task; what it printed."""
+    def finish(self) -> tuple[str, str]:
+        """Send no further task, and return the script's output."""
         self._control.shutdown(socket.SHUT_WR)
         return self.process.communicate(timeout=DEADLINE_S)
 
 
 @contextmanager
-def loaded(
+def warm_script(
     script: Path | tuple[str, ...],
     given: ScriptTask,
     *,
     python: Path | str = sys.executable,
     **env: str,
-) -> Iterator[Loaded]:
-    """Start a script, or other words for Python, that can be given several tasks."""
+) -> Iterator[WarmScript]:
+    """Start a script, or Python with other arguments, that can run several tasks."""
     words = script if isinstance(script, tuple) else (script,)
     ours, theirs = socket.socketpair()
     ours.settimeout(DEADLINE_S)
@@ -152,6 +152,6 @@ def loaded(
         theirs.close()
         with process:
             try:
-                yield Loaded(process, ours)
+                yield WarmScript(process, ours)
             finally:
                 process.kill()

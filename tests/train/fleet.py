@@ -1,4 +1,4 @@
-"""Several devices that learn one model, without Roost's services: what `roost.train` alone does."""
+"""Federated training with `roost.train` alone, without Roost's services."""
 
 from collections.abc import Mapping
 from contextlib import ExitStack
@@ -7,12 +7,12 @@ from typing import Any
 
 import numpy as np
 
-from .device import Loaded, ScriptTask, loaded
+from .device import ScriptTask, WarmScript, warm_script
 
 Arrays = dict[str, np.ndarray[Any, Any]]
 
 
-def learn(script: Path, folder: Path, *, devices: int, rounds: int) -> list[float]:
+def train_rounds(script: Path, folder: Path, *, devices: int, rounds: int) -> list[float]:
     """Run rounds over a script that stays loaded on each device.
 
     Returns:
@@ -20,15 +20,15 @@ def learn(script: Path, folder: Path, *, devices: int, rounds: int) -> list[floa
     """
     names = [f"device-{n}" for n in range(1, devices + 1)]
     with ExitStack() as stack:
-        processes: dict[str, Loaded] = {}
+        processes: dict[str, WarmScript] = {}
         for n, name in enumerate(names, 1):
             first = ScriptTask(folder / name / "t0", proplet=name)
             part = f"{n}/{devices}"
-            processes[name] = stack.enter_context(loaded(script, first, ROOST_SHARD=part))
+            processes[name] = stack.enter_context(warm_script(script, first, ROOST_SHARD=part))
             model = first
         for process in processes.values():
             process.await_done()
-        base: Arrays = dict(model.first().tensors)
+        base: Arrays = dict(model.initial_model().tensors)
         measured = []
         for number in range(1, rounds + 2):
             tasks = {
@@ -36,11 +36,11 @@ def learn(script: Path, folder: Path, *, devices: int, rounds: int) -> list[floa
                 for name in names
             }
             for name, task in tasks.items():
-                processes[name].give(task)
+                processes[name].run_task(task)
             updates = [task.update() for task in tasks.values()]
             measured.append(_mean([update.base for update in updates]))
             weights = [update.num_samples for update in updates]
-            new = [task.new() for task in tasks.values()]
+            new = [task.updated_tensors() for task in tasks.values()]
             base = {
                 name: np.average([each[name] for each in new], axis=0, weights=weights).astype(
                     np.float32

@@ -8,8 +8,8 @@ from importlib.util import find_spec
 import numpy as np
 import pytest
 
-from .device import ScriptTask, loaded
-from .test_dp_sgd import COST, cost_of, outputs, private, written
+from .device import ScriptTask, warm_script
+from .test_dp_sgd import COST, cost_of, outputs, private_task, write_script
 
 pytestmark = [
     pytest.mark.slow,
@@ -46,14 +46,14 @@ with fl.round(model, samples=1):
 
 
 def test_later_private_rounds_train_and_are_still_checked(tmp_path):
-    first, second = (private(tmp_path / str(number), BASE, number=number) for number in (1, 2))
-    with_batch_statistics = private(tmp_path / "3", BASE, number=3, dp={"steps": 3})
-    with loaded(written(tmp_path, PRIVATE), first) as process:
+    first, second = (private_task(tmp_path / str(number), BASE, number=number) for number in (1, 2))
+    with_batch_statistics = private_task(tmp_path / "3", BASE, number=3, dp={"steps": 3})
+    with warm_script(write_script(tmp_path, PRIVATE), first) as process:
         process.await_done()
-        process.give(second)
+        process.run_task(second)
         assert (outputs(second), cost_of(second)) == ({"update", "cost"}, COST)
         with pytest.raises(AssertionError, match="depends on the other rows"):
-            process.give(with_batch_statistics)
+            process.run_task(with_batch_statistics)
     assert "update" not in outputs(with_batch_statistics)
 
 
@@ -61,7 +61,7 @@ def test_library_that_starts_autograd_threads_is_not_preloaded(tmp_path, tmp_pat
     libraries = tmp_path_factory.mktemp("libraries")
     (libraries / "library.py").write_text(EXPORT + "model(torch.ones(4)).sum().backward()\n")
     task = ScriptTask(tmp_path / "task", BASE)
-    command = ("-m", "roost.train", str(written(tmp_path, USES_LIBRARY)))
-    with loaded(command, task, PYTHONPATH=str(libraries)) as process:
+    command = ("-m", "roost.train", str(write_script(tmp_path, USES_LIBRARY)))
+    with warm_script(command, task, PYTHONPATH=str(libraries)) as process:
         process.await_done()
-    assert task.new()["bias"].tolist() == [-1, -1]
+    assert task.updated_tensors()["bias"].tolist() == [-1, -1]

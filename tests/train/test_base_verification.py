@@ -29,10 +29,10 @@ def test_only_an_update_from_the_rounds_model_counts(
     reported = summarize_update("a", "", update, 0).base_digest
     world = World(versions=[version(0, digest(BASE))], hold_base=is_held)
     world.open(k=2)
-    world.happen_update(replace(world.arrival("a"), base_digest=reported))
+    world.deliver_update(replace(world.make_update("a"), base_digest=reported))
     world.read_bases()
-    world.arrive("b")
-    world.arrive("c")
+    world.send_update("b")
+    world.send_update("c")
     assert [world.outcome().verdicts[name] for name in "ab"] == [verdict, "accepted"]
 
 

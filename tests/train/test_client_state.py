@@ -159,4 +159,4 @@ def test_a_top_k_residual_remains_only_from_a_counted_update(
     task = ScriptTask(
         tmp_path / "2", base, 2, env=env, metadata={"roost_ancestry": history.encode()}
     )
-    assert (run_round(task, model, id).new()["w"].size > 0) == is_counted
+    assert (run_round(task, model, id).updated_tensors()["w"].size > 0) == is_counted

@@ -12,7 +12,7 @@ from roost.train.tasks import Task
 from roost.train.updates.topk import MAX_UNUSED_S, ResidualStore
 from roost.train.weights.model_files import read_model, write_model
 
-from tests.train.device import ScriptTask, loaded
+from tests.train.device import ScriptTask, warm_script
 
 BASE = {"w": np.zeros(8, np.float32)}
 CHANGE = np.arange(1, 9, dtype=np.float32)
@@ -114,11 +114,11 @@ def run_rounds(folder: Path, *rounds: tuple[str, int, int]) -> list[dict[str, ob
         ScriptTask(folder / f"t{i}", BASE, version + 1, {"rate": rate}, env={"ROUND_ID": round_id})
         for i, (round_id, version, rate) in enumerate(rounds)
     )
-    with loaded(folder / "train.py", first) as script:
+    with warm_script(folder / "train.py", first) as script:
         script.await_done()
         for task in others:
-            script.give(task)
-        return [json.loads(line) for line in script.end()[0].splitlines()]
+            script.run_task(task)
+        return [json.loads(line) for line in script.finish()[0].splitlines()]
 
 
 @pytest.mark.parametrize(("version", "expected"), [(0, 1), (2, 3)])

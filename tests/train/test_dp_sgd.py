@@ -17,7 +17,7 @@ from roost.train.errors import UsageError
 from roost.train.privacy import DpSgdSettings, secure_normal
 from roost.train.trainer import Trainer
 
-from .device import ScriptTask, environment, loaded, run
+from .device import ScriptTask, environment, run, warm_script
 
 DP = {"noise": 1.5, "rate": 0.1, "steps": 5, "clip": 0.5, "count_noise": 4, "delta": 1e-5,
       "epsilon": 3, "input": "private_model"}  # fmt: skip
@@ -48,24 +48,24 @@ slow = pytest.mark.slow  # importing PyTorch takes seconds
 pytestmark = [pytest.mark.filterwarnings("ignore:Full backward hook", "ignore::DeprecationWarning")]
 
 
-def private(folder: Path, base: Any = W, *, dp: Any = None, **more: Any) -> ScriptTask:
+def private_task(folder: Path, base: Any = W, *, dp: Any = None, **more: Any) -> ScriptTask:
     """Return a task of a private round."""
     return ScriptTask(folder, base, settings={"dp_sgd": {**DP, **(dp or {})}}, **more)
 
 
-def written(folder: Path, text: str) -> Path:
-    """Return a script."""
+def write_script(folder: Path, text: str) -> Path:
+    """Write a script and return it."""
     (folder / "train.py").write_text(text)
     return folder / "train.py"
 
 
 def cost_of(given: ScriptTask) -> Any:
-    """Return what the script said of its cost, as the device reads it."""
+    """Return the privacy cost that the script reported, as the device reads it."""
     return list(Cost.decode((given.folder / "out/cost").read_bytes()).model_dump()["gaussian"])
 
 
 def outputs(given: ScriptTask) -> set[str]:
-    """Return the names of what it handed in."""
+    """Return the names of the script's outputs."""
     return {each.name for each in (given.folder / "out").iterdir()}
 
 
@@ -102,7 +102,7 @@ def test_script_declares_its_privacy_cost_before_reading_data(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
     """Nothing after the import runs, and tasks with an unbounded cost are rejected (BUDGET-010)."""
-    script = written(tmp_path, "import roost.train as fl\n1 / 0\nfl.round, fl.private\n")
+    script = write_script(tmp_path, "import roost.train as fl\n1 / 0\nfl.round, fl.private\n")
 
     def ask(given: ScriptTask) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, *words, script]
@@ -111,17 +111,17 @@ def test_script_declares_its_privacy_cost_before_reading_data(
         )
 
     asked = {"ROOST_COST": "ask"}
-    given = private(tmp_path / "a", env=asked)
+    given = private_task(tmp_path / "a", env=asked)
     assert (ask(given).returncode, cost_of(given)) == (0, COST)
     plain = ScriptTask(tmp_path / "b", W, env=asked)
     assert ask(plain).stderr == "this request adds no noise: submit it with --epsilon\n"
-    first = private(tmp_path / "c", None, env=asked)
+    first = private_task(tmp_path / "c", None, env=asked)
     task = first.folder / "task.json"
     task.write_text(task.read_text().replace("ROUND_ID", "A").replace("MODEL_URI", "B"))
     assert "`roost model push FILE" in ask(first).stderr
     assert outputs(plain) == outputs(first) == set()
     for name, value in (("UPDATE_TYPE", "topk:0.1"), ("STEPS", "5")):
-        conflicting = private(tmp_path / name, env={**asked, name: value})
+        conflicting = private_task(tmp_path / name, env={**asked, name: value})
         assert "cannot combine differential privacy" in ask(conflicting).stderr
         assert outputs(conflicting) == set()
 
@@ -135,8 +135,8 @@ def test_script_declares_its_privacy_cost_before_reading_data(
 def test_non_pytorch_scripts_are_rejected_without_output_or_cost(
     tmp_path: Path, text: str, args: tuple[str, ...]
 ) -> None:
-    given = private(tmp_path, args=args)
-    ended = run(written(tmp_path, text), given)
+    given = private_task(tmp_path, args=args)
+    ended = run(write_script(tmp_path, text), given)
     assert ended.returncode == 1
     assert "NumPy, scikit-learn, JAX and Keras are not supported" in ended.stderr
     assert SECRET not in ended.stdout + ended.stderr
@@ -176,7 +176,7 @@ class Script:
         self.number += 1
         base = {name: np.zeros(each.shape, np.float32)
                 for name, each in self.model.state_dict().items()}  # fmt: skip
-        self.given = private(self.folder / str(self.number), base, **order)
+        self.given = private_task(self.folder / str(self.number), base, **order)
         fl, model = Trainer(environment(self.given)), self.model
         fl.evaluate(lambda: {"loss": 1.0}, samples=5)
         with fl.round(model, samples=len(self.x)):
@@ -190,13 +190,13 @@ class Script:
 def change(given: ScriptTask) -> Any:
     """Return the sum of a round's steps, as it was before the division and the learning rate."""
     dp = given.settings["dp_sgd"]
-    numbers = np.concatenate([each.ravel() for _, each in sorted(given.new().items())])
+    numbers = np.concatenate([each.ravel() for _, each in sorted(given.updated_tensors().items())])
     return -numbers * dp["rate"] * max(given.update().num_samples, dp["count_noise"])
 
 
 @pytest.fixture
 def script(torch: Any, tmp_path: Path) -> Script:
-    """Return one, where Opacus is installed."""
+    """Return a private script, if Opacus is installed."""
     pytest.importorskip("opacus", reason="SKIPPED LOUDLY: `make torch` installs Opacus")
     return Script(torch, tmp_path)
 
@@ -206,7 +206,7 @@ def test_update_has_original_names_the_dp_flag_and_no_metrics(script: Script) ->
     """The model and the optimizer are unwrapped after the round."""
     given = script.round()
     said = msgpack.unpackb((given.folder / "out/update").read_bytes())
-    assert set(given.new()) == {"0.weight", "0.bias"}
+    assert set(given.updated_tensors()) == {"0.weight", "0.bias"}
     assert (said["dp_sgd"], said["metrics"], cost_of(given)) == (True, {}, COST)
     assert len({script.round().update().num_samples for _ in range(8)}) > 1
     script.step(script.x, script.y)
@@ -347,16 +347,16 @@ def test_documented_script_alternates_private_and_plain_rounds_in_one_process(
 ) -> None:
     """Printed output is visible only in non-private rounds."""
     loud = f"\n    import os; print({SECRET}); os.write(2, b'{SECRET}')\n"
-    file = written(tmp_path, printed_script().rstrip() + loud)
+    file = write_script(tmp_path, printed_script().rstrip() + loud)
     base = {"0.weight": np.zeros((2, 20), np.float32), "0.bias": np.zeros(2, np.float32)}
-    tasks = [private(tmp_path / "a", base, dp={"steps": 30}), ScriptTask(tmp_path / "b", base),
-             private(tmp_path / "c", base)]  # fmt: skip
-    with loaded(("-m", "roost.train", str(file)), tasks[0]) as process:
+    tasks = [private_task(tmp_path / "a", base, dp={"steps": 30}), ScriptTask(tmp_path / "b", base),
+             private_task(tmp_path / "c", base)]  # fmt: skip
+    with warm_script(("-m", "roost.train", str(file)), tasks[0]) as process:
         process.await_done()
-        process.give(tasks[1])
-        process.give(tasks[2])
-        out, err = process.end()
+        process.run_task(tasks[1])
+        process.run_task(tasks[2])
+        out, err = process.finish()
     assert (out.count(SECRET), err.count(SECRET), out.count("step_finished")) == (1, 1, 35)
     assert [outputs(each) for each in tasks] == [{"update", "cost"}, {"update"}, {"update", "cost"}]
-    weight = tasks[0].new()["0.weight"]
+    weight = tasks[0].updated_tensors()["0.weight"]
     assert np.argmax(weight[1] - weight[0]) == 0, "the label is the sign of the first column"

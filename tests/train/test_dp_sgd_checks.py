@@ -13,7 +13,7 @@ from roost.train.errors import UsageError
 from roost.train.trainer import Trainer
 
 from .device import environment
-from .test_dp_sgd import COST, cost_of, outputs, private
+from .test_dp_sgd import COST, cost_of, outputs, private_task
 
 torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 opacus = pytest.importorskip("opacus", reason="SKIPPED LOUDLY: `make torch` installs Opacus")
@@ -77,7 +77,7 @@ class Run:
         self.optimizer = torch.optim.SGD(self.model.parameters(), lr=0.1)
         state = self.model.state_dict()
         self.base = {n: t.numpy().copy() for n, t in state.items() if n != "output.weight"}
-        self.given = private(folder, self.base, dp=dp)
+        self.given = private_task(folder, self.base, dp=dp)
         self.steps = 0
 
     def step(self, loss: Loss, batch: Any, edit: Callable[[Any], object] = id) -> None:
@@ -310,7 +310,7 @@ def test_the_checks_change_neither_the_model_nor_the_schedule(
 
     run.loop(lambda loader: train(run, loader))
     train(reference, [run.data.tensors] * 4)
-    for name, tensor in run.given.new().items():
+    for name, tensor in run.given.updated_tensors().items():
         assert tensor == pytest.approx(reference.model.state_dict()[name].numpy(), abs=1e-5)
 
 

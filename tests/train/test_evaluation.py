@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from .device import ScriptTask, loaded, run
+from .device import ScriptTask, run, warm_script
 
 SCRIPT = """
 import numpy as np
@@ -43,14 +43,14 @@ def test_evaluation_uses_all_data_only_for_a_test_set_task(tmp_path: Path) -> No
     two, three = (
         ScriptTask(tmp_path / f"t{n}", BASE, n, args=a) for n, a in ((2, HELD_OUT), (3, ()))
     )
-    with loaded(write(tmp_path), one) as process:
+    with warm_script(write(tmp_path), one) as process:
         process.await_done()
-        process.give(two)
-        process.give(three)
+        process.run_task(two)
+        process.run_task(three)
     assert told(one) == {"loss": 3, "num_samples": 40}
     assert told(two) == {"loss": 3, "num_samples": 4}
     assert three.update().base == {"loss": 3, "num_samples": 4}
-    assert three.new()["w"].tolist() == [3, 4], "it begins with version 2"
+    assert three.updated_tensors()["w"].tolist() == [3, 4], "it begins with version 2"
 
 
 def test_evaluation_only_device_needs_no_training_data(tmp_path: Path) -> None:
@@ -80,9 +80,9 @@ def test_script_without_evaluation_data_reports_zero_samples_and_trains(
         ScriptTask(tmp_path / "t1", BASE, args=HELD_OUT),
         ScriptTask(tmp_path / "t2", BASE, 2),
     )
-    with loaded(write(tmp_path, script), asked) as process:
+    with warm_script(write(tmp_path, script), asked) as process:
         process.await_done()
-        process.give(trains)
+        process.run_task(trains)
     assert told(asked) == {"num_samples": 0}
     assert trains.update().base == {}
 

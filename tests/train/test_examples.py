@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from .fleet import learn
+from .fleet import train_rounds
 
 pytestmark = pytest.mark.extra
 
@@ -27,6 +27,6 @@ def test_federated_example_adds_at_most_six_lines(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("torch")
 def test_digits_example_trains_on_two_devices(tmp_path: Path) -> None:
-    measured = learn(EXAMPLES / "digits_federated.py", tmp_path, devices=2, rounds=3)
+    measured = train_rounds(EXAMPLES / "digits_federated.py", tmp_path, devices=2, rounds=3)
     assert measured == sorted(measured)
     assert measured[-1] > 0.7

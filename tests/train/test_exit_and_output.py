@@ -12,7 +12,7 @@ import pytest
 from roost.train.output.progress_output import ProgressStdout
 from roost.train.trainer import Trainer
 
-from .device import ScriptTask, environment, loaded
+from .device import ScriptTask, environment, warm_script
 
 BASE = {"w": np.zeros(1, np.float32)}
 UNCLOSED = """
@@ -53,7 +53,7 @@ def test_unclosed_files_are_complete_when_the_script_stays_loaded(tmp_path: Path
     (tmp_path / "helper.py").write_text("log = open('helper.bin', 'wb')\n")
     (tmp_path / "train.py").write_text(UNCLOSED)
     command = ("-m", "roost.train", str(tmp_path / "train.py"))
-    with loaded(command, ScriptTask(tmp_path / "task", BASE)) as process:
+    with warm_script(command, ScriptTask(tmp_path / "task", BASE)) as process:
         process.await_done()
         assert (tmp_path / "log.txt").read_text() == "one line\n"
         assert (tmp_path / "helper.bin").read_bytes() == b"from a module"
@@ -62,7 +62,7 @@ def test_unclosed_files_are_complete_when_the_script_stays_loaded(tmp_path: Path
         with zipfile.ZipFile(tmp_path / "log.zip") as archive:
             assert archive.read("member") == b"archived"
         assert (tmp_path / "report.txt").read_text() == "finalized"
-        assert process.end()[1] == ""
+        assert process.finish()[1] == ""
 
 
 def printed(text: str) -> list[str]:

@@ -16,7 +16,7 @@ from roost.train.tasks import Task
 
 from tests.support.tensor_files import quantize_model
 
-from .device import ScriptTask, loaded
+from .device import ScriptTask, warm_script
 
 pytestmark = [
     pytest.mark.slow,  # importing PyTorch takes seconds
@@ -264,17 +264,17 @@ def test_loaded_script_creates_version_0_and_sends_only_trainable_tensors(tmp_pa
     script = tmp_path / "train.py"
     script.write_text(SCRIPT)
     first = ScriptTask(tmp_path / "t0")
-    with loaded(script, first) as process:
+    with warm_script(script, first) as process:
         process.await_done()
-        model = first.first()
+        model = first.initial_model()
         for number in (1, 2):
             given = ScriptTask(
                 tmp_path / f"t{number}", model.tensors, number, metadata=model.metadata
             )
-            process.give(given)
-            assert set(given.new()) == {"1.weight", "1.bias"}
-            assert np.allclose(given.new()["1.bias"], model.tensors["1.bias"] + 1)
-        process.end()
+            process.run_task(given)
+            assert set(given.updated_tensors()) == {"1.weight", "1.bias"}
+            assert np.allclose(given.updated_tensors()["1.bias"], model.tensors["1.bias"] + 1)
+        process.finish()
 
 
 def test_fingerprint_ignores_the_unused_peft_copy_of_a_head(torch: Any) -> None:

@@ -48,7 +48,7 @@ def add_in_round(task: ScriptTask, model: Any, change: float, **options: Any) ->
         )
         for array in arrays:
             array[...] += change
-    task.new()
+    task.updated_tensors()
     return open_model(task.folder / "new")
 
 

@@ -135,13 +135,13 @@ def test_unfitted_estimator_joins_the_round_on_first_fit(
     model = make()
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model, samples=len(X)):
         model.fit(X, Y)
-    base = {name: np.full_like(array, 7) for name, array in first.first().tensors.items()}
+    base = {name: np.full_like(array, 7) for name, array in first.initial_model().tensors.items()}
     given, model = ScriptTask(tmp_path / "t1", base), make()
     trainer = Trainer(environment(given))
     trainer.evaluate(lambda: {"accuracy": model.score(X, Y)}, samples=len(X))
     with trainer.round(model, samples=len(X)):
         model.fit(X, Y)
-    assert all(np.allclose(array, 7, atol=1e-3) for array in given.new().values())
+    assert all(np.allclose(array, 7, atol=1e-3) for array in given.updated_tensors().values())
     assert "accuracy" in given.update().base
     assert model.get_params() == make().get_params() | {"warm_start": True}
 
@@ -153,7 +153,7 @@ def test_classifier_with_different_classes_is_rejected(tmp_path: Path, known: li
     model = SGDClassifier().fit(X, Y % 3)
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model, samples=9):
         pass
-    made = first.first()
+    made = first.initial_model()
     there = ScriptTask(tmp_path / "t1", made.tensors, metadata=made.metadata)
     other = SGDClassifier().fit(X, np.array(known)[Y % len(known)])
     said = rf"classes {', '.join(map(str, known))} \({len(known)}\) on this device.*partial_fit"
@@ -174,7 +174,7 @@ def test_last_pipeline_step_can_join_a_round(tmp_path: Path) -> None:
     first, model = ScriptTask(tmp_path / "t0"), make_pipeline(StandardScaler(), SGDClassifier())
     with pytest.raises(SystemExit), Trainer(environment(first)).round(model[-1], samples=len(X)):
         model.fit(X, Y)
-    assert set(first.first().tensors) == {"layers.0.weight", "layers.0.bias"}
+    assert set(first.initial_model().tensors) == {"layers.0.weight", "layers.0.bias"}
 
 
 def test_estimator_that_is_never_fitted_raises_an_error(tmp_path: Path) -> None:

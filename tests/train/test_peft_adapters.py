@@ -87,14 +87,14 @@ class Workbench:
         """Run one round, and write its result as a directory."""
         if first is None:
             task = run_round(ScriptTask(self.folder / "t0"), module, id, keep_frozen=True)
-            first = task.first()
+            first = task.initial_model()
 
         def train(_fl: object) -> None:
             self.loaded_outputs = self.outputs(module)
             self.perturb(module)
 
         task = ScriptTask(self.folder / "t1", first.tensors, metadata=first.metadata)
-        self.sent = run_round(task, module, train, keep_frozen=True).new()
+        self.sent = run_round(task, module, train, keep_frozen=True).updated_tensors()
         assert self.sent.keys() == first.tensors.keys()
         file = self.folder / "trained"
         file.write_bytes(encode_model(replace(first, tensors=self.sent)))

@@ -8,7 +8,7 @@ from roost.train.errors import UsageError
 from roost.train.trainer import Trainer
 
 from .device import environment
-from .test_dp_sgd import cost_of, outputs, private
+from .test_dp_sgd import cost_of, outputs, private_task
 
 IDS = np.array([f"p{n % 20}" for n in range(100)])
 LITTLE_NOISE = {"noise": 0.01, "rate": 1, "steps": 1, "clip": 0.5, "count_noise": 0.01}
@@ -55,7 +55,7 @@ def train_privately(torch, task, people):
 
 @pytest.fixture
 def task(tmp_path):
-    task = private(tmp_path, {"weight": np.zeros((1, 1), np.float32)}, dp=LITTLE_NOISE)
+    task = private_task(tmp_path, {"weight": np.zeros((1, 1), np.float32)}, dp=LITTLE_NOISE)
     (tmp_path / "data/train").mkdir()
     np.save(tmp_path / "data/train/subjects.npy", np.arange(100, dtype="<u4") // 5)
     return task
@@ -67,7 +67,7 @@ def test_a_private_round_counts_and_samples_people(torch, task):
     """DP-016."""
     assert train_privately(torch, task, IDS)[-1] == 20
     assert task.update().num_samples == 20
-    assert task.new()["weight"].item() == pytest.approx(-0.5, abs=0.01)
+    assert task.updated_tensors()["weight"].item() == pytest.approx(-0.5, abs=0.01)
     assert cost_of(task)[0] == {"noise": 0.01, "rate": 1, "steps": 1}
 
 

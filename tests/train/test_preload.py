@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from .device import ScriptTask, loaded
+from .device import ScriptTask, warm_script
 
 #: A library that takes long would be noticed by its users; this one tells who loaded it, and how.
 LIBRARY = "import os\npid, told = os.getpid(), os.environ.get('TOLD')\n"
@@ -64,13 +64,13 @@ def rounds(
     tasks = [ScriptTask(folder / f"t{n}", BASE, n) for n in range(1, number + 1)]
     path = os.pathsep.join([str(libraries), *sys.path])
     words = (*(command or ("-m", "roost.train")), str(file))
-    with loaded(words, tasks[0], PYTHONPATH=path) as process:
+    with warm_script(words, tasks[0], PYTHONPATH=path) as process:
         process.await_done()
         for task in tasks[1:]:
-            process.give(task)
-        _, err = process.end()
+            process.run_task(task)
+        _, err = process.finish()
     assert err == ""
-    found = [task.new() for task in tasks]
+    found = [task.updated_tensors() for task in tasks]
     return [(bool(each["ahead"][0]), int(each["told"][0])) for each in found]
 
 
@@ -161,7 +161,7 @@ def test_preloaded_objects_are_frozen_so_tasks_share_their_memory(tmp_path: Path
     file = tmp_path / "train.py"
     file.write_text(FROZEN)
     task = ScriptTask(tmp_path / "t1", {"frozen": np.zeros(1)})
-    with loaded(("-m", "roost.train", str(file)), task) as process:
+    with warm_script(("-m", "roost.train", str(file)), task) as process:
         process.await_done()
-        process.end()
-    assert task.new()["frozen"][0] > 0
+        process.finish()
+    assert task.updated_tensors()["frozen"][0] > 0

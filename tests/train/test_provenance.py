@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from roost.train.project.source_snapshots import Source, SourceSnapshot
 
-from .device import DEADLINE_S, ScriptTask, environment, loaded, run
+from .device import DEADLINE_S, ScriptTask, environment, run, warm_script
 
 SCRIPT = """
 import numpy as np
@@ -93,13 +93,18 @@ def test_loaded_script_applies_an_edit_in_the_next_experiment_only(tmp_path, com
     """CODE-010, CODE-011. The two experiments overlap."""
     script = write_project(tmp_path / "project", text)
     tasks = [make_task(tmp_path, id_) for id_ in ("e:0001", "e:0002", "f:0001", "e:0003")]
-    with loaded((*command, str(script)), tasks[0]) as process:
+    with warm_script((*command, str(script)), tasks[0]) as process:
         process.await_done()
         write_project(script.parent, text.replace("= 1,", "= 2,"), step=30)
         for task in tasks[1:]:
-            process.give(task)
-        output, _ = process.end()
-    assert [task.new()["w"].tolist() for task in tasks] == [[1, 1], [1, 1], [2, 30], [1, 1]]
+            process.run_task(task)
+        output, _ = process.finish()
+    assert [task.updated_tensors()["w"].tolist() for task in tasks] == [
+        [1, 1],
+        [1, 1],
+        [2, 30],
+        [1, 1],
+    ]
     first, second, edited, last = (task.update().provenance.sources for task in tasks)
     assert first == second == last != edited
     assert "helper.py, train.py changed during this experiment" in output
@@ -114,9 +119,11 @@ def test_new_process_runs_the_code_that_its_experiment_started_with(tmp_path):
     train(script, "e:0001")
     (tmp_path / "a/b/late.py").unlink()
     write_project(tmp_path, step=30)
-    assert train(script, "e:0002", MODEL_URI="fl/models/m_v1")[0].new()["w"].tolist() == [7, 1]
+    assert train(script, "e:0002", MODEL_URI="fl/models/m_v1")[0].updated_tensors()[
+        "w"
+    ].tolist() == [7, 1]
     # Another server may use the same experiment id.
-    assert train(script, "e:0001")[0].new()["w"].tolist() == [1, 30]
+    assert train(script, "e:0001")[0].updated_tensors()["w"].tolist() == [1, 30]
 
 
 def test_script_run_as_a_module_keeps_its_relative_imports(tmp_path):
@@ -126,13 +133,13 @@ def test_script_run_as_a_module_keeps_its_relative_imports(tmp_path):
         task = make_task(tmp_path, round_id)
         command = [sys.executable, "-u", "-m", "app.train"]
         subprocess.run(command, cwd=tmp_path, env=environment(task), check=True, timeout=DEADLINE_S)
-        assert task.new()["w"].tolist() == [1, 1]
+        assert task.updated_tensors()["w"].tolist() == [1, 1]
 
 
 def test_script_that_never_trained_can_be_fixed_during_the_experiment(tmp_path):
     script = write_project(tmp_path, SCRIPT + "    1 / 0\n")
     assert run(script, make_task(tmp_path / "tasks", "e:0001")).returncode
-    assert train(write_project(tmp_path), "e:0002")[0].new()["w"].tolist() == [1, 1]
+    assert train(write_project(tmp_path), "e:0002")[0].updated_tensors()["w"].tolist() == [1, 1]
 
 
 def test_snapshots_are_bounded(tmp_path: Path):

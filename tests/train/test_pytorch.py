@@ -13,7 +13,7 @@ from roost.train.trainer import Trainer
 from roost.train.updates.local_tensors import LocalTensors
 from roost.train.updates.tensor_exchange import shared_tensors
 
-from .device import ScriptTask, environment, loaded, run
+from .device import ScriptTask, environment, run, warm_script
 
 pytestmark = [
     pytest.mark.slow,  # importing PyTorch takes seconds
@@ -97,7 +97,7 @@ def test_unchanged_module_gets_a_warning(
         module[0].weight.requires_grad = False
         with Trainer(environment(given)).round(module, samples=3), torch.no_grad():
             change(module)
-        sent = given.new()
+        sent = given.updated_tensors()
         assert np.array_equal(sent["0.weight"], base["0.weight"])
         return capsys.readouterr().out
 
@@ -183,7 +183,7 @@ def test_rebound_module_dictionary_is_submitted(tmp_path: Path) -> None:
     given = ScriptTask(tmp_path / "t", base)
     done = run(script, given)
     assert done.returncode == 0, done.stderr
-    assert {name: array.tolist() for name, array in given.new().items()} == {
+    assert {name: array.tolist() for name, array in given.updated_tensors().items()} == {
         "head.weight": [[1, 1]],
         "head.bias": [7],
     }
@@ -225,19 +225,19 @@ def test_local_running_statistics_persist_across_rounds_and_processes(tmp_path: 
     script = tmp_path / "train.py"
     script.write_text(SCRIPT)
     first = ScriptTask(tmp_path / "t0")
-    with loaded(script, first) as process:
+    with warm_script(script, first) as process:
         process.await_done()
-        base = dict(first.first().tensors)
+        base = dict(first.initial_model().tensors)
         assert len(base) == 6
         for number in (1, 2):
             given = ScriptTask(tmp_path / f"t{number}", base, number)
-            process.give(given)
+            process.run_task(given)
             assert given.update().metrics["loss"] > 0
-            base = given.new()
-        process.end()
+            base = given.updated_tensors()
+        process.finish()
     kept = next(tmp_path.glob("device-1/m.safetensors"))
     before = kept.read_bytes()
     last = ScriptTask(tmp_path / "t3", base, 3)
     assert run(script, last).returncode == 0
     assert kept.read_bytes() != before
-    assert set(last.new()) == set(first.first().tensors)
+    assert set(last.updated_tensors()) == set(first.initial_model().tensors)

@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from .device import ScriptTask, loaded, run
+from .device import ScriptTask, run, warm_script
 
 #: How a script makes its model, what its first array is called there, and what a step returns.
 MODELS = {
@@ -75,16 +75,16 @@ def test_pytree_is_loaded_and_its_rebound_value_is_submitted(
     script.write_text(HEAD.replace("{step}", step) + place.format(model=model))
     first = ScriptTask(tmp_path / "t0")
     assert run(script, first).returncode == 0
-    base: dict[str, Any] = {key: array + 5 for key, array in first.first().tensors.items()}
+    base: dict[str, Any] = {key: array + 5 for key, array in first.initial_model().tensors.items()}
     assert base[name].tolist() == [5, 5]
     tasks = [ScriptTask(tmp_path / f"t{n}", base, n) for n in (1, 2)]
-    with loaded(("-m", "roost.train", str(script)), tasks[0]) as process:
+    with warm_script(("-m", "roost.train", str(script)), tasks[0]) as process:
         process.await_done()
-        process.give(tasks[1])
-        assert process.end()[1] == ""
+        process.run_task(tasks[1])
+        assert process.finish()[1] == ""
     for task in tasks:
-        assert task.new()[name].tolist() == [6, 6]
-        assert task.new().keys() == base.keys()
+        assert task.updated_tensors()[name].tolist() == [6, 6]
+        assert task.updated_tensors().keys() == base.keys()
 
 
 def test_non_array_leaf_is_named_in_the_error(tmp_path: Path) -> None:
@@ -147,10 +147,10 @@ def test_flax_linen_and_nnx_models_train_in_a_round(tmp_path: Path, text: str, n
     # What `tests/conftest.py` puts on the path hides packages that Flax needs.
     done = run(script, first, PYTHONPATH="")
     assert done.returncode == 0, done.stderr
-    base: dict[str, Any] = {key: array + 5 for key, array in first.first().tensors.items()}
+    base: dict[str, Any] = {key: array + 5 for key, array in first.initial_model().tensors.items()}
     task = ScriptTask(tmp_path / "t1", base)
     done = run(script, task, PYTHONPATH="")
     assert (done.returncode, done.stderr) == (0, "")
-    changed = np.abs(task.new()[name] - base[name])
+    changed = np.abs(task.updated_tensors()[name] - base[name])
     assert changed.min() > 0
     assert changed.max() < 6

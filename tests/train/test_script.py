@@ -12,7 +12,7 @@ import pytest
 from roost.protocol.task.warnings import warnings_in
 from roost.train.output.progress_output import WARNINGS
 
-from .device import ScriptTask, environment, loaded, run
+from .device import ScriptTask, environment, run, warm_script
 
 ONE = """
 import numpy as np
@@ -71,8 +71,8 @@ def test_round_loads_the_base_model_and_submits_an_update(script: Path, tmp_path
     done = run(script, given)
     assert done.returncode == 0, done.stderr
     update = given.update()
-    assert given.new()["w"].tolist() == [11, 12, 13]
-    assert set(given.new()) == {"w"}  # the counter stays
+    assert given.updated_tensors()["w"].tolist() == [11, 12, 13]
+    assert set(given.updated_tensors()) == {"w"}  # the counter stays
     assert (update.round_id, update.base_model_uri, update.num_samples) == (
         "r-1",
         "fl/models/m_v0",
@@ -115,17 +115,19 @@ def test_task_without_a_base_model_submits_the_initial_model(script: Path, tmp_p
     given = ScriptTask(tmp_path / "t")
     done = run(script, given)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
-    assert given.first().tensors["w"].tolist() == [0, 0, 0]
-    assert set(given.first().tensors) == {"w"}
+    assert given.initial_model().tensors["w"].tolist() == [0, 0, 0]
+    assert set(given.initial_model().tensors) == {"w"}
 
 
 def test_initial_model_is_untrained_even_after_earlier_rounds(script: Path, tmp_path: Path) -> None:
     script.write_text(MANY)
     again = ScriptTask(tmp_path / "t1")
-    with loaded(script, ScriptTask(tmp_path / "t0", {"w": np.full(2, 5, np.float32)})) as process:
+    with warm_script(
+        script, ScriptTask(tmp_path / "t0", {"w": np.full(2, 5, np.float32)})
+    ) as process:
         process.await_done()
-        process.give(again)
-    assert again.first().tensors["w"].tolist() == [0, 0]
+        process.run_task(again)
+    assert again.initial_model().tensors["w"].tolist() == [0, 0]
 
 
 def test_evaluate_argument_evaluates_without_training(script: Path, tmp_path: Path) -> None:
@@ -144,18 +146,22 @@ def test_rounds_loop_handles_all_tasks_in_one_process(script: Path, tmp_path: Pa
         ScriptTask(tmp_path / f"t{n}", {"w": np.full(2, 100 * n, np.float32)}, n, {"lr": n})
         for n in (1, 2, 3)
     ]
-    with loaded(script, tasks[0]) as process:
+    with warm_script(script, tasks[0]) as process:
         process.await_done()
         for given in tasks[1:]:
-            process.give(given)
-        out, err = process.end()
+            process.run_task(given)
+        out, err = process.finish()
         assert process.process.returncode == 0
     assert (out, err) == (
         '{"printed": "loaded"}\n',
         "",
     )  # what follows the loop is for scripts that run alone
-    assert tasks[0].first().tensors["w"].tolist() == [0, 0]
-    assert [given.new()["w"].tolist() for given in tasks[1:]] == [[101] * 2, [202] * 2, [303] * 2]
+    assert tasks[0].initial_model().tensors["w"].tolist() == [0, 0]
+    assert [given.updated_tensors()["w"].tolist() for given in tasks[1:]] == [
+        [101] * 2,
+        [202] * 2,
+        [303] * 2,
+    ]
     assert [given.update().round_id for given in tasks[1:]] == ["r-1", "r-2", "r-3"]
 
 
@@ -191,7 +197,7 @@ def test_script_that_ignores_scaffold_fails(script: Path, tmp_path: Path) -> Non
     assert not list((given.folder / "out").iterdir())
     script.write_text(ONE.replace('"lr", 1', '"scaffold", 1'))
     assert run(script, given).returncode == 0
-    assert given.new()["w"].tolist() == [1.5, 2.5, 3.5]
+    assert given.updated_tensors()["w"].tolist() == [1.5, 2.5, 3.5]
     script.write_text(ONE)
     assert run(script, ScriptTask(tmp_path / "u", BASE, settings={"scaffold": 0})).returncode == 0
 
@@ -267,7 +273,7 @@ def test_random_numbers_differ_by_round_and_device(script: Path, tmp_path: Path)
     for place, (number, proplet) in enumerate([(1, "a"), (1, "a"), (2, "a"), (1, "b")]):
         given = ScriptTask(tmp_path / f"t{place}", BASE, number, proplet=proplet)
         assert run(script, given).returncode == 0
-        drawn.append(float(given.new()["w"][0]))
+        drawn.append(float(given.updated_tensors()["w"][0]))
     assert drawn[0] == drawn[1]
     assert len(set(drawn)) == 3
 
@@ -294,14 +300,14 @@ def test_script_without_a_loop_reruns_in_a_fork_for_each_task(script: Path, tmp_
     tasks = [
         ScriptTask(tmp_path / f"t{n}", {"w": np.full(2, 10 * n, np.float32)}, n) for n in (1, 2)
     ]
-    with loaded(command, first) as process:
+    with warm_script(command, first) as process:
         process.await_done()
         for given in tasks:
-            process.give(given)
-        out, err = process.end()
+            process.run_task(given)
+        out, err = process.finish()
         assert (process.process.returncode, err) == (0, "")
-    assert first.first().tensors["w"].tolist() == [0, 0]
-    assert [given.new()["w"].tolist() for given in tasks] == [[11, 11], [21, 21]]
+    assert first.initial_model().tensors["w"].tolist() == [0, 0]
+    assert [given.updated_tensors()["w"].tolist() for given in tasks] == [[11, 11], [21, 21]]
     assert out == f'{{"printed": "{process.process.pid}"}}\n' * 2
 
 
@@ -310,12 +316,12 @@ def test_edited_script_takes_effect_in_the_next_task(script: Path, tmp_path: Pat
     first, second = (
         ScriptTask(tmp_path / f"t{n}", {"w": np.zeros(2, np.float32)}, n) for n in (1, 2)
     )
-    with loaded(("-m", "roost.train", str(script), "--fast"), first) as process:
+    with warm_script(("-m", "roost.train", str(script), "--fast"), first) as process:
         process.await_done()
         script.write_text(AGAIN.replace("+= 1", "+= 5"))
-        process.give(second)
-        process.end()
-    assert [each.new()["w"].tolist() for each in (first, second)] == [[1, 1], [5, 5]]
+        process.run_task(second)
+        process.finish()
+    assert [each.updated_tensors()["w"].tolist() for each in (first, second)] == [[1, 1], [5, 5]]
 
 
 def test_libraries_in_a_project_venv_stay_loaded_but_project_modules_reload(
@@ -329,9 +335,11 @@ def test_libraries_in_a_project_venv_stay_loaded_but_project_modules_reload(
     script.write_text(f"{text}assert (library.pid, own.pid) == (os.getppid(), os.getpid())\n")
     given = ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)})
     command, python = ("-m", "roost.train", str(script), "--fast"), tmp_path / ".venv/bin/python"
-    with loaded(command, given, python=python, PYTHONPATH=os.pathsep.join(sys.path)) as process:
+    with warm_script(
+        command, given, python=python, PYTHONPATH=os.pathsep.join(sys.path)
+    ) as process:
         process.await_done()
-        process.end()
+        process.finish()
 
 
 def test_preloaded_script_fails_with_its_own_exit_code_and_traceback(
@@ -339,7 +347,7 @@ def test_preloaded_script_fails_with_its_own_exit_code_and_traceback(
 ) -> None:
     script.write_text(AGAIN)
     given = ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)}, settings={"bad": 1})
-    with loaded(("-m", "roost.train", str(script), "--fast"), given) as process:
+    with warm_script(("-m", "roost.train", str(script), "--fast"), given) as process:
         out, err = process.process.communicate(timeout=60)
         assert (process.process.returncode, out) == (1, "")
     assert err.splitlines()[:2] == [

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from roost.train.seeds import seed_of
 
-from .device import PROPLET, ScriptTask, loaded, run
+from .device import PROPLET, ScriptTask, run, warm_script
 
 pytestmark = pytest.mark.extra
 
@@ -30,7 +30,7 @@ def test_seed_is_reproducible_and_varies_by_round_and_device(tmp_path: Path) -> 
     def drawn(name: str, number: int, seed: int, proplet: str) -> float:
         given = ScriptTask(tmp_path / name, BASE, number, {"seed": seed}, proplet=proplet)
         assert run(tmp_path / "train.py", given).returncode == 0
-        return float(given.new()["drawn"][0])
+        return float(given.updated_tensors()["drawn"][0])
 
     first = drawn("t1", 1, 5, "a")
     assert drawn("t2", 1, 5, "a") == first
@@ -47,12 +47,12 @@ def test_random_draws_before_the_round_are_identical_in_every_round(tmp_path: Pa
         settings = {"seed": seed}
         first = ScriptTask(tmp_path / f"{run_}-0", settings=settings)
         rounds = [ScriptTask(tmp_path / f"{run_}-{n}", BASE, n, settings) for n in (1, 2)]
-        with loaded(command, first) as process:
+        with warm_script(command, first) as process:
             process.await_done()
             for given in rounds:
-                process.give(given)
-        made.append(float(first.first().tensors["made"][0]))
-        splits += [float(given.new()["made"][0]) for given in rounds]
+                process.run_task(given)
+        made.append(float(first.initial_model().tensors["made"][0]))
+        splits += [float(given.updated_tensors()["made"][0]) for given in rounds]
     assert made[0] == made[1] != made[2]
     assert splits[0] == splits[1] == splits[2] == splits[3]
     assert splits[4] == splits[5] != splits[0]
@@ -68,10 +68,10 @@ def test_pytorch_is_seeded_even_if_imported_late(tmp_path: Path, torch: Any) -> 
     )
     base = {"made": np.zeros(1)}
     tasks = [ScriptTask(tmp_path / str(n), base, n) for n in (1, 2)]
-    with loaded(("-m", "roost.train", str(tmp_path / "train.py")), tasks[0]) as process:
+    with warm_script(("-m", "roost.train", str(tmp_path / "train.py")), tasks[0]) as process:
         process.await_done()
-        process.give(tasks[1])
-    first, second = (float(task.new()["made"][0]) for task in tasks)
+        process.run_task(tasks[1])
+    first, second = (float(task.updated_tensors()["made"][0]) for task in tasks)
     assert first == second
     torch.manual_seed(seed_of("None", PROPLET))
     assert first == float(torch.rand(1))

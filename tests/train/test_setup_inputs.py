@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from .device import ScriptTask, loaded
+from .device import ScriptTask, warm_script
 
 SCRIPT = """
 import numpy as np
@@ -42,19 +42,19 @@ def task(tmp_path):
 
 
 def train(process, task):
-    process.give(task)
-    return task.new()["w"].tolist()
+    process.run_task(task)
+    return task.updated_tensors()["w"].tolist()
 
 
 def test_round_after_an_evaluation_uses_its_own_inputs(tmp_path, task, data):
     """CODE-012."""
     (tmp_path / "train.py").write_text(SCRIPT)
-    with loaded(("-m", "roost.train", "train.py"), task("a:0001.evaluation")) as process:
+    with warm_script(("-m", "roost.train", "train.py"), task("a:0001.evaluation")) as process:
         process.await_done()
         assert train(process, task("a:0002", lr=5)) == [5, 1, 1]
-        process.give(task("a:0002.evaluation", number=3))
+        process.run_task(task("a:0002.evaluation", number=3))
         assert train(process, task("b:0001")) == [1, 1, 1]
-        process.give(task("b:0001.evaluation"))
+        process.run_task(task("b:0001.evaluation"))
         data.write_text("7")
         assert train(process, task("c:0001")) == [1, 1, 7]
 
@@ -65,7 +65,7 @@ def test_loop_lasts_for_one_experiment_or_for_equal_single_rounds(tmp_path, task
     script = SCRIPT.replace("with fl.round(", "count = 0\nfor _ in fl.rounds(")
     script += '    model["w"][1] = count = count + 1\n    open("data/cache", "w").close()\n'
     (tmp_path / "train.py").write_text("import this" + script)  # It prints when it is loaded.
-    with loaded(command, task("a:0001")) as process:
+    with warm_script(command, task("a:0001")) as process:
         process.await_done()
         assert train(process, task("a:0002", number=2)) == [1, 2, 1]
         assert train(process, task("b:0001")) == [1, 1, 1]
@@ -74,14 +74,14 @@ def test_loop_lasts_for_one_experiment_or_for_equal_single_rounds(tmp_path, task
         assert train(process, task("three", lr=5)) == [5, 1, 1]
         data.write_text("7")
         assert train(process, task("four", lr=5)) == [5, 1, 7]
-        assert process.end()[0].count("Zen of Python") == (1 if "-m" in command else 5)
+        assert process.finish()[0].count("Zen of Python") == (1 if "-m" in command else 5)
 
 
 def test_loop_at_a_child_site_lasts_for_one_upstream_experiment(tmp_path, task):
     """Regression: all relayed rounds counted as one experiment (CODE-012)."""
     script = SCRIPT.replace("with fl.round(", "count = 0\nfor _ in fl.rounds(")
     (tmp_path / "train.py").write_text(script + '    model["w"][1] = count = count + 1\n')
-    with loaded(("train.py",), task("above:a:0001:1")) as process:
+    with warm_script(("train.py",), task("above:a:0001:1")) as process:
         process.await_done()
         assert train(process, task("above:a:0002:1")) == [1, 2, 1]
         assert train(process, task("above:b:0001:1", lr=5)) == [5, 1, 1]
@@ -125,12 +125,12 @@ def test_loop_restarts_if_data_outside_data_folder_changed(tmp_path, task, read,
     """CODE-012."""
     add_row()
     (tmp_path / "train.py").write_text(LOOP.replace("READ", read).replace("WRITE", ""))
-    with loaded(("-m", "roost.train", "train.py"), task("one")) as process:
+    with warm_script(("-m", "roost.train", "train.py"), task("one")) as process:
         process.await_done()
         assert train(process, task("two")) == [1, 1, 1]
         change()
         assert train(process, task("three")) == [2, 2, 2]
-        assert process.end()[0].count("setting up") == 2
+        assert process.finish()[0].count("setting up") == 2
 
 
 @pytest.mark.parametrize(
@@ -146,13 +146,13 @@ def test_loop_stays_loaded_after_it_rewrites_a_file_that_it_read(tmp_path, task,
     read = '(fl.version() * 0 + np.loadtxt("data/x"), open("/proc/uptime").read())[0]'
     (tmp_path / "train.py").write_text(LOOP.replace("READ", read).replace("WRITE", write))
     first = task("one")
-    with loaded(("train.py",), first) as process:
+    with warm_script(("train.py",), first) as process:
         process.await_done()
         shutil.rmtree(tmp_path / "one")
         assert train(process, task("two")) == [1, 1, 1]
-        assert process.end()[0].count("setting up") == 1
+        assert process.finish()[0].count("setting up") == 1
 
 
 def test_unreadable_script_gets_no_advice_about_updates(task):
-    with loaded(("-m", "roost.train", "missing.py"), task("one")) as process:
-        assert process.end()[1] == "cannot read missing.py: No such file or directory\n"
+    with warm_script(("-m", "roost.train", "missing.py"), task("one")) as process:
+        assert process.finish()[1] == "cannot read missing.py: No such file or directory\n"

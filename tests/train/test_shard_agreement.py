@@ -8,7 +8,7 @@ import pytest
 from roost.train.datasets.partitioning import Subset
 from roost.train.trainer import Trainer
 
-from tests.train.device import ScriptTask, loaded
+from tests.train.device import ScriptTask, warm_script
 from tests.train.in_process import trainer_for
 
 SCRIPT = """
@@ -37,12 +37,12 @@ def run_devices(folder: Path, split: str) -> list[Any]:
     base, results = {"train": np.zeros(60), "test": np.zeros(60)}, []
     for number in (1, 2):
         task = ScriptTask(folder / str(number), base, proplet=f"d{number}")
-        with loaded(
+        with warm_script(
             ("-m", "roost.train", str(folder / "train.py")), task, ROOST_SHARD=f"{number}/2"
         ) as script:
             script.await_done()
-            assert "warning" not in script.end()[0]
-        results.append(task.new())
+            assert "warning" not in script.finish()[0]
+        results.append(task.updated_tensors())
     return results
 
 

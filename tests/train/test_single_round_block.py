@@ -66,7 +66,7 @@ def test_rebound_model_is_submitted_only_if_its_shapes_match(
     given = ScriptTask(tmp_path / "t", base)
     done = run(script, given)
     assert done.returncode == 0, done.stderr
-    assert given.new()["weight"].tolist() == [[learned]]
+    assert given.updated_tensors()["weight"].tolist() == [[learned]]
 
 
 @pytest.mark.parametrize("more", ["", "model = (model[0] + 1,)"])
@@ -101,6 +101,8 @@ def test_partial_fit_accepts_a_batch_with_a_missing_class(tmp_path: Path) -> Non
     )
     made = run(script, ScriptTask(tmp_path / "first"))
     assert made.returncode == 0, made.stderr
-    done = run(script, ScriptTask(tmp_path / "t", ScriptTask(tmp_path / "first").first().tensors))
+    done = run(
+        script, ScriptTask(tmp_path / "t", ScriptTask(tmp_path / "first").initial_model().tensors)
+    )
     assert done.returncode == 0, done.stderr
     assert "False" in done.stdout

@@ -30,13 +30,13 @@ def train(folder: Path, take: Callable[[Trainer], object], **env: str) -> Script
 def test_batches_cycle_until_the_assigned_steps_are_done(tmp_path: Path) -> None:
     """WORK-002."""
     given = train(tmp_path, lambda fl: [*fl.batches(LOADER, epochs=9)], STEPS="5")
-    assert given.new()["w"][0] == 1 + 122
+    assert given.updated_tensors()["w"][0] == 1 + 122
     assert given.update().metrics["steps"] == 5
 
 
 def test_script_defaults_apply_without_assigned_steps(tmp_path: Path) -> None:
     given = train(tmp_path, lambda fl: [*fl.batches(LOADER, epochs=2), fl.steps(7)], STEPS="")
-    assert given.new()["w"][0] == 1 + 222 + 7
+    assert given.updated_tensors()["w"][0] == 1 + 222 + 7
     assert "steps" not in given.update().metrics
     assert (list(Trainer({}).batches(LOADER)), Trainer({}).steps(7)) == (list(LOADER), 7)
 
@@ -48,7 +48,7 @@ def test_exhausted_loader_stops_early_and_reports_the_actual_steps(tmp_path: Pat
 
 def test_update_scale_applies_only_to_trainable_tensors(tmp_path: Path) -> None:
     """WORK-003."""
-    new = train(tmp_path, lambda fl: fl.steps(7), STEPS="4", UPDATE_SCALE="2.5").new()
+    new = train(tmp_path, lambda fl: fl.steps(7), STEPS="4", UPDATE_SCALE="2.5").updated_tensors()
     assert (new["w"][0], new["seen"][0]) == (1 + 10, 1 + 4)
 
 
@@ -57,7 +57,7 @@ def test_ignoring_assigned_steps_warns_or_fails_with_secure_aggregation(
 ) -> None:
     """The coordinator cannot detect the mistake in a secure sum (WORK-006)."""
     given = train(tmp_path, lambda _: 4, STEPS="9", UPDATE_SCALE="3")
-    assert given.new()["w"][0] == 1 + 4
+    assert given.updated_tensors()["w"][0] == 1 + 4
     assert "steps" not in given.update().metrics
     assert "fl.batches(loader)" in "".join(capsys.readouterr())
     with pytest.raises(UsageError, match="9 steps"):

@@ -25,7 +25,7 @@ from roost.train.weights.model_files import (
 from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor, as_views, zeros
 
 from . import released_encoding as released
-from .device import ScriptTask, environment, loaded
+from .device import ScriptTask, environment, warm_script
 
 HEADER = {"round_id": "r-1", "base_model_uri": "fl/models/m_v0", "num_samples": 3}
 MB = 10**6
@@ -130,7 +130,7 @@ def test_a_large_update_is_plain_safetensors_if_the_task_allows_it(
     assert (content[8:9] == b"{") == is_plain
     update = parse_update(content)
     assert (update.num_samples, update.metrics, update.not_finite) == (3, {"loss": 0.5}, ("mae",))
-    assert task.new()["w"].tolist() == [1, 1]
+    assert task.updated_tensors()["w"].tolist() == [1, 1]
 
 
 def test_an_update_too_long_for_messagepack_is_always_plain(
@@ -255,11 +255,11 @@ def test_a_warm_process_submits_the_untrained_model(
     Path("train.py").write_text(WARM_SCRIPT + loop)
     first, last = (ScriptTask(tmp_path / name, {"w": np.ones(2)}) for name in ("t0", "t2"))
     initial = ScriptTask(tmp_path / "t1")
-    with loaded((*command, "train.py"), first) as process:
+    with warm_script((*command, "train.py"), first) as process:
         process.await_done()
-        process.give(initial)
-        process.give(last)
-        process.end()
-    assert initial.first().tensors["w"].tolist() == [3, 3]
-    assert last.new()["w"].tolist() == [2, 2]
+        process.run_task(initial)
+        process.run_task(last)
+        process.finish()
+    assert initial.initial_model().tensors["w"].tolist() == [3, 3]
+    assert last.updated_tensors()["w"].tolist() == [2, 2]
     assert len(Path("starts").read_text()) == starts

@@ -21,10 +21,10 @@ CHANGE = np.random.default_rng(1).normal(size=BASE.shape).astype(np.float32)
 
 def train(folder: Path, kind: str, version: int = 0, change: float = 1.0) -> Update:
     """Let a device take part in a round."""
-    return hand_in(folder, kind, {"w": BASE}, {"w": BASE + change * CHANGE}, version)
+    return submit_update(folder, kind, {"w": BASE}, {"w": BASE + change * CHANGE}, version)
 
 
-def hand_in(
+def submit_update(
     folder: Path,
     kind: str,
     base: Tensors,
@@ -90,7 +90,7 @@ def test_running_variances_are_not_quantized(tmp_path: Path) -> None:
 def test_compressed_update_never_makes_a_variance_negative(tmp_path: Path, kind: str) -> None:
     was = np.concatenate([[1000], np.linspace(0.3, 30, 999)]).astype(np.float32)
     now = np.concatenate([[1], was[1:] * 1e-6]).astype(np.float32)
-    update = hand_in(tmp_path, kind, {"w": BASE, "v": was}, {"v": now}, non_trainable=("v",))
+    update = submit_update(tmp_path, kind, {"w": BASE, "v": was}, {"v": now}, non_trainable=("v",))
     base = {"w": BASE, "v": was}
     models = ModelCache(tmp_path / "models")
     at = digest(base)
@@ -108,7 +108,7 @@ def test_compressed_update_never_makes_a_variance_negative(tmp_path: Path, kind:
 def test_delta_beyond_the_f16_range_gets_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], kind: str, is_told: bool
 ) -> None:
-    hand_in(tmp_path, kind, {"b": np.zeros(1)}, {"b": np.full(1, 250_000.0)})
+    submit_update(tmp_path, kind, {"b": np.zeros(1)}, {"b": np.full(1, 250_000.0)})
     assert ("'b' exceeds the F16 range" in capsys.readouterr().out) == is_told
 
 

@@ -1,4 +1,4 @@
-"""The form of everything that services store, and whether a later form can still be read as it.
+"""The schemas of the services' stored state, and checks of their compatibility.
 
 ``python -m tests.upgrade.shapes 1`` writes down today's.
 """
@@ -75,8 +75,8 @@ def _plain(node: Any) -> Any:
     return [_plain(each) for each in node] if isinstance(node, list) else node
 
 
-def broken(before: Schema, after: Schema) -> Iterator[str]:
-    """Yield what of the earlier form can no longer be read, or would be lost.
+def incompatibilities(before: Schema, after: Schema) -> Iterator[str]:
+    """Yield the parts of the earlier schema that can no longer be read or would be lost.
 
     Args:
         before: The schema by which states were written, all their fields with them.

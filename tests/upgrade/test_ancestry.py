@@ -12,7 +12,7 @@ from roost.train.local_tensors import LocalTensors
 from safetensors.numpy import save_file
 
 from tests.system.faults.leftovers import entities
-from tests.upgrade import kept
+from tests.upgrade import snapshots
 
 # Device "a" missed the quorum of e:0002. Never change these records.
 ANCESTRY = '{"rounds":2,"root":"e:0001","runs":[["e:0002",2]],"uncounted":["ca97811247e7f1ac"]}'
@@ -49,8 +49,8 @@ def test_the_coordinator_writes_the_record_that_devices_read() -> None:
 
 def test_a_recorded_site_keeps_its_ancestry(tmp_path: Path) -> None:
     """Its coordinator had completed the first round of an experiment."""
-    site = json.loads((kept.STATES / "8/site.json").read_text(encoding="utf-8"))
-    kept.restore(site["coordinator"], tmp_path)
+    site = json.loads((snapshots.STATES / "8/site.json").read_text(encoding="utf-8"))
+    snapshots.restore(site["coordinator"], tmp_path)
     stored = entities(tmp_path, "ancestry")["fl/models/kept_v1"]
     label = TypeAdapter(CoordinatorCore.kinds["ancestry"]).validate_python(stored).encode()
     first = "experiment:0001"

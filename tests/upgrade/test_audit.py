@@ -26,8 +26,8 @@ from roost.site.state_dir import StateDir
 from roost.site.user_changes import read_user_changes
 from roost.site.users import BrokerUsers, Role, User
 
-from tests.coordinator.core.test_attribution import ADAS_START, begin_as
-from tests.coordinator.core.test_experiments import lively
+from tests.coordinator.core.test_attribution import ADAS_START, start_experiment_as
+from tests.coordinator.core.test_experiments import connected_world
 from tests.coordinator.world import sha
 from tests.manager.world import IMAGE, make_world
 from tests.support.audit import ADA, open_trail
@@ -40,14 +40,14 @@ NOW = 1_000_000.0
 
 def record(file: Path) -> None:
     """Record the states of Ada's task, schedule, experiment and round, a trail, and two users."""
-    manager, coordinator = make_world(), lively()
+    manager, coordinator = make_world(), connected_world()
     manager.receive("tasks/launch", {"task_id": "t", "image": IMAGE}, requester=ADA)
     schedule = {"cron": "@daily", "task": {"image": IMAGE}}
     manager.receive("tasks/schedules/s/set", schedule, requester=ADA)
-    begin_as(coordinator, ADA)
-    text = coordinator.told(ADAS_START)[0].decode()
+    start_experiment_as(coordinator, ADA)
+    text = coordinator.published_on(ADAS_START)[0].decode()
     start = RoundStart.decode(text.encode())
-    coordinator.happen(RoundRequested(coordinator.now, start, text, sha(text), ADA))
+    coordinator.handle(RoundRequested(coordinator.now, start, text, sha(text), ADA))
     states = {
         "task": manager.get("task", "t"),
         "schedule": manager.get("schedule", "s"),

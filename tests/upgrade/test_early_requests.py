@@ -11,18 +11,18 @@ import pytest
 from roost.coordinator.core.events import RollbackRequested
 from roost.protocol.round.messages import Rollback
 
-from tests.coordinator.core.test_model_ownership import adopt, stateless
+from tests.coordinator.core.test_model_ownership import adopt, world_without_state
 
 FOLDER = Path(__file__).parent / "early_requests"
 
 
 def record() -> dict[str, float]:
     """Return the timers of a deferred adoption and rollback, in seconds from now."""
-    world = stateless()
+    world = world_without_state()
     world.disconnect()
     world.connect()
     adopt(world)
-    world.happen(RollbackRequested(world.now + 0.01, Rollback(version=3, rollback_id="undo")))
+    world.handle(RollbackRequested(world.now + 0.01, Rollback(version=3, rollback_id="undo")))
     timers = {key: at for key, at in world.timers.items() if key.startswith("early/")}
     return {key: round(at - world.now, 2) for key, at in timers.items()}
 
@@ -30,12 +30,12 @@ def record() -> dict[str, float]:
 @pytest.mark.parametrize("file", sorted(FOLDER.glob("*.json")), ids=lambda file: file.stem)
 def test_recorded_requests_are_carried_out(file):
     """MODEL-047, WIRE-045."""
-    world, recorded = stateless(), json.loads(file.read_text())
+    world, recorded = world_without_state(), json.loads(file.read_text())
     world.timers |= {key: world.now + delay_s for key, delay_s in recorded.items()}
     world.restart()
     world.connect()
     world.index()
-    assert {"model.adopted", "rollback.started"} <= {*world.notes(world.pass_time(10))}
+    assert {"model.adopted", "rollback.started"} <= {*world.notes(world.advance_time(10))}
     assert not world.status().refusals
     assert not world.timers.keys() & recorded.keys()
 

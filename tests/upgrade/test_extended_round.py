@@ -39,10 +39,10 @@ def test_the_extension_and_the_hard_limit_still_apply(recorded: Path) -> None:
     fleet = Fleet(now=recording["now"], timers=recording["timers"])
     for kind, id_, body in recording["states"]:
         fleet.states.put((kind, id_), SERIALIZER.load_state(kind, json.dumps(body).encode()))
-    fleet.wake("a", "b")
-    fleet.pass_time(200.0)
+    fleet.connect_and_sync("a", "b")
+    fleet.advance_time(200.0)
     transfer(fleet, UP, 50 * MB, 100 * MB, MB)
-    fleet.pass_time(1000.0)
+    fleet.advance_time(1000.0)
     assert fleet.outcome().duration_s == 500
 
 

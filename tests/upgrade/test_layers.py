@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from roost.proplet.runtimes.program.layers import LayerStore
 
-from tests.proplet.programs import order
+from tests.proplet.programs import run_request
 
 
 @pytest.mark.parametrize(
@@ -14,6 +14,6 @@ from tests.proplet.programs import order
 )
 def test_next_task_finds_its_files(stored: Path, tmp_path: Path) -> None:
     store = LayerStore(shutil.copytree(stored, tmp_path / "layers"), 10)
-    run = order(tmp_path, task_id="study:0002:north", mounts={"scans": tmp_path})
+    run = run_request(tmp_path, task_id="study:0002:north", mounts={"scans": tmp_path})
     with store.use("0" * 64, "study", run) as layer:
         assert (layer.folder / "project/step.txt").read_text() == "1"

@@ -14,7 +14,12 @@ from roost.model_server.core.handle import ModelServerCore
 from roost.model_server.core.states import served_manifest
 from roost.protocol.round.messages import ModelIndex
 
-from tests.coordinator.system_harness import DEADLINE_S, SystemHarness, opened, safetensors_model
+from tests.coordinator.system_harness import (
+    DEADLINE_S,
+    SystemHarness,
+    running_harness,
+    safetensors_model,
+)
 from tests.support.releases import export_release
 
 RECORDED = sorted((Path(__file__).parent / "model_storage").glob("*.json"))
@@ -68,7 +73,7 @@ def test_an_upgraded_site_keeps_its_chunks_until_it_switches(broker: Any, tmp_pa
     """Afterwards, a restart clears chunks that the broker got back (MODEL-061, MODEL-064)."""
     release = export_release(tmp_path, "protocol", "chassis", "round-protocol", "model-server")
     small = {"ROOST_RETAINED_MB": "2", "ROOST_KEEP_GB": "0.001"}
-    with opened(broker.url, tmp_path, "model_server", PYTHONPATH=release) as stage:
+    with running_harness(broker.url, tmp_path, "model_server", PYTHONPATH=release) as stage:
         index = [publish(stage, number) for number in range(5)][-1]
         assert not index.on_demand
         stage.kill("model_server")

@@ -79,7 +79,7 @@ def running(environment: Mapping[str, str], log: Path, *args: object) -> Iterato
 
 
 def await_online(environment: Mapping[str, str], names: set[str], *at: object) -> None:
-    """Wait until these proplets have told the broker that they are there."""
+    """Wait until these proplets are online."""
     ends, seen = time.monotonic() + DEADLINE_S, ""
     while not all(f'"{name}"' in seen for name in names):
         assert time.monotonic() < ends, seen

@@ -11,7 +11,11 @@ from pathlib import Path
 import pytest
 from roost.coordinator.core.handle import CoordinatorCore
 
-from tests.coordinator.core.test_experiments import begin, deliver, lively
+from tests.coordinator.core.test_experiments import (
+    connected_world,
+    deliver_starts,
+    start_experiment,
+)
 from tests.coordinator.core.test_notices import crash, send_update, warn
 from tests.upgrade.test_waiting_states import dump, load
 
@@ -19,12 +23,12 @@ FOLDER = Path(__file__).parent / "notices"
 
 
 def in_second_round(*, has_faults):
-    world = lively()
-    deliver(world, begin(world, rounds=2))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, rounds=2))
     if has_faults:
         warn(world, "a", "few labels", round_id="e:0001")
         crash(world, "b", "e:0001")
-    deliver(world, send_update(world, "a", "e:0001"))
+    deliver_starts(world, send_update(world, "a", "e:0001"))
     return world
 
 

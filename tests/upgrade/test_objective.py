@@ -12,8 +12,8 @@ from roost.coordinator.core.handle import CoordinatorCore
 from roost.model_server.core.handle import ModelServerCore
 from roost.model_server.core.model_index import best_version
 
-from tests.coordinator.core.test_experiments import begin, lively
-from tests.coordinator.core.test_objective import PEAK, play_round
+from tests.coordinator.core.test_experiments import connected_world, start_experiment
+from tests.coordinator.core.test_objective import PEAK, run_round
 from tests.model_server.test_verdicts import announce, train
 from tests.model_server.world import CoreHarness
 from tests.upgrade.test_waiting_states import dump, load
@@ -22,10 +22,10 @@ FOLDER = Path(__file__).parent / "objective"
 
 
 def past_the_peak(scripts):
-    world = lively()
-    begin(world, rounds=9, k_of_n=2, until={"patience": 2})
+    world = connected_world()
+    start_experiment(world, rounds=9, k_of_n=2, until={"patience": 2})
     for _ in range(4):
-        play_round(world, PEAK, scripts=scripts)
+        run_round(world, PEAK, scripts=scripts)
     return world
 
 
@@ -48,7 +48,7 @@ def test_recorded_scores_still_decide(path):
     recording, world = json.loads(path.read_text()), past_the_peak({})
     for kind, id_, state in load(CoordinatorCore, recording["experiments"]):
         world.states.put((kind, id_), state)
-    play_round(world, PEAK)
+    run_round(world, PEAK)
     assert (world.experiment("e").state, world.experiment("e").result.best.round) == (
         "completed",
         2,

@@ -38,7 +38,7 @@ def record(file: Path) -> None:
     """Store a finished sum, and the effects that closed it and resent its total."""
     core = CoreHarness(3)
     complete(core, on_demand=True)
-    core.happen(TotalResendRequested(0.0, SUM))
+    core.handle(TotalResendRequested(0.0, SUM))
     rows = [SERIALIZER.dump_effect(effect) for effect in core.done if isinstance(effect, EFFECTS)]
     stored = {
         "sum": json.loads(SERIALIZER.dump_state(("sum", SUM), core.states.all("sum")[SUM])),
@@ -59,7 +59,7 @@ def test_recorded_sum_and_its_pending_effects_stay_on_demand(recorded: Path) -> 
     assert (cancel, add.on_demand, send.on_demand) == (CancelFetches(SUM), True, True)
     core = CoreHarness(3)
     core.states.put(("sum", SUM), SERIALIZER.load_state("sum", json.dumps(stored["sum"]).encode()))
-    core.happen(TotalResendRequested(0.0, SUM))
+    core.handle(TotalResendRequested(0.0, SUM))
     assert core.done == [send]
 
 
@@ -96,7 +96,7 @@ def test_previous_release_proplet_joins_an_on_demand_sum(tmp_path: Path) -> None
         mixed = await_outcome(fleet, "mixed")
         assert (mixed.outcome, mixed.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), mixed
         assert SumPlan.decode(fleet.operator.last(SUM_PLAN.format(sum_id="mixed")) or b"").on_demand
-        fleet.services[name].end()
+        fleet.services[name].stop()
         fleet.services[name] = current
         current.start()
         fleet.until(supports_on_demand, "the proplet is upgraded")

@@ -42,7 +42,7 @@ def test_recorded_promotions_resume(path):
     for kind, id_, state in load(ModelServerCore, recording["server"]):
         server.states.put((kind, id_), state)
     site.promotes = True
-    site.pass_time(5)
+    site.advance_time(5)
     server.connect()
     assert site.served == [0, 1]
     assert server.index.models[NAME].promotions[-1].evidence == site.decision.evidence

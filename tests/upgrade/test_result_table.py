@@ -12,7 +12,7 @@ from roost.client.results.record import ExperimentRecord
 from roost.client.results.report import render_report
 from roost.coordinator.core.handle import CoordinatorCore
 
-from tests.coordinator.core.test_result_table import begin, play, scores, sites
+from tests.coordinator.core.test_result_table import run_rounds, scores, sites, start_experiment
 from tests.upgrade.test_waiting_states import dump, load
 
 FOLDER = Path(__file__).parent / "result_table"
@@ -20,10 +20,10 @@ KINDS = ("experiment", "results", "work")
 
 
 def record():
-    world = play(begin(local_baselines=True), until="e:0002.local")
+    world = run_rounds(start_experiment(local_baselines=True), until="e:0002.local")
     states = [row for row in dump(CoordinatorCore, world.states) if row[0] in KINDS]
     results = ExperimentRecord(
-        state=play(world).experiment("e"), scores=scores(world), sites=sites(world).values()
+        state=run_rounds(world).experiment("e"), scores=scores(world), sites=sites(world).values()
     )
     return {"states": states, "results.json": results.model_dump_json(exclude_none=True)}
 
@@ -31,11 +31,11 @@ def record():
 @pytest.mark.parametrize("path", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
 def test_recorded_baselines_finish_with_the_recorded_results(path):
     recording = json.loads(path.read_text())
-    world = play(begin(local_baselines=True), until="e:0002.local")
+    world = run_rounds(start_experiment(local_baselines=True), until="e:0002.local")
     for kind, id_, state in load(CoordinatorCore, recording["states"]):
         world.states.put((kind, id_), state)
     results = ExperimentRecord.model_validate_json(recording["results.json"])
-    assert (*scores(play(world)), *sites(world).values()) == (*results.scores, *results.sites)
+    assert (*scores(run_rounds(world)), *sites(world).values()) == (*results.scores, *results.sites)
     assert "worse than training alone on 1 of 2 devices: b" in render_report(results)
 
 

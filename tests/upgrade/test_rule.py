@@ -20,10 +20,10 @@ BODIES = Serializer(CoordinatorCore.kinds, ())
 
 def record(file: Path) -> None:
     """Keep the states of the first night: a has answered, and x was called and has not."""
-    fleet = Fleet().wake("a", "x")
+    fleet = Fleet().connect_and_sync("a", "x")
     fleet.set_clock("2026-01-10T01:59+01:00")
-    fleet.begin(cron="0 2 * * *", zone="Europe/Berlin", reserve=("x",), on_power=True)
-    fleet.pass_time(61.0)
+    fleet.start_experiment(cron="0 2 * * *", zone="Europe/Berlin", reserve=("x",), on_power=True)
+    fleet.advance_time(61.0)
     fleet.train("e:0001")
     states = [
         (kind, id_, json.loads(BODIES.dump_state((kind, id_), state)))
@@ -44,14 +44,14 @@ def test_recorded_experiment_counts_its_reserve_and_resumes_its_schedule(recorde
     for kind, id_, body in states:
         fleet.states.put((kind, id_), BODIES.load_state(kind, json.dumps(body).encode()))
     fleet.starts["e:0001"] = RoundStart.decode(fleet.states.get("start", "e:0001").payload.encode())
-    fleet.wake("a", "b", "x")
-    fleet.pass_time(5.0)
+    fleet.connect_and_sync("a", "b", "x")
+    fleet.advance_time(5.0)
     fleet.train("e:0001.reserve1")
     assert fleet.outcome("e:0001").verdicts == {"a": "accepted", "x": "accepted"}
     assert fleet.message == "waiting until 2026-01-11T02:00:00+01:00"
     fleet.set_clock("2026-01-11T02:00+01:00")
-    fleet.pass_time(60.0)
-    assert fleet.asked("e:0002") == "ab"
+    fleet.advance_time(60.0)
+    assert fleet.invited_names("e:0002") == "ab"
 
 
 if __name__ == "__main__":

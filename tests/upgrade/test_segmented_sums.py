@@ -22,9 +22,9 @@ DEVICES, INPUTS = 65, 23
 def record(file: Path) -> None:
     """Record a sum with one input and one failed task."""
     core = CoreHarness(DEVICES)
-    core.order(enough=INPUTS)
-    core.hand_in(0)
-    core.end(DEVICES - 1, succeeded=False)
+    core.request_sum(enough=INPUTS)
+    core.submit(0)
+    core.finish_task(DEVICES - 1, succeeded=False)
     rows = [
         (kind, id_, TypeAdapter(stored_type).dump_json(state).decode())
         for kind, stored_type in core.core.kinds.items()
@@ -43,7 +43,7 @@ def test_recorded_sum_completes(file: Path) -> None:
     core.files = {name: bytes.fromhex(text) for name, text in recorded["files"].items()}
     core.plan = get_sum_plan(load_sum(core.states.get, SUM))
     for number in range(1, INPUTS):
-        core.hand_in(number)
+        core.submit(number)
     assert core.total == [INPUTS, 2 * INPUTS]
 
 

@@ -18,8 +18,8 @@ from roost.site.store.migrations import MIGRATIONS
 
 from tests.system.faults.processes import PROPLETS, SERVICES
 
-from .kept import restore
-from .shapes import FILE, STATES, WIDER, broken, cores, shapes
+from .shapes import FILE, STATES, WIDER, cores, incompatibilities, shapes
+from .snapshots import restore
 
 KEPT = sorted(STATES.iterdir())
 
@@ -35,7 +35,7 @@ def test_recorded_schemas_are_compatible_or_migrated(folder: Path) -> None:
         for table in ("states", "effects"):
             for kind, schema in old[table].items():
                 assert kind in new[table], f"{service}: {table} of kind {kind} would be damaged"
-                problems = list(broken(schema, new[table][kind]))
+                problems = list(incompatibilities(schema, new[table][kind]))
                 assert problems == [], f"{service}, {kind}"
 
 
@@ -126,7 +126,7 @@ def schema(**fields: Any) -> Any:
     ],
 )  # fmt: skip
 def test_widened_type_or_new_field_with_a_default_is_compatible(old: Any, new: Any) -> None:
-    assert list(broken(schema(a=old), schema(a=new, b=(int, 0)))) == []
+    assert list(incompatibilities(schema(a=old), schema(a=new, b=(int, 0)))) == []
 
 
 @pytest.mark.parametrize(
@@ -147,7 +147,7 @@ def test_widened_type_or_new_field_with_a_default_is_compatible(old: Any, new: A
     ],
 )  # fmt: skip
 def test_narrowed_or_changed_type_is_incompatible(old: Any, new: Any, why: str) -> None:
-    assert why in list(broken(schema(a=old), schema(a=new)))
+    assert why in list(incompatibilities(schema(a=old), schema(a=new)))
 
 
 @given(st.data())
@@ -159,5 +159,7 @@ def test_widened_pattern_matches_all_previously_valid_values(data: st.DataObject
 
 
 def test_new_required_field_or_removed_field_is_incompatible() -> None:
-    assert list(broken(schema(a=int), schema(a=int, b=int))) == [".b: is new and has no default"]
-    assert list(broken(schema(a=int), schema(b=(int, 0)))) == [".a: would be lost"]
+    assert list(incompatibilities(schema(a=int), schema(a=int, b=int))) == [
+        ".b: is new and has no default"
+    ]
+    assert list(incompatibilities(schema(a=int), schema(b=(int, 0)))) == [".a: would be lost"]

@@ -12,7 +12,7 @@ from roost.chassis.storage.serialization import Serializer
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.coordinator.core.round.device_speeds import KIND
 
-from tests.coordinator.core.test_experiments import begin, lively
+from tests.coordinator.core.test_experiments import connected_world, start_experiment
 from tests.coordinator.core.test_step_assignment import FITS, next_start, one_round
 
 FOLDER = Path(__file__).parent / "speeds"
@@ -21,8 +21,8 @@ BODIES = Serializer(CoordinatorCore.kinds, ())
 
 def record(file: Path) -> None:
     """Keep them after four rounds in which b was ten times slower than a."""
-    world = lively()
-    begin(world, **FITS)
+    world = connected_world()
+    start_experiment(world, **FITS)
     for _ in range(4):
         one_round(world, {"a": 0.1, "b": 1.0})
     known = world.states.all(KIND).items()
@@ -34,10 +34,10 @@ def record(file: Path) -> None:
 @pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
 def test_recorded_device_speeds_set_the_steps_of_the_next_experiment(recorded: Path) -> None:
     """WORK-005, WIRE-045."""
-    world = lively()
+    world = connected_world()
     for id_, body in json.loads(recorded.read_text()).items():
         world.states.put((KIND, id_), BODIES.load_state(KIND, json.dumps(body).encode()))
-    begin(world, **FITS)
+    start_experiment(world, **FITS)
     assert next_start(world).steps == {"a": 390, "b": 39}
 
 

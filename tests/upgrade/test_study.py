@@ -31,7 +31,7 @@ from roost.site.invitations import InvitationStore, InvitationUrl
 from roost.site.shared import key_encryption
 from roost.site.state_dir import StateDir
 
-from tests.coordinator.system_harness import opened
+from tests.coordinator.system_harness import running_harness
 from tests.support.package_index import serve_index
 from tests.support.releases import activated, install_release
 
@@ -136,7 +136,7 @@ def test_simulation_run_keeps_its_history_and_model():
 @pytest.mark.system
 def test_published_dictionary_and_mapping_import_without_questions(broker, tmp_path):
     Path(".roost/model-server").rename("model_server")
-    with opened(broker.url, tmp_path, "model_server"):
+    with running_harness(broker.url, tmp_path, "model_server"):
         assert main([*IMPORT.split(), "--broker", broker.url]) == 0
     rows = np.load(f"{DEVICE}/data/trial/analysis.npy").tolist()
     assert rows == [[0, 45.359237, 1], [1, 90.718474, 31]]

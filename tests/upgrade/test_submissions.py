@@ -11,7 +11,7 @@ import pytest
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.protocol.task.privacy_budgets import Budget
 
-from tests.coordinator.core.test_submission import WEIGHTS, creating, fleet
+from tests.coordinator.core.test_submission import WEIGHTS, fleet, study_with_new_model
 from tests.upgrade.test_waiting_states import dump, load
 
 FOLDER = Path(__file__).parent / "submissions"
@@ -33,7 +33,7 @@ if __name__ == "__main__":
     budgets = {"train": Budget(epsilon=9, delta=1e-5)}
     steps = {
         "approval": fleet().submit(),
-        "model": creating(server_away=True),
+        "model": study_with_new_model(server_away=True),
         "rows": fleet().submit(epsilon=2).report("abc", "ready", budget_details=budgets),
     }
     steps["model"].fetched(digest=WEIGHTS)

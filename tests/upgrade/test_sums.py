@@ -10,7 +10,7 @@ from roost.site.mosquitto import find_mosquitto
 
 from tests.system.faults.secure_sums import SUMMING, SummingFleet
 
-from .kept import restore
+from .snapshots import restore
 from .sums import NAME, STATES
 
 pytestmark = [
@@ -36,8 +36,8 @@ def fleet(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[SummingFle
 def test_recorded_sum_completes_with_all_inputs(fleet: SummingFleet) -> None:
     """One input was masked but not yet sent when the state was recorded."""
     fleet.start()
-    ended = fleet.end(NAME)
+    ended = fleet.await_sum(NAME)
     assert (ended.state, ended.missing) == (SumStatus.ADDED, ()), ended
     assert fleet.total(NAME) == sum(SUMMING.values())
-    fleet.until(lambda: not fleet.left(), "nothing is left, nor set aside")
+    fleet.until(lambda: not fleet.leftovers(), "nothing is left, nor set aside")
     fleet.stop()

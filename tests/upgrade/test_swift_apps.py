@@ -9,7 +9,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.report import FailureReason
 
 from tests.ios_bridge import world as phones
-from tests.manager.core.test_runtimes import images, launch
+from tests.manager.core.test_runtimes import launch, started_images
 from tests.manager.world import EACH_BINDING, make_world
 
 BUILT_IN = {
@@ -27,22 +27,22 @@ REQUEST = {"task_wasm_image": default_image(), "model_uri": "m", "participants":
 def test_a_default_request_runs_the_guest_that_a_released_app_contains(release, is_awake):
     bridge, manager = phones.world("phone"), make_world(EACH_BINDING)
     bridge.restart(0.0)
-    bridge.do(phones.told(**APP))
-    asleep, *_, awake = bridge.said("proplets/phone/presence")
+    bridge.do(phones.phone_status(**APP))
+    asleep, *_, awake = bridge.take_published("proplets/phone/presence")
     presence = Presence.model_validate(awake if is_awake else asleep, strict=False)
     request = add_fallback_guest_images(REQUEST, [presence])
     manager.receive("proplets/phone/presence", awake)
     launch(manager, request["task_wasm_image"], "phone")
     attempt = 0
-    while image := images(manager).get("phone"):
+    while image := started_images(manager).get("phone"):
         attempt += 1
         bridge.do(phones.start("j:phone", attempt, spec=phones.PLAIN))
         bridge.do(TaskFilesPrepared(1.0, "j:phone", attempt, phones.IMAGE, (), device="phone"))
         outcome = {"status": PhoneReportStatus.FAILED, "reason": FailureReason.IMAGE_REFUSED}
         if image.endswith(BUILT_IN[release]):
             outcome = {"status": PhoneReportStatus.RUNNING}
-        bridge.do(phones.reported("j:phone", attempt=attempt, at=1.0, **outcome))
-        for report in bridge.said("j:phone/report"):
+        bridge.do(phones.phone_report("j:phone", attempt=attempt, at=1.0, **outcome))
+        for report in bridge.take_published("j:phone/report"):
             manager.receive("proplets/phone/tasks/j:phone/report", report)
         manager.wait(0)
     state = manager.state("j:phone")

@@ -16,7 +16,7 @@ from tests.system.faults.fleet import OPERATOR, Fleet
 from tests.system.faults.leftovers import entities, rows
 from tests.system.faults.processes import PROPLETS, SERVICES
 
-from .kept import MIDDLE, NAME, ROUNDS, STATES, restore
+from .snapshots import MIDDLE, NAME, ROUNDS, STATES, restore
 
 pytestmark = [
     pytest.mark.system,

@@ -40,7 +40,7 @@ def record():
     launched, waiting = admission._Site(), faults._Site()
     launched.start(participants=["private"], k_of_n=1)
     waiting.disk("b", full=True)
-    waiting.pass_time(65)
+    waiting.advance_time(65)
     return {
         "manager": dump(ManagerCore, launched.manager),
         "coordinator": dump(CoordinatorCore, waiting.states),
@@ -75,12 +75,12 @@ def test_a_recorded_waiting_experiment_continues_only_once_there_is_space(record
         site.states.put((kind, id_), state)
     site.restart()
     site.connect()
-    site.wake("a", "b")
+    site.connect_and_sync("a", "b")
     site.disk("b", full=True)
-    site.pass_time(30)
+    site.advance_time(30)
     assert "e:0002" not in site.starts
     site.disk("b", full=False)
-    site.pass_time(5)
+    site.advance_time(5)
     assert "e:0002" in site.starts
 
 

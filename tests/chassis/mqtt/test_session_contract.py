@@ -14,7 +14,7 @@ from roost.chassis.settings import BrokerSettings
 
 from tests.support.memory_broker import MemoryBroker
 from tests.system.simulation.broker import SimBroker
-from tests.system.simulation.scheduler import Hub
+from tests.system.simulation.scheduler import Scheduler
 from tests.system.simulation.session import SimSession
 
 DEADLINE_S = 60.0
@@ -78,7 +78,7 @@ class SimulatedBroker:
     """Sessions of the simulation."""
 
     def __init__(self) -> None:
-        self._hub = Hub()
+        self._hub = Scheduler()
         self._broker = SimBroker(self._hub, random.Random(1), lambda _who, _what: None)
 
     def connect(self, name: str) -> SessionPort:

@@ -13,8 +13,8 @@ def test_event_that_raises_in_the_core_is_dead_lettered(harness: ServiceHarness)
     """WIRE-030."""
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"raise")
-    harness.say(b"hi")
+    harness.send_word(b"raise")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     ((at, event, error),) = harness.store.dead_letters()
     assert (at, "raise" in event, error) == (1000.0, True, "RuntimeError('planted')")
@@ -24,9 +24,9 @@ def test_refused_and_undecodable_messages_are_counted(harness: ServiceHarness) -
     """Neither a refusal nor a decoder that raises stops the service (WIRE-020, WIRE-022)."""
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"bad")
-    harness.say(b"crash")
-    harness.say(b"hi")
+    harness.send_word(b"bad")
+    harness.send_word(b"crash")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     value = harness.metrics.registry.get_sample_value
     assert value("roost_messages_total", {"outcome": "refused"}) == 1
@@ -46,9 +46,9 @@ def test_failing_effect_is_retried_then_dead_lettered(harness: ServiceHarness) -
 
     harness.start(perform)
     harness.expect(("up", b"1"))
-    harness.say(b"never")
+    harness.send_word(b"never")
     assert harness.next() == ("count/never", b"1")
-    harness.say(b"third")
+    harness.send_word(b"third")
     harness.expect(("count/third", b"1"), ("loud/third", b"THIRD"))
     assert harness.watched.given_up.wait(DEADLINE_S)
     assert tries == {"never": 5, "third": 3}
@@ -75,7 +75,7 @@ def test_effect_is_retried_without_limit_while_the_broker_is_unavailable(
 
     harness.start(perform)
     harness.expect(("up", b"1"))
-    harness.say(b"late")
+    harness.send_word(b"late")
     harness.expect(("count/late", b"1"), ("loud/late", b"LATE"))
     assert tries == 20
     assert harness.store.dead_letters() == []
@@ -96,7 +96,7 @@ def test_publish_rejected_by_the_broker_is_dead_lettered(
             publish(message, done)
 
     monkeypatch.setattr(harness.session, "publish", refuse)
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("loud/hi", b"HI"))
     harness.stop()
     harness.build()

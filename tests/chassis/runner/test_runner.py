@@ -19,21 +19,21 @@ from tests.chassis.word_service import DEADLINE_S, Count, ServiceHarness, Shout,
 def test_message_updates_state_and_effect_results_return_as_events(harness: ServiceHarness) -> None:
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"2"), ("loud/hi", b"HI"))
 
 
 def test_states_survive_a_restart(harness: ServiceHarness) -> None:
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     harness.stop()
     harness.start()
     harness.expect(("up", b"1"), ("count/hi", b"1"))
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"2"), ("loud/hi", b"HI"))
 
 
@@ -66,7 +66,7 @@ def test_a_message_is_acknowledged_only_after_its_commit(
 
     monkeypatch.setattr(harness.store, "put", fail)
     harness.session.start()
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     with pytest.raises(OSError, match="disk full"):
         harness.runner.run()
     assert acknowledged == []
@@ -100,12 +100,12 @@ def test_files_written_during_decoding_are_synced_before_the_commit(
         pass
     happened.clear()
     for word in (b"a", b"b"):
-        harness.say(word)
+        harness.send_word(word)
     harness.runner.step()
     assert happened[:5] == ["settled", "stored", "stored", "acknowledged", "acknowledged"]
     happened.clear()
     broken[0] = True
-    harness.say(b"c")
+    harness.send_word(b"c")
     with pytest.raises(RuntimeError, match="not on disk"):
         harness.runner.step()
     assert happened == []
@@ -127,9 +127,9 @@ def test_timers_fire_once_and_survive_a_restart(harness: ServiceHarness) -> None
     """A timer set before a crash fires after it; a cleared one never does."""
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"timer")
-    harness.say(b"untimer")
-    harness.say(b"hi")
+    harness.send_word(b"timer")
+    harness.send_word(b"untimer")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     harness.stop()
     harness.clock.now += 6
@@ -149,7 +149,7 @@ def test_timer_can_clear_or_postpone_other_due_timers(harness: ServiceHarness) -
     harness.build()
     harness.session.start()
     harness.runner.begin()
-    harness.say(b"alarms")
+    harness.send_word(b"alarms")
     harness.runner.step(0)
     harness.clock.now += 6
     harness.runner.step(0)
@@ -166,12 +166,12 @@ def test_messages_received_while_the_disk_was_full_precede_timers(harness: Servi
     harness.build()
     harness.session.start()
     harness.runner.begin()
-    harness.say(b"timer")
+    harness.send_word(b"timer")
     harness.runner.step()
     with mock.patch.object(harness.runner.intake, "decode", side_effect=OSError(errno.ENOSPC, "")):
-        harness.say(b"hi")
+        harness.send_word(b"hi")
         harness.runner.step()
-    harness.say(b"untimer")
+    harness.send_word(b"untimer")
     harness.clock.now += 6
     for _ in range(3):
         harness.runner.step()
@@ -186,7 +186,7 @@ def test_retained_topics_are_published_again_after_a_reconnect(harness: ServiceH
     """WIRE-008."""
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"hi")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     harness.broker.forget()
     harness.session.drop()
@@ -198,8 +198,8 @@ def test_retained_topics_are_published_again_after_a_reconnect(harness: ServiceH
 def test_volatile_states_are_not_stored(harness: ServiceHarness) -> None:
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"volatile")
-    harness.say(b"hi")
+    harness.send_word(b"volatile")
+    harness.send_word(b"hi")
     harness.expect(("count/hi", b"1"), ("loud/hi", b"HI"))
     assert dict(harness.store.load_states()) == {("count", "hi"): Count(1)}
 
@@ -209,7 +209,7 @@ def test_cold_states_are_read_from_disk_and_not_cached(harness: ServiceHarness) 
     harness.build()
     harness.session.start()
     for word in (b"once a", b"once b", b"once a"):
-        harness.say(word)
+        harness.send_word(word)
     harness.thread = threading.Thread(target=harness.runner.run)
     harness.thread.start()
     harness.expect(*(("count/once", times) for times in (b"1", b"1", b"2")), ("up", b"1"))
@@ -218,7 +218,7 @@ def test_cold_states_are_read_from_disk_and_not_cached(harness: ServiceHarness) 
     assert harness.runner._states._uncommitted == {}
     harness.start()
     harness.expect(("up", b"1"))
-    harness.say(b"once a")
+    harness.send_word(b"once a")
     harness.expect(("count/once", b"3"))
     with pytest.raises(AssertionError, match="'once' is not kept in memory"):
         harness.runner._states.all("once")

@@ -10,7 +10,7 @@ from roost.protocol.round.model import encode_model
 
 from tests.datasets.graphs import bigram, linear
 from tests.datasets.test_images import write_images
-from tests.datasets.test_series import minutes, write
+from tests.datasets.test_series import minute_rows, write
 
 PETS = linear((1, 2, 2), (3,), kind="image", classes=["dog", "fox", "cat"])
 
@@ -18,7 +18,7 @@ PETS = linear((1, 2, 2), (3,), kind="image", classes=["dog", "fox", "cat"])
 @pytest.fixture
 def files(tmp_path):
     write_images(tmp_path / "photos", "cat/1.png", "dog/1.png")
-    write(tmp_path, minutes(range(30)))
+    write(tmp_path, minute_rows(range(30)))
     (tmp_path / "notes.txt").write_text("Dear diary,\nit rained, so I read.\n\nThen I slept.\n")
     (tmp_path / "tabs.txt").write_text("u\tv\n1.5\t0\n2.5\t1\n")
     (tmp_path / "reviews.csv").write_text("review,mood\ngood film,p\nbad film,n\n")

@@ -16,7 +16,7 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 from roost.site.fleet import draining
 
-from tests.support.cli import SLEEPER, Roost, RunningRoost, kill_outright, start, wasm
+from tests.support.cli import SLEEPER, Roost, RunningRoost, kill_and_wait, start, wasm
 
 pytestmark = pytest.mark.system
 
@@ -49,7 +49,7 @@ def test_drained_proplet_finishes_tasks_and_accepts_none_until_undone(
         assert waiting.stderr is not None
         assert "1 task still running" in waiting.stderr.readline()
         for killed in ("proplet-2", "manager"):
-            kill_outright(running.ready["pids"][killed])
+            kill_and_wait(running.ready["pids"][killed])
         patient = ("--timeout", DEADLINE_S)  # the manager is only starting
         assert roost("task", "launch", image, "--id", "drain-new", *patient, *on_it).code == 0
         (state,) = roost("task", "show", "drain-new", "--json", *running.at).json

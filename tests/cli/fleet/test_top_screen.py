@@ -20,8 +20,8 @@ from roost.wire.topic import Topic
 START = datetime(2026, 1, 6, 2, tzinfo=UTC).timestamp()
 
 
-def tell(site: ReadModel, topic: Topic, message: Message | None, **ids: str) -> None:
-    """Let the broker tell something, at second 10."""
+def deliver(site: ReadModel, topic: Topic, message: Message | None, **ids: str) -> None:
+    """Deliver a message from the broker at second 10."""
     payload = b"" if message is None else message.encode()
     site.apply(ReceivedMessage(topic.format(**ids), payload), START + 10)
 
@@ -30,14 +30,14 @@ def device(site: ReadModel, name: str, *, online: bool = True, **telemetry: Any)
     """Let a device appear."""
     status = PresenceStatus.ONLINE if online else PresenceStatus.OFFLINE
     card = Presence(proplet_id=name, status=status, boot_id="b", labels={"room": f"{name}'s"})
-    tell(site, PRESENCE, card, proplet_id=name)
-    tell(site, TELEMETRY, Telemetry(load=0.5, **telemetry), proplet_id=name)
+    deliver(site, PRESENCE, card, proplet_id=name)
+    deliver(site, TELEMETRY, Telemetry(load=0.5, **telemetry), proplet_id=name)
 
 
 def task(site: ReadModel, name: str, state: TaskStatus, **more: Any) -> None:
     """Let the manager tell how a task stands."""
     told = TaskState(task_id=name, state=state, since="2026-01-06T02:00:03+00:00", **more)
-    tell(site, STATE, told, task_id=name)
+    deliver(site, STATE, told, task_id=name)
 
 
 def test_running_tasks_and_faulty_devices_are_listed_first() -> None:
@@ -56,7 +56,7 @@ def test_running_tasks_and_faulty_devices_are_listed_first() -> None:
         round_id="r", state=RoundStatus.OPEN, model_uri="m", k_of_n=2, participants=3,
         updates=1, time_left_s=60.0,
     )  # fmt: skip
-    tell(site, ROUND_STATE, round_, round_id="r")
+    deliver(site, ROUND_STATE, round_, round_id="r")
     assert [" ".join(line.split()) for line in render_screen(site, 99, START + 15)] == [
         "2 of 3 devices online, 1 tasks running, 1 queued, 1 rounds",
         "",
@@ -72,7 +72,7 @@ def test_running_tasks_and_faulty_devices_are_listed_first() -> None:
         "calm online 0 0.5 - - room=calm's",
         "gone offline 0 - - - room=gone's",
     ]
-    tell(site, PRESENCE, None, proplet_id="gone")
+    deliver(site, PRESENCE, None, proplet_id="gone")
     assert "2 of 2 devices" in next(render_screen(site, 99, START + 15))
 
 
@@ -96,7 +96,7 @@ def test_task_on_an_offline_device_is_not_counted_as_running() -> None:
 def test_device_stays_listed_after_its_telemetry_is_cleared() -> None:
     site = ReadModel()
     device(site, "calm")
-    tell(site, TELEMETRY, None, proplet_id="calm")
+    deliver(site, TELEMETRY, None, proplet_id="calm")
     assert next(render_screen(site, 99, START + 10)).startswith("1 of 1 devices")
 
 

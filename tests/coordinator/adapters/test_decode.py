@@ -33,7 +33,7 @@ from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.protocol.task.workloads import BindingState, RefusedLaunch, WorkloadsState
 from roost.wire.refusal import RejectedError
 
-from tests.coordinator.adapter_harness import AdapterHarness, said
+from tests.coordinator.adapter_harness import AdapterHarness, decode_payload
 from tests.coordinator.system_harness import safetensors_model, start, update
 
 BASE = "fl/models/global_model_v0"
@@ -74,14 +74,14 @@ def test_round_start_that_the_manager_rejects_is_invalid(
 ) -> None:
     """Otherwise the round would wait for tasks that are never launched (BIND-010)."""
     payload = start("r", ("a",), 1)
-    event = said(harness, "fl/rounds/start", payload[:-1] + b"," + more + b"}")
+    event = decode_payload(harness, "fl/rounds/start", payload[:-1] + b"," + more + b"}")
     assert isinstance(event, RoundRequestInvalid)
     assert why in event.detail
 
 
 def test_round_start_is_decoded_with_its_payload_and_digest(harness: AdapterHarness) -> None:
     payload = start("r", ("a",), 1)
-    event = said(harness, "fl/rounds/start", payload)
+    event = decode_payload(harness, "fl/rounds/start", payload)
     assert isinstance(event, RoundRequested)
     assert event.payload.encode() == payload
     assert event.sha256 == hashlib.sha256(payload).hexdigest()
@@ -107,7 +107,7 @@ def test_malformed_round_start_keeps_a_recoverable_round_id(
     harness: AdapterHarness, payload: bytes, round_id: str | None
 ) -> None:
     """The sender needs the id to find the rejection reason (ROUND-004)."""
-    event = said(harness, "fl/rounds/start", payload)
+    event = decode_payload(harness, "fl/rounds/start", payload)
     if round_id is None:
         assert isinstance(event, RequestRejected)
         assert event.refusal.name == "malformed"
@@ -128,58 +128,62 @@ def test_malformed_round_start_keeps_a_recoverable_round_id(
 )
 def test_retained_requests_are_rejected(harness: AdapterHarness, topic: str) -> None:
     """A retained request would run again after every reconnect."""
-    event = said(harness, topic, b"{}", retain=True)
+    event = decode_payload(harness, topic, b"{}", retain=True)
     assert isinstance(event, RequestRejected)
     assert event.refusal.name == "retained_order"
 
 
 def test_model_and_experiment_requests_are_decoded_or_rejected(harness: AdapterHarness) -> None:
-    event = said(harness, "fl/models/rollback", b'{"version":3}')
+    event = decode_payload(harness, "fl/models/rollback", b'{"version":3}')
     assert isinstance(event, RollbackRequested)
     assert (event.request.name, event.request.version) == ("global_model", 3)
-    assert isinstance(said(harness, "fl/models/rollback", b"{}"), RequestRejected)
-    event = said(harness, "fl/models/adopt", b'{"version":7}')
+    assert isinstance(decode_payload(harness, "fl/models/rollback", b"{}"), RequestRejected)
+    event = decode_payload(harness, "fl/models/adopt", b'{"version":7}')
     assert event == ModelAdoptionRequested(5.0, Adopt(name="global_model", version=7))
-    assert isinstance(said(harness, "fl/models/adopt", b"{}"), RequestRejected)
+    assert isinstance(decode_payload(harness, "fl/models/adopt", b"{}"), RequestRejected)
     fields = json.loads(start("r", ("a",), 1))
     del fields["round_id"]
     payload = json.dumps({**fields, "experiment_id": "e", "rounds": 2}).encode()
-    event = said(harness, "fl/experiments/start", payload)
+    event = decode_payload(harness, "fl/experiments/start", payload)
     assert isinstance(event, ExperimentRequested)
     assert event.payload.encode() == payload
-    event = said(harness, "fl/experiments/e/stop")
+    event = decode_payload(harness, "fl/experiments/e/stop")
     assert isinstance(event, ExperimentStopRequested)
     assert (event.experiment_id, event.reason) == ("e", "stopped")
-    assert said(harness, "fl/experiments/a b/stop") is None
+    assert decode_payload(harness, "fl/experiments/a b/stop") is None
 
 
 def test_model_index_presence_and_round_task_states_are_decoded(harness: AdapterHarness) -> None:
-    assert isinstance(said(harness, "fl/models/index", b"{}", retain=True), ModelIndexReceived)
-    assert said(harness, "fl/models/index") is None
+    assert isinstance(
+        decode_payload(harness, "fl/models/index", b"{}", retain=True), ModelIndexReceived
+    )
+    assert decode_payload(harness, "fl/models/index") is None
     with pytest.raises(RejectedError):
-        said(harness, "fl/models/index", b"[")
-    assert said(harness, "proplets/p-1/presence", b"{}") == PropletPresenceReceived(5.0, "p-1")
-    assert said(harness, "proplets/p-1/presence") == PropletPresenceCleared(5.0, "p-1")
+        decode_payload(harness, "fl/models/index", b"[")
+    assert decode_payload(harness, "proplets/p-1/presence", b"{}") == PropletPresenceReceived(
+        5.0, "p-1"
+    )
+    assert decode_payload(harness, "proplets/p-1/presence") == PropletPresenceCleared(5.0, "p-1")
     for status, offline in (("online", False), ("asleep", False), ("offline", True)):
         card = json.dumps({"proplet_id": "p-1", "status": status, "boot_id": "b"}).encode()
         capabilities = PropletCapabilities(asleep=status == "asleep", needs_retained_chunks=True)
         seen = PropletPresenceReceived(5.0, "p-1", offline, capabilities)
-        assert said(harness, "proplets/p-1/presence", card, retain=True) == seen
+        assert decode_payload(harness, "proplets/p-1/presence", card, retain=True) == seen
     state = {
         "task_id": "e:0001:p-1",
         "state": "failed",
         "reason": "trap",
         "launch": {"topic": "fl/rounds/start", "sha256": "ab" * 32, "key": "e:0001"},
     }
-    event = said(harness, "tasks/e:0001:p-1/state", json.dumps(state).encode())
+    event = decode_payload(harness, "tasks/e:0001:p-1/state", json.dumps(state).encode())
     assert isinstance(event, TaskStateChanged)
     assert (event.round_id, event.participant) == ("e:0001", "p-1")
     assert (event.task.status, event.task.reason) == ("failed", "trap")
     state["launch"] = {"topic": "other", "sha256": "ab" * 32, "key": "e:0001"}
     state["reason"] = "fl/rounds/start"
-    assert said(harness, "tasks/e:0001:p-1/state", json.dumps(state).encode()) is None
-    assert said(harness, "tasks/t/state", b'{"task_id":"t","state":"failed"}') is None
-    assert said(harness, "tasks/t/state") is None
+    assert decode_payload(harness, "tasks/e:0001:p-1/state", json.dumps(state).encode()) is None
+    assert decode_payload(harness, "tasks/t/state", b'{"task_id":"t","state":"failed"}') is None
+    assert decode_payload(harness, "tasks/t/state") is None
 
 
 @pytest.mark.parametrize("binary", [False, True])
@@ -188,7 +192,7 @@ def test_update_is_spooled_before_its_event_is_emitted(
 ) -> None:
     """The sender and round id come from the source topic (ROUND-010, ROUND-014)."""
     payload = update("s", {"w": np.ones(3, "<f4")}, 5, binary=binary, metrics={"loss": 2.0})
-    event = said(harness, "fml/updates", payload, properties=SOURCE)
+    event = decode_payload(harness, "fml/updates", payload, properties=SOURCE)
     assert isinstance(event, UpdateArrived)
     arrival = event.arrival
     assert (event.round_id, arrival.sender, arrival.round_id) == ("r", "a", "s")
@@ -196,7 +200,7 @@ def test_update_is_spooled_before_its_event_is_emitted(
     assert arrival.tensors == (("w", (3,)),)
     layout = read_layout(harness.spool.path(arrival.spool).read_bytes())
     assert [each.name for each in layout.entries] == ["w"]
-    again = said(harness, "fml/updates", payload, properties=SOURCE)
+    again = decode_payload(harness, "fml/updates", payload, properties=SOURCE)
     assert again.arrival.spool != arrival.spool, "every arrival has a file of its own"
     harness.perform(DropSpools((again.arrival.spool,)))
     assert harness.spooled() == [harness.spool.path(arrival.spool)]
@@ -210,7 +214,7 @@ def test_update_without_a_valid_source_topic_is_rejected(
 ) -> None:
     """Only the manager publishes to this topic (ROUND-010)."""
     properties = () if source is None else (("source-topic", source),)
-    event = said(harness, "fml/updates", b"x", properties=properties)
+    event = decode_payload(harness, "fml/updates", b"x", properties=properties)
     assert isinstance(event, RequestRejected)
     assert event.refusal.name == "bad_source"
 
@@ -227,7 +231,7 @@ def test_update_without_a_valid_source_topic_is_rejected(
 def test_unreadable_update_is_rejected_and_not_spooled(
     harness: AdapterHarness, payload: bytes, reason: str
 ) -> None:
-    event = said(harness, "fml/updates", payload, properties=SOURCE)
+    event = decode_payload(harness, "fml/updates", payload, properties=SOURCE)
     assert isinstance(event, UpdateUnreadable)
     assert (event.round_id, event.sender, event.refusal.name) == ("r", "a", reason)
     assert not harness.spooled()
@@ -245,7 +249,7 @@ def test_messagepack_of_another_encoder_is_read(harness: AdapterHarness) -> None
             "extra": [1, 2, {"x": b"y"}],
         }
     )
-    event = said(harness, "fml/updates", payload, properties=SOURCE)
+    event = decode_payload(harness, "fml/updates", payload, properties=SOURCE)
     assert isinstance(event, UpdateArrived)
     assert event.arrival.num_samples == 3
 
@@ -287,7 +291,7 @@ def test_failed_task_detail_is_the_last_stderr_line_or_the_proplet_message(
         stderr_tail=stderr,
         launch=Launch(topic="fl/rounds/start", sha256="0" * 64, key="r"),
     )
-    changed = said(harness, "tasks/r:a/state", state.encode())
+    changed = decode_payload(harness, "tasks/r:a/state", state.encode())
     assert isinstance(changed, TaskStateChanged)
     assert changed.task.detail == detail
 
@@ -307,7 +311,7 @@ def test_a_signal_is_recognized_by_the_exit_code(
         stderr_tail="at work",
         launch=Launch(topic="fl/rounds/start", sha256="0" * 64, key="r"),
     )
-    changed = said(harness, "tasks/r:a/state", state.encode())
+    changed = decode_payload(harness, "tasks/r:a/state", state.encode())
     assert isinstance(changed, TaskStateChanged)
     assert changed.task.detail == detail
 
@@ -320,7 +324,7 @@ def test_queued_task_detail_gives_the_reason_for_waiting(harness: AdapterHarness
         message="proplet 'a' is being drained",
         launch=Launch(topic="fl/rounds/start", sha256="0" * 64, key="r"),
     )
-    changed = said(harness, "tasks/r:a/state", state.encode())
+    changed = decode_payload(harness, "tasks/r:a/state", state.encode())
     assert isinstance(changed, TaskStateChanged)
     assert changed.task.detail == "proplet 'a' is being drained"
 
@@ -334,10 +338,14 @@ def test_workloads_state_yields_rejected_round_starts_and_binding_status(
         for topic, digit in (("fl/rounds/start", "a"), ("jobs/start", "b"))
     ]
     state = WorkloadsState(refused_launches=tuple(listed))
-    events = [said(harness, "workloads/state", payload) for payload in (state.encode(), b"")]
+    events = [
+        decode_payload(harness, "workloads/state", payload) for payload in (state.encode(), b"")
+    ]
     assert [each.reasons for each in events] == [{"a" * 64: "why a"}, {}]
     binding = BindingState(file="a.toml", sha256="a" * 64, launches=("fl/rounds/start",))
-    events.append(said(harness, "workloads/state", WorkloadsState(bindings=(binding,)).encode()))
+    events.append(
+        decode_payload(harness, "workloads/state", WorkloadsState(bindings=(binding,)).encode())
+    )
     assert [event.unbound for event in events] == [True, False, False]
 
 
@@ -347,7 +355,7 @@ def test_telemetry_emits_an_event_only_when_the_power_state_changes(
     """Every device sends telemetry every 10 s (EXP-010)."""
 
     def told(payload: bytes) -> object:
-        return said(harness, "proplets/p/telemetry", payload)
+        return decode_payload(harness, "proplets/p/telemetry", payload)
 
     assert told(b'{"load":0.5}') is None
     assert told(b'{"battery":55}') is None
@@ -366,12 +374,12 @@ def test_busy_is_relative_to_cpu_count_and_hot_follows_thermal_state(
     """EXP-010."""
 
     def told(payload: bytes) -> object:
-        return said(harness, "proplets/p/telemetry", payload)
+        return decode_payload(harness, "proplets/p/telemetry", payload)
 
     assert told(b'{"load":3.5}') is None
     resources = {"cpus": 2, "memory_mb": 1, "arch": "x"}
     card = {"proplet_id": "p", "status": "online", "boot_id": "b", "resources": resources}
-    said(harness, "proplets/p/presence", json.dumps(card).encode())
+    decode_payload(harness, "proplets/p/presence", json.dumps(card).encode())
     assert told(b'{"load":2.0}') == TelemetryReceived(5.0, "p", PowerState(busy=True))
     assert told(b'{"load":1.9,"thermal":"fair"}') == TelemetryReceived(5.0, "p", PowerState())
     assert told(b'{"load":1,"thermal":"serious"}') == TelemetryReceived(
@@ -384,7 +392,7 @@ def test_telemetry_reports_transfers_and_coarse_disk_space(harness: AdapterHarne
     """Small changes in free space cause no event; an upload hides a download (ROUND-124)."""
 
     def decode(**fields: object) -> Any:
-        return said(harness, "proplets/p-1/telemetry", json.dumps(fields).encode())
+        return decode_payload(harness, "proplets/p-1/telemetry", json.dumps(fields).encode())
 
     assert decode(disk_free_mb=10_000).disk_free_mb == 10_240
     assert decode(disk_free_mb=10_100) is None

@@ -18,7 +18,7 @@ def test_a_later_rejection_is_recorded_on_the_entry_of_the_request() -> None:
     world.connect()
     event = ModelAdoptionRequested(world.now, Adopt(name="global_model", version=7))
     received = ReceivedMessage(MODEL_ADOPT.format(), event.request.encode())
-    deferral = Decision(effects=tuple(world.happen(event)))
+    deferral = Decision(effects=tuple(world.handle(event)))
     (timer,) = (effect for effect in deferral.effects if isinstance(effect, SetTimer))
     (entry,) = audit(event, received, deferral, world.states)
     assert isinstance(entry, AuditEntry)
@@ -26,7 +26,7 @@ def test_a_later_rejection_is_recorded_on_the_entry_of_the_request() -> None:
 
     fired = TimerFired(at=world.now, key=timer.key)
     assert audit(fired, None, deferral, world.states) == []
-    rejection = Decision(effects=tuple(world.pass_time(10)))
+    rejection = Decision(effects=tuple(world.advance_time(10)))
     (outcome,) = audit(fired, None, rejection, world.states)
     assert isinstance(outcome, AuditOutcome)
     assert (outcome.key, outcome.outcome) == (timer.key, REJECTED)

@@ -47,7 +47,7 @@ from roost.protocol.round.model import (
 )
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 
-from tests.coordinator.adapter_harness import AdapterHarness, said
+from tests.coordinator.adapter_harness import AdapterHarness, decode_payload
 from tests.coordinator.system_harness import safetensors_model, update
 
 BASE = "fl/models/global_model_v0"
@@ -111,7 +111,7 @@ def test_blobs_lost_by_the_broker_are_detected_in_a_single_pass(harness: Adapter
 def test_large_update_is_fetched_and_spooled(harness: AdapterHarness, binary: bool) -> None:
     payload = update("r", {"w": np.ones(100_000)}, 5, binary=binary)
     manifest = harness.blob(payload, "a")
-    event = said(
+    event = decode_payload(
         harness,
         "fml/updates",
         manifest.encode(),
@@ -122,7 +122,7 @@ def test_large_update_is_fetched_and_spooled(harness: AdapterHarness, binary: bo
     (event, _) = harness.perform(FetchUpdate("r", "a", manifest))
     assert isinstance(event, UpdateArrived)
     assert harness.spooled() == [harness.spool.path(event.arrival.spool)]
-    damaged = said(
+    damaged = decode_payload(
         harness, "fml/updates", b"{}", properties=SOURCE, content_type=MANIFEST_CONTENT_TYPE
     )
     assert isinstance(damaged, UpdateUnreadable)
@@ -154,7 +154,7 @@ def test_fetched_model_is_served_from_the_cache(
     assert event.tensors == (("b", ()), ("w", (2,)))
     harness.broker.forget()
     assert harness.perform(effect) == [event]
-    arrival = said(
+    arrival = decode_payload(
         harness, "fml/updates", update("r", {"w": [0, 0], "b": 0}, 1), properties=SOURCE
     ).arrival
     assert arrival.shapes == event.shapes
@@ -174,7 +174,7 @@ def test_model_not_matching_the_index_is_unavailable_and_not_cached(
     harness.retain(BASE, b"", "model-server")
     (event,) = harness.perform(effect)
     assert "the topic is empty" in event.detail
-    assert harness.kept_models() == []
+    assert harness.cached_models() == []
 
 
 @pytest.mark.parametrize("form", MODELS)
@@ -186,7 +186,7 @@ def test_aggregate_has_the_format_of_the_base_model(harness: AdapterHarness, for
     for sender, samples in (("a", 1), ("b", 3)):
         payload = update("r", {"w": [float(samples), 0.0], "b": 1.0}, samples)
         source = (("source-topic", f"fl/rounds/r/updates/{sender}"),)
-        arrival = said(harness, "fml/updates", payload, properties=source).arrival
+        arrival = decode_payload(harness, "fml/updates", payload, properties=source).arrival
         summands.append(SpooledUpdate(arrival.spool, samples))
     effect = Average("r", BASE, model_digest(content), tuple(summands))
     (event,) = harness.perform(effect)
@@ -211,12 +211,12 @@ def test_overflowing_aggregate_fails_as_not_finite_and_leaves_no_file(
     content = encode_model(base)
     harness.retain(BASE, content)
     payload = update("r", {"w": [65_536.0]}, 2)
-    arrival = said(harness, "fml/updates", payload, properties=SOURCE).arrival
+    arrival = decode_payload(harness, "fml/updates", payload, properties=SOURCE).arrival
     summand = SpooledUpdate(arrival.spool, 2)
     (event,) = harness.perform(Average("r", BASE, model_digest(content), (summand,)))
     assert isinstance(event, AggregationFailed)
     assert event.refusal.name == "not_finite"
-    assert harness.kept_models() == [model_digest(content)]
+    assert harness.cached_models() == [model_digest(content)]
 
 
 @pytest.mark.parametrize("sign", [1, -1])
@@ -232,7 +232,9 @@ def test_values_that_overflow_f16_are_flagged(harness: AdapterHarness, sign: int
         with np.errstate(over="ignore"):
             finite = np.isfinite(np.asarray(listed, "<f8").astype("<f2")).all()
         assert finite == (name not in {"over", "half"})
-    arrival = said(harness, "fml/updates", update("r", numbers, 1), properties=SOURCE).arrival
+    arrival = decode_payload(
+        harness, "fml/updates", update("r", numbers, 1), properties=SOURCE
+    ).arrival
     assert arrival.beyond_f16 == ("half", "over")
     base = {"over": np.zeros(2, "<f2"), "most": np.zeros(2, "<f4")}
     content = safetensors_model(base, version="0")
@@ -240,7 +242,7 @@ def test_values_that_overflow_f16_are_flagged(harness: AdapterHarness, sign: int
     (event,) = harness.perform(FetchModel("r", BASE, model_digest(content)))
     assert event.f16 == ("over",)
     wide = {"over": np.asarray([1e6, 0], "<f4"), "fits": np.asarray([65_504.0], "<f2")}
-    arrival = said(
+    arrival = decode_payload(
         harness, "fml/updates", update("r", wide, 1, binary=True), properties=SOURCE
     ).arrival
     assert arrival.beyond_f16 == ("over",)
@@ -274,23 +276,23 @@ def test_cleanup_deletes_only_old_unreferenced_updates_and_models(harness: Adapt
     harness.perform(Tidy((), (), 1e12))
     for round_id in ("old", "kept"):
         source = (("source-topic", f"fl/rounds/{round_id}/updates/a"),)
-        said(harness, "fml/updates", update(round_id, {"w": [1]}, 1), properties=source)
+        decode_payload(harness, "fml/updates", update(round_id, {"w": [1]}, 1), properties=source)
     for name in ("aa", "bb"):
         harness.models.path(name).write_bytes(b"x")
     harness.perform(Tidy((), (), 1.0))
     assert len(harness.spooled()) == 2, "all of it is newer than that"
     harness.perform(Tidy(("kept",), ("aa",), 1e12))
     assert [path.parent.name for path in harness.spooled()] == ["kept"]
-    assert harness.kept_models() == ["aa"]
+    assert harness.cached_models() == ["aa"]
     harness.perform(Tidy((), None, 1e12))
-    assert harness.kept_models() == ["aa"]
+    assert harness.cached_models() == ["aa"]
 
 
 def test_cleanup_deletes_orphaned_spool_files_of_a_killed_process(harness: AdapterHarness) -> None:
     """Redelivery after a crash leaves a second copy of the update on disk."""
     for round_id in ("r", "r", "gone"):
         source = (("source-topic", f"fl/rounds/{round_id}/updates/a"),)
-        said(harness, "fml/updates", update(round_id, {"w": [1]}, 1), properties=source)
+        decode_payload(harness, "fml/updates", update(round_id, {"w": [1]}, 1), properties=source)
     first, second = (path for path in harness.spooled() if path.parent.name == "r")
     half = first.with_name(".a.part")
     half.write_bytes(b"half of it")
@@ -332,13 +334,13 @@ def test_aggregate_exceeding_the_json_size_limit_fails_the_round(
     base = b'{"w":[' + b",".join([b"0"] * 20_000) + b'],"b":0}'
     harness.retain(BASE, base)
     payload = update("r", {"w": np.full(20_000, 1 / 3), "b": np.asarray(0.5)}, 2, binary=True)
-    arrival = said(harness, "fml/updates", payload, properties=SOURCE).arrival
+    arrival = decode_payload(harness, "fml/updates", payload, properties=SOURCE).arrival
     summand = SpooledUpdate(arrival.spool, 2)
     (event,) = harness.perform(Average("r", BASE, model_digest(base), (summand,)))
     assert isinstance(event, AggregationFailed)
     assert event.refusal.name == "bad_model"
     assert "use safetensors" in event.detail
-    assert harness.kept_models() == [model_digest(base)]
+    assert harness.cached_models() == [model_digest(base)]
 
 
 def test_strategy_overflow_fails_the_round_and_names_the_largest_update(
@@ -348,7 +350,9 @@ def test_strategy_overflow_fails_the_round_and_names_the_largest_update(
     base = encode_safetensors({"w": np.full(2, 30_000, "<f2")}, {})
     harness.retain(BASE, base)
     payloads = (update("r", {"w": np.full(2, each, "<f2")}, 1, binary=True) for each in (1, 6e4))
-    arrivals = [said(harness, "fml/updates", each, properties=SOURCE).arrival for each in payloads]
+    arrivals = [
+        decode_payload(harness, "fml/updates", each, properties=SOURCE).arrival for each in payloads
+    ]
     summands = tuple(SpooledUpdate(each.spool, n) for each, n in zip(arrivals, (1, 9), strict=True))
     by = StrategyConfig("fedavgm", {"lr": 2.0})
     (event,) = harness.perform(Average("r", BASE, model_digest(base), summands, by))
@@ -358,7 +362,7 @@ def test_strategy_overflow_fails_the_round_and_names_the_largest_update(
         "whose maximum is 65504; the update from a has the largest value, 6e+04. "
         "Lower the learning rate or check the data."
     )
-    assert harness.kept_models() == [model_digest(base)]
+    assert harness.cached_models() == [model_digest(base)]
 
 
 def test_unexpected_aggregation_error_is_reported_as_a_failure(
@@ -383,7 +387,7 @@ def test_strategy_receives_metrics_and_reports_whether_state_was_resumed(
     content = MODELS["safetensors"]
     harness.retain(BASE, content)
     payload = update("r", {"w": [3.0, 0.0], "b": 1.0}, 5, metrics={"loss": 0.5})
-    arrival = said(harness, "fml/updates", payload, properties=SOURCE).arrival
+    arrival = decode_payload(harness, "fml/updates", payload, properties=SOURCE).arrival
     summands = (SpooledUpdate(arrival.spool, 5, arrival.metrics),)
     effect = Average("r", BASE, model_digest(content), summands, StrategyConfig("fedavgm"))
     (first,) = harness.perform(effect)
@@ -405,7 +409,9 @@ def test_stale_update_delta_is_applied_to_the_current_base(harness: AdapterHarne
     later = "fl/models/global_model_v3"
     harness.retain(BASE, old)
     harness.retain(later, now)
-    arrival = said(harness, "fml/updates", update("r", {"w": [3.0]}, 5), properties=SOURCE).arrival
+    arrival = decode_payload(
+        harness, "fml/updates", update("r", {"w": [3.0]}, 5), properties=SOURCE
+    ).arrival
     late = SpooledUpdate(arrival.spool, 5, late=StaleUpdateOrigin(3, BASE, model_digest(old)))
     (event,) = harness.perform(Average("r-4", later, model_digest(now), (late,)))
     assert parse_model(harness.models.path(event.digest).read_bytes()).tensors["w"].tolist() == [
@@ -421,7 +427,7 @@ def test_aggregation_reuses_the_page_cache_and_writes_back_early(
     harness.retain(BASE, content)
     payload = update("r", {"w": [1.0, 0.0], "b": 1.0}, 1)
     source = (("source-topic", "fl/rounds/r/updates/a"),)
-    spool = said(harness, "fml/updates", payload, properties=source).arrival.spool
+    spool = decode_payload(harness, "fml/updates", payload, properties=source).arrival.spool
     harness.spool.cold_files = Mock()
     monkeypatch.setattr(writeback, "STEP_BYTES", 1)
     monkeypatch.setattr(writeback, "_submit_hint", hint)
@@ -436,7 +442,7 @@ def test_aggregation_reuses_the_page_cache_and_writes_back_early(
 
 def test_models_with_the_same_initial_tensors_keep_their_metadata(harness: AdapterHarness) -> None:
     payload = update("r", {"w": [3.0]}, 1)
-    spool = said(harness, "fml/updates", payload, properties=SOURCE).arrival.spool
+    spool = decode_payload(harness, "fml/updates", payload, properties=SOURCE).arrival.spool
     for name in ("first", "second"):
         content = safetensors_model({"w": np.ones(1, "<f4")}, schema=name)
         topic, sha256 = f"fl/models/{name}_v0", hashlib.sha256(content).hexdigest()

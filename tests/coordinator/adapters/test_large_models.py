@@ -192,7 +192,7 @@ def test_a_torn_label_is_rewritten_after_a_crash(harness: AdapterHarness, is_lin
         model_digest
     )
     models.clean_up([], 1e12)
-    assert not harness.kept_models()
+    assert not harness.cached_models()
 
 
 def test_downloads_of_a_closed_round_are_cancelled(harness: AdapterHarness) -> None:

@@ -13,7 +13,11 @@ from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.model_label import with_label
 from roost.train.weights.ancestry import Ancestry
 
-from tests.coordinator.core.test_experiments import begin, deliver, lively
+from tests.coordinator.core.test_experiments import (
+    connected_world,
+    deliver_starts,
+    start_experiment,
+)
 from tests.coordinator.world import World
 
 
@@ -26,25 +30,25 @@ def published(effects: list[Any]) -> Ancestry:
 def train(world: World, round_id: str, version: int, fastest: str = "a") -> Ancestry:
     """Complete a round in which only one of two updates counts."""
     uri = f"fl/models/global_model_v{version}"
-    world.order(round_id, "ab", 1, model_uri=uri)
+    world.start_round(round_id, "ab", 1, model_uri=uri)
     return published(
-        world.happen_update(replace(world.arrival(fastest, round_id), base_model_uri=uri))
+        world.deliver_update(replace(world.make_update(fastest, round_id), base_model_uri=uri))
     )
 
 
 def test_rounds_are_counted_from_version_0_through_restarts_and_rollbacks() -> None:
     """Version numbers only grow."""
-    world = lively()
+    world = connected_world()
     rounds = [("e:0001", 0), ("e:0002", 1), ("f:0001", 0), ("f:0002", 3), ("g", 2)]
     assert [train(world, *round_).rounds for round_ in rounds] == [1, 2, 1, 2, 3]
-    assert published(world.happen(RollbackRequested(world.now, Rollback(version=3)))).rounds == 1
+    assert published(world.handle(RollbackRequested(world.now, Rollback(version=3)))).rounds == 1
     last = train(world, "h", 6)
     assert (last.rounds, last.root, last.runs) == (2, "f:0001", (("f:0001", 1), ("h", 1)))
 
 
 def test_a_straggler_is_listed_until_one_of_its_updates_counts() -> None:
     """It may be sampled again many rounds later."""
-    world, stamp = lively(), Ancestry().stamp("e:0001")
+    world, stamp = connected_world(), Ancestry().stamp("e:0001")
     train(world, "e:0001", 0)
     second = train(world, "e:0002", 1)
     assert [second.includes(stamp, device) for device in "ab"] == [True, False]
@@ -52,7 +56,7 @@ def test_a_straggler_is_listed_until_one_of_its_updates_counts() -> None:
 
 
 def test_records_are_deleted_with_their_versions() -> None:
-    world = lively()
+    world = connected_world()
     train(world, "e:0001", 0)
     world.versions[1] = world.versions[1].model_copy(update={"topic": "fl/models/other_v1"})
     train(world, "f:0001", 0)
@@ -75,9 +79,9 @@ def test_fresh_experiments_with_one_seed_sample_the_same_devices(options: dict[s
     """EXP-007."""
 
     def sample(experiment_id: str, **hyperparams: int) -> tuple[str, ...]:
-        world, devices = lively(), tuple("abcdefghijkl")
-        world.see(*devices)
-        effects = begin(
+        world, devices = connected_world(), tuple("abcdefghijkl")
+        world.announce(*devices)
+        effects = start_experiment(
             world,
             experiment_id=experiment_id,
             participants=devices,
@@ -85,7 +89,7 @@ def test_fresh_experiments_with_one_seed_sample_the_same_devices(options: dict[s
             hyperparams=hyperparams,
             **options,
         )
-        return deliver(world, effects)[0].participants
+        return deliver_starts(world, effects)[0].participants
 
     assert sample("e", seed=1) == sample("f", seed=1) != sample("e", seed=2)
     assert sample("e") != sample("f")

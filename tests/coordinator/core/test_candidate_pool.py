@@ -21,8 +21,8 @@ def test_a_round_checks_only_its_candidates(
 ) -> None:
     check = Mock(return_value=None)
     monkeypatch.setattr(candidate_pool, "find_unready_reason", check)
-    fleet = Fleet().wake(*NAMES)
-    fleet.begin(participants_per_round=4, k_of_n=4, choose=choose)
+    fleet = Fleet().connect_and_sync(*NAMES)
+    fleet.start_experiment(participants_per_round=4, k_of_n=4, choose=choose)
     assert check.call_count == checks
     fleet.train("e:0001")
     first, second = (start.participants for start in fleet.starts.values())
@@ -31,17 +31,17 @@ def test_a_round_checks_only_its_candidates(
 
 
 def test_the_few_ready_devices_are_found() -> None:
-    fleet = Fleet().wake(*NAMES)
-    fleet.leave(*NAMES[3:])
-    fleet.begin(participants_per_round=4, k_of_n=4)
-    assert fleet.asked("e:0001") == "d0d1d2"
+    fleet = Fleet().connect_and_sync(*NAMES)
+    fleet.take_offline(*NAMES[3:])
+    fleet.start_experiment(participants_per_round=4, k_of_n=4)
+    assert fleet.invited_names("e:0001") == "d0d1d2"
 
 
 def test_the_sample_does_not_depend_on_the_order_of_arrival() -> None:
-    fleets = [Fleet().wake(*NAMES), Fleet().wake(*reversed(NAMES))]
+    fleets = [Fleet().connect_and_sync(*NAMES), Fleet().connect_and_sync(*reversed(NAMES))]
     for fleet in fleets:
-        fleet.begin(participants_per_round=4, k_of_n=4)
-    assert fleets[0].asked("e:0001") == fleets[1].asked("e:0001")
+        fleet.start_experiment(participants_per_round=4, k_of_n=4)
+    assert fleets[0].invited_names("e:0001") == fleets[1].invited_names("e:0001")
 
 
 def test_the_history_is_bounded() -> None:

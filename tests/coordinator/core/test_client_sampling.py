@@ -13,7 +13,7 @@ from roost.protocol.round.messages import RoundStart
 
 from tests.coordinator.world import World
 
-from .test_evaluation_rounds import experiment, lively, play
+from .test_evaluation_rounds import connected_world, run_rounds, start_experiment
 
 LOW, CHARGING = PowerState(low=True), PowerState(charging=True)
 
@@ -60,27 +60,27 @@ def invited(played: list[str]) -> list[str]:
 
 def test_fair_sampling_invites_every_device_before_repeating() -> None:
     """EXP-010."""
-    world = lively()
+    world = connected_world()
     more = {"participants": ("a", "b", "c"), "participants_per_round": 1, "choose": "fair"}
-    turns = invited(play(world, experiment(world, rounds=6, **more), {}))
+    turns = invited(run_rounds(world, start_experiment(world, rounds=6, **more), {}))
     assert sorted(turns[:3]) == sorted(turns[3:]) == ["a", "b", "c"]
 
 
 def power(world: World, who: str, what: PowerState) -> None:
     """Let a device say what it runs on."""
-    world.happen(TelemetryReceived(world.now, who, what))
+    world.handle(TelemetryReceived(world.now, who, what))
 
 
 def test_round_waits_until_enough_devices_have_battery_charge() -> None:
     """EXP-010."""
-    world = lively()
+    world = connected_world()
     power(world, "a", LOW)
     power(world, "b", LOW)
-    assert not play(world, experiment(world, rounds=1, choose="fair"), {})
+    assert not run_rounds(world, start_experiment(world, rounds=1, choose="fair"), {})
     assert "0 of 2 participants have at least 20%" in (world.experiment("e").message or "")
-    world.pass_time(5.0)
+    world.advance_time(5.0)
     power(world, "b", PowerState())
-    starts = [e for e in world.pass_time(5.0) if isinstance(e, Publish) and e.topic == START]
+    starts = [e for e in world.advance_time(5.0) if isinstance(e, Publish) and e.topic == START]
     assert RoundStart.decode(starts[0].payload).participants == ("b",)
     assert world.experiment("e").message is None
 

@@ -10,7 +10,7 @@ from roost.coordinator.core.strategies import Client, Strategy
 from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.messages import EvaluationStart, ExperimentStatus
 
-from .test_experiments import begin, deliver, lively
+from .test_experiments import connected_world, deliver_starts, start_experiment
 from .test_strategy_selection import folder
 
 __all__ = ["folder"]
@@ -37,20 +37,23 @@ def start(folder):
     """Return a function that starts an experiment on four devices with a new strategy."""
 
     def run(select="super().select(plan)", configure="super().configure(client, plan)", **fields):
-        base, world = fields.pop("base", "ClientStrategy"), fields.pop("world", None) or lively()
+        base, world = (
+            fields.pop("base", "ClientStrategy"),
+            fields.pop("world", None) or connected_world(),
+        )
         text = TEMPLATE.format(base=base, select=select, configure=configure)
         (folder / "mine.py").write_text(text)
-        world.see("c", "d")
+        world.announce("c", "d")
         defaults = {"participants": tuple("abcd"), "k_of_n": 4, "strategy": "mine"}
-        return world, deliver(world, begin(world, **defaults | fields))
+        return world, deliver_starts(world, start_experiment(world, **defaults | fields))
 
     return run
 
 
 def complete(world, request):
     for name in request.participants:
-        update = world.arrival(name, request.round_id)
-        effects = world.happen_update(replace(update, base_model_uri=request.model_uri))
+        update = world.make_update(name, request.round_id)
+        effects = world.deliver_update(replace(update, base_model_uri=request.model_uri))
     return effects
 
 
@@ -72,13 +75,13 @@ def test_strategy_sees_each_clients_history_after_a_restart(start):
         "{'seen': np.array([client.rounds, client.last_round, client.samples]), **client.metrics}"
     )
     world, [first] = start("plan.clients[: plan.number]", seen)
-    [second] = deliver(world, complete(world, first))
+    [second] = deliver_starts(world, complete(world, first))
     world.restart()
     world.connect()
-    world.see(*"abcd")
+    world.announce(*"abcd")
     world.index()
-    [third] = deliver(world, complete(world, second))
-    assert world.of(Average)[-1].clients == ("a", "b")
+    [third] = deliver_starts(world, complete(world, second))
+    assert world.effects_of(Average)[-1].clients == ("a", "b")
     assert third.client_hyperparams == {
         "a": {"lr": 0.1, "seen": [2, 2, 10], "loss": 1.0},
         "b": {"lr": 0.1, "seen": [1, 2, 10], "loss": 1.0},
@@ -91,12 +94,12 @@ def test_strategy_sees_each_clients_history_after_a_restart(start):
 
 def test_evaluation_round_updates_the_clients_that_did_not_train(start):
     world, [first] = start("'ab'", evaluate_every=1, k_of_n=1)
-    world.arrive("a", first.round_id)
-    request = EvaluationStart.decode(world.told("fl/rounds/evaluate")[-1])
-    world.order_as(request)
+    world.send_update("a", first.round_id)
+    request = EvaluationStart.decode(world.published_on("fl/rounds/evaluate")[-1])
+    world.submit_start(request)
     result = {"loss": 3.0, "num_samples": 5}
     for name in "dcba":
-        world.happen(EvaluationArrived(world.now, request.round_id, name, result))
+        world.handle(EvaluationArrived(world.now, request.round_id, name, result))
     assert world.states.get("experiment", "e").clients["d"] == Client("d", evaluation=result)
 
 
@@ -135,8 +138,8 @@ def test_experiment_fails_before_any_device_trains(start, fields, message):
 
 
 def test_binding_that_would_ignore_the_hyperparameters_is_reported(start):
-    world = lively()
-    world.happen(RoundStartsRejected(world.now, {}, lacks_client_hyperparams=True))
+    world = connected_world()
+    world.handle(RoundStartsRejected(world.now, {}, lacks_client_hyperparams=True))
     assert not start(configure="{'lr': 1}", world=world)[1]
     assert "would ignore per-client hyperparameters" in world.experiment("e").message
 
@@ -150,7 +153,7 @@ def test_binding_that_would_ignore_the_hyperparameters_is_reported(start):
 )
 def test_single_round_rejects_what_it_cannot_apply(start, fields, message):
     world, _ = start()
-    world.order(**fields)
+    world.start_round(**fields)
     assert message in world.outcome().message
 
 
@@ -158,7 +161,7 @@ def test_strategy_that_was_replaced_during_the_experiment_is_reported(start, mon
     world, [request] = start()
     module = type(load("mine")).__module__
     monkeypatch.setattr(f"{module}.Mine", type("Mine", (Strategy,), {"__module__": module}))
-    assert not deliver(world, complete(world, request))
+    assert not deliver_starts(world, complete(world, request))
     assert "no longer a ClientStrategy" in world.experiment("e").message
 
 

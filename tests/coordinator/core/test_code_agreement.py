@@ -7,7 +7,7 @@ from roost.coordinator.core.events import RollbackRequested
 from roost.protocol.round.messages import Rollback
 from roost.protocol.round.provenance import ModelCode, Provenance
 
-from tests.coordinator.core.test_experiments import lively
+from tests.coordinator.core.test_experiments import connected_world
 
 A, B, C = (letter * 64 for letter in "abc")
 
@@ -18,22 +18,22 @@ def code(sources=A, project=None, **libraries):
 
 def train(world, round_id, *reports):
     """Complete a round with one report per device, and return its warnings."""
-    world.see("c")
+    world.announce("c")
     uri = world.versions[-1].topic
-    world.order(round_id, "abc"[: len(reports)], len(reports), model_uri=uri)
+    world.start_round(round_id, "abc"[: len(reports)], len(reports), model_uri=uri)
     for device, report in zip("abc", reports, strict=False):
-        update = world.arrival(device, round_id)
-        world.happen_update(replace(update, base_model_uri=uri, provenance=report))
+        update = world.make_update(device, round_id)
+        world.deliver_update(replace(update, base_model_uri=uri, provenance=report))
     return world.outcome(round_id).message
 
 
 def test_version_records_the_code_and_a_rollback_restores_it():
     """CODE-005."""
-    world = lively()
+    world = connected_world()
     assert train(world, "e:0001", code(torch="2.9.0+cpu"), code(torch="2.9.1")) is None
     assert train(world, "f:0001", code(B), code(B)) is None
     assert train(world, "g:0001", None, None) is None
-    world.happen(RollbackRequested(world.now, Rollback(version=1)))
+    world.handle(RollbackRequested(world.now, Rollback(version=1)))
     digests = [version.code and version.code.short_digests for version in world.versions]
     assert digests == [None, A[:12], B[:12], None, A[:12]]
     assert world.versions[4].code.describe() == f"{A[:12]} on a, b; torch 2.9.0+cpu/2.9.1"
@@ -44,25 +44,25 @@ def test_version_records_the_code_and_a_rollback_restores_it():
 )
 def test_different_code_is_reported_in_every_round(usual, other):
     """CODE-006."""
-    world = lively()
+    world = connected_world()
     for round_id in ("e:0001", "e:0002"):
         warning = train(world, round_id, other, usual, usual)
         assert f"different code ({A[:12]} on b, c; {B[:12]} on a)" in warning
 
 
 def test_withheld_sources_of_the_same_project_are_no_difference():
-    assert train(lively(), "r", code(A, C), code(None, C)) is None
+    assert train(connected_world(), "r", code(A, C), code(None, C)) is None
 
 
 def test_sampled_device_with_other_code_is_reported():
     """With one device per round, no single round sees the difference."""
-    world = lively()
+    world = connected_world()
     train(world, "e:0001", code())
     assert f"({B[:12]} on a) than the previous one ({A[:12]})" in train(world, "e:0002", code(B))
 
 
 def test_libraries_and_missing_reports_are_reported_once_per_experiment():
-    world, reports = lively(), (code(torch="2.9.0"), code(torch="2.10.0"), None)
+    world, reports = connected_world(), (code(torch="2.9.0"), code(torch="2.10.0"), None)
     warning = train(world, "e:0001", *reports)
     assert "torch 2.9.0 (a) and 2.10.0 (b)" in warning
     assert "the code on c cannot be compared" in warning
@@ -88,7 +88,7 @@ def test_invalid_report_is_ignored(content):
 
 def test_library_that_changes_during_an_experiment_is_reported():
     """CODE-006. The version of a module outside the script's folder is its digest."""
-    world = lively()
+    world = connected_world()
     train(world, "e:0001", code(common="aa", torch="2.9.0"))
     edited = code(common="bb", torch="2.9.1", yaml="6.0")
     assert train(world, "e:0002", edited).endswith("than the previous one: common bb (was aa)")

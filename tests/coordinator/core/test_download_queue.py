@@ -22,7 +22,7 @@ from tests.coordinator.world import World, version
 def offer(world: World, sender: str, round_id: str = "r", sha256: str = "ab") -> list[FetchUpdate]:
     """Let a large update be offered; return what is fetched now."""
     manifest = Manifest(owner=sender, sha256=sha256 * 32, size=1_050_000)
-    return fetches(world.happen(UpdateManifestArrived(world.now, round_id, sender, manifest)))
+    return fetches(world.handle(UpdateManifestArrived(world.now, round_id, sender, manifest)))
 
 
 def fetches(made: list[Any]) -> list[FetchUpdate]:
@@ -38,27 +38,27 @@ def resends(made: list[Any]) -> list[str]:
 
 def come(world: World, fetch: FetchUpdate) -> list[FetchUpdate]:
     """Let a large update be there; return what is fetched next."""
-    made = world.arrive(fetch.sender, fetch.round_id)
-    return fetches([*made, *world.happen(UpdateFetchFinished(world.now, fetch))])
+    made = world.send_update(fetch.sender, fetch.round_id)
+    return fetches([*made, *world.handle(UpdateFetchFinished(world.now, fetch))])
 
 
 def lose(world: World, fetch: FetchUpdate) -> list[FetchUpdate]:
     """Let the chunks of a large update not come; return what is fetched next."""
     round_id, sender = fetch.round_id, fetch.sender
-    world.happen(UpdateUnreadable(world.now, round_id, sender, BLOB_UNAVAILABLE, "chunk 3"))
-    return fetches(world.happen(UpdateFetchFinished(world.now, fetch)))
+    world.handle(UpdateUnreadable(world.now, round_id, sender, BLOB_UNAVAILABLE, "chunk 3"))
+    return fetches(world.handle(UpdateFetchFinished(world.now, fetch)))
 
 
 def test_update_with_lost_chunks_is_requested_again() -> None:
     """A killed broker loses its chunks, and an offline broker cannot serve them (ROUND-018)."""
     world = World()
     world.open(k=3)
-    world.arrive("b")
-    world.arrive("c")
+    world.send_update("b")
+    world.send_update("c")
     (fetch,) = offer(world, "a")
     world.task("a", TaskStatus.SUCCEEDED)
     lose(world, fetch)
-    made = world.pass_time(5.0)
+    made = world.advance_time(5.0)
     assert world.round().status is RoundStatus.OPEN
     assert set(resends(made)) == {"r:a"}
     (fetch,) = offer(world, "a")
@@ -73,7 +73,7 @@ def test_update_whose_chunks_never_arrive_is_blob_unavailable_at_timeout() -> No
     (fetch,) = offer(world, "a")
     world.task("a", TaskStatus.SUCCEEDED)
     lose(world, fetch)
-    world.pass_time(60.0)
+    world.advance_time(60.0)
     assert world.outcome().reason == "timed_out"
     assert world.outcome().verdicts == {"a": "blob_unavailable"}
 
@@ -87,7 +87,7 @@ def test_active_or_queued_download_triggers_no_resend() -> None:
     assert not offer(world, "c")
     for each in "abc":
         world.task(each, TaskStatus.SUCCEEDED)
-    assert not resends(world.pass_time(50.0))
+    assert not resends(world.advance_time(50.0))
     (following,) = come(world, second)
     assert following.sender == "c"
     assert not come(world, first)
@@ -102,7 +102,7 @@ def test_queued_updates_of_a_closed_round_are_not_fetched() -> None:
     """
     world = World()
     world.open("first", "abcd", k=1)
-    world.order("second", "abcd", k=1)
+    world.start_round("second", "abcd", k=1)
     (fetch,) = offer(world, "a", "first")
     assert offer(world, "b", "first")
     for each in "cd":
@@ -158,7 +158,7 @@ def test_queued_updates_are_fetched_after_a_restart() -> None:
     world.connect()
     (following,) = come(world, fetch)
     assert following.sender == "c"
-    assert not fetches(world.happen(UpdateFetchFinished(world.now, fetch))), "it was over before"
+    assert not fetches(world.handle(UpdateFetchFinished(world.now, fetch))), "it was over before"
     for each in (beside, following):
         assert not come(world, each)
     assert world.accepted() == {"a", "b", "c"}
@@ -170,7 +170,7 @@ def test_stuck_fetch_times_out_and_unblocks_the_queue() -> None:
     world.open(k=3, timeout_s=3600.0)
     assert [*offer(world, "a"), *offer(world, "b")]
     assert not offer(world, "c")
-    (following,) = fetches(world.pass_time(700.0))
+    (following,) = fetches(world.advance_time(700.0))
     assert following.sender == "c"
     assert list(world.states.all("fetching")) == ["r/c"], "the others are forgotten"
 
@@ -182,15 +182,15 @@ def test_updates_lost_by_the_broker_are_requested_again_together() -> None:
     for who in everybody:
         offer(world, who)
         world.task(who, TaskStatus.SUCCEEDED)
-    world.pass_time(10.0)
+    world.advance_time(10.0)
     fetch = FetchUpdate("r", "a", Manifest(owner="a", sha256="ab" * 32, size=1_050_000))
     lose(world, fetch)
-    (look,) = world.of(FindLost)
+    (look,) = world.effects_of(FindLost)
     assert [each.sender for each in look.offers] == list("cdef")
-    made = world.happen(LostUpdatesFound(world.now, look.offers[1:]))
+    made = world.handle(LostUpdatesFound(world.now, look.offers[1:]))
     assert resends(made) == ["r:a", "r:d", "r:e", "r:f"], "b and c are being fetched"
     assert world.states.all("offer") == {}
-    assert not resends(world.happen(LostUpdatesFound(world.now, look.offers[1:]))), (
+    assert not resends(world.handle(LostUpdatesFound(world.now, look.offers[1:]))), (
         "it was answered"
     )
 
@@ -203,10 +203,10 @@ def test_large_updates_are_discarded_before_the_next_round_completes() -> None:
     found = []
     for round_id in ("first", "second", "third"):
         if round_id != "first":
-            world.order(round_id, "abc", 2)
+            world.start_round(round_id, "abc", 2)
         for who in "ab":
             world.task(who, TaskStatus.SUCCEEDED, round_id=round_id)
-            world.arrive(who, round_id)
+            world.send_update(who, round_id)
         until_average = list(takewhile(lambda each: not isinstance(each, Average), world.effects))
         assert len(until_average) < len(world.effects)
         world.effects = world.effects[len(until_average) :]

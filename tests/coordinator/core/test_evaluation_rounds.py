@@ -36,16 +36,18 @@ def opened(**more: Any) -> World:
     """Return a world in which a and b are asked to measure version 0."""
     world = World()
     world.connect()
-    world.see("a", "b", "lab")
+    world.announce("a", "b", "lab")
     world.index()
     fields: dict[str, Any] = {"participants": ("a", "b"), "k_of_n": 2, **more}
-    world.order_as(EvaluationStart(round_id="r", model_uri=BASE, task_wasm_image=IMAGE, **fields))
+    world.submit_start(
+        EvaluationStart(round_id="r", model_uri=BASE, task_wasm_image=IMAGE, **fields)
+    )
     return world
 
 
 def measure(world: World, who: str, evaluation: dict[str, float], round_id: str = "r") -> list[Any]:
     """Let a participant say how good it finds the model."""
-    return world.happen(EvaluationArrived(world.now, round_id, who, evaluation))
+    return world.handle(EvaluationArrived(world.now, round_id, who, evaluation))
 
 
 def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
@@ -62,8 +64,8 @@ def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
     )
     assert world.versions[0].evaluation == outcome.base_evaluation
     assert len(world.versions) == 1
-    assert not world.of(Average)
-    assert not world.of(FetchModel)
+    assert not world.effects_of(Average)
+    assert not world.effects_of(FetchModel)
 
 
 def test_evaluation_round_waits_for_the_index_unless_the_version_is_gone() -> None:
@@ -96,10 +98,10 @@ def test_empty_holdout_fails_the_round_only_if_all_devices_lack_samples() -> Non
 def test_result_of_the_wrong_kind_for_the_round_is_rejected() -> None:
     """Evaluation rounds reject updates, and training rounds reject evaluations (ROUND-066)."""
     world = opened()
-    world.arrive("a")
+    world.send_update("a")
     assert "argument `evaluate`" in (world.state().last_refusal or "")
     manifest = Manifest(owner="b", sha256="0" * 64, size=9, chunk_size=9, count=1)
-    world.happen(UpdateManifestArrived(world.now, "r", "b", manifest))
+    world.handle(UpdateManifestArrived(world.now, "r", "b", manifest))
     assert world.state().refusals == {"bad_update": 2}
     training = World()
     training.open()
@@ -110,22 +112,22 @@ def test_result_of_the_wrong_kind_for_the_round_is_rejected() -> None:
 def test_lost_evaluation_request_is_resent_on_the_evaluate_topic() -> None:
     """The manager launches a different program for the start topic (ROUND-066)."""
     world = opened()
-    again = [each.topic for each in world.pass_time(4.0) if isinstance(each, Publish)]
+    again = [each.topic for each in world.advance_time(4.0) if isinstance(each, Publish)]
     assert "fl/rounds/evaluate" in again
     assert "fl/rounds/start" not in again
 
 
-def experiment(world: World, **more: Any) -> list[Any]:
-    """Order an experiment of two rounds."""
+def start_experiment(world: World, **more: Any) -> list[Any]:
+    """Request an experiment of two rounds."""
     fields: dict[str, Any] = {
         "task_wasm_image": IMAGE, "rounds": 2, "participants": ("a", "b"), "k_of_n": 1, **more
     }  # fmt: skip
     order = ExperimentStart(experiment_id="e", model_uri=BASE, **fields)
     payload = order.encode().decode()
-    return world.happen(ExperimentRequested(world.now, order, payload, sha(payload)))
+    return world.handle(ExperimentRequested(world.now, order, payload, sha(payload)))
 
 
-def play(
+def run_rounds(
     world: World,
     effects: list[Any],
     accuracies: dict[str, float | None],
@@ -140,7 +142,7 @@ def play(
     while starts := [e for e in effects if isinstance(e, Publish) and e.topic in STARTS]:
         start = STARTS[starts[-1].topic].decode(starts[-1].payload)
         played.append(f"{start.round_id} {','.join(start.participants)}")
-        effects = world.order_as(start)
+        effects = world.submit_start(start)
         for who in start.participants:
             if isinstance(start, EvaluationStart):
                 if who in accuracies:
@@ -151,12 +153,12 @@ def play(
                     effects += measure(world, who, found, start.round_id)
                 else:
                     effects += world.task(who, TaskStatus.FAILED, start.round_id, "exit_code")
-                    effects += world.pass_time(3.0)
+                    effects += world.advance_time(3.0)
             elif world.round(start.round_id).updates < start.k_of_n:
-                update = world.arrival(who, start.round_id)
+                update = world.make_update(who, start.round_id)
                 found = {"accuracy": trainers[who], "num_samples": 10} if trainers else {}
                 update = replace(update, base_model_uri=start.model_uri, evaluation=found)
-                effects += world.happen_update(update)
+                effects += world.deliver_update(update)
     return list(dict.fromkeys(played))  # an order that had no answer in time comes again
 
 
@@ -166,21 +168,21 @@ STARTS: dict[str, type[RoundStart]] = {
 }
 
 
-def lively() -> World:
+def connected_world() -> World:
     """Return a world that is connected and knows some proplets and version 0."""
     world = World()
     world.connect()
-    world.see("a", "b", "c", "lab")
+    world.announce("a", "b", "c", "lab")
     world.index()
     return world
 
 
 def test_experiment_evaluates_periodically_and_after_the_last_round() -> None:
     """EXP-009."""
-    world = lively()
+    world = connected_world()
     more = {"rounds": 3, "evaluate_every": 2, "test_on": "lab", "participants": ("a", "b", "c")}
-    effects = experiment(world, participants_per_round=1, **more)
-    played = play(world, effects, {"a": 0.9, "b": 0.7, "c": 0.8, "lab": 0.6})
+    effects = start_experiment(world, participants_per_round=1, **more)
+    played = run_rounds(world, effects, {"a": 0.9, "b": 0.7, "c": 0.8, "lab": 0.6})
     assert [each.partition(" ")[0] for each in played] == [
         "e:0001", "e:0002", "e:0002.evaluation", "e:0002.test",
         "e:0003", "e:0003.evaluation", "e:0003.test",
@@ -193,16 +195,16 @@ def test_experiment_evaluates_periodically_and_after_the_last_round() -> None:
 
 def test_evaluate_every_with_zero_holdout_requires_a_test_device() -> None:
     """EXP-009."""
-    world = lively()
+    world = connected_world()
     more = {"evaluate_every": 2, "hyperparams": {"holdout": 0}}
-    effects = experiment(world, rounds=3, test_on="lab", **more)
-    played = play(world, effects, {"lab": 0.6})
+    effects = start_experiment(world, rounds=3, test_on="lab", **more)
+    played = run_rounds(world, effects, {"lab": 0.6})
     assert [each.partition(" ")[0] for each in played] == [
         "e:0001", "e:0002", "e:0002.test", "e:0003", "e:0003.test",
     ]  # fmt: skip
     assert world.experiment("e").message is None
-    world = lively()
-    assert play(world, experiment(world, **more), {}) == []
+    world = connected_world()
+    assert run_rounds(world, start_experiment(world, **more), {}) == []
     state = world.experiment("e")
     assert state.state is ExperimentStatus.FAILED
     assert "`holdout`" in (state.message or "")
@@ -210,9 +212,9 @@ def test_evaluate_every_with_zero_holdout_requires_a_test_device() -> None:
 
 def test_devices_without_holdout_samples_are_not_asked_to_evaluate_again() -> None:
     """EXP-009."""
-    world = lively()
-    effects = experiment(world, rounds=3, evaluate_every=1, test_on="lab")
-    played = play(world, effects, {"a": None, "b": None, "lab": 0.6})
+    world = connected_world()
+    effects = start_experiment(world, rounds=3, evaluate_every=1, test_on="lab")
+    played = run_rounds(world, effects, {"a": None, "b": None, "lab": 0.6})
     assert [each.partition(" ")[0] for each in played] == [
         "e:0001", "e:0001.evaluation", "e:0001.test", "e:0002", "e:0002.test", "e:0003",
         "e:0003.test",
@@ -224,25 +226,25 @@ def test_devices_without_holdout_samples_are_not_asked_to_evaluate_again() -> No
 
 def test_script_is_evaluated_despite_zero_holdout() -> None:
     """`holdout` applies only to the training guest (EXP-009)."""
-    world = lively()
+    world = connected_world()
     more = {"evaluate_every": 2, "hyperparams": {"holdout": 0}}
-    effects = experiment(world, task_wasm_image=f"program:digits {IMAGE}", **more)
-    assert len(play(world, effects, {"a": 0.9})) == 3
+    effects = start_experiment(world, task_wasm_image=f"program:digits {IMAGE}", **more)
+    assert len(run_rounds(world, effects, {"a": 0.9})) == 3
     assert world.versions[2].evaluation == {"accuracy": 0.9, "num_samples": 10}
 
 
 def test_stopping_criterion_uses_test_set_metrics() -> None:
     """EXP-008, EXP-009."""
-    world = lively()
-    effects = experiment(world, rounds=9, test_on="lab", until={"accuracy": 0.5})
-    assert len(play(world, effects, {"lab": 0.6})) == 2
+    world = connected_world()
+    effects = start_experiment(world, rounds=9, test_on="lab", until={"accuracy": 0.5})
+    assert len(run_rounds(world, effects, {"lab": 0.6})) == 2
     assert "accuracy 0.6 reached" in (world.experiment("e").message or "")
 
 
 def test_failed_evaluation_is_reported_but_the_experiment_completes() -> None:
     """EXP-009."""
-    world = lively()
-    assert len(play(world, experiment(world, evaluate_every=1), {})) == 4
+    world = connected_world()
+    assert len(run_rounds(world, start_experiment(world, evaluate_every=1), {})) == 4
     state = world.experiment("e")
     assert state.state is ExperimentStatus.COMPLETED
     assert "global_model_v2 was not evaluated" in (state.message or "")
@@ -250,17 +252,17 @@ def test_failed_evaluation_is_reported_but_the_experiment_completes() -> None:
 
 def test_stop_takes_effect_after_the_running_evaluation() -> None:
     """EXP-004."""
-    world = lively()
-    effects = experiment(world, rounds=9, evaluate_every=1)
+    world = connected_world()
+    effects = start_experiment(world, rounds=9, evaluate_every=1)
     (start,) = [each for each in effects if isinstance(each, Publish) and each.topic in STARTS]
-    world.order_as(RoundStart.decode(start.payload))
+    world.submit_start(RoundStart.decode(start.payload))
     (start,) = [
         each
-        for each in world.arrive("a", "e:0001")
+        for each in world.send_update("a", "e:0001")
         if isinstance(each, Publish) and each.topic in STARTS
     ]
-    world.order_as(EvaluationStart.decode(start.payload))
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
+    world.submit_start(EvaluationStart.decode(start.payload))
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
     measure(world, "a", GOOD, "e:0001.evaluation")
     state = world.experiment("e")
     assert (state.state, state.message) == (ExperimentStatus.STOPPED, "enough")
@@ -268,12 +270,14 @@ def test_stop_takes_effect_after_the_running_evaluation() -> None:
 
 def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
     """EXP-012."""
-    world = lively()
-    effects = experiment(world, participants=("a", "b", "c"), k_of_n=3)
-    played = play(world, effects, {"a": 0.9, "b": 0.9, "c": 0.9}, {"a": 0.5, "b": 0.7, "c": 0.6})
+    world = connected_world()
+    effects = start_experiment(world, participants=("a", "b", "c"), k_of_n=3)
+    played = run_rounds(
+        world, effects, {"a": 0.9, "b": 0.9, "c": 0.9}, {"a": 0.5, "b": 0.7, "c": 0.6}
+    )
     assert played == ["e:0001 a,b,c", "e:0002 a,b,c", "e:0002.last a,b,c"]
     assert world.versions[2].evaluation == {"accuracy": pytest.approx(0.9), "num_samples": 30}
-    told = [ExperimentState.decode(each) for each in world.told("fl/experiments/e/state")]
+    told = [ExperimentState.decode(each) for each in world.published_on("fl/experiments/e/state")]
     assert [(each.state.value, each.measuring) for each in told][-2:] == [
         ("completed", True),
         ("completed", False),
@@ -283,8 +287,8 @@ def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
 
 def test_final_evaluation_is_skipped_if_no_device_reported_evaluations() -> None:
     """EXP-012."""
-    world = lively()
-    assert len(play(world, experiment(world), {})) == 2
+    world = connected_world()
+    assert len(run_rounds(world, start_experiment(world), {})) == 2
     assert not world.experiment("e").measuring
 
 
@@ -293,9 +297,9 @@ def test_experiment_stays_completed_if_the_final_evaluation_fails(
     accuracies: dict[str, float | None],
 ) -> None:
     """EXP-012."""
-    world = lively()
-    effects = experiment(world, participants=("a",))
-    assert len(play(world, effects, accuracies, {"a": 0.5})) == 3
+    world = connected_world()
+    effects = start_experiment(world, participants=("a",))
+    assert len(run_rounds(world, effects, accuracies, {"a": 0.5})) == 3
     state = world.experiment("e")
     assert (state.state, state.measuring) == (ExperimentStatus.COMPLETED, False)
     assert "global_model_v2 was not evaluated" in (state.message or "")
@@ -303,14 +307,14 @@ def test_experiment_stays_completed_if_the_final_evaluation_fails(
 
 def test_final_evaluation_uses_a_short_timeout() -> None:
     """An offline device must not delay a finished experiment (EXP-012)."""
-    world = lively()
-    effects = experiment(world, rounds=1, timeout_s=3600.0)
-    effects = world.order_as(start_of(effects))
+    world = connected_world()
+    effects = start_experiment(world, rounds=1, timeout_s=3600.0)
+    effects = world.submit_start(start_of(effects))
     for who in ("a",):
-        arrival = replace(world.arrival(who, "e:0001"), evaluation=GOOD)
-        effects = world.happen_update(arrival)
-    world.order_as(start_of(effects))
-    world.pass_time(31.0)
+        arrival = replace(world.make_update(who, "e:0001"), evaluation=GOOD)
+        effects = world.deliver_update(arrival)
+    world.submit_start(start_of(effects))
+    world.advance_time(31.0)
     state = world.experiment("e")
     assert (state.state, state.measuring) == (ExperimentStatus.COMPLETED, False)
 
@@ -323,31 +327,31 @@ def start_of(effects: list[Any]) -> RoundStart:
 
 def test_lost_final_evaluation_request_is_resent_unless_its_id_is_taken() -> None:
     """EXP-012."""
-    world = lively()
-    effects = world.order_as(start_of(experiment(world, rounds=1)))
-    effects = world.happen_update(replace(world.arrival("a", "e:0001"), evaluation=GOOD))
+    world = connected_world()
+    effects = world.submit_start(start_of(start_experiment(world, rounds=1)))
+    effects = world.deliver_update(replace(world.make_update("a", "e:0001"), evaluation=GOOD))
     ordered = start_of(effects)
-    assert start_of(world.pass_time(5.0)) == ordered
+    assert start_of(world.advance_time(5.0)) == ordered
     world.states.put(("past", ordered.round_id), UsedRoundIdRecord("x", "completed"))
-    world.pass_time(5.0)
+    world.advance_time(5.0)
     state = world.experiment("e")
     assert (state.state, state.measuring) == (ExperimentStatus.COMPLETED, False)
 
 
 def test_final_evaluation_can_meet_the_stopping_criterion() -> None:
     """EXP-008, EXP-012."""
-    world = lively()
-    effects = experiment(world, participants=("a",), until={"accuracy": 0.8})
-    play(world, effects, {"a": 0.9}, {"a": 0.5})
+    world = connected_world()
+    effects = start_experiment(world, participants=("a",), until={"accuracy": 0.8})
+    run_rounds(world, effects, {"a": 0.9}, {"a": 0.5})
     assert "accuracy 0.9 reached" in (world.experiment("e").message or "")
 
 
 def test_final_evaluation_respects_participants_per_round() -> None:
     """EXP-012."""
-    world = lively()
+    world = connected_world()
     who = ("a", "b", "c")
-    effects = experiment(world, rounds=1, participants=who, participants_per_round=1)
-    played = play(world, effects, dict.fromkeys(who, 0.9), dict.fromkeys(who, 0.5))
+    effects = start_experiment(world, rounds=1, participants=who, participants_per_round=1)
+    played = run_rounds(world, effects, dict.fromkeys(who, 0.9), dict.fromkeys(who, 0.5))
     assert len(played) == 2
     assert len(played[1].partition(" ")[2]) == 1
 
@@ -355,14 +359,14 @@ def test_final_evaluation_respects_participants_per_round() -> None:
 @pytest.mark.parametrize("planned", [{}, {"evaluate_every": 5}])
 def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> None:
     """EXP-012."""
-    world = lively()
-    effects = world.order_as(start_of(experiment(world, rounds=9, **planned)))
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
-    effects = world.happen_update(replace(world.arrival("a", "e:0001"), evaluation=GOOD))
+    world = connected_world()
+    effects = world.submit_start(start_of(start_experiment(world, rounds=9, **planned)))
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
+    effects = world.deliver_update(replace(world.make_update("a", "e:0001"), evaluation=GOOD))
     assert world.experiment("e").state is ExperimentStatus.STOPPED
     kind = "evaluation" if planned else "last"
     assert start_of(effects).round_id == f"e:0001.{kind}"
-    play(world, effects, {"a": 0.9, "b": 0.9})
+    run_rounds(world, effects, {"a": 0.9, "b": 0.9})
     state = world.experiment("e")
     assert (state.state, state.measuring, state.message) == (
         ExperimentStatus.STOPPED,
@@ -373,20 +377,20 @@ def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> 
 
 def test_failed_experiment_gets_a_final_evaluation_on_remaining_devices() -> None:
     """EXP-012."""
-    world = lively()
-    effects = world.order_as(start_of(experiment(world, k_of_n=2, timeout_s=60.0)))
+    world = connected_world()
+    effects = world.submit_start(start_of(start_experiment(world, k_of_n=2, timeout_s=60.0)))
     for who in ("a", "b"):
-        effects = world.happen_update(replace(world.arrival(who, "e:0001"), evaluation=GOOD))
-    world.order_as(start_of(effects))
-    world.happen(PropletPresenceReceived(world.now, "b", offline=True))
+        effects = world.deliver_update(replace(world.make_update(who, "e:0001"), evaluation=GOOD))
+    world.submit_start(start_of(effects))
+    world.handle(PropletPresenceReceived(world.now, "b", offline=True))
     (measuring,) = [
         EvaluationStart.decode(each.payload)
-        for each in world.pass_time(60.0)
+        for each in world.advance_time(60.0)
         if isinstance(each, Publish) and each.topic == "fl/rounds/evaluate"
     ]
     assert (measuring.round_id, measuring.participants) == ("e:0001.last", ("a",))
     assert world.experiment("e").state is ExperimentStatus.FAILED
-    world.order_as(measuring)
+    world.submit_start(measuring)
     measure(world, "a", GOOD, "e:0001.last")
     state = world.experiment("e")
     assert (state.state, state.measuring) == (ExperimentStatus.FAILED, False)

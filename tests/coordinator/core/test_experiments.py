@@ -34,8 +34,8 @@ from tests.coordinator.world import BASE, IMAGE, World, sha, version
 START = "fl/rounds/start"
 
 
-def order(**more: Any) -> ExperimentStart:
-    """Return an order of three rounds."""
+def experiment_request(**more: Any) -> ExperimentStart:
+    """Return a request for an experiment of three rounds."""
     fields: dict[str, Any] = {
         "experiment_id": "e",
         "rounds": 3,
@@ -50,47 +50,47 @@ def order(**more: Any) -> ExperimentStart:
     return ExperimentStart(**fields)
 
 
-def begin(world: World, **more: Any) -> list[Any]:
-    """Order an experiment."""
-    ordered = order(**more)
+def start_experiment(world: World, **more: Any) -> list[Any]:
+    """Request an experiment."""
+    ordered = experiment_request(**more)
     payload = ordered.encode().decode()
-    return world.happen(ExperimentRequested(world.now, ordered, payload, sha(payload)))
+    return world.handle(ExperimentRequested(world.now, ordered, payload, sha(payload)))
 
 
-def lively(keep: RetentionLimits | None = None) -> World:
+def connected_world(keep: RetentionLimits | None = None) -> World:
     """Return a world that is connected and knows a, b and version 0."""
     world = World(keep=keep or RetentionLimits())
     world.connect()
-    world.see("a", "b")
+    world.announce("a", "b")
     world.index()
     return world
 
 
-def deliver(world: World, effects: list[Any]) -> list[RoundStart]:
-    """Let the starts that were published come back from the broker."""
+def deliver_starts(world: World, effects: list[Any]) -> list[RoundStart]:
+    """Deliver the published start requests back to the coordinator."""
     starts = [each for each in effects if isinstance(each, Publish) and each.topic == START]
     ordered = [RoundStart.decode(each.payload) for each in starts]
     for start in ordered:
-        world.order_as(start)
+        world.submit_start(start)
     return ordered
 
 
 def test_each_round_trains_on_the_previous_version() -> None:
     """EXP-001."""
-    world = lively()
-    effects = begin(world)
+    world = connected_world()
+    effects = start_experiment(world)
     for number in (1, 2, 3):
-        (start,) = deliver(world, effects)
+        (start,) = deliver_starts(world, effects)
         assert start.round_id == f"e:{number:04d}"
         assert start.model_uri == f"fl/models/global_model_v{number - 1}"
         assert (start.participants, start.k_of_n, start.hyperparams) == (("a", "b"), 1, {"lr": 0.1})
         assert world.experiment("e").current_round == start.round_id
         assert world.status().running_experiments == ("e",)
         assert world.status().active_models == ("global_model",)
-        update = world.arrival("a", start.round_id)
-        effects = world.happen_update(replace(update, base_model_uri=start.model_uri))
+        update = world.make_update("a", start.round_id)
+        effects = world.deliver_update(replace(update, base_model_uri=start.model_uri))
         assert world.experiment("e").rounds_completed == number
-    assert not deliver(world, effects)
+    assert not deliver_starts(world, effects)
     state = world.experiment("e")
     assert (state.state, state.model_topic) == (
         ExperimentStatus.COMPLETED,
@@ -102,14 +102,14 @@ def test_each_round_trains_on_the_previous_version() -> None:
 
 def test_remaining_time_estimate_uses_recent_rounds_and_ignores_outliers() -> None:
     """EXP-016."""
-    world, left = lively(), []
-    effects = begin(world, rounds=10)
+    world, left = connected_world(), []
+    effects = start_experiment(world, rounds=10)
     assert world.experiment("e").time_left_s is None
     for took in (25.0, 10.0, 12.0, 28.0, 10.0, 10.0, 10.0, 10.0, 10.0, 10.0):
-        (start,) = deliver(world, effects)
+        (start,) = deliver_starts(world, effects)
         world.now += took
-        update = world.arrival("a", start.round_id)
-        effects = world.happen_update(replace(update, base_model_uri=start.model_uri))
+        update = world.make_update("a", start.round_id)
+        effects = world.deliver_update(replace(update, base_model_uri=start.model_uri))
         left.append(world.experiment("e").time_left_s)
     assert left == [225.0, 80.0, 84.0, 72.0, 60.0, 40.0, 30.0, 20.0, 10.0, None]
 
@@ -129,11 +129,11 @@ def test_uniform_sampling_is_balanced_and_preserves_participant_order() -> None:
 
 def test_resent_start_has_the_same_sampled_participants() -> None:
     """A request with different bytes would count as a different round (EXP-002, EXP-007)."""
-    world = lively()
-    world.see("c")
-    begin(world, participants=("a", "b", "c"), participants_per_round=2)
-    again = [each for each in world.pass_time(5.0) if isinstance(each, Publish)]
-    starts = {each.payload for each in world.of(Publish) if each.topic == START}
+    world = connected_world()
+    world.announce("c")
+    start_experiment(world, participants=("a", "b", "c"), participants_per_round=2)
+    again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
+    starts = {each.payload for each in world.effects_of(Publish) if each.topic == START}
     assert len(starts) == 1
     (invited,) = [
         RoundStart.decode(each.payload).participants for each in again if each.topic == START
@@ -150,8 +150,8 @@ def test_resent_start_has_the_same_sampled_participants() -> None:
 )
 def test_impossible_sample_size_fails_the_experiment(more: dict[str, Any], said: str) -> None:
     """EXP-005, EXP-007."""
-    world = lively()
-    begin(world, **more)
+    world = connected_world()
+    start_experiment(world, **more)
     assert world.experiment("e").state is ExperimentStatus.FAILED
     assert said in (world.experiment("e").message or "")
 
@@ -177,14 +177,14 @@ def test_experiment_completes_when_the_stopping_criterion_is_met(
     until: dict[str, Any], measured: list[dict[str, float]], after: int, said: str | None
 ) -> None:
     """EXP-008."""
-    world = lively()
-    effects = begin(world, rounds=5, k_of_n=2, until=until)
+    world = connected_world()
+    effects = start_experiment(world, rounds=5, k_of_n=2, until=until)
     for numbers in measured:
-        (start,) = deliver(world, effects)
-        world.pass_time(10.0)
+        (start,) = deliver_starts(world, effects)
+        world.advance_time(10.0)
         evaluation = {**numbers, "num_samples": 9} if numbers else {}
         for who in ("a", "b"):
-            update = world.arrival(who, start.round_id)
+            update = world.make_update(who, start.round_id)
             update = replace(
                 update,
                 base_model_uri=start.model_uri,
@@ -192,7 +192,7 @@ def test_experiment_completes_when_the_stopping_criterion_is_met(
                 metrics={},
                 size=250,  # its model has 1,000
             )
-            effects = world.happen_update(update)
+            effects = world.deliver_update(update)
         if not deliver_is_next(effects):
             break
     state = world.experiment("e")
@@ -207,9 +207,9 @@ def deliver_is_next(effects: list[Any]) -> bool:
 
 def test_failed_round_fails_the_experiment() -> None:
     """EXP-003."""
-    world = lively()
-    deliver(world, begin(world))
-    world.pass_time(30.0)
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
+    world.advance_time(30.0)
     state = world.experiment("e")
     assert (state.state, state.rounds_completed) == (ExperimentStatus.FAILED, 0)
     assert state.message == f"round e:0001: failed, timed_out: {world.outcome('e:0001').message}"
@@ -217,102 +217,110 @@ def test_failed_round_fails_the_experiment() -> None:
 
 def test_stop_takes_effect_after_the_running_round() -> None:
     """EXP-004."""
-    world = lively()
-    deliver(world, begin(world))
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
     assert world.experiment("e").state is ExperimentStatus.STOPPING
     before = world.experiment("e")
-    world.happen(ExperimentStopRequested(world.now, "e", "again"))
+    world.handle(ExperimentStopRequested(world.now, "e", "again"))
     assert world.experiment("e") == before
-    effects = world.arrive("a", "e:0001")
-    assert not deliver(world, effects)
+    effects = world.send_update("a", "e:0001")
+    assert not deliver_starts(world, effects)
     state = world.experiment("e")
     assert (state.state, state.rounds_completed, state.message) == (
         ExperimentStatus.STOPPED,
         1,
         "enough",
     )
-    world.happen(ExperimentStopRequested(world.now, "e", "too late"))
+    world.handle(ExperimentStopRequested(world.now, "e", "too late"))
     assert world.experiment("e") == state
 
 
 def test_stopping_experiment_ends_as_stopped_if_its_round_fails() -> None:
-    world = lively()
-    deliver(world, begin(world))
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
-    world.pass_time(30.0)
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
+    world.advance_time(30.0)
     assert world.experiment("e").state is ExperimentStatus.STOPPED
 
 
 def test_a_model_is_trained_by_one_experiment_at_a_time() -> None:
     """Regression: two experiments both ran and interleaved their version numbers (EXP-013)."""
-    world = lively()
-    deliver(world, begin(world))
-    assert not deliver(world, begin(world, experiment_id="f"))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
+    assert not deliver_starts(world, start_experiment(world, experiment_id="f"))
     state = world.experiment("f")
     assert state.state is ExperimentStatus.FAILED
     assert "experiment e is already training global_model (round 1 of 3)" in (state.message or "")
     assert "roost experiment stop e" in (state.message or "")
-    assert deliver(world, begin(world, experiment_id="g", model_uri="fl/models/other_v0"))
-    world.order("by-hand", ("a", "b"), 1)
+    assert deliver_starts(
+        world, start_experiment(world, experiment_id="g", model_uri="fl/models/other_v0")
+    )
+    world.start_round("by-hand", ("a", "b"), 1)
     assert world.state("by-hand").state is RoundStatus.OPEN
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
-    assert deliver(world, begin(world, experiment_id="h")), "its last round is no hindrance"
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
+    assert deliver_starts(world, start_experiment(world, experiment_id="h")), (
+        "its last round is no hindrance"
+    )
 
 
 def test_experiment_reports_the_round_that_produced_its_base_model() -> None:
     """EXP-014."""
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, publish_id="other:0010"))
     world.index()
-    begin(world, model_uri="fl/models/global_model_v1")
+    start_experiment(world, model_uri="fl/models/global_model_v1")
     assert world.experiment("e").continues == "other:0010"
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
-    begin(world, experiment_id="f")
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
+    start_experiment(world, experiment_id="f")
     assert world.experiment("f").continues is None
 
 
 def test_waiting_experiment_stops_immediately() -> None:
     """EXP-004."""
-    world = lively()
+    world = connected_world()
     for who in ("a", "b"):
-        world.happen(TelemetryReceived(world.now, who, PowerState(hot=True)))
-    begin(world, choose="fair")
+        world.handle(TelemetryReceived(world.now, who, PowerState(hot=True)))
+    start_experiment(world, choose="fair")
     assert "waiting" in (world.experiment("e").message or "")
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
     assert world.experiment("e").state is ExperimentStatus.STOPPED
-    assert not world.pass_time(60.0)
+    assert not world.advance_time(60.0)
 
 
 def test_lost_start_is_resent_unchanged_until_the_round_is_known() -> None:
     """EXP-002."""
-    world = lively()
-    (first,) = [each for each in begin(world) if isinstance(each, Publish) and each.topic == START]
-    again = [each for each in world.pass_time(11.0) if isinstance(each, Publish)]
+    world = connected_world()
+    (first,) = [
+        each
+        for each in start_experiment(world)
+        if isinstance(each, Publish) and each.topic == START
+    ]
+    again = [each for each in world.advance_time(11.0) if isinstance(each, Publish)]
     assert [each.payload for each in again if each.topic == START] == [first.payload] * 2
-    world.order_as(RoundStart.decode(first.payload))
-    assert not deliver(world, world.pass_time(2.9))
-    world.arrive("a", "e:0001")
+    world.submit_start(RoundStart.decode(first.payload))
+    assert not deliver_starts(world, world.advance_time(2.9))
+    world.send_update("a", "e:0001")
     assert world.experiment("e").rounds_completed == 1
 
 
 def test_start_is_not_resent_while_disconnected() -> None:
     """Queued duplicates would fill the memory and then the broker (EXP-002)."""
-    world = lively()
-    begin(world)
+    world = connected_world()
+    start_experiment(world)
     world.disconnect()
-    assert not [each for each in world.pass_time(3600.0) if isinstance(each, Publish)]
+    assert not [each for each in world.advance_time(3600.0) if isinstance(each, Publish)]
     world.connect()
-    again = [each for each in world.pass_time(5.0) if isinstance(each, Publish)]
+    again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
     assert [each.topic for each in again] == [START]
 
 
 def test_round_id_used_by_another_request_fails_the_experiment() -> None:
-    world = lively()
-    world.order("e:0001", ("a", "b"), 1)
-    world.arrive("a", "e:0001")
-    begin(world)
-    world.pass_time(5.0)
+    world = connected_world()
+    world.start_round("e:0001", ("a", "b"), 1)
+    world.send_update("a", "e:0001")
+    start_experiment(world)
+    world.advance_time(5.0)
     state = world.experiment("e")
     assert (state.state, state.rounds_completed) == (ExperimentStatus.FAILED, 0)
     assert "used by a different request" in (state.message or "")
@@ -321,55 +329,55 @@ def test_round_id_used_by_another_request_fails_the_experiment() -> None:
 @pytest.mark.parametrize("stopped", [False, True])
 def test_id_collision_with_an_evicted_round_ends_the_experiment(*, stopped: bool) -> None:
     """The round can never start, so the experiment would otherwise hang (EXP-006)."""
-    world = lively(RetentionLimits(rounds=1, spools=1))
+    world = connected_world(RetentionLimits(rounds=1, spools=1))
     for round_id in ("e:0001", "later"):
-        world.order(round_id, ("a", "b"), 1)
-        world.arrive("a", round_id)
+        world.start_round(round_id, ("a", "b"), 1)
+        world.send_update("a", round_id)
     assert "e:0001" not in world.rounds()
-    deliver(world, begin(world))
+    deliver_starts(world, start_experiment(world))
     if stopped:
-        world.happen(ExperimentStopRequested(world.now, "e", "enough"))
-    assert not deliver(world, world.pass_time(5.0))
+        world.handle(ExperimentStopRequested(world.now, "e", "enough"))
+    assert not deliver_starts(world, world.advance_time(5.0))
     state = world.experiment("e")
     assert state.state is (ExperimentStatus.STOPPED if stopped else ExperimentStatus.FAILED)
     assert "round e:0001: its id is already used by a round that completed" in (state.message or "")
     assert "use a new experiment_id" in (state.message or "")
-    assert not deliver(world, world.pass_time(60.0))
+    assert not deliver_starts(world, world.advance_time(60.0))
 
 
 def test_repeated_request_republishes_state_and_invalid_requests_are_rejected() -> None:
     """EXP-005."""
-    world = lively()
-    begin(world)
-    told = len(world.told("fl/experiments/e/state"))
-    made = begin(world)
+    world = connected_world()
+    start_experiment(world)
+    told = len(world.published_on("fl/experiments/e/state"))
+    made = start_experiment(world)
     assert world.notes(made) == ["experiment.repeated"]
-    assert len(world.told("fl/experiments/e/state")) == told + 1
-    begin(world, rounds=4)
+    assert len(world.published_on("fl/experiments/e/state")) == told + 1
+    start_experiment(world, rounds=4)
     assert world.experiment("e").rounds == 3
-    begin(world, experiment_id="f", k_of_n=3)
+    start_experiment(world, experiment_id="f", k_of_n=3)
     assert world.experiment("f").state is ExperimentStatus.FAILED
     assert "k_of_n is 3" in (world.experiment("f").message or "")
-    world.happen(ExperimentStopRequested(world.now, "nobody", "x"))
+    world.handle(ExperimentStopRequested(world.now, "nobody", "x"))
     assert world.status().refusals == {"bad_experiment": 3}
 
 
 def test_timers_of_ended_experiments_change_nothing() -> None:
-    world = lively()
-    deliver(world, begin(world))
-    made = world.pass_time(5.0)
-    assert "e:0001" not in [each.round_id for each in deliver(world, made)][1:]
-    world.pass_time(30.0)
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
+    made = world.advance_time(5.0)
+    assert "e:0001" not in [each.round_id for each in deliver_starts(world, made)][1:]
+    world.advance_time(30.0)
     state = world.experiment("e")
-    world.happen(TimerFired(world.now, "experiment/e"))
-    world.happen(TimerFired(world.now, "experiment/nobody"))
+    world.handle(TimerFired(world.now, "experiment/e"))
+    world.handle(TimerFired(world.now, "experiment/nobody"))
     assert world.experiment("e") == state
 
 
 def test_only_the_latest_100_finished_experiments_are_retained() -> None:
-    world = lively()
+    world = connected_world()
     for number in range(103):
-        begin(world, experiment_id=f"e{number}", k_of_n=3)
+        start_experiment(world, experiment_id=f"e{number}", k_of_n=3)
     kept = world.states.all("experiment")
     assert len(kept) == 100
     assert "e0" not in kept
@@ -383,17 +391,17 @@ def test_transition_table_covers_all_states_and_final_states_have_no_exits() -> 
 
 
 def roll_back(world: World, number: int, **more: Any) -> list[Any]:
-    """Order a rollback."""
-    return world.happen(RollbackRequested(world.now, Rollback(version=number, **more)))
+    """Request a rollback."""
+    return world.handle(RollbackRequested(world.now, Rollback(version=number, **more)))
 
 
 def test_a_rollback_makes_a_new_version_with_the_old_content() -> None:
     """The restored version becomes the parent (MODEL-040)."""
-    world = lively()
+    world = connected_world()
     world.versions += [version(1, "aa" * 32, "r1"), version(2, "bb" * 32, "r2")]
     world.index()
     roll_back(world, 1)
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     assert (sent.version, sent.parent, sent.digest) == (3, 1, "aa" * 32)
     assert sent.publish_id == "rollback:v1-after-v2"
     assert world.versions[-1].digest == "aa" * 32
@@ -410,45 +418,45 @@ def test_a_rollback_makes_a_new_version_with_the_old_content() -> None:
 
 def test_the_same_rollback_never_makes_two_versions() -> None:
     """Regression (seed 2865): a rollback ran again after its version left the index (MODEL-040)."""
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
     roll_back(world, 0, rollback_id="mine")
-    assert len(world.of(PublishModel)) == 1
+    assert len(world.effects_of(PublishModel)) == 1
     world.versions = [version(number, f"{number:02d}" * 32, f"r{number}") for number in (8, 9)]
     world.index()
     assert world.notes(roll_back(world, 8, rollback_id="mine")) == ["rollback.unneeded"]
     assert world.notes(roll_back(world, 0, rollback_id="mine")) == ["rollback.unneeded"]
-    assert len(world.of(PublishModel)) == 1
+    assert len(world.effects_of(PublishModel)) == 1
 
 
 def test_rollback_id_found_only_in_the_index_is_remembered() -> None:
     """This happens after the coordinator loses its state (MODEL-040)."""
-    world = lively()
+    world = connected_world()
     world.versions += [version(1, "aa" * 32, "r1"), version(2, "bb" * 32, "rollback:mine")]
     world.index()
     assert world.notes(roll_back(world, 1, rollback_id="mine")) == ["rollback.unneeded"]
     world.versions = [version(number, f"{number:02d}" * 32, f"r{number}") for number in (8, 9)]
     world.index()
     assert world.notes(roll_back(world, 8, rollback_id="mine")) == ["rollback.unneeded"]
-    assert not world.of(PublishModel)
+    assert not world.effects_of(PublishModel)
 
 
 def test_no_op_rollback_can_be_requested_again() -> None:
     """Regression (seed 33): a no-op caused by a stale index blocked every retry (MODEL-040)."""
-    world = lively()
+    world = connected_world()
     assert world.notes(roll_back(world, 0, rollback_id="mine")) == ["rollback.unneeded"]
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
     roll_back(world, 0, rollback_id="mine")
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     assert sent.publish_id == "rollback:mine"
 
 
 @pytest.mark.parametrize("number", [7, 1])
 def test_rollback_to_an_unknown_version_is_rejected_with_available_versions(number: int) -> None:
     """MODEL-040."""
-    world = lively()
+    world = connected_world()
     roll_back(world, number)
     assert world.status().refusals == {"unknown_version": 1}
     assert "available versions: 0" in (world.status().last_refusal or "")
@@ -457,39 +465,39 @@ def test_rollback_to_an_unknown_version_is_rejected_with_available_versions(numb
 
 
 def test_rollback_is_resent_until_listed_in_the_index() -> None:
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
     world.server_away = True
     roll_back(world, 0)
     assert world.notes(roll_back(world, 0)) == ["rollback.unneeded"]
-    world.pass_time(10.0)
-    assert len(world.of(PublishModel)) == 3
-    world.order("r", ("a", "b"), 1)
-    world.arrive("a")
-    assert world.of(PublishModel)[-1].version == 3, "2 is the rollback's"
+    world.advance_time(10.0)
+    assert len(world.effects_of(PublishModel)) == 3
+    world.start_round("r", ("a", "b"), 1)
+    world.send_update("a")
+    assert world.effects_of(PublishModel)[-1].version == 3, "2 is the rollback's"
     world.server_away = False
-    world.serve(world.of(PublishModel)[0])
-    world.serve(world.of(PublishModel)[-1])
+    world.serve(world.effects_of(PublishModel)[0])
+    world.serve(world.effects_of(PublishModel)[-1])
     assert [each.version for each in world.versions] == [0, 1, 2, 3]
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
 def test_a_rollback_whose_content_is_gone_is_refused() -> None:
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
     world.hold_base = True
     roll_back(world, 0)
     world.index()
-    world.pass_time(40.0)
-    assert not world.of(PublishModel), "it is not fetched yet"
-    (fetch,) = world.of(FetchModel)
-    world.happen(BaseModelUnavailable(world.now, fetch.for_id, "nothing there"))
+    world.advance_time(40.0)
+    assert not world.effects_of(PublishModel), "it is not fetched yet"
+    (fetch,) = world.effects_of(FetchModel)
+    world.handle(BaseModelUnavailable(world.now, fetch.for_id, "nothing there"))
     assert world.status().refusals == {"unknown_version": 1}
     assert not world.states.all("rollback")
-    world.happen(BaseModelRead(world.now, fetch.for_id, "s", ()))
-    assert not world.of(PublishModel)
+    world.handle(BaseModelRead(world.now, fetch.for_id, "s", ()))
+    assert not world.effects_of(PublishModel)
 
 
 def test_state_publishing_is_throttled_for_a_burst_of_rejected_requests() -> None:
@@ -497,20 +505,20 @@ def test_state_publishing_is_throttled_for_a_burst_of_rejected_requests() -> Non
 
     ROUND-057.
     """
-    world = lively()
-    before = len(world.told("fl/coordinator/state"))
+    world = connected_world()
+    before = len(world.published_on("fl/coordinator/state"))
     for _ in range(100):
-        world.happen(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
-    assert len(world.told("fl/coordinator/state")) == before + 1
+        world.handle(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
+    assert len(world.published_on("fl/coordinator/state")) == before + 1
     assert world.status().refusals == {"retained_order": 100}
-    assert len(world.told("fl/coordinator/state")) == before + 2
+    assert len(world.published_on("fl/coordinator/state")) == before + 2
     assert not world.timers
 
 
 def test_rejected_requests_are_counted_in_the_coordinator_state() -> None:
-    world = lively()
-    world.happen(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
-    world.happen(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
+    world = connected_world()
+    world.handle(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
+    world.handle(RequestRejected(world.now, RETAINED_REQUEST, "fl/rounds/start is retained"))
     assert world.status().refusals == {"retained_order": 2}
     assert "fl/rounds/start is retained" in (world.status().last_refusal or "")
     assert world.notes().count("order.refused") == 2
@@ -521,17 +529,17 @@ SHORT = "fl/models/I8/global_model_v"
 
 def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
     """Their deltas are applied to the unquantized model (MODEL-005, EXP-001)."""
-    world = lively()
-    effects = begin(world, model_uri=f"{SHORT}0", update_type="I8", rounds=2)
+    world = connected_world()
+    effects = start_experiment(world, model_uri=f"{SHORT}0", update_type="I8", rounds=2)
     for number in (1, 2):
         (start,) = [each for each in effects if isinstance(each, Publish) and each.topic == START]
         ordered = RoundStart.decode(start.payload)
         assert ordered.model_uri == f"{SHORT}{number - 1}"
-        world.order_as(ordered)
+        world.submit_start(ordered)
         round_id = f"e:000{number}"
         assert world.state(round_id).model_uri == f"fl/models/global_model_v{number - 1}"
-        effects = world.happen_update(
-            replace(world.arrival("a", round_id), base_model_uri=ordered.model_uri)
+        effects = world.deliver_update(
+            replace(world.make_update("a", round_id), base_model_uri=ordered.model_uri)
         )
         assert world.outcome(round_id).base_model == f"fl/models/global_model_v{number - 1}"
     assert world.experiment("e").state is ExperimentStatus.COMPLETED
@@ -539,8 +547,8 @@ def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
 
 def test_quantized_model_requires_a_delta_update_type() -> None:
     """Otherwise the quantization error would accumulate with each round (MODEL-005)."""
-    world = lively()
-    begin(world, model_uri=f"{SHORT}0")
+    world = connected_world()
+    start_experiment(world, model_uri=f"{SHORT}0")
     assert "update_type" in (world.experiment("e").message or "")
-    world.order("r", ("a", "b"), 1, model_uri=f"{SHORT}0")
+    world.start_round("r", ("a", "b"), 1, model_uri=f"{SHORT}0")
     assert "update_type" in (world.outcome("r").message or "")

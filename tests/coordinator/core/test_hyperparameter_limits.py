@@ -12,7 +12,7 @@ from roost.client.requests.defaults import build_request
 from roost.coordinator.adapters.message_decoding import MessageDecoder
 from roost.protocol.round.messages import ExperimentStart
 
-from tests.coordinator.core.test_experiments import order
+from tests.coordinator.core.test_experiments import experiment_request
 from tests.coordinator.world import BASE, World
 
 
@@ -26,14 +26,16 @@ def test_the_outcome_is_readable_at_any_depth(depth: int) -> None:
     """The outcome nests the request one level deeper."""
     world = World()
     world.open(k=1, hyperparams=nested(depth))
-    world.arrive("a")
+    world.send_update("a")
     assert ("at most 60 levels" in (world.outcome().message or "")) == (depth > 60)
 
 
 def test_client_rejects_deeply_nested_hyperparameters() -> None:
     """The command, the SDK and the REST API all build requests here."""
     with pytest.raises(UsageError, match="at most 60 levels"):
-        build_request(ExperimentStart, order(hyperparams=nested(61)).model_dump(mode="json"))
+        build_request(
+            ExperimentStart, experiment_request(hyperparams=nested(61)).model_dump(mode="json")
+        )
 
 
 @pytest.mark.parametrize("depth", [62, 63])
@@ -44,11 +46,11 @@ def test_a_deep_request_that_an_earlier_release_accepted_has_a_readable_outcome(
     monkeypatch.setattr("roost.protocol.round.hyperparameter_limits.MAX_HYPERPARAM_DEPTH", depth)
     world = World()
     world.connect()
-    world.see("a")
+    world.announce("a")
     world.index()
     request = {"round_id": "r", "model_uri": BASE, "task_wasm_image": "oci://example/guest:1"}
     fields = {**request, "participants": ["a"], "k_of_n": 1, "hyperparams": nested(depth)}
     message = ReceivedMessage("fl/rounds/start", json.dumps(fields).encode())
-    world.happen(MessageDecoder(Mock())(message, world.now))
-    world.arrive("a")
+    world.handle(MessageDecoder(Mock())(message, world.now))
+    world.send_update("a")
     assert world.outcome("r").outcome == "completed"

@@ -24,8 +24,8 @@ def test_an_update_that_overflows_a_bf16_tensor_is_rejected() -> None:
     world = World()
     world.open(k=1)
     world.states.put(("shapes", "r"), BaseModelShapes(TENSORS, ("w",)))
-    world.arrive("a", beyond_bf16=("w",))
-    world.happen_update(replace(world.arrival("b"), beyond_bf16=("v",)))
+    world.send_update("a", beyond_bf16=("w",))
+    world.deliver_update(replace(world.make_update("b"), beyond_bf16=("v",)))
     assert world.outcome().verdicts == {"a": "not_finite", "b": "accepted", "c": "missing"}
 
 
@@ -36,9 +36,9 @@ def test_closing_a_round_cancels_its_downloads(is_downloading: bool) -> None:
     world.open(k=1)
     if is_downloading:
         manifest = Manifest(owner="a", sha256="ab" * 32, size=1_050_000)
-        world.happen(UpdateManifestArrived(world.now, "r", "a", manifest))
-    world.arrive("b")
-    assert list(world.of(CancelFetches)) == [CancelFetches("r")] * is_downloading
+        world.handle(UpdateManifestArrived(world.now, "r", "a", manifest))
+    world.send_update("b")
+    assert list(world.effects_of(CancelFetches)) == [CancelFetches("r")] * is_downloading
 
 
 def test_a_large_model_is_not_resent_while_it_is_being_stored() -> None:
@@ -46,11 +46,11 @@ def test_a_large_model_is_not_resent_while_it_is_being_stored() -> None:
     world = world_with_model_of(400_000_000)
     world.open(k=1)
     world.server_away = True
-    world.arrive("a")
-    world.pass_time(21.0)
-    assert (len(world.of(PublishModel)), world.round().message) == (1, None)
-    world.pass_time(2.0)
-    assert len(world.of(PublishModel)) == 2
+    world.send_update("a")
+    world.advance_time(21.0)
+    assert (len(world.effects_of(PublishModel)), world.round().message) == (1, None)
+    world.advance_time(2.0)
+    assert len(world.effects_of(PublishModel)) == 2
 
 
 @pytest.mark.parametrize(("size", "kept"), [(10**6, 3), (900 * 10**6, 2), (4 * 10**9, 1)])
@@ -63,9 +63,9 @@ def test_files_of_finished_rounds_fit_the_disk_budget(size: int, kept: int) -> N
     world.open("r1", k=1)
     for round_id in ("r1", "r2", "r3"):
         if round_id != "r1":
-            world.order(round_id, k=1)
-        world.happen_update(replace(world.arrival("a", round_id), size=size))
-    tidy = world.of(Tidy)[-1]
+            world.start_round(round_id, k=1)
+        world.deliver_update(replace(world.make_update("a", round_id), size=size))
+    tidy = world.effects_of(Tidy)[-1]
     assert tidy.rounds == ("r3", "r2", "r1")[:kept]
     assert len(tidy.models) == kept
 
@@ -75,7 +75,7 @@ def offer(world: World, round_id: str, sender: str, *, on_demand: bool = True) -
     manifest = Manifest(
         owner=sender, sha256="ab" * 32, size=10**8, on_demand=on_demand, retained=not on_demand
     )
-    world.happen(UpdateManifestArrived(world.now, round_id, sender, manifest))
+    world.handle(UpdateManifestArrived(world.now, round_id, sender, manifest))
 
 
 def test_on_demand_downloads_have_their_own_limits() -> None:
@@ -83,14 +83,20 @@ def test_on_demand_downloads_have_their_own_limits() -> None:
     world, senders = world_with_model_of(10**8), "abcdefghij"
     world.open("r1", senders, k=10)
     for round_id in ("r2", "r3"):
-        world.order(round_id, senders, k=10)
+        world.start_round(round_id, senders, k=10)
     for round_id in ("r1", "r2", "r3"):
         for sender in senders[:9]:
             offer(world, round_id, sender)
     offer(world, "r3", "j", on_demand=False)
-    assert [fetch.round_id for fetch in world.of(FetchUpdate)] == [*["r1"] * 8, *["r2"] * 8, "r3"]
-    world.happen(UpdateFetchFinished(world.now, world.of(FetchUpdate)[8]))
-    assert [(fetch.round_id, fetch.sender) for fetch in world.of(FetchUpdate)[17:]] == [("r2", "i")]
+    assert [fetch.round_id for fetch in world.effects_of(FetchUpdate)] == [
+        *["r1"] * 8,
+        *["r2"] * 8,
+        "r3",
+    ]
+    world.handle(UpdateFetchFinished(world.now, world.effects_of(FetchUpdate)[8]))
+    assert [(fetch.round_id, fetch.sender) for fetch in world.effects_of(FetchUpdate)[17:]] == [
+        ("r2", "i")
+    ]
 
 
 def test_a_slow_on_demand_download_is_not_started_again() -> None:
@@ -98,9 +104,9 @@ def test_a_slow_on_demand_download_is_not_started_again() -> None:
     world = world_with_model_of(10**8)
     world.open(timeout_s=7200.0)
     offer(world, "r", "a")
-    world.pass_time(3600.0)
+    world.advance_time(3600.0)
     offer(world, "r", "a")
-    assert len(world.of(FetchUpdate)) == 1
+    assert len(world.effects_of(FetchUpdate)) == 1
 
 
 def test_bf16_error_from_an_old_training_library_suggests_an_upgrade() -> None:

@@ -25,11 +25,11 @@ STARTS: dict[str, type[RoundStart]] = {
 }
 
 
-def lively(**keep: int) -> World:
+def connected_world(**keep: int) -> World:
     """Return a world that is connected and knows a device and version 0."""
     world = World(keep=RetentionLimits(**keep))
     world.connect()
-    world.see("a")
+    world.announce("a")
     world.index()
     return world
 
@@ -41,23 +41,25 @@ def run(world: World, experiment_id: str = "e", **more: Any) -> None:
         experiment_id=experiment_id, model_uri=BASE, task_wasm_image=IMAGE, **fields
     )
     payload = order.encode().decode()
-    effects = world.happen(ExperimentRequested(world.now, order, payload, sha(payload)))
+    effects = world.handle(ExperimentRequested(world.now, order, payload, sha(payload)))
     while starts := [e for e in effects if isinstance(e, Publish) and e.topic in STARTS]:
         start = STARTS[starts[-1].topic].decode(starts[-1].payload)
-        effects = world.order_as(start)
+        effects = world.submit_start(start)
         found = {"accuracy": int(start.model_uri.rpartition("_v")[2]) / 100, "num_samples": 9}
         if isinstance(start, EvaluationStart):
-            effects += world.happen(EvaluationArrived(world.now, start.round_id, "a", found))
+            effects += world.handle(EvaluationArrived(world.now, start.round_id, "a", found))
         else:
-            arrival = world.arrival("a", start.round_id)
+            arrival = world.make_update("a", start.round_id)
             arrival = replace(arrival, base_model_uri=start.model_uri, evaluation=found)
-            effects += world.happen_update(arrival)
+            effects += world.deliver_update(arrival)
 
 
-def points(world: World, experiment_id: str = "e") -> list[CurvePoint]:
-    """Return the curve as the broker has it."""
+def curve_points(world: World, experiment_id: str = "e") -> list[CurvePoint]:
+    """Return the points of the retained learning curve."""
     kept = {
-        each.topic: each for each in world.of(Publish) if each.retain and "/curve/" in each.topic
+        each.topic: each
+        for each in world.effects_of(Publish)
+        if each.retain and "/curve/" in each.topic
     }
     mine = [each for topic, each in kept.items() if f"/{experiment_id}/" in topic and each.payload]
     parts = [ExperimentCurve.decode(each.payload) for each in mine]
@@ -66,11 +68,11 @@ def points(world: World, experiment_id: str = "e") -> list[CurvePoint]:
 
 def test_a_curve_outlives_its_rounds() -> None:
     """Regression: only a header remained of the curves of earlier experiments (EXP-015)."""
-    world = lively(rounds=1, spools=1)
+    world = connected_world(rounds=1, spools=1)
     run(world)
     run(world, "later", rounds=2)
     assert set(world.rounds()) == {"later:0002.last"}
-    found = points(world)
+    found = curve_points(world)
     assert [(each.round, each.model_topic, each.updates) for each in found] == [
         (number, f"fl/models/global_model_v{number}", 1) for number in (1, 2, 3)
     ]
@@ -85,29 +87,29 @@ def test_long_curve_is_split_and_its_oldest_parts_are_dropped(
     for module in (topics, learning_curves):
         monkeypatch.setattr(module, "ROUNDS_PER_CURVE_PART", 2)
         monkeypatch.setattr(module, "MAX_CURVE_PARTS", 2)
-    world = lively()
+    world = connected_world()
     run(world, rounds=7)
-    assert [each.round for each in points(world)] == [5, 6, 7]
+    assert [each.round for each in curve_points(world)] == [5, 6, 7]
     assert set(world.states.all("curve")) == {f"fl/experiments/e/curve/{n}" for n in (2, 3)}
 
 
 def test_missing_curve_is_backfilled_before_its_rounds_are_evicted() -> None:
     """Earlier releases stored no curves (EXP-015)."""
-    world = lively(rounds=4, spools=1)
+    world = connected_world(rounds=4, spools=1)
     run(world)
     for topic in list(world.states.all("curve")):
         world.states.put(("curve", topic), None)
     world.effects.clear()
     run(world, "later", rounds=9)
-    assert [each.round for each in points(world)] == [1, 2, 3]
-    assert points(world)[-1].evaluation["accuracy"] == pytest.approx(0.03)
+    assert [each.round for each in curve_points(world)] == [1, 2, 3]
+    assert curve_points(world)[-1].evaluation["accuracy"] == pytest.approx(0.03)
 
 
 def test_round_without_a_valid_number_is_excluded_from_the_curve() -> None:
     """A manual round's id may resemble the id of an experiment's round."""
-    world = lively(rounds=1, spools=1)
+    world = connected_world(rounds=1, spools=1)
     run(world)
     for name in ("e:best", "e:0000", "r-1", "r-2"):
-        world.order(name, ("a",), 1)
-        world.arrive("a", name)
-    assert [each.round for each in points(world)] == [1, 2, 3]
+        world.start_round(name, ("a",), 1)
+        world.send_update("a", name)
+    assert [each.round for each in curve_points(world)] == [1, 2, 3]

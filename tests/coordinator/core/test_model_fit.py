@@ -130,21 +130,21 @@ def test_secure_aggregation_needs_room_for_the_compact_encoding(
 def fleet_with_limited(*names: str) -> Fleet:
     """Return a fleet of a, b, c and d, in which the named devices have too little memory."""
     fleet = Fleet(versions=[version(0).model_copy(update={"size": 2000 * MIB})])
-    fleet.wake(*"abcd", limits=CURRENT, **RUNS_SCRIPT)
-    fleet.come(*names, limits=LIMITED, **RUNS_SCRIPT)
-    fleet.happen(RoundStartsRejected(fleet.now, {}, limits={"fl/rounds/start": SHIPPED}))
+    fleet.connect_and_sync(*"abcd", limits=CURRENT, **RUNS_SCRIPT)
+    fleet.bring_online(*names, limits=LIMITED, **RUNS_SCRIPT)
+    fleet.handle(RoundStartsRejected(fleet.now, {}, limits={"fl/rounds/start": SHIPPED}))
     return fleet
 
 
 def test_a_round_that_needs_an_unfit_device_fails_before_it_opens() -> None:
     """Tasks that the manager has launched are cancelled (ROUND-126)."""
     fleet = fleet_with_limited("b")
-    fleet.order(who="ab", task_wasm_image=SCRIPT)
+    fleet.start_round(who="ab", task_wasm_image=SCRIPT)
     fleet.task("a", TaskStatus.DISPATCHED)
     assert fleet.outcome().reason == "model_too_large"
     assert (fleet.outcome().message or "").startswith(f"{BASE} does not fit on b: {OWNER_LIMIT}")
-    assert fleet.told("tasks/r:a/cancel")
-    assert not fleet.of(FetchModel)
+    assert fleet.published_on("tasks/r:a/cancel")
+    assert not fleet.effects_of(FetchModel)
 
 
 @pytest.mark.parametrize("is_launched_first", [False, True])
@@ -158,11 +158,11 @@ def test_a_round_continues_without_an_unfit_device(is_launched_first: bool) -> N
     launch = {"start": sha(start.encode().decode())}
     if is_launched_first:
         fleet.task("b", TaskStatus.DISPATCHED, **launch)
-    fleet.order_as(start)
+    fleet.submit_start(start)
     if not is_launched_first:
         fleet.task("b", TaskStatus.DISPATCHED, **launch)
-    assert fleet.told("tasks/r:b/cancel")
-    fleet.arrive("a")
+    assert fleet.published_on("tasks/r:b/cancel")
+    fleet.send_update("a")
     fleet.train("r.reserve1")
     assert fleet.outcome().verdicts == {
         "a": "accepted", "b": f"model_too_large: {OWNER_LIMIT}", "d": "accepted",
@@ -172,11 +172,11 @@ def test_a_round_continues_without_an_unfit_device(is_launched_first: bool) -> N
 def test_free_disk_space_is_checked_only_before_a_devices_first_round() -> None:
     """Afterwards it is reduced by files that the next round replaces (ROUND-126)."""
     fleet = fleet_with_limited()
-    fleet.order("first", "a", 1, task_wasm_image=SCRIPT)
-    fleet.arrive("a", "first")
+    fleet.start_round("first", "a", 1, task_wasm_image=SCRIPT)
+    fleet.send_update("a", "first")
     for name in "ab":
-        fleet.happen(TelemetryReceived(fleet.now, name, MAINS, disk_free_mb=500))
-    fleet.order(who="ab", k=1, task_wasm_image=SCRIPT)
+        fleet.handle(TelemetryReceived(fleet.now, name, MAINS, disk_free_mb=500))
+    fleet.start_round(who="ab", k=1, task_wasm_image=SCRIPT)
     assert fleet.round().status is RoundStatus.OPEN
     assert fleet.state().failed == {
         "b": "model_too_large: the model needs 2,000 MiB of free disk space, but the device has "
@@ -187,8 +187,8 @@ def test_free_disk_space_is_checked_only_before_a_devices_first_round() -> None:
 def test_an_experiment_with_at_least_waits_for_devices_that_fit() -> None:
     """The message explains why the other devices are not ready (ROUND-126)."""
     fleet = fleet_with_limited("b", "c", "d")
-    fleet.begin(task_wasm_image=SCRIPT)
+    fleet.start_experiment(task_wasm_image=SCRIPT)
     assert "1 of 2 devices ready; the model needs at least 2,000 MiB of memory" in fleet.message
-    fleet.come("c", limits=CURRENT, **RUNS_SCRIPT)
-    fleet.pass_time(5.0)
-    assert fleet.asked("e:0001") == "ac"
+    fleet.bring_online("c", limits=CURRENT, **RUNS_SCRIPT)
+    fleet.advance_time(5.0)
+    assert fleet.invited_names("e:0001") == "ac"

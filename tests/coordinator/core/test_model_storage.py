@@ -19,9 +19,9 @@ def fleet(released: str, size: int = 2_000_000) -> World:
     world.connect()
     for name in "abcx":
         capabilities = PropletCapabilities(needs_retained_chunks=name in released)
-        world.happen(PropletPresenceReceived(world.now, name, capabilities=capabilities))
+        world.handle(PropletPresenceReceived(world.now, name, capabilities=capabilities))
     world.index()
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     return world
 
 
@@ -39,30 +39,30 @@ def test_round_retains_the_model_for_devices_on_an_older_release(
 ) -> None:
     """Only invited devices count, and only models that are not inline (MODEL-062)."""
     world = fleet(released, size)
-    world.order(model_uri=model_uri, update_type="I8")
+    world.start_round(model_uri=model_uri, update_type="I8")
     assert world.state().retain_models == expected
 
 
 def test_model_is_retained_for_an_older_release_reserve_only_once_invited() -> None:
     """MODEL-062."""
     world = fleet("x")
-    world.order("r", "abc", 3, reserve=("x",))
+    world.start_round("r", "abc", 3, reserve=("x",))
     assert world.state().retain_models == ()
-    world.pass_time(31.0)
+    world.advance_time(31.0)
     assert world.state().retain_models == (BASE,)
 
 
 def test_a_deletion_frees_the_files_of_the_models_rounds() -> None:
     """It happens once per deletion, and not for rejected or other requests (MODEL-073)."""
     world = fleet("")
-    world.order()
-    world.arrive("a")
-    world.arrive("b")
-    assert world.of(Tidy)[-1].rounds == ("r",)
+    world.start_round()
+    world.send_update("a")
+    world.send_update("b")
+    assert world.effects_of(Tidy)[-1].rounds == ("r",)
 
     def report(action: ModelAction, versions: int) -> list[Tidy]:
         outcome = ModelRequestOutcome(request_id="q", action=action, name="m", versions=versions)
-        effects = world.happen_index(ModelIndex(requests=(outcome,)))
+        effects = world.deliver_index(ModelIndex(requests=(outcome,)))
         return [effect for effect in effects if isinstance(effect, Tidy)]
 
     assert report(ModelAction.RETAIN, 1) == report(ModelAction.DELETE, 0) == []
@@ -75,7 +75,7 @@ def roll_back_trained_model(world: World) -> None:
     """Give the model a version 1, and request a rollback to version 0 without an id."""
     world.versions = [version(0), version(1, "ab" * 32, "trained")]
     world.index()
-    world.happen(RollbackRequested(world.now, Rollback(version=0)))
+    world.handle(RollbackRequested(world.now, Rollback(version=0)))
 
 
 @pytest.mark.parametrize("is_reused", [False, True])
@@ -84,17 +84,17 @@ def test_deleting_a_model_cancels_its_rollback(*, is_reused: bool) -> None:
     world = fleet("")
     world.server_away = True
     roll_back_trained_model(world)
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     world.versions = [version(0, "cd" * 32)] * is_reused
     outcome = ModelRequestOutcome(request_id="q", action="delete", name="global_model", versions=2)
     other = outcome.model_copy(update={"name": "other"})
     assert world.states.all("rollback")
-    world.happen_index(world.current_index().model_copy(update={"requests": (other, outcome)}))
+    world.deliver_index(world.current_index().model_copy(update={"requests": (other, outcome)}))
     world.versions = [version(0, "cd" * 32)]
     world.index()
-    world.pass_time(60.0)
-    assert world.of(PublishModel) == [sent]
-    assert DropOutgoing(sent.publish_id) in world.of(DropOutgoing)
+    world.advance_time(60.0)
+    assert world.effects_of(PublishModel) == [sent]
+    assert DropOutgoing(sent.publish_id) in world.effects_of(DropOutgoing)
     assert "it was deleted" in str(world.status().last_refusal)
 
 
@@ -104,7 +104,7 @@ def test_deleting_another_version_does_not_cancel_a_rollback() -> None:
     world.server_away = True
     roll_back_trained_model(world)
     outcome = ModelRequestOutcome(request_id="q", action="delete", name="global_model", versions=1)
-    world.happen_index(world.current_index().model_copy(update={"requests": (outcome,)}))
+    world.deliver_index(world.current_index().model_copy(update={"requests": (outcome,)}))
     assert world.states.all("rollback")
 
 
@@ -120,8 +120,8 @@ def test_the_strategy_state_of_a_latest_version_is_exempt_from_the_size_limit() 
     """Another model's rounds must not reset the momentum of a waiting experiment (ROUND-071)."""
     world = fleet("")
     outcome = ModelRequestOutcome(request_id="q", action="delete", name="other", versions=1)
-    world.happen_index(world.current_index().model_copy(update={"requests": (outcome,)}))
-    assert world.of(Tidy)[-1].latest == (world.versions[-1].digest,)
+    world.deliver_index(world.current_index().model_copy(update={"requests": (outcome,)}))
+    assert world.effects_of(Tidy)[-1].latest == (world.versions[-1].digest,)
 
 
 def deletion_index(world: World) -> ModelIndex:
@@ -138,35 +138,35 @@ def test_a_round_fails_if_its_base_model_was_deleted(
     """The model server may delete a model before it knows of a new round (MODEL-073)."""
     world = fleet("")
     world.server_away = True
-    world.order()
+    world.start_round()
     for sender in senders:
-        world.arrive(sender)
+        world.send_update(sender)
     assert world.state().state == status
-    sent = world.of(PublishModel)
+    sent = world.effects_of(PublishModel)
     world.versions = [version(0, "cd" * 32)] * is_reused
-    world.happen_index(deletion_index(world))
+    world.deliver_index(deletion_index(world))
     assert world.outcome().reason == "unknown_model"
     assert f"{BASE} was deleted" in str(world.outcome().message)
     assert "publish/r" not in world.timers
-    assert (DropOutgoing("r") in world.of(DropOutgoing)) == bool(senders)
+    assert (DropOutgoing("r") in world.effects_of(DropOutgoing)) == bool(senders)
     world.versions = [version(0, "cd" * 32)]
     world.index()
-    world.pass_time(60.0)
-    assert world.of(PublishModel) == sent
+    world.advance_time(60.0)
+    assert world.effects_of(PublishModel) == sent
 
 
 def test_a_round_survives_other_deletions_and_an_index_without_its_model() -> None:
     """A model server that lost its state may get it back (MODEL-073)."""
     world = fleet("")
-    world.order()
-    world.happen_index(deletion_index(world))
-    world.happen_index(ModelIndex())
+    world.start_round()
+    world.deliver_index(deletion_index(world))
+    world.deliver_index(ModelIndex())
     assert world.state().state == "open"
 
 
 def test_a_round_survives_the_deletion_of_another_model() -> None:
     world = fleet("")
-    world.order()
+    world.start_round()
     other = ModelRequestOutcome(request_id="q", action=ModelAction.DELETE, name="m", versions=1)
-    world.happen_index(ModelIndex(requests=(other,)))
+    world.deliver_index(ModelIndex(requests=(other,)))
     assert world.state().state == "open"

@@ -22,7 +22,12 @@ from roost.protocol.round.topics import EXPERIMENT_STATE, ROUND_COMPLETE, ROUND_
 from roost.protocol.task.state import TaskStatus
 from roost.wire.redaction import redact_payload
 
-from tests.coordinator.core.test_experiments import begin, deliver, lively, order
+from tests.coordinator.core.test_experiments import (
+    connected_world,
+    deliver_starts,
+    experiment_request,
+    start_experiment,
+)
 from tests.coordinator.world import BASE, IMAGE, World, sha
 
 FIELDS = {
@@ -38,7 +43,7 @@ NOTE = Notice.of("preparation", "c is left out: é\n\x00", ["c"])
 def warn(world, device, *texts, round_id="r", digest=None):
     digest = digest or world.round(round_id).start_sha256
     task = TaskInfo(f"{round_id}:{device}", TaskStatus.RUNNING, digest, warnings=texts)
-    world.happen(TaskStateChanged(world.now, round_id, device, task))
+    world.handle(TaskStateChanged(world.now, round_id, device, task))
 
 
 def crash(world, device, round_id="r"):
@@ -47,8 +52,8 @@ def crash(world, device, round_id="r"):
 
 def send_update(world, device, round_id, **fields):
     base = world.round(round_id).model_uri
-    return world.happen_update(
-        replace(world.arrival(device, round_id), base_model_uri=base, **fields)
+    return world.deliver_update(
+        replace(world.make_update(device, round_id), base_model_uri=base, **fields)
     )
 
 
@@ -87,11 +92,14 @@ def test_a_noisy_script_neither_grows_the_list_nor_displaces_other_notices():
 @pytest.mark.parametrize("kind", ["rounds", "experiments"])
 def test_a_repeat_with_other_notes_is_the_same_request(kind):
     """NOTICE-002."""
-    world, request = lively(), RoundStart(**FIELDS) if kind == "rounds" else order()
+    world, request = (
+        connected_world(),
+        RoundStart(**FIELDS) if kind == "rounds" else experiment_request(),
+    )
     for notices in ((NOTE,), ()):
         payload, properties = request.with_notices(notices).encode(), encode_notices(notices)
         message = ReceivedMessage(f"fl/{kind}/start", payload, properties=properties)
-        world.happen(MessageDecoder(None)(message, world.now))
+        world.handle(MessageDecoder(None)(message, world.now))
     assert (world.state() if kind == "rounds" else world.experiment("e")).notices == (NOTE,)
     assert not world.status().refusals
 
@@ -108,8 +116,8 @@ def test_request_notices_are_bounded_and_validated():
 
 def test_a_warning_after_the_end_and_a_restart_is_stored():
     """NOTICE-003."""
-    world = lively()
-    deliver(world, begin(world, rounds=1))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, rounds=1))
     warn(world, "a", "early", round_id="e:0001")
     send_update(world, "a", "e:0001")
     assert world.experiment("e").state.final
@@ -122,25 +130,29 @@ def test_a_warning_after_the_end_and_a_restart_is_stored():
         == [("early", "a"), ("late", "a")]
     )
     assert listed(world.outcome("e:0001")) == [("early", "a")]
-    assert len(world.told("fl/rounds/e:0001/complete")) == 1
+    assert len(world.published_on("fl/rounds/e:0001/complete")) == 1
 
 
 def test_a_known_warning_does_not_republish_the_experiment():
-    world = lively()
-    deliver(world, begin(world))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world))
     for round_id, expected in (("e:0001", 1), ("e:0002", 0)):
-        deliver(world, send_update(world, "a", round_id))
-        before = len(world.told("fl/experiments/e/state"))
+        deliver_starts(world, send_update(world, "a", round_id))
+        before = len(world.published_on("fl/experiments/e/state"))
         warn(world, "a", "late", round_id=round_id)
-        assert len(world.told("fl/experiments/e/state")) - before == expected
+        assert len(world.published_on("fl/experiments/e/state")) - before == expected
 
 
 def test_an_evaluation_gets_early_and_late_warnings_and_keeps_its_result():
     """NOTICE-003."""
-    world, start, result = lively(), EvaluationStart(**FIELDS), {"loss": 1.0, "num_samples": 5}
+    world, start, result = (
+        connected_world(),
+        EvaluationStart(**FIELDS),
+        {"loss": 1.0, "num_samples": 5},
+    )
     warn(world, "a", "early", digest=sha(start.encode().decode()))
-    world.order_as(start)
-    world.happen(EvaluationArrived(world.now, "r", "a", result))
+    world.submit_start(start)
+    world.handle(EvaluationArrived(world.now, "r", "a", result))
     warn(world, "a", "late")
     assert listed(world.state()) == [("early", "a"), ("late", "a")]
     assert world.state().evaluation == world.outcome().base_evaluation != {}
@@ -152,11 +164,11 @@ def test_an_evaluation_gets_early_and_late_warnings_and_keeps_its_result():
 )
 def test_a_device_that_failed_and_never_contributed_is_named(history, is_named):
     """NOTICE-004."""
-    world = lively()
-    effects = begin(world, rounds=len(history.split()))
+    world = connected_world()
+    effects = start_experiment(world, rounds=len(history.split()))
     for action in history.split():
         assert not world.experiment("e").notices
-        (start,) = deliver(world, effects)
+        (start,) = deliver_starts(world, effects)
         if action == "crash":
             crash(world, "b", start.round_id)
         send_update(world, "uninvited", start.round_id)
@@ -168,20 +180,20 @@ def test_a_device_that_failed_and_never_contributed_is_named(history, is_named):
 
 def test_an_evaluation_is_not_a_contribution():
     """NOTICE-004."""
-    world = lively()
-    deliver(world, begin(world, rounds=1, evaluate_every=1))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, rounds=1, evaluate_every=1))
     crash(world, "b", "e:0001")
     send_update(world, "a", "e:0001")
-    start = EvaluationStart.decode(world.told("fl/rounds/evaluate")[-1])
-    world.order_as(start)
-    world.happen(EvaluationArrived(world.now, start.round_id, "b", {"loss": 1.0, "num_samples": 5}))
+    start = EvaluationStart.decode(world.published_on("fl/rounds/evaluate")[-1])
+    world.submit_start(start)
+    world.handle(EvaluationArrived(world.now, start.round_id, "b", {"loss": 1.0, "num_samples": 5}))
     assert [notice.devices for notice in world.experiment("e").notices] == [("b",)]
 
 
 def test_an_experiment_lists_the_coordinators_warnings():
     """NOTICE-004."""
-    world = lively()
-    deliver(world, begin(world, rounds=1))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, rounds=1))
     send_update(world, "a", "e:0001", metrics={}, not_finite=("loss",))
     warning, hint = world.experiment("e").notices
     assert warning == Notice.of("not_finite", world.outcome("e:0001").message, ["a"])
@@ -192,11 +204,11 @@ def test_a_failure_is_a_device_a_task_and_a_cause():
     """NOTICE-005."""
     world = World()
     world.open(who="abcd")
-    world.arrive("a")
+    world.send_update("a")
     crash(world, "b")
     assert world.state().device_failures[0].text == "KeyError: secret"
-    world.arrive("c", base_model_uri="fl/models/other_v0")
-    world.pass_time(61)
+    world.send_update("c", base_model_uri="fl/models/other_v0")
+    world.advance_time(61)
     failures = world.outcome().device_failures
     assert [(f.device, f.task_id, f.kind, f.cause) for f in failures] == [
         ("b", "r:b", "failed", "exit_code"),
@@ -214,20 +226,20 @@ def test_devices_that_delivered_or_were_cancelled_are_not_blamed(update_type):
     world.open(k=3, update_type=update_type)
     world.task("a", TaskStatus.SUCCEEDED)
     crash(world, "b")
-    world.pass_time(30)
+    world.advance_time(30)
     assert [failure.device for failure in world.outcome().device_failures] == ["b"]
 
 
 def test_viewers_get_codes_and_devices_without_a_scripts_text():
     """NOTICE-006."""
-    world = lively()
-    deliver(world, begin(world, rounds=1))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, rounds=1))
     warn(world, "a", "secret", round_id="e:0001")
     crash(world, "b", "e:0001")
     send_update(world, "a", "e:0001")
     for topic in ("fl/rounds/e:0001/state", "fl/rounds/e:0001/complete", "fl/experiments/e/state"):
         copy = redact_payload(
-            (ROUND_STATE, ROUND_COMPLETE, EXPERIMENT_STATE), topic, world.told(topic)[-1]
+            (ROUND_STATE, ROUND_COMPLETE, EXPERIMENT_STATE), topic, world.published_on(topic)[-1]
         )
         assert b"secret" not in copy
         assert b'"code":"script"' in copy

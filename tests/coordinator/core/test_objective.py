@@ -14,17 +14,17 @@ from roost.protocol.round.provenance import Provenance
 
 from tests.coordinator.world import version
 
-from .test_experiments import begin, lively
+from .test_experiments import connected_world, start_experiment
 
 NAN = math.nan
 
 
-def play_round(world, scores, metric="dice", scripts=None, samples=None):
+def run_round(world, scores, metric="dice", scripts=None, samples=None):
     """Run the current round. `scores[device][version]` is None if the device misses it."""
     experiment = world.states.get("experiment", "e")
     kind = EvaluationStart if "." in experiment.current_round else RoundStart
     start = kind.decode(build_start_payload(experiment))
-    world.order_as(start)
+    world.submit_start(start)
     for device in start.participants:
         value = scores.get(device, [None] * 9)[int(start.model_uri.rpartition("_v")[2])]
         if value is None:
@@ -32,22 +32,22 @@ def play_round(world, scores, metric="dice", scripts=None, samples=None):
         evaluation = {"num_samples": (samples or {}).get(device, 100)}
         evaluation |= {} if math.isnan(value) else {metric: value}
         if kind is EvaluationStart:
-            world.happen(EvaluationArrived(world.now, start.round_id, device, evaluation))
+            world.handle(EvaluationArrived(world.now, start.round_id, device, evaluation))
             continue
         code = Provenance(sources="0" * 64, objective=(scripts or {}).get(device))
-        update = replace(world.arrival(device, start.round_id), base_model_uri=start.model_uri)
-        world.happen_update(replace(update, evaluation=evaluation, metrics={}, provenance=code))
+        update = replace(world.make_update(device, start.round_id), base_model_uri=start.model_uri)
+        world.deliver_update(replace(update, evaluation=evaluation, metrics={}, provenance=code))
     if not world.round(start.round_id).status.final:
-        world.pass_time(30.0)
+        world.advance_time(30.0)
 
 
 def run(scores, metric="dice", scripts=None, samples=None, world=None, **fields):
-    world = world or lively()
-    world.see(*scores)
+    world = world or connected_world()
+    world.announce(*scores)
     defaults = {"rounds": len(scores["a"]) - 1, "k_of_n": 2, "on_timeout": "aggregate"}
-    begin(world, **{**defaults, "objective": "max:dice", **fields})
+    start_experiment(world, **{**defaults, "objective": "max:dice", **fields})
     while not (state := world.experiment("e")).state.final or state.measuring:
-        play_round(world, scores, metric, scripts, samples)
+        run_round(world, scores, metric, scripts, samples)
     return state
 
 
@@ -138,7 +138,7 @@ def test_secure_sum_without_a_site_is_not_ranked():
 @pytest.mark.parametrize("on_worse", ["rollback", None])
 def test_version_that_fails_the_test_set_is_not_best(on_worse):
     """EXP-027."""
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, "aa" * 32, "earlier"))
     world.index()
     good, scores = world.versions[1], {**PEAK, "lab": [0, 0.98, 0.03, 0.03, 0.03]}
@@ -153,7 +153,7 @@ def test_version_that_fails_the_test_set_is_not_best(on_worse):
 
 def test_collapse_of_the_objective_is_rolled_back():
     """EXP-027."""
-    world = lively()
+    world = connected_world()
     run(dict.fromkeys("ab", (0.7, 0.8, 0.1, 0.1)), world=world, on_worse="rollback")
     assert world.versions[-1].digest == world.versions[1].digest
 
@@ -169,10 +169,10 @@ def test_much_worse_follows_the_direction(direction, before, tolerated, much_wor
 
 
 def test_experiment_from_an_earlier_release_keeps_its_patience():
-    world = lively()
-    begin(world, k_of_n=2, until={"patience": 2})
+    world = connected_world()
+    start_experiment(world, k_of_n=2, until={"patience": 2})
     stored = replace(world.states.get("experiment", "e"), results=Results(), best=0.9, in_vain=1)
     world.states.put(("experiment", "e"), stored)
-    play_round(world, PEAK, "accuracy")
+    run_round(world, PEAK, "accuracy")
     state = world.experiment("e")
     assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)

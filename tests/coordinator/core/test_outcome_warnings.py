@@ -17,7 +17,7 @@ from roost.wire.json import MAX_DEPTH
 
 from tests.coordinator.world import World, version
 
-from .test_experiments import begin, deliver
+from .test_experiments import deliver_starts, start_experiment
 
 GOOD, BAD = {"accuracy": 0.99, "loss": 0.03}, {"accuracy": 0.2, "loss": 4e10}
 
@@ -27,7 +27,7 @@ def run(
 ) -> list[Any]:
     """Let a round on the newest version end with one update of 500 samples."""
     base_uri = world.versions[-1].topic
-    world.order(round_id, ("a", "b"), 1, model_uri=base_uri, **more)
+    world.start_round(round_id, ("a", "b"), 1, model_uri=base_uri, **more)
     return finish(world, round_id, trained, base, who)
 
 
@@ -36,25 +36,25 @@ def finish(
 ) -> list[Any]:
     """Let the update of a running round arrive."""
     measured = {**base, "num_samples": 50} if base else {}
-    update = world.arrival(who, round_id)
+    update = world.make_update(who, round_id)
     said = {"num_samples": 500, "metrics": trained, "evaluation": measured}
-    return world.happen_update(
+    return world.deliver_update(
         replace(update, base_model_uri=world.round(round_id).model_uri, **said)
     )
 
 
-def lively() -> World:
+def connected_world() -> World:
     """Return a world that is connected and knows a, b and version 0."""
     world = World()
     world.connect()
-    world.see("a", "b")
+    world.announce("a", "b")
     world.index()
     return world
 
 
 def test_degraded_training_is_reported_with_the_rollback_version() -> None:
     """ROUND-060."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD, {"accuracy": 0.1, "loss": 2.3})
     assert (world.outcome("r1").worse_than, world.outcome("r1").message) == (None, None)
     run(world, "r2", BAD, GOOD)
@@ -72,7 +72,7 @@ def test_degraded_training_is_reported_with_the_rollback_version() -> None:
 @pytest.mark.parametrize(("device", "is_named"), [("a", False), ("b", True)])
 def test_a_device_that_missed_the_earlier_round_is_named(device: str, is_named: bool) -> None:
     """Its data may have ruined the model or only be harder, so the warning stays (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     run(world, "r2", BAD, who=device)
     outcome = world.outcome("r2")
@@ -82,7 +82,7 @@ def test_a_device_that_missed_the_earlier_round_is_named(device: str, is_named: 
 
 def test_a_new_device_is_named_after_a_rollback() -> None:
     """A rollback has the training metrics of the version that it restores (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     for round_id in ("r2", "r3", "r4"):
         run(world, round_id, BAD, who="b", on_worse=OnWorse.ROLL_BACK)
@@ -91,7 +91,7 @@ def test_a_new_device_is_named_after_a_rollback() -> None:
 
 def test_no_device_is_called_new_if_it_measured_the_baseline() -> None:
     """Without earlier training metrics, the baseline is this round's evaluation (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", {})
     run(world, "r2", BAD, GOOD, who="b")
     assert world.outcome("r2").worse_than == 1
@@ -100,7 +100,7 @@ def test_no_device_is_called_new_if_it_measured_the_baseline() -> None:
 
 def test_an_earlier_outcome_beyond_the_limits_for_input_is_still_read() -> None:
     """Release 0.2.0 stored outcomes that quoted hyperparameters of any accepted depth."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     stored = world.states.get("outcome", "r1")
     nested = json.loads("[" * MAX_DEPTH + "]" * MAX_DEPTH)
@@ -112,9 +112,9 @@ def test_an_earlier_outcome_beyond_the_limits_for_input_is_still_read() -> None:
 
 def test_warning_names_the_device_with_outlying_loss() -> None:
     """For example, one device records grams while the others record kilograms (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
-    world.order("r2", ("a", "b"), 2, model_uri=world.versions[-1].topic)
+    world.start_round("r2", ("a", "b"), 2, model_uri=world.versions[-1].topic)
     finish(world, "r2", GOOD)
     finish(world, "r2", BAD, who="b")
     assert "4e+10 on b, against a median of 0.03" in (world.outcome("r2").message or "")
@@ -122,14 +122,14 @@ def test_warning_names_the_device_with_outlying_loss() -> None:
 
 def test_pushed_classifier_degraded_by_its_first_round_is_flagged() -> None:
     """It has no training metrics, so its evaluation is the baseline (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", BAD, GOOD)
     assert world.outcome("r1").worse_than == 0
 
 
 def test_pushed_regression_model_degraded_by_its_first_round_is_flagged() -> None:
     """Its first round warns, and the next evaluation confirms the damage (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", {"loss": 4e10}, {"loss": 0.03})
     assert "far worse than the base model's held-out" in (world.outcome("r1").message or "")
     run(world, "r2", {"loss": 4e10}, {"loss": 4e10})
@@ -138,7 +138,7 @@ def test_pushed_regression_model_degraded_by_its_first_round_is_flagged() -> Non
 
 def test_a_training_loss_above_the_held_out_loss_rolls_nothing_back() -> None:
     """Outliers in the training rows kept an improving model at version 0 (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     for number, held_out in enumerate((1.222, 0.369, 0.341)):
         run(world, f"r{number}", {"loss": 443.3}, {"loss": held_out}, on_worse=OnWorse.ROLL_BACK)
         assert world.outcome(f"r{number}").worse_than is None
@@ -147,7 +147,7 @@ def test_a_training_loss_above_the_held_out_loss_rolls_nothing_back() -> None:
 
 def test_degraded_aggregate_is_reported_by_the_next_round() -> None:
     """ROUND-060."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD, {"accuracy": 0.1})
     run(world, "r2", GOOD, GOOD)
     assert world.outcome("r2").worse_than is None
@@ -162,7 +162,7 @@ def test_degraded_aggregate_is_reported_by_the_next_round() -> None:
 @pytest.mark.parametrize("was_evaluated", [True, False])
 def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated: bool) -> None:
     """Every version is bad on the new data, so an older one is no remedy (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     for number in (1, 2, 3):
         run(world, f"r{number}", GOOD, GOOD)
     # An evaluation on more samples replaces the recorded one, as when the data has grown.
@@ -172,7 +172,7 @@ def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated
     world.index()
     base = 3
     for round_id in ("r4", "r5", "r6"):
-        world.order(round_id, ("a", "b"), 1, model_uri=world.versions[base].topic)
+        world.start_round(round_id, ("a", "b"), 1, model_uri=world.versions[base].topic)
         finish(world, round_id, BAD, BAD)
         base = world.outcome(round_id).worse_than
         assert base == (3 if was_evaluated else 2)
@@ -180,7 +180,7 @@ def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated
 
 def test_evaluations_from_different_devices_are_not_compared() -> None:
     """Regression: client sampling caused a false warning every few rounds (ROUND-060)."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD, {"accuracy": 0.1})
     run(world, "r2", GOOD, GOOD)
     run(world, "r3", GOOD, BAD, who="b")
@@ -189,7 +189,7 @@ def test_evaluations_from_different_devices_are_not_compared() -> None:
 
 def test_on_worse_rollback_restores_the_good_version() -> None:
     """ROUND-061."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     run(world, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
     assert "Rolling back to fl/models/global_model_v1" in (world.outcome("r2").message or "")
@@ -204,35 +204,37 @@ def test_on_worse_rollback_restores_the_good_version() -> None:
 
 def test_experiment_continues_from_the_good_version_after_a_rollback() -> None:
     """ROUND-061."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     order = {"model_uri": world.versions[-1].topic, "on_worse": OnWorse.ROLL_BACK}
-    (first,) = deliver(world, begin(world, **order))
-    (second,) = deliver(world, finish(world, first.round_id, BAD))
+    (first,) = deliver_starts(world, start_experiment(world, **order))
+    (second,) = deliver_starts(world, finish(world, first.round_id, BAD))
     assert second.model_uri == "fl/models/global_model_v1"
-    (third,) = deliver(world, finish(world, second.round_id, GOOD))
+    (third,) = deliver_starts(world, finish(world, second.round_id, GOOD))
     assert third.model_uri == world.round(second.round_id).model_topic
 
 
 def test_newer_version_from_another_publisher_is_not_rolled_back() -> None:
     """ROUND-061."""
-    world = lively()
+    world = connected_world()
     run(world, "r1", GOOD)
     world.server_away = True
     run(world, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
-    (sent,) = [each for each in world.of(PublishModel) if each.publish_id == "r2"]
+    (sent,) = [each for each in world.effects_of(PublishModel) if each.publish_id == "r2"]
     world.versions += [version(2, sent.digest, "r2"), version(3, "cc" * 32, "other")]
     world.index()
     assert world.outcome("r2").worse_than == 1
-    assert not [each for each in world.of(PublishModel) if each.publish_id.startswith("rollback")]
+    assert not [
+        each for each in world.effects_of(PublishModel) if each.publish_id.startswith("rollback")
+    ]
 
 
 def test_a_base_that_is_not_listed_any_more_is_not_compared() -> None:
     """There is no version to roll back to."""
-    world = lively()
+    world = connected_world()
     world.server_away = True
     run(world, "r1", BAD, GOOD)
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     world.versions = [version(1, sent.digest, "r1")]
     world.index()
     assert (world.outcome("r1").model_version, world.outcome("r1").worse_than) == (1, None)
@@ -275,7 +277,7 @@ def test_accuracy_on_any_scale_is_flagged_only_for_a_large_drop(
 
 
 def test_no_device_is_called_new_if_the_earlier_outcome_is_gone() -> None:
-    world = lively()
+    world = connected_world()
     world.versions.append(version(1, "ab" * 32, "pruned").model_copy(update={"metrics": GOOD}))
     world.index()
     run(world, "r2", BAD, who="b")

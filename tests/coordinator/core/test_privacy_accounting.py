@@ -27,7 +27,7 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import BASE, IMAGE, World
 
-from .test_experiments import begin, deliver, lively
+from .test_experiments import connected_world, deliver_starts, start_experiment
 
 DP_SGD = DpSgd(noise=2, rate=0.1, steps=10, clip=1, count_noise=40, input="private_model")
 NOISE = {"dp_sgd": DP_SGD.model_dump()}
@@ -35,28 +35,28 @@ GOOD, BAD = ({"accuracy": each, "num_samples": 1000} for each in (0.9, 0.1))
 
 
 def rounds(count: int) -> Spent:
-    """What so many rounds spend."""
+    """Return the privacy cost of a number of rounds."""
     return privacy_spend.compose_spend(DP_SGD.mechanisms(count), 1e-5)
 
 
-def answer(world: World, round_id: str, who: str = "a", **more: Any) -> list[Any]:
-    """Let an update with noise arrive."""
+def send_noisy_update(world: World, round_id: str, who: str = "a", **more: Any) -> list[Any]:
+    """Deliver an update with noise."""
     said = {"base_model_uri": world.round(round_id).model_uri, "is_private": True, **more}
-    arrival = world.arrival(who, round_id, **said)
+    arrival = world.make_update(who, round_id, **said)
     world.bad.discard(arrival.spool)
-    return world.happen_update(arrival)
+    return world.deliver_update(arrival)
 
 
 def order(world: World, round_id: str, **more: Any) -> None:
     """Order a round with noise on the newest version."""
     said = {"model_uri": world.versions[-1].topic, "hyperparams": NOISE, **more}
-    world.order(round_id, ("a",), 1, **said)
+    world.start_round(round_id, ("a",), 1, **said)
 
 
 def train(world: World, round_id: str, **more: Any) -> Spent | None:
     """Let a round make a version, and return what both say is spent."""
     order(world, round_id, **more)
-    answer(world, round_id)
+    send_noisy_update(world, round_id)
     assert world.outcome(round_id).privacy == world.versions[-1].privacy
     assert world.outcome(round_id).privacy == world.state(round_id).privacy
     return world.versions[-1].privacy
@@ -66,18 +66,18 @@ def measure(world: World, round_id: str, hyperparams: Any = NOISE, **more: Any) 
     """Order a round that measures the newest version."""
     said = {"participants": ("a",), "k_of_n": 1, "task_wasm_image": IMAGE, **more}
     topic = world.versions[-1].topic
-    world.order_as(
+    world.submit_start(
         EvaluationStart(round_id=round_id, model_uri=topic, hyperparams=hyperparams, **said)
     )
 
 
 def test_version_privacy_spend_includes_only_its_ancestors() -> None:
     """DP-010."""
-    world = lively()
+    world = connected_world()
     assert train(world, "r1") == rounds(1)
     world.restart()
     world.connect()
-    world.see("a")
+    world.announce("a")
     world.index()
     assert train(world, "r2") == rounds(2)
     assert train(world, "anew", model_uri=BASE) == rounds(1)
@@ -86,21 +86,21 @@ def test_version_privacy_spend_includes_only_its_ancestors() -> None:
 
 def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
     """DP-011."""
-    world = lively()
+    world = connected_world()
     train(world, "r1")
     assert train(world, "plain", hyperparams={}) is None
     assert train(world, "r3") is None
-    world.happen(RollbackRequested(world.now, Rollback(version=2)))
+    world.handle(RollbackRequested(world.now, Rollback(version=2)))
     assert (len(world.versions), world.versions[-1].privacy) == (5, None)
-    world.happen(RollbackRequested(world.now, Rollback(version=1)))
+    world.handle(RollbackRequested(world.now, Rollback(version=1)))
     assert train(world, "r4") == rounds(2)
 
 
 def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> None:
     """DP-012."""
-    world = lively()
+    world = connected_world()
     order(world, "fails")
-    world.pass_time(61)
+    world.advance_time(61)
     assert (world.outcome("fails").reason, world.outcome("fails").privacy) == (
         "timed_out",
         rounds(1),
@@ -108,7 +108,7 @@ def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> 
     order(world, "refused", min_updates=2)
     assert world.outcome("refused").privacy == rounds(2)  # the manager launched it all the same
     measure(world, "measures")
-    world.happen(EvaluationArrived(world.now, "measures", "a", GOOD, is_private=True))
+    world.handle(EvaluationArrived(world.now, "measures", "a", GOOD, is_private=True))
     assert world.outcome("measures").privacy == rounds(3)
     assert world.status().spent_beside == {BASE: rounds(3).gaussian}
     assert train(world, "r1") == rounds(4)
@@ -118,35 +118,35 @@ def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> 
 
 def test_a_round_that_was_never_launched_costs_nothing() -> None:
     """DP-012."""
-    world = lively()
+    world = connected_world()
     order(world, "r")
-    world.happen(RoundStartsRejected(world.now, {world.round().start_sha256: "no such field"}))
+    world.handle(RoundStartsRejected(world.now, {world.round().start_sha256: "no such field"}))
     assert world.outcome().reason == "not_launched"
     assert train(world, "r1") == rounds(1)
 
 
 def test_rollback_does_not_refund_privacy_spend() -> None:
     """DP-012."""
-    world = lively()
+    world = connected_world()
     more = {"hyperparams": NOISE, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
-    made = begin(world, **more)
+    made = start_experiment(world, **more)
     for evaluation in (GOOD, GOOD, BAD, GOOD):
-        (start,) = deliver(world, made)
-        made = answer(world, start.round_id, evaluation=evaluation)
+        (start,) = deliver_starts(world, made)
+        made = send_noisy_update(world, start.round_id, evaluation=evaluation)
     assert world.outcome("e:0003").worse_than == 1
     spent = [(each.publish_id[:8], each.privacy) for each in world.versions[3:]]
     assert spent == [("e:0003", rounds(3)), ("rollback", rounds(3)), ("e:0004", rounds(4))]
     assert world.experiment("e").privacy == rounds(4)
-    curve = ExperimentCurve.decode(world.told("fl/experiments/e/curve/0")[-1])
+    curve = ExperimentCurve.decode(world.published_on("fl/experiments/e/curve/0")[-1])
     assert [each.privacy for each in curve.points] == [rounds(n) for n in (1, 2, 3, 4)]
 
 
 def test_stale_update_is_charged_to_its_original_round() -> None:
     """Every round is charged for every device, regardless of which devices responded (DP-010)."""
-    world = lively()
-    (first,) = deliver(world, begin(world, hyperparams=NOISE, max_staleness=2))
-    deliver(world, answer(world, first.round_id, "a"))
-    answer(world, first.round_id, "b")
+    world = connected_world()
+    (first,) = deliver_starts(world, start_experiment(world, hyperparams=NOISE, max_staleness=2))
+    deliver_starts(world, send_noisy_update(world, first.round_id, "a"))
+    send_noisy_update(world, first.round_id, "b")
     assert world.outcome("e:0002").staleness == {"b": 1}
     assert world.versions[-1].privacy == rounds(2)
 
@@ -156,20 +156,20 @@ def test_test_device_adds_noise_only_if_also_a_participant(
     test_on: str, *, has_noise: bool
 ) -> None:
     """Test-only rows have no privacy guarantee (DP-013)."""
-    world = lively()
-    (first,) = deliver(world, begin(world, hyperparams=NOISE, test_on=test_on))
-    made = answer(world, first.round_id)
+    world = connected_world()
+    (first,) = deliver_starts(world, start_experiment(world, hyperparams=NOISE, test_on=test_on))
+    made = send_noisy_update(world, first.round_id)
     (sent,) = [e for e in made if isinstance(e, Publish) and e.topic == "fl/rounds/evaluate"]
     assert EvaluationStart.decode(sent.payload).hyperparams == (NOISE if has_noise else {})
 
 
 def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
     """DP-007."""
-    world = lively()
+    world = connected_world()
     order(world, "r")
-    world.arrive("a", is_private=False)
+    world.send_update("a", is_private=False)
     measure(world, "m")
-    world.happen(EvaluationArrived(world.now, "m", "a", GOOD))
+    world.handle(EvaluationArrived(world.now, "m", "a", GOOD))
     for round_id in ("r", "m"):
         assert (world.round(round_id).updates, world.round(round_id).refusals) == (
             0,
@@ -191,23 +191,23 @@ def test_secure_sum_is_marked_private_by_an_extra_value(
     numbers: int, reason: str | None, *, trains: bool
 ) -> None:
     """The base model has two parameters (DP-007)."""
-    world, who = lively(), ("a", "b", "c")
-    world.see("c")
+    world, who = connected_world(), ("a", "b", "c")
+    world.announce("c")
     if trains:
-        world.order("r", who, 3, hyperparams=NOISE, update_type=UpdateType.SUM)
+        world.start_round("r", who, 3, hyperparams=NOISE, update_type=UpdateType.SUM)
     else:
         measure(world, "r", participants=who, k_of_n=3, update_type=UpdateType.SUM)
     world.spools["r/total"] = "all"
-    world.happen(SecureTotalArrived(world.now, "r", SecureSum("r/total", 0.1, 0.1, numbers)))
-    world.happen(SecureSumFinished(world.now, "r", (), None))
+    world.handle(SecureTotalArrived(world.now, "r", SecureSum("r/total", 0.1, 0.1, numbers)))
+    world.handle(SecureSumFinished(world.now, "r", (), None))
     assert (world.outcome().reason, world.outcome().privacy) == (reason, rounds(1))
 
 
 def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
     """DP-006."""
-    world = lively()
+    world = connected_world()
     measure(world, "rows", {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}, measure_on=MeasureOn.ALL)
-    world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
+    world.handle(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
     done = world.outcome("rows")
     assert (done.outcome, done.base_evaluation) == (RoundStatus.COMPLETED, {"num_samples": 412})
     assert (world.state("rows").evaluation, world.versions[0].test) == ({}, {})
@@ -230,7 +230,7 @@ def test_request_without_a_computable_privacy_cost_is_rejected(
     more: dict[str, Any], words: str
 ) -> None:
     """DP-008, COMPAT-001."""
-    world = lively()
+    world = connected_world()
     order(world, "r", **more)
     assert world.outcome().reason == "bad_policy"
     assert words in (world.outcome().message or "")
@@ -239,11 +239,11 @@ def test_request_without_a_computable_privacy_cost_is_rejected(
 @pytest.mark.parametrize("reason", ["data_refused", "image_refused"])
 def test_a_round_that_every_device_refused_costs_nothing(reason):
     """Nothing left any device (DP-012)."""
-    world = lively()
-    world.order("r", ("a", "b"), 2, hyperparams=NOISE)
+    world = connected_world()
+    world.start_round("r", ("a", "b"), 2, hyperparams=NOISE)
     for device in "ab":
         world.task(device, TaskStatus.FAILED, reason=reason, detail="over budget")
-    world.pass_time(3)
+    world.advance_time(3)
     assert (world.outcome().privacy.epsilon, world.status().spent_beside) == (0, {})
     assert train(world, "r1") == rounds(1)
 
@@ -251,12 +251,12 @@ def test_a_round_that_every_device_refused_costs_nothing(reason):
 @pytest.mark.parametrize("other", ["exit_code", None])
 def test_a_round_that_one_device_may_have_run_is_counted(other):
     """Its task crashed, or has not reported yet (DP-012)."""
-    world = lively()
-    world.order("r", ("a", "b"), 2, hyperparams=NOISE)
+    world = connected_world()
+    world.start_round("r", ("a", "b"), 2, hyperparams=NOISE)
     world.task("a", TaskStatus.FAILED, reason="data_refused")
     if other is not None:
         world.task("b", TaskStatus.FAILED, reason=other)
-    world.pass_time(61)
+    world.advance_time(61)
     assert train(world, "r1") == rounds(2)
 
 
@@ -264,14 +264,14 @@ def test_a_round_that_one_device_may_have_run_is_counted(other):
 @pytest.mark.parametrize("version", [0, 1])
 def test_a_fresh_run_counts_from_zero(earlier, version):
     """Only version 0 can restart the accounting (DP-012)."""
-    world = lively()
+    world = connected_world()
     if version:
         train(world, "first")
     (order if earlier == "failed" else measure)(world, "earlier")
-    world.pass_time(301)
+    world.advance_time(301)
     count = DP_SGD.model_copy(update={"steps": 0})
     measure(world, "rows", {"dp_sgd": count.model_dump()}, restart_accounting=True)
-    world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
+    world.handle(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
     expected = (*count.mechanisms(), *DP_SGD.mechanisms(3 if version else 1))
     assert train(world, "r") == privacy_spend.compose_spend(expected, 1e-5)
 
@@ -279,13 +279,13 @@ def test_a_fresh_run_counts_from_zero(earlier, version):
 @pytest.mark.parametrize(("reason", "evaluates"), [("data_refused", False), ("exit_code", True)])
 def test_no_final_evaluation_is_charged_after_every_device_refused(reason, evaluates):
     """This happens when a restored server repeats a secure sum (SUM-054)."""
-    world = lively()
-    deliver(world, begin(world, hyperparams=NOISE))
-    deliver(world, answer(world, "e:0001", evaluation=GOOD))
+    world = connected_world()
+    deliver_starts(world, start_experiment(world, hyperparams=NOISE))
+    deliver_starts(world, send_noisy_update(world, "e:0001", evaluation=GOOD))
     effects = []
     for device in "ab":
         effects += world.task(device, TaskStatus.FAILED, "e:0002", reason)
-    effects += world.pass_time(3)
+    effects += world.advance_time(3)
     topics = {effect.topic for effect in effects if isinstance(effect, Publish)}
     assert world.experiment("e").state == "failed"
     assert ("fl/rounds/evaluate" in topics) is evaluates

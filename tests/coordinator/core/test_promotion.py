@@ -20,8 +20,8 @@ from roost.protocol.task.state import TaskStatus
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import version
 
-from .test_experiments import order
-from .test_privacy_accounting import NOISE, answer, rounds
+from .test_experiments import experiment_request
+from .test_privacy_accounting import NOISE, rounds, send_noisy_update
 
 
 @dataclass
@@ -69,7 +69,7 @@ class _Site(Fleet):
     def step(self, samples=100, **by_device):
         """Play the current round. A device's entry replaces its metrics; None makes it silent."""
         while self.experiment("e").waits:
-            self.pass_time(10)
+            self.advance_time(10)
         start = self.starts[self.experiment("e").current_round]
         id_, metrics = start.round_id, {"accuracy": self.accuracy[int(start.model_uri[-1])]}
         if start.update_type == "sum":
@@ -77,17 +77,17 @@ class _Site(Fleet):
             total = SecureSum(
                 id_, 0.1, samples / max_samples_per_device(start.max_samples), 2, evaluation=metrics
             )
-            self.happen(SecureTotalArrived(self.now, id_, total))
-            self.happen(SecureSumFinished(self.now, id_, (), None))
+            self.handle(SecureTotalArrived(self.now, id_, total))
+            self.handle(SecureSumFinished(self.now, id_, (), None))
             return start
         for device in start.participants:
             if not isinstance(start, EvaluationStart):
-                answer(self, id_, device)
+                send_noisy_update(self, id_, device)
             elif (own := by_device.get(device, metrics)) is not None:
                 score = {**own, "num_samples": samples}
-                self.happen(EvaluationArrived(self.now, id_, device, score, is_private=True))
+                self.handle(EvaluationArrived(self.now, id_, device, score, is_private=True))
         while not self.round(id_).status.final:
-            self.pass_time(10)
+            self.advance_time(10)
         return start
 
     def night(self):
@@ -107,11 +107,11 @@ class _Site(Fleet):
 
 
 def start_site(incumbent=0, devices="ab", **fields):
-    site = _Site().wake(*devices, *filter(None, [fields.get("test_on")]))
+    site = _Site().connect_and_sync(*devices, *filter(None, [fields.get("test_on")]))
     site.set_clock("2026-01-10T01:00:30+00:00")
     if incumbent is not None:
         site.promote(incumbent)
-    site.begin(**{"promote": True, "cron": "* * * * *", "rounds": 4, **fields})
+    site.start_experiment(**{"promote": True, "cron": "* * * * *", "rounds": 4, **fields})
     return site
 
 
@@ -120,12 +120,12 @@ def test_a_spoiled_night_is_rejected_and_the_next_starts_from_the_incumbent(fiel
     """A device that enrolls later takes part, and a tie is promoted (EXP-070, EXP-073)."""
     site = start_site(None, **fields)
     assert [site.night() for _ in range(3)] == ["promoted", "promoted", "rejected"]
-    [alert] = site.of(SendAlert)
+    [alert] = site.effects_of(SendAlert)
     assert "_v3 was not promoted: accuracy 0.1 against 0.9 for version 2" in alert.text
-    site.come("c")
+    site.bring_online("c")
     assert site.night() == "promoted"
-    assert (site.starts["e:0004"].model_uri[-1], site.asked("e:0004")) == ("2", "abc")
-    assert site.asked("e:0004.incumbent") == fields.get("test_on", "abc")
+    assert (site.starts["e:0004"].model_uri[-1], site.invited_names("e:0004")) == ("2", "abc")
+    assert site.invited_names("e:0004.incumbent") == fields.get("test_on", "abc")
     assert (site.served, site.experiment("e").state) == ([1, 2, 4], "completed")
     assert site.moves[0].describe().startswith("experiment e: accuracy 0.8 on ")
 
@@ -157,7 +157,11 @@ def test_a_missing_score_promotes_nothing(earlier_rounds, reports):
     for _ in range(earlier_rounds):
         site.step()
     site.step(**reports)
-    assert (site.decision.outcome, site.served, len(site.of(SendAlert))) == ("unscored", [0], 1)
+    assert (site.decision.outcome, site.served, len(site.effects_of(SendAlert))) == (
+        "unscored",
+        [0],
+        1,
+    )
 
 
 def test_a_decision_without_the_broker_still_returns_to_the_incumbent():
@@ -165,8 +169,8 @@ def test_a_decision_without_the_broker_still_returns_to_the_incumbent():
     site.step()
     site.disconnect()
     site.task("lab", TaskStatus.FAILED, "e:0001.test", "exit_code")
-    site.pass_time(120)
-    site.wake()
+    site.advance_time(120)
+    site.connect_and_sync()
     assert (site.decision.outcome, site.step().model_uri[-1]) == ("unscored", "0")
 
 
@@ -190,7 +194,11 @@ def test_a_manual_promotion_prevails():
     assert site.step().model_uri[-1] == "0"
     site.step()
     site.promote(1)
-    assert (site.night(), site.served, site.of(SendAlert)) == ("superseded", [0, 1, 0, 1], [])
+    assert (site.night(), site.served, site.effects_of(SendAlert)) == (
+        "superseded",
+        [0, 1, 0, 1],
+        [],
+    )
     site.index()
     assert site.step().model_uri[-1] == "1"
 
@@ -198,7 +206,7 @@ def test_a_manual_promotion_prevails():
 def test_a_stopped_experiment_promotes_nothing():
     site = start_site()
     site.step()
-    site.happen(ExperimentStopRequested(site.now, "e", "stopped"))
+    site.handle(ExperimentStopRequested(site.now, "e", "stopped"))
     assert (site.night(), site.experiment("e").state) == ("superseded", "stopped")
 
 
@@ -215,10 +223,10 @@ def test_the_request_is_repeated_across_a_restart_until_its_deadline(outcome):
     """EXP-072."""
     site = awaiting_the_model_server()
     site.restart()
-    site.wake()
+    site.connect_and_sync()
     site.promotes = outcome == "promoted"
-    site.pass_time(610)
-    assert (site.decision.outcome, len(set(site.told("fl/models/publish")))) == (outcome, 1)
+    site.advance_time(610)
+    assert (site.decision.outcome, len(set(site.published_on("fl/models/publish")))) == (outcome, 1)
 
 
 @pytest.mark.parametrize(("samples", "outcome"), [(100, "promoted"), (101, "unscored")])
@@ -246,7 +254,7 @@ def test_rejected_rounds_and_comparisons_count_toward_epsilon(test_on, per_night
     assert [v.parent for v in site.versions[1:]] == [0, 0, 2, 2]
     assert site.versions[4].privacy == rounds(3 * per_night + 1)
     assert site.experiment("e").privacy == rounds(4 * per_night)
-    request = order(promote=True, cron="@daily", rounds=4, test_on=test_on)
+    request = experiment_request(promote=True, cron="@daily", rounds=4, test_on=test_on)
     assert sum(_count_rounds(request)) == 4 * per_night
 
 

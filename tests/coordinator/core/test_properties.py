@@ -75,13 +75,13 @@ def play(world: World, history: list[tuple[str, Any, Any]]) -> None:
     for kind, one, two in history:
         match kind:
             case "arrive":
-                world.arrive(one, **two)
+                world.send_update(one, **two)
             case "task":
                 world.task(one, two, reason="trap" if two is TaskStatus.FAILED else None)
             case "foreign task":
                 world.task(one, two, start="of another start")
             case "pass":
-                world.pass_time(one)
+                world.advance_time(one)
             case _:
                 plain[kind]()
 
@@ -92,7 +92,7 @@ def start_again(world: World) -> None:
     if start:
         payload = start.payload
         decoded = RoundStart.decode(payload.encode())
-        made = world.happen(RoundRequested(world.now, decoded, payload, sha(payload)))
+        made = world.handle(RoundRequested(world.now, decoded, payload, sha(payload)))
         assert world.notes(made) == ["round.start_repeated"]
 
 
@@ -103,7 +103,7 @@ def finish(world: World) -> None:
     world.hold_base = False
     world.read_bases()
     world.index()
-    world.pass_time(200.0)
+    world.advance_time(200.0)
 
 
 @given(POLICIES, HISTORIES, st.booleans())
@@ -116,7 +116,7 @@ def test_only_invited_devices_are_aggregated_and_at_most_once(
     world.open("r", INVITED, **policy)
     play(world, history)
     finish(world)
-    averages = world.of(Average)
+    averages = world.effects_of(Average)
     assert len(averages) <= 1
     for average in averages:
         senders = [world.spools[each.spool] for each in average.updates]
@@ -137,7 +137,7 @@ def test_every_round_finishes_with_a_single_unchanging_outcome(
     play(world, history)
     finish(world)
     assert world.round().status.final
-    outcomes = {bytes(each) for each in world.told("fl/rounds/r/complete")}
+    outcomes = {bytes(each) for each in world.published_on("fl/rounds/r/complete")}
     assert len(outcomes) == 1
     outcome = RoundComplete.decode(outcomes.pop())
     if outcome.outcome is RoundStatus.COMPLETED:
@@ -160,7 +160,7 @@ def test_every_update_is_accepted_or_refused_with_a_reason(
     play(world, history)
     finish(world)
     round_ = world.round()
-    dropped = [spool for each in world.of(DropSpools) for spool in each.spools]
+    dropped = [spool for each in world.effects_of(DropSpools) for spool in each.spools]
     assert len(dropped) == len(set(dropped))
     assert len(dropped) + round_.updates == len(world.spools)
     assert sum(round_.refusals.values()) == len(dropped)
@@ -173,8 +173,8 @@ def test_aggregation_order_is_independent_of_arrival_order(order: list[str], k: 
     world = World()
     world.open("r", INVITED, k)
     for each in senders:
-        world.arrive(each)
-    (average,) = world.of(Average)
+        world.send_update(each)
+    (average,) = world.effects_of(Average)
     assert [world.spools[each.spool] for each in average.updates] == list(INVITED[:k])
     assert world.round().status is RoundStatus.COMPLETED
 
@@ -185,14 +185,14 @@ def test_concurrent_rounds_are_independent(one: list[Any], two: list[Any]) -> No
     """ROUND-035."""
     world = World()
     world.open("r", INVITED, 2)
-    world.order("s", INVITED, 2)
+    world.start_round("s", INVITED, 2)
     alone = World()
     alone.open("s", INVITED, 2)
     play(world, [step for step in one if step[0] in ("arrive", "task")])
     for kind, sender, fault in two:
         if kind == "arrive":
-            world.arrive(sender, "s", **fault)
-            alone.arrive(sender, "s", **fault)
+            world.send_update(sender, "s", **fault)
+            alone.send_update(sender, "s", **fault)
     finish(world)
     finish(alone)
     assert world.round("s").refusals == alone.round("s").refusals

@@ -26,13 +26,13 @@ def test_round_with_quorum_aggregates_publishes_and_completes() -> None:
     world = World()
     world.open(k=2)
     assert world.state().state is RoundStatus.OPEN
-    world.arrive("c")
+    world.send_update("c")
     assert (world.state().updates, world.state().missing) == (1, ("a", "b"))
-    world.arrive("a")
-    (average,) = world.of(Average)
+    world.send_update("a")
+    (average,) = world.effects_of(Average)
     assert [world.spools[each.spool] for each in average.updates] == ["a", "c"]
     assert average.base_digest == DIGEST
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     assert (sent.version, sent.parent, sent.publish_id, sent.name) == (1, 0, "r", "global_model")
     outcome = world.outcome()
     assert outcome.outcome is RoundStatus.COMPLETED
@@ -49,9 +49,9 @@ def test_metrics_are_sample_weighted_over_the_reporting_devices() -> None:
     """ROUND-021."""
     world = World()
     world.open(k=2)
-    one, two = world.arrival("a"), world.arrival("b")
-    world.happen_update(replace(one, num_samples=10, metrics={"loss": 1.0, "own": 5.0}))
-    world.happen_update(replace(two, num_samples=30, metrics={"loss": 2.0}))
+    one, two = world.make_update("a"), world.make_update("b")
+    world.deliver_update(replace(one, num_samples=10, metrics={"loss": 1.0, "own": 5.0}))
+    world.deliver_update(replace(two, num_samples=30, metrics={"loss": 2.0}))
     assert world.outcome().metrics == {"loss": 1.75, "own": 5.0}
 
 
@@ -59,14 +59,14 @@ def test_only_the_64_most_heavily_weighted_metrics_are_published() -> None:
     """A model label holds at most 64 metrics (ROUND-021)."""
     world = World()
     world.open(k=2)
-    one, two = world.arrival("a"), world.arrival("b")
+    one, two = world.make_update("a"), world.make_update("b")
     ours = {f"ours{number:02d}": 1.0 for number in range(64)}
     theirs = {f"theirs{number:02d}": 1.0 for number in range(63)} | {"ours00": 2.0}
-    world.happen_update(replace(one, num_samples=10, metrics=ours))
-    world.happen_update(replace(two, num_samples=30, metrics=theirs))
+    world.deliver_update(replace(one, num_samples=10, metrics=ours))
+    world.deliver_update(replace(two, num_samples=30, metrics=theirs))
     kept = {"ours00": 1.75} | dict.fromkeys(list(theirs)[:63], 1.0)
     assert world.outcome().metrics == kept
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     assert ModelLabel(metrics=dict(sent.metrics)).metrics == kept
 
 
@@ -74,15 +74,15 @@ def test_completion_waits_for_a_matching_index_on_the_current_connection() -> No
     """ROUND-031."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     assert world.round().status is RoundStatus.PUBLISHING
-    (sent,) = world.of(PublishModel)
+    (sent,) = world.effects_of(PublishModel)
     world.versions.append(version(1, "ff" * 32, "r"))
     world.index()
     assert world.round().status is RoundStatus.PUBLISHING
     world.versions[1] = version(1, sent.digest, "r")
     world.disconnect()
-    world.pass_time(1.0)
+    world.advance_time(1.0)
     assert world.round().status is RoundStatus.PUBLISHING
     world.connect()
     assert world.round().status is RoundStatus.PUBLISHING
@@ -94,10 +94,10 @@ def test_round_completes_after_a_day_long_model_server_outage() -> None:
     """Regression: the backoff delay overflowed after a thousand retries (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
-    world.pass_time(86_400.0)
+    world.send_update("a")
+    world.advance_time(86_400.0)
     world.server_away = False
-    world.pass_time(30.0)
+    world.advance_time(30.0)
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
@@ -105,18 +105,18 @@ def test_model_is_resent_with_backoff_until_indexed() -> None:
     """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     begin, times = world.now, []
     for _ in range(200):
-        count = len(world.of(PublishModel))
-        world.pass_time(1.0)
-        times += [world.now - begin] * (len(world.of(PublishModel)) - count)
+        count = len(world.effects_of(PublishModel))
+        world.advance_time(1.0)
+        times += [world.now - begin] * (len(world.effects_of(PublishModel)) - count)
     assert times == [2, 6, 14, 30, 60, 90, 120, 150, 180]
-    assert {each.version for each in world.of(PublishModel)} == {1}
+    assert {each.version for each in world.effects_of(PublishModel)} == {1}
     assert world.state().state is RoundStatus.PUBLISHING
     assert "model server" in (world.state().message or "")
     world.server_away = False
-    world.serve(world.of(PublishModel)[-1])
+    world.serve(world.effects_of(PublishModel)[-1])
     assert (world.outcome().model_version, world.outcome().message) == (1, None)
 
 
@@ -125,57 +125,57 @@ def test_model_is_not_published_without_a_current_index() -> None:
     world = World()
     world.open(k=1)
     world.answers = False
-    world.arrive("a")
+    world.send_update("a")
     world.disconnect()
-    world.happen(AggregationSucceeded(world.now, "r", "ab" * 32))
+    world.handle(AggregationSucceeded(world.now, "r", "ab" * 32))
     assert world.round().status is RoundStatus.PUBLISHING
-    assert not world.of(PublishModel)
-    world.pass_time(40.0)
-    assert not world.of(PublishModel)
+    assert not world.effects_of(PublishModel)
+    world.advance_time(40.0)
+    assert not world.effects_of(PublishModel)
     world.connect()
-    world.happen(ModelIndexReceived(world.now, ModelIndex()))
-    assert not world.of(PublishModel), "an index without the model has no next number"
+    world.handle(ModelIndexReceived(world.now, ModelIndex()))
+    assert not world.effects_of(PublishModel), "an index without the model has no next number"
     world.index()
-    assert [each.version for each in world.of(PublishModel)] == [1]
+    assert [each.version for each in world.effects_of(PublishModel)] == [1]
 
 
 def test_task_events_before_the_index_do_not_delay_the_model_resend() -> None:
     """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     world.disconnect()
     world.connect()
     world.task("a", TaskStatus.SUCCEEDED)
     world.index()
-    assert len(world.of(PublishModel)) == 1
-    world.pass_time(2.0)
-    assert len(world.of(PublishModel)) == 2
+    assert len(world.effects_of(PublishModel)) == 1
+    world.advance_time(2.0)
+    assert len(world.effects_of(PublishModel)) == 2
 
 
 def test_overdue_model_resend_happens_when_the_index_arrives() -> None:
     """MODEL-037."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     world.disconnect()
-    world.pass_time(20.0)
-    assert len(world.of(PublishModel)) == 1
+    world.advance_time(20.0)
+    assert len(world.effects_of(PublishModel)) == 1
     world.connect()
     world.index()
-    assert [each.version for each in world.of(PublishModel)] == [1, 1]
+    assert [each.version for each in world.effects_of(PublishModel)] == [1, 1]
 
 
 def test_taken_version_number_is_replaced_by_the_next() -> None:
     """Versions stay monotonic, and one round makes one version (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     world.versions.append(version(1, "cd" * 32, "somebody"))
     world.index()
-    assert [each.version for each in world.of(PublishModel)] == [1, 2]
+    assert [each.version for each in world.effects_of(PublishModel)] == [1, 2]
     world.server_away = False
-    world.serve(world.of(PublishModel)[-1])
+    world.serve(world.effects_of(PublishModel)[-1])
     assert (world.outcome().model_version, len(world.versions)) == (2, 3)
 
 
@@ -183,10 +183,10 @@ def test_concurrent_rounds_publish_distinct_version_numbers() -> None:
     """ROUND-035."""
     world = World(server_away=True)
     world.open("r", k=1)
-    world.order("s", ("a", "b"), 1)
-    world.arrive("a", "r")
-    world.arrive("b", "s")
-    one, two = world.of(PublishModel)
+    world.start_round("s", ("a", "b"), 1)
+    world.send_update("a", "r")
+    world.send_update("b", "s")
+    one, two = world.effects_of(PublishModel)
     assert (one.version, two.version) == (1, 2)
     assert one.parent == two.parent == 0
     world.server_away = False
@@ -198,15 +198,15 @@ def test_concurrent_rounds_publish_distinct_version_numbers() -> None:
 def test_models_are_not_cleaned_up_while_another_round_aggregates() -> None:
     world = World()
     world.open("r", k=1)
-    world.order("s", ("a", "b"), 1)
+    world.start_round("s", ("a", "b"), 1)
     world.answers = False
-    world.arrive("b", "s")
+    world.send_update("b", "s")
     world.answers = True
-    world.arrive("a", "r")
+    world.send_update("a", "r")
     assert world.round("r").status is RoundStatus.COMPLETED
-    assert world.of(Tidy)[-1].models is None
-    world.happen(AggregationSucceeded(world.now, "s", "ab" * 32))
-    models = world.of(Tidy)[-1].models
+    assert world.effects_of(Tidy)[-1].models is None
+    world.handle(AggregationSucceeded(world.now, "s", "ab" * 32))
+    models = world.effects_of(Tidy)[-1].models
     assert models is not None
     assert "ab" * 32 in models
 
@@ -216,7 +216,7 @@ def test_round_state_expires_only_after_the_round_finishes() -> None:
     world = World(keep=RetentionLimits(expiry_s=77.0))
     made = world.open(k=1)
     assert {each.expiry_s for each in published(made, "fl/rounds/r/state")} == {None}
-    made = world.arrive("a")
+    made = world.send_update("a")
     assert published(made, "fl/rounds/r/state")[-1].expiry_s == 77.0
     assert published(made, "fl/rounds/r/complete")[-1].expiry_s == 77.0
 
@@ -226,7 +226,7 @@ def test_coordinator_state_lists_only_open_rounds() -> None:
     assert world.status().open_rounds == ()
     world.open(k=1)
     assert world.status().open_rounds == ("r",)
-    world.arrive("a")
+    world.send_update("a")
     assert world.status().open_rounds == ()
 
 
@@ -234,10 +234,10 @@ def test_outcome_duration_is_capped_at_a_week() -> None:
     """An outcome with a longer duration could not be published."""
     world = World(server_away=True)
     world.open(k=1)
-    world.arrive("a")
+    world.send_update("a")
     world.now += 700_000.0
     world.server_away = False
-    world.serve(world.of(PublishModel)[0])
+    world.serve(world.effects_of(PublishModel)[0])
     assert world.outcome().duration_s == 604_800.0
 
 
@@ -247,12 +247,12 @@ def test_round_id_that_already_produced_a_version_fails_as_reused(old: str) -> N
     world = World()
     world.versions.append(version(1, "cd" * 32, "r-7"))
     world.connect()
-    world.see("a")
+    world.announce("a")
     world.index()
     world.states.put(("lineage", "global_model"), OwnedModel(1))
-    world.order(old, "a", k=1)
-    world.arrive("a", old)
-    world.pass_time(100.0)
+    world.start_round(old, "a", k=1)
+    world.send_update("a", old)
+    world.advance_time(100.0)
     assert world.outcome(old).reason == "round_reused"
     assert f"'{old}' already produced fl/models/global_model_v" in str(world.outcome(old).message)
 
@@ -261,13 +261,13 @@ def test_unpublishable_model_does_not_block_other_rounds() -> None:
     """The model file may be lost, so its version number is eventually released (ROUND-035)."""
     world = World(server_away=True)
     world.open("lost", k=1)
-    world.arrive("a", "lost")
-    world.order("good", k=1)
-    world.arrive("a", "good")
+    world.send_update("a", "lost")
+    world.start_round("good", k=1)
+    world.send_update("a", "good")
     for _ in range(40):
-        for sent in world.of(PublishModel):
+        for sent in world.effects_of(PublishModel):
             if sent.publish_id == "good":
                 world.serve(sent)
-        world.pass_time(3.0)
+        world.advance_time(3.0)
     assert world.outcome("good").model_version == 1
     assert world.round("lost").publication.version == 2

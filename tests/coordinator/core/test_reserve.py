@@ -15,9 +15,9 @@ RESERVE = ("x", "y")
 
 def opened(*away: str, **more: Any) -> Fleet:
     """Return a fleet with a round of 60 s that needs a, b and c."""
-    fleet = Fleet().wake(*"abcxy")
-    fleet.leave(*away)
-    fleet.order("r", "abc", 3, **{"reserve": RESERVE, **more})
+    fleet = Fleet().connect_and_sync(*"abcxy")
+    fleet.take_offline(*away)
+    fleet.start_round("r", "abc", 3, **{"reserve": RESERVE, **more})
     for who in "abc":
         fleet.task(who, TaskStatus.RUNNING)
     return fleet
@@ -26,13 +26,13 @@ def opened(*away: str, **more: Any) -> Fleet:
 def answer(fleet: Fleet, names: str) -> None:
     """Let participants of the round answer."""
     for who in names:
-        fleet.arrive(who)
+        fleet.send_update(who)
 
 
 def test_reserve_is_not_invited_when_enough_devices_respond() -> None:
     """RULE-010."""
     fleet = opened()
-    fleet.pass_time(29.0)
+    fleet.advance_time(29.0)
     assert fleet.state().must_answer == 1
     answer(fleet, "abc")
     assert (fleet.outcome().reserve, fleet.starts) == (None, {})
@@ -65,16 +65,16 @@ def test_reserve_is_invited_when_too_few_devices_respond_in_time(
     """Reserves get the remaining time; unfinished tasks are cancelled at quorum (RULE-010)."""
     fleet = opened(reserve_after_s=after_s)
     answer(fleet, "a")
-    fleet.pass_time(called_s - 0.1)
+    fleet.advance_time(called_s - 0.1)
     assert not fleet.starts
-    fleet.pass_time(10.0)
+    fleet.advance_time(10.0)
     assert [each.timeout_s for each in fleet.starts.values()] == [60 - called_s] * 2
     answer(fleet, "b")
     fleet.train("r.reserve2")
     called = fleet.outcome().reserve or {}
     assert called["y"].why == f"1 of 3 participants had responded after {called_s:g} s"
-    assert fleet.told("tasks/r.reserve1:x/cancel")
-    assert fleet.told("tasks/r:c/cancel")
+    assert fleet.published_on("tasks/r.reserve1:x/cancel")
+    assert fleet.published_on("tasks/r:c/cancel")
 
 
 def test_reserve_replaces_a_failed_participant_or_failed_reserve() -> None:
@@ -82,11 +82,11 @@ def test_reserve_replaces_a_failed_participant_or_failed_reserve() -> None:
     fleet = opened()
     fleet.task("c", TaskStatus.FAILED, reason="trap")
     for number, who in enumerate(RESERVE, 1):
-        fleet.pass_time(5.0)
+        fleet.advance_time(5.0)
         assert len(fleet.starts) == number
-        digest = sha(fleet.told("fl/rounds/start")[-1].decode())
+        digest = sha(fleet.published_on("fl/rounds/start")[-1].decode())
         fleet.task(who, TaskStatus.FAILED, f"r.reserve{number}", "exit_code", digest)
-    fleet.pass_time(2.0)
+    fleet.advance_time(2.0)
     assert (fleet.outcome().reason, fleet.outcome().verdicts["y"]) == (
         "quorum_unreachable",
         "exit_code",
@@ -95,15 +95,18 @@ def test_reserve_replaces_a_failed_participant_or_failed_reserve() -> None:
 
 def test_reserve_invitation_survives_a_coordinator_restart() -> None:
     """The request is resent unchanged until its task appears (RULE-011)."""
-    fleet = Fleet(launches=False).wake(*"abxy")
-    fleet.order("r", "ab", 3, reserve=RESERVE)
-    (first,) = fleet.told("fl/rounds/start")
+    fleet = Fleet(launches=False).connect_and_sync(*"abxy")
+    fleet.start_round("r", "ab", 3, reserve=RESERVE)
+    (first,) = fleet.published_on("fl/rounds/start")
     fleet.restart()
     fleet.launches = True
-    fleet.wake(*"abxy")
-    fleet.pass_time(5.0)
-    assert [e for e in fleet.told("fl/rounds/start") if b"reserve_for" in e] == [first, first]
-    fleet.pass_time(10.0)
+    fleet.connect_and_sync(*"abxy")
+    fleet.advance_time(5.0)
+    assert [e for e in fleet.published_on("fl/rounds/start") if b"reserve_for" in e] == [
+        first,
+        first,
+    ]
+    fleet.advance_time(10.0)
     answer(fleet, "ab")
     fleet.train("r.reserve1")
     assert list(fleet.outcome().reserve or ()) == ["x"]
@@ -113,8 +116,8 @@ def test_missing_presence_after_a_restart_does_not_trigger_the_reserve() -> None
     """A killed broker loses presences, and devices soon publish them again (RULE-005)."""
     fleet = opened()
     fleet.restart()
-    fleet.wake(*"abxy")
-    fleet.pass_time(20.0)
+    fleet.connect_and_sync(*"abxy")
+    fleet.advance_time(20.0)
     assert not fleet.round().called
 
 
@@ -123,21 +126,21 @@ def test_round_waits_for_reserve_presence_before_failing() -> None:
     fleet = opened()
     fleet.restart()
     fleet.task("c", TaskStatus.FAILED, reason="trap")
-    fleet.pass_time(10.0)
-    fleet.wake(*"abcxy")
-    fleet.pass_time(2.0)
-    assert (fleet.round().status, fleet.asked("r.reserve1")) == (RoundStatus.OPEN, "x")
+    fleet.advance_time(10.0)
+    fleet.connect_and_sync(*"abcxy")
+    fleet.advance_time(2.0)
+    assert (fleet.round().status, fleet.invited_names("r.reserve1")) == (RoundStatus.OPEN, "x")
 
 
 def test_reserve_fills_experiment_rounds_up_to_at_least() -> None:
     """A round never consists of reserves alone (RULE-013)."""
-    fleet = Fleet().wake(*"axy")
-    fleet.begin(reserve=RESERVE)
-    assert (fleet.asked("e:0001"), fleet.asked("e:0001.reserve1")) == ("a", "x")
-    fleet.come("b")
+    fleet = Fleet().connect_and_sync(*"axy")
+    fleet.start_experiment(reserve=RESERVE)
+    assert (fleet.invited_names("e:0001"), fleet.invited_names("e:0001.reserve1")) == ("a", "x")
+    fleet.bring_online("b")
     fleet.train("e:0001")
     fleet.train("e:0001.reserve1")
-    fleet.leave("a", "b")
+    fleet.take_offline("a", "b")
     fleet.train("e:0002")
     assert [bool(fleet.outcome(f"e:000{n}").reserve) for n in (1, 2)] == [True, False]
     assert fleet.message == "waiting with 0 of 2 devices ready; offline: a, b"
@@ -145,9 +148,9 @@ def test_reserve_fills_experiment_rounds_up_to_at_least() -> None:
 
 def test_reserve_that_cannot_train_does_not_count_as_ready() -> None:
     """Otherwise the round would fail and end the experiment (RULE-013)."""
-    fleet = Fleet().wake("x")
-    fleet.come("a", mounts=("train",))
-    fleet.begin(reserve=RESERVE, among={"mount": "train"})
+    fleet = Fleet().connect_and_sync("x")
+    fleet.bring_online("a", mounts=("train",))
+    fleet.start_experiment(reserve=RESERVE, among={"mount": "train"})
     assert fleet.message == (
         "waiting with 1 of 2 devices ready; in reserve, missing the dataset 'train': x; "
         "in reserve, offline: y"
@@ -156,8 +159,8 @@ def test_reserve_that_cannot_train_does_not_count_as_ready() -> None:
 
 def test_reserve_is_assigned_steps_when_work_s_is_set() -> None:
     """Full epochs could take arbitrarily long (RULE-011)."""
-    fleet = Fleet().wake(*"axy")
-    fleet.begin(reserve=RESERVE, work_s=10.0)
+    fleet = Fleet().connect_and_sync(*"axy")
+    fleet.start_experiment(reserve=RESERVE, work_s=10.0)
     steps = fleet.starts["e:0001"].steps or {}
     assert fleet.starts["e:0001.reserve1"].steps == {"x": steps["a"]}
     assert fleet.participants("e:0001")["x"].steps == steps["a"]
@@ -165,24 +168,24 @@ def test_reserve_is_assigned_steps_when_work_s_is_set() -> None:
 
 def test_round_skips_stragglers_once_the_reserve_responds() -> None:
     """RULE-013."""
-    fleet = Fleet().wake(*"abcxy")
-    fleet.begin(reserve=RESERVE, reserve_after_s=10.0)
+    fleet = Fleet().connect_and_sync(*"abcxy")
+    fleet.start_experiment(reserve=RESERVE, reserve_after_s=10.0)
     fleet.train("e:0001", "a")
-    fleet.pass_time(10.0)
+    fleet.advance_time(10.0)
     fleet.train("e:0001.reserve1")
     assert fleet.outcome("e:0001").updates == 2
 
 
 def test_reserve_update_never_carries_over_to_a_later_round() -> None:
     """RULE-013."""
-    fleet = Fleet().wake(*"abcxy")
-    fleet.begin(reserve=RESERVE, reserve_after_s=10.0, k_of_n=2, max_staleness=3)
+    fleet = Fleet().connect_and_sync(*"abcxy")
+    fleet.start_experiment(reserve=RESERVE, reserve_after_s=10.0, k_of_n=2, max_staleness=3)
     fleet.train("e:0001", "a")
-    fleet.pass_time(10.0)
+    fleet.advance_time(10.0)
     fleet.train("e:0001", "b")
     assert fleet.outcome("e:0001").verdicts["x"] == "missing"
     assert fleet.invited("e:0002") == ("a", "b", "c")
-    assert fleet.told("tasks/e:0001.reserve1:x/cancel")
+    assert fleet.published_on("tasks/e:0001.reserve1:x/cancel")
 
 
 @pytest.mark.parametrize(
@@ -197,6 +200,6 @@ def test_reserve_update_never_carries_over_to_a_later_round() -> None:
 )
 def test_invalid_reserve_is_rejected_at_round_start(order: dict[str, Any], why: str) -> None:
     """RULE-014."""
-    fleet = Fleet().wake(*"abcxy")
-    fleet.order(who="abc", k=3, **{"reserve": RESERVE, **order})
+    fleet = Fleet().connect_and_sync(*"abcxy")
+    fleet.start_round(who="abc", k=3, **{"reserve": RESERVE, **order})
     assert why in (fleet.outcome(order.get("round_id", "r")).message or "")

@@ -21,7 +21,7 @@ from roost.coordinator.core.states import UsedRoundIdRecord
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex
 from roost.protocol.round.result_table import LOCAL_BASELINE, ExperimentResults
 
-from tests.coordinator.core.test_learning_curves import STARTS, lively, points
+from tests.coordinator.core.test_learning_curves import STARTS, connected_world, curve_points
 from tests.coordinator.world import BASE, IMAGE, sha
 
 
@@ -33,44 +33,46 @@ def score(start, device):
     return {"loss": 5.0 + abs(int(start.model_uri.rpartition("_v")[2]) - 2), "num_samples": 9}
 
 
-def begin(world=None, name="e", **more):
+def start_experiment(world=None, name="e", **more):
     if world is None:
-        world = lively()
-        world.see("b")
+        world = connected_world()
+        world.announce("b")
     fields = {"rounds": 3, "participants": ("a", "b"), "k_of_n": 2, **more}
     order = ExperimentStart(experiment_id=name, model_uri=BASE, task_wasm_image=IMAGE, **fields)
     payload = order.encode().decode()
-    world.happen(ExperimentRequested(world.now, order, payload, sha(payload)))
+    world.handle(ExperimentRequested(world.now, order, payload, sha(payload)))
     return world
 
 
 def requests(world):
-    return [STARTS[e.topic].decode(e.payload) for e in world.of(Publish) if e.topic in STARTS]
+    return [
+        STARTS[e.topic].decode(e.payload) for e in world.effects_of(Publish) if e.topic in STARTS
+    ]
 
 
-def play(world, reply=score, until=None):
+def run_rounds(world, reply=score, until=None):
     """Answer each requested round. A reply of None lets the round time out."""
     while (start := requests(world)[-1]).round_id not in (until, *world.rounds()):
-        world.order_as(start)
+        world.submit_start(start)
         replies = {device: reply(start, device) for device in start.participants}
         for device, metrics in replies.items():
             if metrics is None:
                 continue
             if not isinstance(start, EvaluationStart):
-                arrival = world.arrival(device, start.round_id)
+                arrival = world.make_update(device, start.round_id)
                 arrival = replace(
                     arrival, base_model_uri=start.model_uri, evaluation=metrics, num_samples=1
                 )
-                world.happen_update(arrival)
+                world.deliver_update(arrival)
             else:
-                world.happen(EvaluationArrived(world.now, start.round_id, device, metrics))
+                world.handle(EvaluationArrived(world.now, start.round_id, device, metrics))
         if not world.round(start.round_id).status.final:
-            world.pass_time(start.timeout_s + 1)
+            world.advance_time(start.timeout_s + 1)
     return world
 
 
 def retained(world, infix="/e/results/"):
-    latest = {e.topic: e for e in world.of(Publish) if e.retain and infix in e.topic}
+    latest = {e.topic: e for e in world.effects_of(Publish) if e.retain and infix in e.topic}
     return [message for message in latest.values() if message.payload]
 
 
@@ -85,8 +87,8 @@ def sites(world):
 
 def test_mean_counts_only_the_samples_behind_it():
     """EXP-050."""
-    world = play(
-        begin(objective="max:auc"),
+    world = run_rounds(
+        start_experiment(objective="max:auc"),
         lambda start, d: score(start, d) | ({"auc": 0.5} if d == "a" else {}),
     )
     held_out = [s for s in scores(world) if s.split == "held_out"]
@@ -103,7 +105,7 @@ def test_table_is_bounded(monkeypatch):
     """EXP-051."""
     for name, limit in {"PART_BYTES": 1, "MAX_PARTS": 2, "MAX_LISTED_DEVICES": 1}.items():
         monkeypatch.setattr(result_table, name, limit)
-    world = play(begin())
+    world = run_rounds(start_experiment())
     assert [(s.version, s.device) for s in scores(world)] == [(3, None), (3, None)]
     assert world.experiment("e").result.parts == (5, 7)
     assert len(world.states.all(result_table.KIND)) == 2
@@ -112,31 +114,33 @@ def test_table_is_bounded(monkeypatch):
 def test_record_lasts_as_long_as_its_versions(monkeypatch):
     """EXP-052, EXP-015."""
     monkeypatch.setattr(retention, "MAX_WITHOUT_VERSIONS", 1)
-    world = play(begin())
+    world = run_rounds(start_experiment())
     for name in ("rejected-1", "rejected-2"):
-        begin(world, name, k_of_n=9)
+        start_experiment(world, name, k_of_n=9)
     assert set(world.states.all("experiment")) == {"e", "rejected-2"}
     assert [e.expiry_s for e in retained(world, "experiments/e/")] == [None] * 3
     ended_at = unix_seconds(world.experiment("e").end_time)
-    world.pass_time(3600)
-    world.happen(ModelIndexReceived(world.now, ModelIndex()))
+    world.advance_time(3600)
+    world.handle(ModelIndexReceived(world.now, ModelIndex()))
     site = ReadModel()
     for message in retained(world, "/e/state"):
         site.apply(ReceivedMessage(message.topic, message.payload), world.now)
     assert site.summaries(EntityKind.EXPERIMENT)["e"].ended_at == ended_at < world.now
     assert [e.expiry_s for e in retained(world, "experiments/e/")] == [world.keep.expiry_s] * 3
-    begin(world, "rejected-3", k_of_n=9)
+    start_experiment(world, "rejected-3", k_of_n=9)
     assert {**world.states.all(result_table.KIND), **world.states.all("curve")} == {}
 
 
 def test_best_version_is_compared_after_the_same_work():
     """EXP-053, EXP-055."""
-    world = play(begin(local_baselines=True, hyperparams={"proximal_mu": 1}), until="e:0002.local")
+    world = run_rounds(
+        start_experiment(local_baselines=True, hyperparams={"proximal_mu": 1}), until="e:0002.local"
+    )
     state = world.experiment("e")
     assert (state.state, state.measuring, state.in_use) == ("running", False, (BASE,))
     assert requests(world)[-1].local_hyperparams["a"]["proximal_mu"] == 0
-    assert "already training" in begin(world, "other").experiment("other").message
-    assert play(world).experiment("e").state == "completed"
+    assert "already training" in start_experiment(world, "other").experiment("other").message
+    assert run_rounds(world).experiment("e").state == "completed"
     assert [
         (s.rounds, s.federated, s.alone, s.best_alone, s.effect) for s in sites(world).values()
     ] == [(2, {"loss": 5}, {"loss": 7}, 7, "better"), (2, {"loss": 5}, {"loss": 3}, 1, "worse")]
@@ -148,7 +152,7 @@ def test_best_version_is_compared_after_the_same_work():
 def test_sampled_device_repeats_only_its_own_rounds(seed):
     """EXP-053."""
     options = {"participants_per_round": 1, "k_of_n": 1, "hyperparams": {"seed": seed}}
-    world = play(begin(local_baselines=True, rounds=6, **options))
+    world = run_rounds(start_experiment(local_baselines=True, rounds=6, **options))
     invited = {start.round_id: start.participants for start in requests(world)}
     assert all(invited[f"e:000{n}"] == invited[f"e:000{n}.local"] for n in range(1, 7))
     for device, site in sites(world).items():
@@ -173,37 +177,42 @@ def test_device_without_a_comparable_score_gets_a_reason(answer, note):
         is_affected = device == "b" and start.round_id.endswith(".local")
         return answer if is_affected else score(start, device)
 
-    found = sites(play(begin(local_baselines=True), reply))
+    found = sites(run_rounds(start_experiment(local_baselines=True), reply))
     assert (found["a"].effect, found["b"].effect) == ("better", None)
     assert note in found["b"].note
 
 
 def test_last_version_is_compared_without_an_objective():
-    site = sites(play(begin(local_baselines=True, objective="max:absent")))["b"]
+    site = sites(run_rounds(start_experiment(local_baselines=True, objective="max:absent")))["b"]
     assert (site.version, site.alone, site.effect) == (3, {"loss": 1}, None)
 
 
 def test_phones_and_devices_beyond_the_limit_are_skipped(monkeypatch):
     monkeypatch.setattr(local_baselines, "MAX_LISTED_DEVICES", 1)
-    world, phone = begin(local_baselines=True), PropletCapabilities(labels={"kind": "phone"})
-    world.happen(PropletPresenceReceived(world.now, "a", offline=False, capabilities=phone))
-    assert [site.note for site in sites(play(world)).values()] == ["phones do not train alone"]
+    world, phone = (
+        start_experiment(local_baselines=True),
+        PropletCapabilities(labels={"kind": "phone"}),
+    )
+    world.handle(PropletPresenceReceived(world.now, "a", offline=False, capabilities=phone))
+    assert [site.note for site in sites(run_rounds(world)).values()] == [
+        "phones do not train alone"
+    ]
     assert requests(world)[-1].round_id == "e:0003.last"
 
 
 @pytest.mark.parametrize("during", ["e:0002", "e:0003.last", "e:0001.local"])
 def test_stop_skips_the_remaining_steps(during):
-    world = play(begin(local_baselines=True), until=during)
-    world.happen(ExperimentStopRequested(world.now, "e", "enough"))
+    world = run_rounds(start_experiment(local_baselines=True), until=during)
+    world.handle(ExperimentStopRequested(world.now, "e", "enough"))
     assert world.experiment("e").state == "stopping"
-    assert play(world).experiment("e").state == "stopped"
+    assert run_rounds(world).experiment("e").state == "stopped"
     assert "ended before" in sites(world)["a"].note
 
 
 def test_used_round_id_ends_the_baselines():
-    world = play(begin(local_baselines=True), until="e:0001.local")
+    world = run_rounds(start_experiment(local_baselines=True), until="e:0001.local")
     world.states.put(("past", "e:0001.local"), UsedRoundIdRecord("", "completed"))
-    world.happen(TimerFired(world.now, "experiment/e"))
+    world.handle(TimerFired(world.now, "experiment/e"))
     assert (world.experiment("e").state, sites(world)["a"].effect) == ("completed", None)
 
 
@@ -216,7 +225,7 @@ def test_used_round_id_ends_the_baselines():
     ],
 )
 def test_impossible_baselines_are_refused_before_training(fields):
-    world = begin(local_baselines=True, **fields)
+    world = start_experiment(local_baselines=True, **fields)
     assert "local baselines" in world.experiment("e").message
     assert not requests(world)
 
@@ -229,14 +238,16 @@ def test_one_shared_outlier_does_not_keep_the_initial_version_best():
         loss = 1 + version / 10 if device == "c" else 9.0 - version
         return None if device == ("b" if version else "a") else {"loss": loss, "num_samples": 9}
 
-    world = lively()
-    world.see("b", "c")
-    play(begin(world, participants=("a", "b", "c")), reply)
+    world = connected_world()
+    world.announce("b", "c")
+    run_rounds(start_experiment(world, participants=("a", "b", "c")), reply)
     assert world.experiment("e").result.best.round == 3
 
 
 def test_evicted_steps_leave_the_curve_unchanged():
-    world = lively(rounds=1, spools=1)
-    world.see("b")
-    before = points(play(begin(world, local_baselines=True), until="e:0001.local"))
-    assert points(play(world)) == before
+    world = connected_world(rounds=1, spools=1)
+    world.announce("b")
+    before = curve_points(
+        run_rounds(start_experiment(world, local_baselines=True), until="e:0001.local")
+    )
+    assert curve_points(run_rounds(world)) == before

@@ -33,9 +33,9 @@ def test_impossible_policy_fails_the_round_immediately(order: dict[str, Any], sa
     """ROUND-002."""
     world = World()
     world.connect()
-    world.see("a", "b", "c")
+    world.announce("a", "b", "c")
     world.index()
-    world.order(**order)
+    world.start_round(**order)
     outcome = world.outcome()
     assert (outcome.outcome, outcome.reason) == (RoundStatus.FAILED, "bad_policy")
     assert says in (outcome.message or "")
@@ -47,7 +47,7 @@ def test_ids_exceeding_the_task_id_limit_fail_the_round() -> None:
     world = World()
     world.connect()
     long_id = ":".join(["r" * 60] * 3)
-    world.order(long_id, who=("a" * 20,), k=1)
+    world.start_round(long_id, who=("a" * 20,), k=1)
     outcome = world.outcome(long_id)
     assert (outcome.outcome, outcome.reason) == (RoundStatus.FAILED, "bad_policy")
     assert "203 characters; the limit is 200" in (outcome.message or "")
@@ -58,13 +58,13 @@ def test_malformed_start_fails_its_round_with_the_reason() -> None:
     world = World()
     world.connect()
     event = RoundRequestInvalid(world.now, "r", "aa" * 32, MALFORMED, "field 'k_of_n' is missing")
-    world.happen(event)
+    world.handle(event)
     outcome = world.outcome()
     assert (outcome.reason, outcome.base_model) == ("malformed", None)
     assert "k_of_n" in (outcome.message or "")
-    again = world.happen(event)
+    again = world.handle(event)
     assert world.notes(again) == ["round.start_repeated"]
-    world.order()
+    world.start_round()
     assert world.outcome().reason == "malformed", "the first stands"
 
 
@@ -72,18 +72,18 @@ def test_unknown_model_fails_the_round_after_ten_connected_seconds() -> None:
     """ROUND-006."""
     world = World()
     world.connect()
-    world.see("a", "b", "c")
-    world.pass_time(100.0)
+    world.announce("a", "b", "c")
+    world.advance_time(100.0)
     world.index()
-    world.order(model_uri="fl/models/other_v1")
-    world.pass_time(9.0)
+    world.start_round(model_uri="fl/models/other_v1")
+    world.advance_time(9.0)
     world.disconnect()
-    world.pass_time(5.0)
+    world.advance_time(5.0)
     world.connect()
     world.index()
-    world.pass_time(9.9)
+    world.advance_time(9.9)
     assert world.state().state is RoundStatus.PREPARING
-    world.pass_time(0.1)
+    world.advance_time(0.1)
     outcome = world.outcome()
     assert outcome.reason == "unknown_model"
     assert "fl/models/global_model_v0" in (outcome.message or "")
@@ -93,9 +93,9 @@ def test_a_model_that_is_listed_in_time_opens_the_round() -> None:
     """A start may overtake its model's publication."""
     world = World(versions=[])
     world.connect()
-    world.see("a", "b", "c")
-    world.order()
-    world.pass_time(9.0)
+    world.announce("a", "b", "c")
+    world.start_round()
+    world.advance_time(9.0)
     assert world.state().state is RoundStatus.PREPARING
     world.versions.append(version(0))
     world.index()
@@ -106,15 +106,15 @@ def test_unknown_participant_fails_the_round_and_lists_known_proplets() -> None:
     """ROUND-007."""
     world = World()
     world.connect()
-    world.see("a", "b")
+    world.announce("a", "b")
     world.index()
-    world.order(who=("a", "zebra"))
-    world.pass_time(1.9)
+    world.start_round(who=("a", "zebra"))
+    world.advance_time(1.9)
     assert world.state().state is RoundStatus.PREPARING
-    world.pass_time(0.2)
+    world.advance_time(0.2)
     assert world.outcome().reason == "unknown_participant"
     assert "unknown proplets: zebra; known proplets: a, b" in (world.outcome().message or "")
-    world.order("later", who=("a", "yak"))
+    world.start_round("later", who=("a", "yak"))
     assert world.outcome("later").reason == "unknown_participant", "at once: presences had time"
 
 
@@ -123,8 +123,8 @@ def test_delayed_presence_processing_does_not_fail_the_round() -> None:
     world = World()
     world.connect()
     world.now += 11.0
-    world.order(who=("a", "b"))
-    world.see("a", "b")
+    world.start_round(who=("a", "b"))
+    world.announce("a", "b")
     assert world.state().state is RoundStatus.PREPARING
     world.index()
     assert world.state().state is RoundStatus.OPEN
@@ -135,28 +135,28 @@ def test_a_participant_seen_in_time_opens_the_round() -> None:
     world = World()
     world.connect()
     world.index()
-    world.order(who=("a", "b"))
-    world.see("a", "a")
+    world.start_round(who=("a", "b"))
+    world.announce("a", "a")
     assert world.state().state is RoundStatus.PREPARING
-    world.see("b")
+    world.announce("b")
     assert world.state().state is RoundStatus.OPEN
 
 
 def test_long_list_of_unknown_participants_is_truncated() -> None:
     world = World()
     world.connect()
-    world.pass_time(5.0)
-    world.order(who=[f"p{n}" for n in range(30)])
+    world.advance_time(5.0)
+    world.start_round(who=[f"p{n}" for n in range(30)])
     assert "and 10 more; known proplets: none" in (world.outcome().message or "")
 
 
 def test_round_stays_preparing_while_disconnected_until_timeout() -> None:
     """ROUND-005."""
     world = World()
-    world.order(timeout_s=30.0)
-    world.pass_time(29.0)
+    world.start_round(timeout_s=30.0)
+    world.advance_time(29.0)
     assert world.state().state is RoundStatus.PREPARING
-    world.pass_time(1.0)
+    world.advance_time(1.0)
     assert world.outcome().reason == "timed_out"
 
 
@@ -164,13 +164,13 @@ def test_repeated_start_is_idempotent_and_republishes_the_outcome() -> None:
     """ROUND-003."""
     world = World()
     world.open(k=1)
-    made = world.order(k=1)
+    made = world.start_round(k=1)
     assert world.notes(made) == ["round.start_repeated"]
     assert not [each for each in made if isinstance(each, Publish)]
-    world.arrive("a")
-    made = world.order(k=1)
+    world.send_update("a")
+    made = world.start_round(k=1)
     (told,) = published(made, "fl/rounds/r/complete")
-    assert told.payload == world.told("fl/rounds/r/complete")[0]
+    assert told.payload == world.published_on("fl/rounds/r/complete")[0]
     assert len(world.versions) == 2
 
 
@@ -178,18 +178,18 @@ def test_another_start_with_the_same_id_is_refused() -> None:
     """ROUND-003."""
     world = World(keep=RetentionLimits(rounds=1, spools=1))
     world.open(k=1)
-    world.order(k=2)
+    world.start_round(k=2)
     assert world.state().refusals == {"round_reused": 1}
     assert world.status().refusals == {"round_reused": 1}
     assert world.round().policy.k == 1
-    world.arrive("a")
-    world.order("s", k=1)
-    world.arrive("a", "s")
+    world.send_update("a")
+    world.start_round("s", k=1)
+    world.send_update("a", "s")
     assert world.round("r") is None, "only one ended round is kept in full"
-    world.order("r", k=2)
+    world.start_round("r", k=2)
     assert world.status().refusals == {"round_reused": 2}
-    assert world.notes(world.order("r", k=1)) == ["round.start_repeated"]
-    world.arrive("b", "r")
+    assert world.notes(world.start_round("r", k=1)) == ["round.start_repeated"]
+    world.send_update("b", "r")
     assert "late" in world.status().refusals
     made = world.task("b", TaskStatus.RUNNING, "r")
     assert len(published(made, "tasks/r:b/cancel")) == 1
@@ -200,16 +200,16 @@ def test_old_rounds_are_evicted_but_their_ids_are_remembered() -> None:
     """ROUND-034."""
     world = World(keep=RetentionLimits(rounds=2, spools=1))
     world.open("r0", k=1)
-    world.arrive("a", "r0")
+    world.send_update("a", "r0")
     for number in range(1, 4):
-        world.pass_time(1.0)
-        world.order(f"r{number}", k=1)
-        world.arrive("a", f"r{number}")
+        world.advance_time(1.0)
+        world.start_round(f"r{number}", k=1)
+        world.send_update("a", f"r{number}")
     assert set(world.rounds()) == {"r2", "r3"}
     assert set(world.states.all("past")) == {"r0", "r1"}
-    assert world.told("fl/rounds/r0/complete")[-1] == b""
-    assert world.told("fl/rounds/r0/state")[-1] == b""
-    last = world.of(Tidy)[-1]
+    assert world.published_on("fl/rounds/r0/complete")[-1] == b""
+    assert world.published_on("fl/rounds/r0/state")[-1] == b""
+    last = world.effects_of(Tidy)[-1]
     assert last.rounds == ("r3",)
     assert world.versions[-1].digest in last.models
     assert not world.states.all("start")
@@ -220,15 +220,15 @@ def test_startup_cleanup_retains_only_known_updates() -> None:
     """A killed process may have spooled an update without recording it."""
     world = World()
     world.open(k=2)
-    world.arrive("a")
-    world.happen(Started(world.now))
-    assert world.of(Tidy)[-1].spools == tuple(
+    world.send_update("a")
+    world.handle(Started(world.now))
+    assert world.effects_of(Tidy)[-1].spools == tuple(
         participant.accepted.spool
         for participant in world.participants().values()
         if participant.accepted
     )
-    world.arrive("b")
-    assert world.of(Tidy)[-1].spools is None, "only a kill leaves such files"
+    world.send_update("b")
+    assert world.effects_of(Tidy)[-1].spools is None, "only a kill leaves such files"
 
 
 def test_start_is_identified_by_its_payload_digest() -> None:
@@ -240,9 +240,9 @@ def test_start_is_identified_by_its_payload_digest() -> None:
 def test_presence_affects_only_rounds_that_are_preparing() -> None:
     world = World()
     world.open("r", k=1)
-    world.order("waits", ("a", "later"), 1)
+    world.start_round("waits", ("a", "later"), 1)
     before = world.round("r")
-    world.see("later")
+    world.announce("later")
     assert world.round("r") is before
     assert world.round("waits").status is RoundStatus.OPEN
 
@@ -251,7 +251,7 @@ def test_repeated_start_logs_the_current_round_status() -> None:
     """ROUND-003."""
     world = World()
     world.open(k=1)
-    (said,) = [each for each in world.order(k=1) if isinstance(each, Note)]
+    (said,) = [each for each in world.start_round(k=1) if isinstance(each, Note)]
     assert dict(said.fields)["became"] == "open"
 
 
@@ -259,10 +259,10 @@ def test_early_timeout_on_an_unlisted_model_reports_unknown_model() -> None:
     """Suggesting a longer timeout would be misleading (ROUND-006)."""
     world = World()
     world.connect()
-    world.see("a", "b", "c")
+    world.announce("a", "b", "c")
     world.index()
-    world.order(timeout_s=5.0, model_uri="fl/models/global_model_v9")
-    world.pass_time(5.0)
+    world.start_round(timeout_s=5.0, model_uri="fl/models/global_model_v9")
+    world.advance_time(5.0)
     outcome = world.outcome()
     assert outcome.reason == "unknown_model"
     assert "unknown model fl/models/global_model_v9; latest versions: fl/models/" in (
@@ -274,13 +274,13 @@ def test_early_timeout_on_an_unlisted_model_reports_unknown_model() -> None:
 def test_early_timeout_names_the_missing_precondition() -> None:
     """ROUND-005."""
     world = World()
-    world.order("alone", timeout_s=3.0)
-    world.pass_time(3.0)
+    world.start_round("alone", timeout_s=3.0)
+    world.advance_time(3.0)
     assert "within 3 s; not connected" in (world.outcome("alone").message or "")
     world.connect()
-    world.see("b")
-    world.order("early", ("a", "b"), timeout_s=1.0)
-    world.pass_time(1.0)
+    world.announce("b")
+    world.start_round("early", ("a", "b"), timeout_s=1.0)
+    world.advance_time(1.0)
     said = world.outcome("early")
     assert said.reason == "timed_out"
     assert "within 1 s; not seen yet: a; the model server has not listed fl/" in (
@@ -289,15 +289,15 @@ def test_early_timeout_names_the_missing_precondition() -> None:
     world.disconnect()
     world.connect()
     world.index()
-    world.order("listed", ("a", "b"), timeout_s=1.0)
-    world.pass_time(1.0)
+    world.start_round("listed", ("a", "b"), timeout_s=1.0)
+    world.advance_time(1.0)
     assert "within 1 s; not seen yet: a. Increase" in (world.outcome("listed").message or "")
 
 
 def test_failed_round_log_omits_empty_fields() -> None:
     world = World()
     world.open("r", ("a", "b"), k=3)
-    (told,) = [each for each in world.of(Note) if each.event == "round.failed"]
+    (told,) = [each for each in world.effects_of(Note) if each.event == "round.failed"]
     fields = dict(told.fields)
     assert {"model", "metrics", "refusals", "failed"}.isdisjoint(fields)
     assert (fields["updates"], fields["invited"], fields["base"]) == (0, 2, BASE)
@@ -308,6 +308,6 @@ def test_participants_of_an_unopened_round_are_marked_not_asked() -> None:
     world = World()
     world.open("r", ("a", "b"), k=3)
     assert world.outcome().verdicts == {"a": "not_asked", "b": "not_asked"}
-    world.pass_time(2.0)
-    world.order("s", ("a", "nobody"), k=1)
+    world.advance_time(2.0)
+    world.start_round("s", ("a", "nobody"), k=1)
     assert world.outcome("s").verdicts == {"a": "not_asked", "nobody": "unknown_participant"}

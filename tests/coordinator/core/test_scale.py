@@ -59,8 +59,8 @@ def opened(who: tuple[str, ...], **more: Any) -> World:
     """Return a world with an open round of which the state was just told."""
     world = World()
     world.open("r", who, len(who), **more)
-    world.pass_time(1.0)
-    world.arrive(who[0])
+    world.advance_time(1.0)
+    world.send_update(who[0])
     assert world.state().updates == 1
     return world
 
@@ -70,8 +70,8 @@ def events_of(world: World, who: str) -> list[Any]:
     task = TaskInfo(f"r:{who}", TaskStatus.SUCCEEDED, world.round().start_sha256)
     failed = TaskInfo(f"r:{who}", TaskStatus.FAILED, world.round().start_sha256, "trap")
     return [
-        UpdateArrived(world.now, "r", world.arrival(who)),
-        UpdateArrived(world.now, "r", world.arrival(who, shapes="others")),
+        UpdateArrived(world.now, "r", world.make_update(who)),
+        UpdateArrived(world.now, "r", world.make_update(who, shapes="others")),
         TaskStateChanged(world.now, "r", who, task),
         TaskStateChanged(world.now, "r", who, failed),
         PropletPresenceReceived(world.now, "new"),
@@ -98,12 +98,12 @@ def test_presence_processing_is_linear_in_the_participant_count() -> None:
     world = World()
     world.connect()
     world.index()
-    world.order("r", MANY, 1)
+    world.start_round("r", MANY, 1)
     reads = 0
     for each in MANY:
         view, _ = watched(world, PropletPresenceReceived(world.now, each))
         reads += sum(kind == "proplet" for kind, _ in view.reads)
-        world.see(each)
+        world.announce(each)
     assert world.round().status is RoundStatus.OPEN
     assert reads <= 4 * len(MANY)
 
@@ -111,19 +111,19 @@ def test_presence_processing_is_linear_in_the_participant_count() -> None:
 def test_state_publishing_is_throttled_and_includes_the_last_change() -> None:
     """ROUND-030."""
     world = opened(MANY)
-    before = len(world.told(STATE))
+    before = len(world.published_on(STATE))
     for each in MANY[1:50]:
-        world.arrive(each)
-        world.pass_time(0.01)
-    assert 2 <= len(world.told(STATE)) - before <= 3
-    world.pass_time(PUBLISH_EVERY_S)
+        world.send_update(each)
+        world.advance_time(0.01)
+    assert 2 <= len(world.published_on(STATE)) - before <= 3
+    world.advance_time(PUBLISH_EVERY_S)
     assert world.state().updates == 50
     assert world.state().missing == MANY[50:]
-    told = len(world.told(STATE))
-    world.pass_time(1.0)
-    assert len(world.told(STATE)) == told, "nothing changed, nothing is told"
-    world.arrive(MANY[50])
-    assert (len(world.told(STATE)), world.state().updates) == (told + 1, 51)
+    told = len(world.published_on(STATE))
+    world.advance_time(1.0)
+    assert len(world.published_on(STATE)) == told, "nothing changed, nothing is told"
+    world.send_update(MANY[50])
+    assert (len(world.published_on(STATE)), world.state().updates) == (told + 1, 51)
 
 
 def test_very_large_rounds_publish_their_state_less_often() -> None:
@@ -131,13 +131,13 @@ def test_very_large_rounds_publish_their_state_less_often() -> None:
     names = tuple(f"p{number:04d}" for number in range(5_000))
     world = World()
     world.open("r", names, len(names))
-    world.pass_time(1.0)
-    world.pass_time(1.0)
-    world.arrive(names[0])
-    world.arrive(names[1])
-    world.pass_time(0.9)
+    world.advance_time(1.0)
+    world.advance_time(1.0)
+    world.send_update(names[0])
+    world.send_update(names[1])
+    world.advance_time(0.9)
     assert world.state().updates == 1
-    world.pass_time(0.2)
+    world.advance_time(0.2)
     assert world.state().updates == 2
 
 
@@ -145,8 +145,8 @@ def test_status_change_is_published_immediately() -> None:
     """ROUND-030."""
     world = opened(MANY[:30])
     for each in MANY[1:30]:
-        world.arrive(each)
-    states = [RoundState.decode(each) for each in world.told(STATE)]
+        world.send_update(each)
+    states = [RoundState.decode(each) for each in world.published_on(STATE)]
     assert [each.state for each in states[-3:]] == ["aggregating", "publishing", "completed"]
     assert "state/r" not in world.timers
 
@@ -155,21 +155,21 @@ def test_small_round_publishes_every_state_change() -> None:
     """ROUND-030."""
     assert MAX_UNTHROTTLED_PARTICIPANTS == 20
     world = opened(MANY[:MAX_UNTHROTTLED_PARTICIPANTS])
-    before = len(world.told(STATE))
+    before = len(world.published_on(STATE))
     for each in MANY[1:10]:
-        world.arrive(each)
-    assert len(world.told(STATE)) - before == 9
+        world.send_update(each)
+    assert len(world.published_on(STATE)) - before == 9
 
 
 def test_pending_state_is_published_after_a_restart() -> None:
     """The timer is persisted, but the record of the last publication is not (ROUND-030)."""
     world = opened(MANY)
-    world.arrive(MANY[1])
+    world.send_update(MANY[1])
     assert world.state().updates == 1
     world.states.put(("shown", "r"), None)
-    world.pass_time(PUBLISH_EVERY_S)
+    world.advance_time(PUBLISH_EVERY_S)
     assert world.state().updates == 2
-    assert not world.happen(TimerFired(world.now, "state/nobody"))
+    assert not world.handle(TimerFired(world.now, "state/nobody"))
 
 
 def test_participant_records_are_evicted_with_the_update_files() -> None:
@@ -179,35 +179,35 @@ def test_participant_records_are_evicted_with_the_update_files() -> None:
     """
     world = World(keep=RetentionLimits(rounds=3, spools=1))
     world.open("r", ("a", "b"), 1)
-    world.arrive("a")
-    told = world.told("fl/rounds/r/complete")
-    world.arrive("a")
+    world.send_update("a")
+    told = world.published_on("fl/rounds/r/complete")
+    world.send_update("a")
     assert world.state().refusals == {"duplicate": 1}
-    world.order("s", ("a", "b"), 1)
-    world.arrive("a", "s")
+    world.start_round("s", ("a", "b"), 1)
+    world.send_update("a", "s")
     assert not world.invited("r")
     for who in ("a", "b", "stranger"):
-        world.arrive(who)
+        world.send_update(who)
     assert world.state().refusals == {"duplicate": 1, "late": 3}
     assert world.state().missing == ()
-    world.order("r", ("a", "b"), 1)
-    assert world.told("fl/rounds/r/complete") == told * 2
+    world.start_round("r", ("a", "b"), 1)
+    assert world.published_on("fl/rounds/r/complete") == told * 2
 
 
 def test_arriving_presences_extend_the_wait_for_participants() -> None:
     """Receiving thousands of retained presences takes longer than 2 s (ROUND-007)."""
     world = World()
-    world.see(MANY[0])
-    world.order("r", MANY, 1)
+    world.announce(MANY[0])
+    world.start_round("r", MANY, 1)
     world.connect()
     world.index()
     for each in MANY[:-1]:
-        world.pass_time(0.1)
-        world.see(each)
+        world.advance_time(0.1)
+        world.announce(each)
     assert world.round().status is RoundStatus.PREPARING
-    world.pass_time(1.9)
+    world.advance_time(1.9)
     assert world.round().status is RoundStatus.PREPARING
-    world.pass_time(0.2)
+    world.advance_time(0.2)
     assert world.outcome().reason == "unknown_participant"
     assert "unknown proplets: p099;" in (world.outcome().message or "")
 
@@ -216,18 +216,18 @@ def test_task_states_before_the_start_are_retained_only_for_participants() -> No
     """ROUND-019."""
     world = World()
     world.connect()
-    world.see("a", "b")
+    world.announce("a", "b")
     world.index()
     payload_of = World()
-    payload_of.order("r", ("a", "b"), 2)
+    payload_of.start_round("r", ("a", "b"), 2)
     sha256 = payload_of.round().start_sha256
     for who in ("a", "stranger"):
         world.task(who, TaskStatus.RUNNING, start=sha256)
-    world.order("r", ("a", "b"), 2)
-    world.pass_time(10.0)
+    world.start_round("r", ("a", "b"), 2)
+    world.advance_time(10.0)
     assert set(world.states.all("task")) == {"r/a"}
-    world.arrive("b")
-    world.pass_time(60.0)
+    world.send_update("b")
+    world.advance_time(60.0)
     assert world.outcome().verdicts["a"] == "missing: its task is running"
     assert not world.states.all("task")
 
@@ -254,10 +254,10 @@ def test_last_published_state_matches_the_current_state(senders: list[str], k: i
     world = World()
     world.open("r", MANY[:30], k)
     for number, each in enumerate(senders):
-        world.arrive(each)
-        world.pass_time(0.05 * (number % 5))
-    world.happen(Connected(world.now, 2))
-    world.pass_time(PUBLISH_EVERY_S)
+        world.send_update(each)
+        world.advance_time(0.05 * (number % 5))
+    world.handle(Connected(world.now, 2))
+    world.advance_time(PUBLISH_EVERY_S)
     round_, state = world.round(), world.state()
     assert (state.state, state.updates) == (round_.status, round_.updates)
     assert state.refusals == dict(round_.refusals)

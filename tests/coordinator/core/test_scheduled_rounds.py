@@ -11,30 +11,30 @@ from tests.coordinator.fleet import Fleet
 MINUTE, HOUR = 60.0, 3600.0
 
 
-def nightly(now: str = "2026-01-10T01:00+01:00", **more: Any) -> Fleet:
+def nightly_fleet(now: str = "2026-01-10T01:00+01:00", **more: Any) -> Fleet:
     """Return a fleet of two with an experiment that has a round each night at two in Berlin."""
-    fleet = Fleet().wake("a", "b")
+    fleet = Fleet().connect_and_sync("a", "b")
     fleet.set_clock(now)
-    fleet.begin(**{"cron": "0 2 * * *", "zone": "Europe/Berlin", **more})
+    fleet.start_experiment(**{"cron": "0 2 * * *", "zone": "Europe/Berlin", **more})
     return fleet
 
 
-def show(fleet: Fleet, time: str) -> None:
+def set_wall_clock(fleet: Fleet, time: str) -> None:
     """Set the wall clock, and let the coordinator notice."""
     fleet.set_clock(time)
-    fleet.pass_time(MINUTE)
+    fleet.advance_time(MINUTE)
 
 
 def test_single_round_starts_at_each_scheduled_time() -> None:
     """RULE-007."""
-    fleet = nightly()
+    fleet = nightly_fleet()
     assert fleet.message == "waiting until 2026-01-10T02:00:00+01:00"
-    fleet.pass_time(HOUR - 1)
+    fleet.advance_time(HOUR - 1)
     assert not fleet.starts
-    fleet.pass_time(1.0)
+    fleet.advance_time(1.0)
     assert (fleet.experiment("e").next_round_at, fleet.message) == (None, "")
     fleet.train("e:0001")
-    fleet.pass_time(10 * MINUTE)
+    fleet.advance_time(10 * MINUTE)
     state = fleet.experiment("e")
     assert (state.next_round_at, state.time_left_s) == ("2026-01-11T02:00:00+01:00", None)
     assert list(fleet.starts) == ["e:0001"]
@@ -42,37 +42,39 @@ def test_single_round_starts_at_each_scheduled_time() -> None:
 
 def test_first_published_state_includes_the_next_round_time() -> None:
     """`--detach` shows only the first state (RULE-007)."""
-    fleet = Fleet().wake("a", "b")
-    fleet.begin(experiment_id="before", at_least=None)
+    fleet = Fleet().connect_and_sync("a", "b")
+    fleet.start_experiment(experiment_id="before", at_least=None)
     fleet.set_clock("2026-01-10T01:00+00:00")
-    fleet.begin(cron="0 2 * * *")
-    (told,) = fleet.told("fl/experiments/e/state")
+    fleet.start_experiment(cron="0 2 * * *")
+    (told,) = fleet.published_on("fl/experiments/e/state")
     assert b'"next_round_at":"2026-01-10T02:00:00+00:00"' in told
 
 
 def test_scheduled_time_before_the_request_is_skipped() -> None:
     """RULE-007."""
-    assert nightly("2026-01-10T02:10+01:00").message == "waiting until 2026-01-11T02:00:00+01:00"
+    assert (
+        nightly_fleet("2026-01-10T02:10+01:00").message == "waiting until 2026-01-11T02:00:00+01:00"
+    )
 
 
 def test_daylight_saving_neither_skips_nor_repeats_a_round() -> None:
     """Half past two is missing in spring, and comes twice in autumn (RULE-007)."""
-    spring = nightly("2026-03-29T01:00+01:00", cron="30 2 * * *")
+    spring = nightly_fleet("2026-03-29T01:00+01:00", cron="30 2 * * *")
     assert spring.message == "waiting until 2026-03-29T03:00:00+02:00"
-    autumn = nightly("2026-10-25T02:29+02:00", cron="30 2 * * *")
-    autumn.pass_time(MINUTE)
+    autumn = nightly_fleet("2026-10-25T02:29+02:00", cron="30 2 * * *")
+    autumn.advance_time(MINUTE)
     autumn.train("e:0001")
-    show(autumn, "2026-10-25T02:30+01:00")
+    set_wall_clock(autumn, "2026-10-25T02:30+01:00")
     assert autumn.message == "waiting until 2026-10-26T02:30:00+01:00"
 
 
 @pytest.mark.parametrize(("back_at", "rounds"), [("10T02:50", 1), ("10T03:10", 0), ("14T12:00", 0)])
 def test_round_missed_during_downtime_runs_only_within_an_hour(back_at: str, rounds: int) -> None:
     """RULE-008."""
-    fleet = nightly()
+    fleet = nightly_fleet()
     fleet.restart()
-    fleet.wake("a", "b")
-    show(fleet, f"2026-01-{back_at}+01:00")
+    fleet.connect_and_sync("a", "b")
+    set_wall_clock(fleet, f"2026-01-{back_at}+01:00")
     assert len(fleet.starts) == rounds
     assert rounds or "round at 2026-01-10T02:00:00+01:00: the coordinator was" in fleet.message
 
@@ -82,13 +84,13 @@ def test_scheduled_round_waits_for_devices_up_to_within_s(
     within_s: float | None, rounds: int
 ) -> None:
     """A nightly round must not start at noon (RULE-008)."""
-    fleet = nightly(on_power=True, within_s=within_s)
-    fleet.feel("b", unplugged=True)
-    show(fleet, "2026-01-10T02:00+01:00")
+    fleet = nightly_fleet(on_power=True, within_s=within_s)
+    fleet.report_telemetry("b", unplugged=True)
+    set_wall_clock(fleet, "2026-01-10T02:00+01:00")
     assert fleet.message == "waiting with 1 of 2 devices ready; on battery: b"
-    show(fleet, "2026-01-10T04:00+01:00")
-    fleet.feel("b")
-    fleet.pass_time(MINUTE)
+    set_wall_clock(fleet, "2026-01-10T04:00+01:00")
+    fleet.report_telemetry("b")
+    fleet.advance_time(MINUTE)
     assert len(fleet.starts) == rounds
     assert rounds or fleet.message == (
         "waiting until 2026-01-11T02:00:00+01:00; skipped the round at 2026-01-10T02:00:00+01:00: "
@@ -99,26 +101,26 @@ def test_scheduled_round_waits_for_devices_up_to_within_s(
 
 def test_a_clock_that_is_set_back_repeats_no_round() -> None:
     """A large correction resets the schedule, and an unset clock is not trusted (RULE-009)."""
-    fleet = nightly()
-    show(fleet, "2026-01-10T02:00+01:00")
+    fleet = nightly_fleet()
+    set_wall_clock(fleet, "2026-01-10T02:00+01:00")
     fleet.train("e:0001")
-    show(fleet, "2026-01-10T01:59:30+01:00")
+    set_wall_clock(fleet, "2026-01-10T01:59:30+01:00")
     assert fleet.message == "waiting until 2026-01-11T02:00:00+01:00"
-    show(fleet, "1970-01-02T00:00+00:00")
+    set_wall_clock(fleet, "1970-01-02T00:00+00:00")
     assert "clock to be set" in fleet.message
-    show(fleet, "2025-06-01T12:00+02:00")
+    set_wall_clock(fleet, "2025-06-01T12:00+02:00")
     assert fleet.message == "waiting until 2025-06-02T02:00:00+02:00"
 
 
 def test_unavailable_time_zone_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """A system update may remove a zone; the experiment waits until it is back (RULE-009)."""
-    fleet = nightly()
+    fleet = nightly_fleet()
 
     def unknown(name: str) -> None:
         raise ValueError(name)
 
     monkeypatch.setattr(cron, "ZoneInfo", unknown)
-    fleet.pass_time(MINUTE)
+    fleet.advance_time(MINUTE)
     assert fleet.message.startswith(
         "waiting on an invalid schedule: unknown time zone 'Europe/Berlin'"
     )
@@ -126,27 +128,27 @@ def test_unavailable_time_zone_is_reported(monkeypatch: pytest.MonkeyPatch) -> N
 
 def run_night(fleet, day, outcome):
     """Run the round of a night in January: it trains, its tasks crash, or it times out."""
-    show(fleet, f"2026-01-{day}T02:00+01:00")
+    set_wall_clock(fleet, f"2026-01-{day}T02:00+01:00")
     round_id = fleet.experiment("e").current_round
     if outcome == "trains":
         fleet.train(round_id)
     for device in "ab" if outcome == "crashes" else ():
         fleet.task(device, TaskStatus.FAILED, round_id, reason="exit_code")
-    fleet.pass_time(10 * MINUTE)
+    fleet.advance_time(10 * MINUTE)
 
 
 @pytest.mark.parametrize("failure", ["crashes", "times out"])
 @pytest.mark.parametrize("more", [{}, {"max_staleness": 2}])
 def test_a_schedule_continues_after_a_failed_round(failure, more):
     """The next round trains the last good version, even after a restart (RULE-015)."""
-    fleet = nightly(**more)
+    fleet = nightly_fleet(**more)
     run_night(fleet, 10, "trains")
     run_night(fleet, 11, failure)
     state = fleet.experiment("e")
     assert (state.state, state.rounds_completed, state.rounds_failed) == ("running", 1, 1)
     assert fleet.message.startswith("waiting until 2026-01-12T02:00:00+01:00; round e:0002: failed")
     fleet.restart()
-    fleet.wake("a", "b")
+    fleet.connect_and_sync("a", "b")
     run_night(fleet, 12, "trains")
     assert fleet.starts["e:0003"].model_uri == "fl/models/global_model_v1"
     state = fleet.experiment("e")
@@ -164,9 +166,9 @@ def test_a_schedule_continues_after_a_failed_round(failure, more):
 )
 def test_failed_scheduled_rounds_count_toward_the_total(nights, status):
     """A private run's noise was calibrated for that number of rounds (RULE-015)."""
-    fleet = nightly(rounds=2)
+    fleet = nightly_fleet(rounds=2)
     for day, outcome in enumerate(nights, 10):
         run_night(fleet, day, outcome)
-    show(fleet, "2026-01-12T02:00+01:00")
+    set_wall_clock(fleet, "2026-01-12T02:00+01:00")
     assert (fleet.experiment("e").state, list(fleet.starts)) == (status, ["e:0001", "e:0002"])
     assert "failed" in fleet.message

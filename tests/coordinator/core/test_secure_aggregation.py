@@ -23,8 +23,8 @@ from tests.coordinator.world import World, version
 WHO = ("a", "b", "c", "d")
 
 
-def opened(**more: Any) -> World:
-    """A world with an open round of four."""
+def world_with_open_round(**more: Any) -> World:
+    """Return a world with an open round of four participants."""
     world = World()
     world.open(who=WHO, **{"k": 4, "update_type": UpdateType.SUM, "max_samples": 100, **more})
     return world
@@ -35,18 +35,18 @@ def total(world: World, parameters: int = 2) -> None:
     evaluation = {"accuracy": 0.5}
     world.spools["r/total.1"] = "all"
     told = SecureSum("r/total.1", 2.0, 0.2, parameters, {"loss": 1.0}, evaluation, 48)
-    world.happen(SecureTotalArrived(world.now, "r", told))
+    world.handle(SecureTotalArrived(world.now, "r", told))
 
 
 def end(world: World, missing: tuple[str, ...] = (), problem: str | None = None) -> None:
     """Let the sum server say how it went."""
-    world.happen(SecureSumFinished(world.now, "r", missing, problem))
+    world.handle(SecureSumFinished(world.now, "r", missing, problem))
 
 
 @pytest.mark.parametrize("first", [total, end])
 def test_secure_total_is_aggregated_as_a_single_update(first: Any) -> None:
     """The total and the sum's completion event may arrive in either order (UPDATE-017)."""
-    world = opened()
+    world = world_with_open_round()
     (second,) = {total, end} - {first}
     first(world)
     assert world.round().status is RoundStatus.OPEN
@@ -56,13 +56,13 @@ def test_secure_total_is_aggregated_as_a_single_update(first: Any) -> None:
     assert done.metrics == {"loss": 1.0}
     assert done.base_evaluation == {"accuracy": 0.5, "num_samples": 20}
     assert set(done.verdicts.values()) == {"accepted"}
-    (average,) = world.of(Average)
+    (average,) = world.effects_of(Average)
     assert [(each.spool, each.share) for each in average.updates] == [("r/total.1", 2.0)]
 
 
 def test_sum_with_k_of_n_devices_completes_and_names_the_missing_device() -> None:
     """UPDATE-017."""
-    world = opened(k=3)
+    world = world_with_open_round(k=3)
     total(world)
     end(world, ("d",))
     assert world.outcome().outcome is RoundStatus.COMPLETED
@@ -70,7 +70,7 @@ def test_sum_with_k_of_n_devices_completes_and_names_the_missing_device() -> Non
 
 
 def test_sum_with_fewer_than_k_devices_fails_the_round() -> None:
-    world = opened()
+    world = world_with_open_round()
     total(world)
     end(world, ("d",))
     assert (world.outcome().reason, world.outcome().updates) == ("quorum_unreachable", 3)
@@ -78,14 +78,14 @@ def test_sum_with_fewer_than_k_devices_fails_the_round() -> None:
 
 
 def test_sum_server_error_appears_in_the_outcome() -> None:
-    world = opened()
+    world = world_with_open_round()
     end(world, problem="d did not help to open it in 60 s")
     assert world.outcome().reason == "no_sum"
     assert "d did not help" in str(world.outcome().message)
 
 
 def test_total_with_the_wrong_parameter_count_fails_the_round() -> None:
-    world = opened()
+    world = world_with_open_round()
     total(world, parameters=3)
     end(world)
     assert world.outcome().reason == "wrong_shape"
@@ -93,50 +93,50 @@ def test_total_with_the_wrong_parameter_count_fails_the_round() -> None:
 
 def test_lost_total_is_requested_again_and_discarded_on_arrival() -> None:
     """The total is sent before the sum's completion event (SUM-051)."""
-    world = opened()
+    world = world_with_open_round()
     for who in WHO:
         world.task(who, TaskStatus.SUCCEEDED)
     end(world)
     asked, done = "tasks/sums/r/resend", "tasks/sums/r/discard"
-    assert not world.told(asked)
-    world.pass_time(4)
-    assert world.told(asked)
-    assert not world.told(done)
+    assert not world.published_on(asked)
+    world.advance_time(4)
+    assert world.published_on(asked)
+    assert not world.published_on(done)
     total(world)
-    assert world.told(done)
+    assert world.published_on(done)
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
 def test_a_total_is_fetched_once() -> None:
     """A resent total may be offered after the original has arrived (SUM-051)."""
-    world = opened()
+    world = world_with_open_round()
     offer = SecureTotalManifestArrived(
         world.now, "r", Manifest(owner="sum-server", sha256="ab" * 32, size=1_050_000)
     )
-    world.happen(offer)
-    assert len(world.of(FetchTotal)) == 1
+    world.handle(offer)
+    assert len(world.effects_of(FetchTotal)) == 1
     total(world)
-    world.happen(offer)
-    assert len(world.of(FetchTotal)) == 1
+    world.handle(offer)
+    assert len(world.effects_of(FetchTotal)) == 1
 
 
 def test_round_fails_after_a_grace_period_without_a_sum_server() -> None:
     """UPDATE-017."""
-    world = opened()
+    world = world_with_open_round()
     world.task("a", TaskStatus.SUCCEEDED)
-    world.pass_time(61)
+    world.advance_time(61)
     assert world.round().status is RoundStatus.OPEN
-    world.pass_time(70)
+    world.advance_time(70)
     assert "is the sum server running?" in str(world.outcome().message)
 
 
 def test_received_total_survives_a_restart() -> None:
     """The total is stored when its message is acknowledged."""
-    world = opened()
+    world = world_with_open_round()
     total(world)
     world.restart()
     world.connect()
-    world.see(*WHO)
+    world.announce(*WHO)
     world.index()
     end(world)
     assert world.outcome().outcome is RoundStatus.COMPLETED
@@ -153,27 +153,27 @@ def test_received_total_survives_a_restart() -> None:
 )
 def test_incompatible_options_are_rejected_as_bad_policy(more: dict[str, Any], why: str) -> None:
     """UPDATE-018."""
-    world = opened(**more)
+    world = world_with_open_round(**more)
     assert world.outcome().reason == "bad_policy"
     assert why in str(world.outcome().message)
 
 
 def test_on_timeout_aggregate_accepts_a_sum_with_min_updates() -> None:
-    world = opened(on_timeout=OnTimeout.AGGREGATE, min_updates=3)
+    world = world_with_open_round(on_timeout=OnTimeout.AGGREGATE, min_updates=3)
     total(world)
     end(world, ("d",))
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
 def extended_outcome(**reported):
-    world = opened()
+    world = world_with_open_round()
     world.spools["r/total.1"] = "all"
     extension = SecureTotalExtension(28, 1_140_000, 7, **reported)
     told = SecureSum("r/total.1", 1_140_000.0, 7.0, 2, {"mae": 3.0}, {}, 48, extension=extension)
-    world.happen(SecureTotalArrived(world.now, "r", told))
+    world.handle(SecureTotalArrived(world.now, "r", told))
     world.restart()
     world.connect()
-    world.see(*WHO)
+    world.announce(*WHO)
     world.index()
     end(world)
     return world.outcome()
@@ -209,15 +209,15 @@ def test_a_clipped_change_fails_the_round_and_names_the_tensor():
 
 @pytest.mark.parametrize(("older", "named"), [(("c",), "roost.train on c,"), ((), "every device")])
 def test_the_compact_encoding_is_reported_with_its_limits(older, named):
-    world = opened()
-    world.happen(SecureSumFinished(world.now, "r", unextended=older))
+    world = world_with_open_round()
+    world.handle(SecureSumFinished(world.now, "r", unextended=older))
     total(world)
     assert named in world.outcome().message
     assert "at most 100 samples" in world.outcome().message
 
 
 def one_drops_out(**more):
-    world = opened(**more)
+    world = world_with_open_round(**more)
     for who in "abc":
         world.task(who, TaskStatus.SUCCEEDED)
     return world
@@ -232,7 +232,7 @@ def test_only_the_device_that_dropped_out_is_blamed(how):
     elif how == "the sum closes without it":
         total(world)
         end(world, ("d",))
-    world.pass_time(200)
+    world.advance_time(200)
     done = world.outcome()
     assert done.message.startswith("3 of 4 ")
     assert "d: " in done.message
@@ -243,7 +243,7 @@ def test_only_the_device_that_dropped_out_is_blamed(how):
 def test_at_least_is_not_suggested_if_the_sum_would_be_too_small():
     world = one_drops_out(sum_of=4)
     world.task("d", TaskStatus.EXPIRED)
-    world.pass_time(200)
+    world.advance_time(200)
     assert "--at-least" not in world.outcome().message
 
 
@@ -260,7 +260,7 @@ def test_a_large_total_gets_more_time_after_the_sum_closes(
     for who in WHO[:3]:
         world.task(who, TaskStatus.SUCCEEDED)
     world.task("d", TaskStatus.RUNNING)
-    world.pass_time(60 + wait_s)
+    world.advance_time(60 + wait_s)
     end(world, ("d",))
     total(world)
     assert world.outcome().outcome is expected
@@ -271,45 +271,45 @@ def test_a_total_that_arrives_before_the_base_model_is_read_waits_for_it() -> No
     world.open(who=WHO, k=4, update_type=UpdateType.SUM, max_samples=100)
     total(world)
     end(world)
-    assert not world.of(Average)
+    assert not world.effects_of(Average)
     world.read_bases()
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
 def test_a_second_total_is_deleted_and_the_first_is_aggregated() -> None:
-    world = opened()
+    world = world_with_open_round()
     total(world)
     second = SecureTotalArrived(world.now, "r", SecureSum("r/total.2", 2.0, 0.2, 2))
-    assert DropSpools(("r/total.2",)) in world.happen(second)
+    assert DropSpools(("r/total.2",)) in world.handle(second)
     end(world)
-    (average,) = world.of(Average)
+    (average,) = world.effects_of(Average)
     assert [update.spool for update in average.updates] == ["r/total.1"]
 
 
 def test_totals_are_downloaded_concurrently_and_only_for_open_rounds() -> None:
-    world = opened()
-    world.order("other", WHO, 4, update_type=UpdateType.SUM, max_samples=100)
+    world = world_with_open_round()
+    world.start_round("other", WHO, 4, update_type=UpdateType.SUM, max_samples=100)
     manifest = Manifest(owner="sum-server", sha256="ab" * 32, size=1_050_000)
     for round_id in ("r", "other", "unknown"):
-        world.happen(SecureTotalManifestArrived(world.now, round_id, manifest))
-    first, second = world.of(FetchTotal)
+        world.handle(SecureTotalManifestArrived(world.now, round_id, manifest))
+    first, second = world.effects_of(FetchTotal)
     assert first.lane != second.lane
 
 
 @pytest.mark.parametrize(("accuracy", "worse_than"), [(0.1, 0), (0.9, None)])
 def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -> None:
-    world = opened()
+    world = world_with_open_round()
 
     def finish(round_id: str, base_accuracy: float) -> None:
         spool = f"{round_id}/total.1"
         world.spools[spool] = "all"
         summed = SecureSum(spool, 2.0, 1.0, 2, {"loss": 1.0}, {"accuracy": base_accuracy}, 48)
-        world.happen(SecureTotalArrived(world.now, round_id, summed))
-        world.happen(SecureSumFinished(world.now, round_id, (), None))
+        world.handle(SecureTotalArrived(world.now, round_id, summed))
+        world.handle(SecureSumFinished(world.now, round_id, (), None))
 
     finish("r", 0.9)
     base = world.versions[-1].topic
-    world.order("next", WHO, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base)
+    world.start_round("next", WHO, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base)
     finish("next", accuracy)
     assert world.outcome("next").worse_than == worse_than
 
@@ -317,9 +317,9 @@ def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -
 @pytest.mark.parametrize("k", [3, 4])
 def test_device_whose_input_was_excluded_is_not_blamed(k: int) -> None:
     """SUM-084."""
-    world = opened(k=k)
+    world = world_with_open_round(k=k)
     world.task("d", TaskStatus.SUCCEEDED)
-    world.happen(SecureSumFinished(world.now, "r", ("d",), excluded=("d",), exclusion="version 1"))
+    world.handle(SecureSumFinished(world.now, "r", ("d",), excluded=("d",), exclusion="version 1"))
     total(world)
     assert "its update arrived" in world.outcome().verdicts["d"]
     assert ("version 1" in str(world.outcome().message)) == (k == 4)

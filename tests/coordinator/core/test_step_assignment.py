@@ -18,7 +18,7 @@ from roost.protocol.task.state import Durations, Launch, TaskState, TaskStatus
 
 from tests.coordinator.world import World
 
-from .test_experiments import START, begin, lively
+from .test_experiments import START, connected_world, start_experiment
 
 FITS: dict[str, Any] = {"work_s": 40.0, "timeout_s": 300.0, "k_of_n": 2, "rounds": 20}
 
@@ -30,35 +30,35 @@ def ran(
     task = TaskInfo(
         f"{round_id}:{who}", status, world.round(round_id).start_sha256, run_time_s=seconds
     )
-    world.happen(TaskStateChanged(world.now, round_id, who, task))
+    world.handle(TaskStateChanged(world.now, round_id, who, task))
 
 
 def next_start(world: World) -> RoundStart:
     """Let the last start come back from the broker."""
-    start = RoundStart.decode(world.told(START)[-1])
-    world.order_as(start)
+    start = RoundStart.decode(world.published_on(START)[-1])
+    world.submit_start(start)
     return start
 
 
-def hand_in(world: World, start: RoundStart, who: str, step_s: float) -> float:
+def submit_update(world: World, start: RoundStart, who: str, step_s: float) -> float:
     """Let a device take its steps; return how long that took with a second of fixed costs."""
     steps = (start.steps or {})[who]
     ran(world, start.round_id, who, took := 1 + steps * step_s)
-    arrival = world.arrival(who, start.round_id)
-    world.happen_update(replace(arrival, base_model_uri=start.model_uri, metrics={"steps": steps}))
+    arrival = world.make_update(who, start.round_id)
+    world.deliver_update(replace(arrival, base_model_uri=start.model_uri, metrics={"steps": steps}))
     return took
 
 
 def one_round(world: World, step_s: Mapping[str, float]) -> dict[str, float]:
     """Run an experiment's next round; return how long each device took."""
     start = next_start(world)
-    return {who: hand_in(world, start, who, each) for who, each in step_s.items()}
+    return {who: submit_update(world, start, who, each) for who, each in step_s.items()}
 
 
 def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
     """WORK-001, WORK-004."""
-    world = lively()
-    begin(world, **FITS)
+    world = connected_world()
+    start_experiment(world, **FITS)
     took = [one_round(world, {"a": 0.1, "b": 0.1 if n < 5 else 0.5}) for n in range(1, 8)]
     assert took[0] == {"a": 2, "b": 2}
     assert [*took[3].values(), *took[6].values()] == pytest.approx([40] * 4, abs=1)
@@ -73,37 +73,37 @@ def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
 
 def test_device_speeds_are_published_and_reused_by_the_next_experiment() -> None:
     """WORK-005."""
-    world = lively()
-    begin(world, **{**FITS, "rounds": 1})
+    world = connected_world()
+    start_experiment(world, **{**FITS, "rounds": 1})
     one_round(world, {"a": 0.1, "b": 0.7})
     world.restart()
-    begin(world, **FITS, experiment_id="f")
-    start = RoundStart.decode(world.told(START)[-1])
+    start_experiment(world, **FITS, experiment_id="f")
+    start = RoundStart.decode(world.published_on(START)[-1])
     assert (start.round_id, start.steps) == ("f:0001", {"a": 200, "b": 50})
-    told = Speeds.decode(world.told(SPEEDS.format(name=speed_record_key(start)))[-1])
+    told = Speeds.decode(world.published_on(SPEEDS.format(name=speed_record_key(start)))[-1])
     assert told.devices["b"].seconds == 8
 
 
 def test_resent_start_is_unchanged_by_newer_speed_measurements() -> None:
-    world = lively()
-    begin(world, **FITS)
-    first = RoundStart.decode(world.told(START)[-1])
+    world = connected_world()
+    start_experiment(world, **FITS)
+    first = RoundStart.decode(world.published_on(START)[-1])
     other = first.model_copy(update={"round_id": "r"})
-    world.order_as(other)
+    world.submit_start(other)
     for who in "ab":
-        hand_in(world, other, who, 0.1)
-    world.pass_time(5)
-    assert [RoundStart.decode(each) for each in world.told(START)] == [first, first]
+        submit_update(world, other, who, 0.1)
+    world.advance_time(5)
+    assert [RoundStart.decode(each) for each in world.published_on(START)] == [first, first]
 
 
 @pytest.mark.parametrize(("ran_s", "steps"), [(39.0, 100), (5.0, 10)])
 def test_dropped_straggler_gets_fewer_steps(ran_s: float, steps: int) -> None:
     """A task cancelled very early gives no information about its speed (WORK-004)."""
-    world = lively()
-    world.order(who="ab", k=1, work_s=40.0, steps={"a": 800, "b": 800})
+    world = connected_world()
+    world.start_round(who="ab", k=1, work_s=40.0, steps={"a": 800, "b": 800})
     ran(world, "r", "b", 0, TaskStatus.RUNNING)
     world.now += ran_s
-    world.happen_update(replace(world.arrival("a"), metrics={"steps": 800}))
+    world.deliver_update(replace(world.make_update("a"), metrics={"steps": 800}))
     assert world.outcome().work == {
         "a": Work(steps=800, taken=800, next_steps=10),
         "b": Work(steps=800, seconds=ran_s, next_steps=steps),
@@ -111,11 +111,11 @@ def test_dropped_straggler_gets_fewer_steps(ran_s: float, steps: int) -> None:
 
 
 def test_stale_update_speed_uses_the_steps_of_its_original_round() -> None:
-    world = lively()
-    begin(world, **{**FITS, "k_of_n": 1, "max_staleness": 3})
-    hand_in(world, first := next_start(world), "a", 0.1)
+    world = connected_world()
+    start_experiment(world, **{**FITS, "k_of_n": 1, "max_staleness": 3})
+    submit_update(world, first := next_start(world), "a", 0.1)
     assert next_start(world).steps == {"a": 200}
-    hand_in(world, first, "b", 7.9)
+    submit_update(world, first, "b", 7.9)
     assert (world.outcome("e:0002").work or {})["b"] == Work(
         steps=10, taken=10, seconds=80, next_steps=5
     )
@@ -123,10 +123,10 @@ def test_stale_update_speed_uses_the_steps_of_its_original_round() -> None:
 
 def test_program_that_ignores_assigned_steps_is_reported() -> None:
     """The update counts, but its duration is not used to estimate speed (WORK-006)."""
-    world = lively()
-    world.order(who="ab", k=1, work_s=40.0, steps={"a": 5}, update_scales={"a": 2.0})
+    world = connected_world()
+    world.start_round(who="ab", k=1, work_s=40.0, steps={"a": 5}, update_scales={"a": 2.0})
     ran(world, "r", "a", 1)
-    world.arrive("a")
+    world.send_update("a")
     told = world.outcome()
     assert told.work == {"a": Work(steps=5, taken=0, seconds=1, next_steps=10)}
     assert told.model_version == 1
@@ -135,8 +135,8 @@ def test_program_that_ignores_assigned_steps_is_reported() -> None:
 
 def test_work_time_shorter_than_a_single_step_is_reported() -> None:
     """Fewer steps cannot help."""
-    world = lively()
-    begin(world, **{**FITS, "work_s": 0.5})
+    world = connected_world()
+    start_experiment(world, **{**FITS, "work_s": 0.5})
     for _ in range(3):
         one_round(world, {"a": 0.1, "b": 0.1})
     assert "a single step on a, b took far longer than 0.5 s" in str(
@@ -146,32 +146,32 @@ def test_work_time_shorter_than_a_single_step_is_reported() -> None:
 
 def test_speed_comes_from_task_duration_under_secure_aggregation() -> None:
     """WORK-008."""
-    world = lively()
-    world.see("c")
-    world.order(k=3, update_type="sum", work_s=40.0, steps=dict.fromkeys("abc", 10))
+    world = connected_world()
+    world.announce("c")
+    world.start_round(k=3, update_type="sum", work_s=40.0, steps=dict.fromkeys("abc", 10))
     ran(world, "r", "a", 4)
-    world.pass_time(200)
+    world.advance_time(200)
     assert (world.outcome().work or {})["a"] == Work(steps=10, taken=10, seconds=4, next_steps=100)
 
 
 def test_start_with_work_s_but_no_steps_is_rejected() -> None:
     """The manager has already launched the request without steps."""
-    world = lively()
-    world.order(who="ab", work_s=40.0)
+    world = connected_world()
+    world.start_round(who="ab", work_s=40.0)
     assert "alone assigns no steps" in str(world.outcome().message)
     assert world.outcome().work is None
 
 
 def test_oldest_speed_records_are_evicted_with_their_topics() -> None:
     """WORK-005."""
-    world = lively()
+    world = connected_world()
     for number in range(device_speeds.MAX_SPEED_RECORDS + 1):
         world.now += 1
-        world.order(f"r{number}", "a", 1, steps={"a": 5}, hyperparams={"batch_size": number})
-        world.arrive("a", f"r{number}")
+        world.start_round(f"r{number}", "a", 1, steps={"a": 5}, hyperparams={"batch_size": number})
+        world.send_update("a", f"r{number}")
     assert len(world.states.all(device_speeds.KIND)) == device_speeds.MAX_SPEED_RECORDS
     first = RoundStart.model_construct(**(world.outcome("r0").order or {}))
-    assert world.told(SPEEDS.format(name=speed_record_key(first)))[-1] == b""
+    assert world.published_on(SPEEDS.format(name=speed_record_key(first)))[-1] == b""
 
 
 @pytest.mark.parametrize(

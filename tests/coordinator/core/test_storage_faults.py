@@ -19,13 +19,13 @@ class _Site(Fleet):
     def __init__(self, **options):
         super().__init__()
         self.decode = MessageDecoder(Mock())
-        self.wake("a", "b", "c")
+        self.connect_and_sync("a", "b", "c")
         request = {"participants": ("a", "b"), "k_of_n": 2, "at_least": None, **options}
-        self.begin(rounds=2, timeout_s=60, **request)
+        self.start_experiment(rounds=2, timeout_s=60, **request)
 
     def receive(self, topic, **fields):
         if event := self.decode(ReceivedMessage(topic, json.dumps(fields).encode()), self.now):
-            self.happen(event)
+            self.handle(event)
 
     def disk(self, device, *, full):
         self.receive(f"proplets/{device}/telemetry", trouble_code="disk_full" if full else None)
@@ -33,7 +33,7 @@ class _Site(Fleet):
     def service_fault(self, service, seconds):
         for _ in range(seconds // 5):
             self.receive(f"services/{service}/trouble", service=service, machine="m", trouble="x")
-            self.pass_time(5)
+            self.advance_time(5)
 
     def finish(self):
         self.train("e:0002")
@@ -47,11 +47,11 @@ def test_round_lost_to_a_full_device_is_repeated_once_there_is_space(options):
     site = _Site(**options)
     site.train("e:0001", "a")
     site.disk("b", full=True)
-    site.pass_time(600)
+    site.advance_time(600)
     assert (site.experiment("e").waits, list(site.starts)) == (True, ["e:0001"])
     assert ("disk full: b" if "at_least" in options else "storage on b") in site.message
     site.disk("b", full=False)
-    site.pass_time(5)
+    site.advance_time(5)
     assert not site.experiment("e").waits
     assert site.finish() == ("completed", 2, 1)
 
@@ -59,9 +59,9 @@ def test_round_lost_to_a_full_device_is_repeated_once_there_is_space(options):
 def test_round_is_repeated_if_space_was_freed_too_late_for_it():
     site = _Site()
     site.disk("b", full=True)
-    site.pass_time(59)
+    site.advance_time(59)
     site.disk("b", full=False)
-    site.pass_time(5)
+    site.advance_time(5)
     assert site.finish() == ("completed", 2, 1)
 
 
@@ -70,7 +70,7 @@ def test_round_lost_to_a_full_server_is_repeated(service):
     site = _Site()
     site.service_fault(service, 200)
     assert list(site.starts) == ["e:0001"]
-    site.pass_time(15)
+    site.advance_time(15)
     assert site.finish() == ("completed", 2, 1)
 
 
@@ -86,16 +86,16 @@ def test_full_disk_that_does_not_explain_the_failure_is_ignored():
 def test_repeated_round_that_fails_for_another_reason_ends_the_experiment():
     site = _Site()
     site.service_fault("manager", 65)
-    site.pass_time(100)
+    site.advance_time(100)
     assert (site.experiment("e").state, len(site.starts)) == ("failed", 2)
 
 
 def test_device_that_leaves_with_a_full_disk_is_not_awaited_forever():
     site = _Site()
     site.disk("b", full=True)
-    site.pass_time(65)
-    site.leave("b")
-    site.pass_time(100)
+    site.advance_time(65)
+    site.take_offline("b")
+    site.advance_time(100)
     assert site.experiment("e").state == "failed"
 
 
@@ -104,19 +104,19 @@ def test_experiment_continues_without_a_full_device_if_enough_others_are_ready()
     site.train("e:0001", "a")
     site.disk("b", full=True)
     site.disk("c", full=True)
-    site.pass_time(65)
+    site.advance_time(65)
     site.disk("c", full=False)
-    site.pass_time(5)
-    assert site.asked("e:0002") == "ac"
+    site.advance_time(5)
+    assert site.invited_names("e:0002") == "ac"
 
 
 def test_waiting_experiment_survives_a_restart_and_can_be_stopped():
     site = _Site()
     site.disk("b", full=True)
-    site.pass_time(65)
+    site.advance_time(65)
     site.restart()
-    site.pass_time(10)
-    site.happen(ExperimentStopRequested(site.now, "e", "enough"))
+    site.advance_time(10)
+    site.handle(ExperimentStopRequested(site.now, "e", "enough"))
     assert (site.experiment("e").state, list(site.starts)) == ("stopped", ["e:0001"])
 
 
@@ -125,6 +125,6 @@ def test_lost_private_round_counts_toward_the_rounds_so_that_epsilon_holds():
     site.service_fault("manager", 65)
     state = site.experiment("e")
     assert (state.state, state.rounds, state.rounds_failed) == ("running", 2, 1)
-    site.pass_time(15)
+    site.advance_time(15)
     site.service_fault("manager", 65)
     assert (site.experiment("e").state, len(site.starts)) == ("failed", 2)

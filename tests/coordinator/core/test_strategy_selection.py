@@ -19,19 +19,19 @@ from roost.wire.refusal import RejectedError
 
 from tests.coordinator.world import DIGEST, World, sha
 
-from .test_experiments import begin, deliver, lively
+from .test_experiments import connected_world, deliver_starts, start_experiment
 
 
 def test_round_without_a_strategy_publishes_no_strategy_fields() -> None:
     world = World()
     world.open(k=1)
-    world.arrive("a")
-    (effect,) = world.of(Average)
+    world.send_update("a")
+    (effect,) = world.effects_of(Average)
     assert effect.averaging is None
     assert effect.updates[0].metrics == {}
     told = [each.payload for each in world.effects if isinstance(each, Publish)]
     assert b"strategy" not in b"".join(told)
-    assert all(each.states is None for each in world.of(Tidy))
+    assert all(each.states is None for each in world.effects_of(Tidy))
 
 
 def test_outcome_reports_the_strategy_settings_and_resume_flag() -> None:
@@ -39,12 +39,12 @@ def test_outcome_reports_the_strategy_settings_and_resume_flag() -> None:
     world = World()
     world.open(k=1, strategy="fedavgm", strategy_settings={"momentum": 0.5})
     world.answers = False
-    world.arrive("a")
-    (effect,) = world.of(Average)
+    world.send_update("a")
+    (effect,) = world.effects_of(Average)
     assert effect.averaging == StrategyConfig("fedavgm", {"lr": 1.0, "momentum": 0.5})
     assert effect.updates[0].metrics == {"loss": 1.0}
     world.answers = True
-    world.happen(AggregationSucceeded(world.now, "r", sha("made"), resumed=False))
+    world.handle(AggregationSucceeded(world.now, "r", sha("made"), resumed=False))
     outcome = world.outcome()
     assert (outcome.strategy, outcome.strategy_resumed) == ("fedavgm", False)
     assert outcome.strategy_settings == {"lr": 1.0, "momentum": 0.5}
@@ -54,11 +54,11 @@ def test_strategy_states_are_retained_for_all_indexed_versions() -> None:
     """ROUND-071."""
     world = World()
     world.open(k=1, strategy="fedavgm")
-    world.arrive("a")
-    assert {*world.of(Tidy)[-1].states} == {DIGEST, world.round().publication.digest}
-    world.order("other", k=1)
-    world.arrive("a", "other")
-    assert world.of(Tidy)[-1].states is None
+    world.send_update("a")
+    assert {*world.effects_of(Tidy)[-1].states} == {DIGEST, world.round().publication.digest}
+    world.start_round("other", k=1)
+    world.send_update("a", "other")
+    assert world.effects_of(Tidy)[-1].states is None
 
 
 @pytest.mark.parametrize(
@@ -101,16 +101,16 @@ def test_invalid_strategy_options_fail_the_round_before_training(
 def test_experiment_strategy_is_validated_and_passed_to_rounds() -> None:
     world = World()
     world.connect()
-    begin(world, strategy="median", strategy_settings={})
-    start = RoundStart.decode(world.told("fl/rounds/start")[-1])
+    start_experiment(world, strategy="median", strategy_settings={})
+    start = RoundStart.decode(world.published_on("fl/rounds/start")[-1])
     assert (start.strategy, start.strategy_settings) == ("median", {})
-    begin(world, experiment_id="wrong", strategy="mean")
+    start_experiment(world, experiment_id="wrong", strategy="mean")
     assert "unknown strategy 'mean'" in str(world.experiment("wrong").message)
 
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder with strategies of one's own."""
+    """Return a folder with custom strategies."""
     monkeypatch.setattr(strategies, "__path__", [*strategies.__path__])
     add_strategy_directory(str(tmp_path))
     return tmp_path
@@ -161,9 +161,11 @@ def test_documented_custom_strategy_example_works(
     measuring.combine(np.zeros(2), [[0.5, 9.0], [0.5, -2.0]])
     assert asked[0].tolist() == [81.25, 4.25]
     (folder / "hardest.py").write_text(selecting)
-    world = lively()
-    [first] = deliver(world, begin(world, strategy="hardest", participants_per_round=1))
-    [second] = deliver(world, world.arrive("a", first.round_id))
+    world = connected_world()
+    [first] = deliver_starts(
+        world, start_experiment(world, strategy="hardest", participants_per_round=1)
+    )
+    [second] = deliver_starts(world, world.send_update("a", first.round_id))
     assert second.client_hyperparams == {"b": {"lr": 0.1}}
 
 

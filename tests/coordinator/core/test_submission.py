@@ -57,7 +57,7 @@ class Study(Fleet):
             {**common, "model_uri": BASE, "task_wasm_image": f"program:{CODE}", **fields}
         )
         request = ExperimentStart.decode(payload.encode())
-        self.happen(
+        self.handle(
             ExperimentRequested(
                 self.now, request, payload, sha(f"{payload}{steps}"), user, (), Preparation(**steps)
             )
@@ -74,18 +74,18 @@ class Study(Fleet):
             **card,
         }
         for name in names:
-            self.happen(
+            self.handle(
                 PropletPresenceReceived(
                     self.now, name, state == "offline", PropletCapabilities(**card)
                 )
             )
-        self.pass_time(0.2)
+        self.advance_time(0.2)
         return self
 
     def skip(self, seconds):
         """Jump ahead in time, and run the next check."""
         self.now += seconds
-        self.pass_time(5)
+        self.advance_time(5)
 
     def reboot(self, state, downtime_s=0):
         """Restart the coordinator."""
@@ -93,20 +93,20 @@ class Study(Fleet):
         self.now += downtime_s
         self.connect()
         self.report("abc", state).index()
-        self.pass_time(3)
+        self.advance_time(3)
 
     def set_task(self, state, task_id=None, **fields):
         """Report the state of a task, by default the one that creates the model."""
         task = TaskState.model_construct(
             task_id=task_id or self.shown.waiting.task_id, state=TaskStatus(state), **fields
         )
-        self.happen(PreparationTaskChanged(self.now, task))
-        self.pass_time(0.2)
+        self.handle(PreparationTaskChanged(self.now, task))
+        self.advance_time(0.2)
 
     def fetched(self, **result):
         """Finish the download of the initial model."""
-        self.happen(InitialModelFetched(self.now, self.order_id, **result))
-        self.pass_time(0.2)
+        self.handle(InitialModelFetched(self.now, self.order_id, **result))
+        self.advance_time(0.2)
 
     @property
     def shown(self):
@@ -120,10 +120,10 @@ class Study(Fleet):
 
 
 def fleet(state="pending", **options):
-    return Study(**options).wake(*"abc").report("abc", state)
+    return Study(**options).connect_and_sync(*"abc").report("abc", state)
 
 
-def creating(**options):
+def study_with_new_model(**options):
     return fleet("ready", versions=[], **options).submit("new")
 
 
@@ -140,7 +140,7 @@ def test_wait_survives_downtime_and_starts_from_the_newest_version():
     study.reboot("ready", 9 * DAY_S)
     assert (study.shown.waiting, study.starts["e:0001"].model_uri) == (None, version(1).topic)
     study.train("e:0001")
-    assert study.asked("e:0002") == "abc"
+    assert study.invited_names("e:0002") == "abc"
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_owner_can_fix_a_fault_after_a_review(state, card, code):
     """EXP-061."""
     study = fleet().submit().report("ab", "ready").report("c", state, **card)
     assert study.shown.waiting.devices == {"c": code}
-    assert study.report("c", "ready").asked("e:0001") == "abc"
+    assert study.report("c", "ready").invited_names("e:0001") == "abc"
     unattended = fleet("ready").report("c", state, "old", **card).submit()
     assert unattended.shown.waiting.devices == {"c": "receiving"}
     assert unattended.report("c", state, **card).shown.failed_while.devices == {"c": code}
@@ -185,7 +185,7 @@ def test_quorum_starts_without_the_others():
     study = fleet().submit(needed=2, k_of_n=2).report("c", "installing").report("ab", "ready")
     assert study.shown.waiting.reason == "installation"
     study.skip(30)
-    assert study.asked("e:0001") == "ab"
+    assert study.invited_names("e:0001") == "ab"
     assert "starting without c" in study.shown.notices[0].text
     sampled = fleet().submit(needed=2, steps={"share": 0.9}, participants_per_round=3, timeout_s=9)
     start = sampled.report("ab", "ready").starts["e:0001"]
@@ -203,36 +203,42 @@ def test_policy_from_the_review_enables_secure_aggregation(fields):
 
 def test_resubmission_conflict_and_stop():
     """EXP-065."""
-    study = creating().submit("new", steps={"nonce": "again"}).submit(experiment_id="other")
+    study = (
+        study_with_new_model().submit("new", steps={"nonce": "again"}).submit(experiment_id="other")
+    )
     assert "already waiting" in study.experiment("other").message
     assert study.status().last_refusal is None
     task_id = study.shown.waiting.task_id
-    study.happen(ExperimentStopRequested(study.now, "e", "no", Requester.parse("analyst/eve")))
-    assert not study.told("tasks/d/cancel")
-    study.happen(ExperimentStopRequested(study.now, "e", "withdrawn"))
+    study.handle(ExperimentStopRequested(study.now, "e", "no", Requester.parse("analyst/eve")))
+    assert not study.published_on("tasks/d/cancel")
+    study.handle(ExperimentStopRequested(study.now, "e", "withdrawn"))
     assert (study.shown.state, study.shown.waiting) == ("stopped", None)
-    assert study.told("tasks/d/cancel") == study.told(f"tasks/{task_id}/cancel") == [b""]
+    assert (
+        study.published_on("tasks/d/cancel")
+        == study.published_on(f"tasks/{task_id}/cancel")
+        == [b""]
+    )
 
 
 def test_model_is_created_once_despite_a_restart_at_each_step():
     """EXP-062."""
-    study = creating(server_away=True)
+    study = study_with_new_model(server_away=True)
     task_id = study.shown.waiting.task_id
     study.reboot("ready", DAY_S)
-    first, again = study.told("fl/first/start")
+    first, again = study.published_on("fl/first/start")
     assert first == again
     study.set_task("succeeded")
     study.skip(5)
-    assert study.told(f"tasks/{task_id}/resend")
+    assert study.published_on(f"tasks/{task_id}/resend")
     for sender in "baa":
-        study.happen(InitialModelArrived(study.now, study.order_id, sender, sender.encode()))
-    assert [effect.content for effect in study.of(FetchInitialModel)] == ["YQ=="]
+        study.handle(InitialModelArrived(study.now, study.order_id, sender, sender.encode()))
+    assert [effect.content for effect in study.effects_of(FetchInitialModel)] == ["YQ=="]
     study.skip(DAY_S)
     study.fetched(digest=WEIGHTS)
     study.server_away = False
     study.reboot("ready", 60)
-    assert WEIGHTS in study.of(Tidy)[-1].models
-    assert (len(study.versions), study.asked("e:0001")) == (1, "abc")
+    assert WEIGHTS in study.effects_of(Tidy)[-1].models
+    assert (len(study.versions), study.invited_names("e:0001")) == (1, "abc")
 
 
 @pytest.mark.parametrize(
@@ -246,7 +252,7 @@ def test_model_is_created_once_despite_a_restart_at_each_step():
     ],
 )
 def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
-    study = creating()
+    study = study_with_new_model()
     study.fetched(problem="empty")
     study.set_task(state, **fields)
     study.skip(10)
@@ -274,15 +280,15 @@ def test_program_starts_once_anyone_has_published_its_model():
     study = fleet("ready", versions=[]).submit("new", needed=0)
     study.versions.append(version(0))
     study.reboot("ready")
-    assert study.asked("e:0001") == "abc"
+    assert study.invited_names("e:0001") == "abc"
 
 
 def test_rejected_or_deleted_model_fails():
-    study = creating()
+    study = study_with_new_model()
     refusals = (
         RefusedPublish(publish_id=name, code=1, reason="NaN") for name in ("x", study.order_id)
     )
-    study.happen_index(ModelIndex(refusals=tuple(refusals)))
+    study.deliver_index(ModelIndex(refusals=tuple(refusals)))
     study.skip(0)
     assert study.message.endswith("NaN")
     assert "was deleted" in fleet("ready", versions=[]).submit().message
@@ -298,8 +304,8 @@ def test_changed_code_gets_a_model_only_if_its_shapes_differ():
     guarded.set_task("failed", reason="data_refused")
     assert same.starts["e:0001"].model_uri == guarded.starts["e:0001"].model_uri == BASE
     changed.fetched(digest=WEIGHTS)
-    name = changed.of(PublishModel)[-1].name
-    changed.happen_index(
+    name = changed.effects_of(PublishModel)[-1].name
+    changed.deliver_index(
         ModelIndex(models={name: ModelLine(latest=0, versions=(version(0, name=name),))})
     )
     changed.skip(0)
@@ -319,7 +325,7 @@ def test_noise_is_calibrated_from_one_row_count():
     (count,) = study.starts
     assert study.shown.waiting.reason == "row_count"
     for name in "abc":
-        study.happen(
+        study.handle(
             EvaluationArrived(study.now, count, name, {"num_samples": 50}, is_private=True)
         )
     study.skip(0)

@@ -8,8 +8,12 @@ from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.protocol.round.messages import RoundStatus, UpdateType
 from roost.protocol.round.secure_aggregation_extension import SecureTotalExtension
 
-from tests.coordinator.core.test_experiments import begin, deliver, lively
-from tests.coordinator.core.test_secure_aggregation import WHO, opened
+from tests.coordinator.core.test_experiments import (
+    connected_world,
+    deliver_starts,
+    start_experiment,
+)
+from tests.coordinator.core.test_secure_aggregation import WHO, world_with_open_round
 from tests.coordinator.world import SHAPES, TENSORS, World
 
 
@@ -18,8 +22,8 @@ def finish_sum(world, round_id="r", *, old=0, missing=(), unextended=(), **field
     extension = SecureTotalExtension(28, 200, wide_devices=wide_devices)
     total = replace(SecureSum(f"{round_id}/total.1", 200, 0, 2, extension=extension), **fields)
     world.spools[total.spool] = "all"
-    world.happen(SecureTotalArrived(world.now, round_id, total))
-    return world.happen(SecureSumFinished(world.now, round_id, missing, None, unextended))
+    world.handle(SecureTotalArrived(world.now, round_id, total))
+    return world.handle(SecureSumFinished(world.now, round_id, missing, None, unextended))
 
 
 @pytest.mark.parametrize(
@@ -30,7 +34,7 @@ def test_only_a_wide_total_omits_frozen_tensors(is_wide, parameters, reason):
     world = World(hold_base=True)
     world.open(who=WHO, k=4, update_type=UpdateType.SUM)
     tensors = (("backbone", (100,)), *TENSORS)
-    world.happen(BaseModelRead(world.now, "r", SHAPES, tensors, frozen=("backbone",)))
+    world.handle(BaseModelRead(world.now, "r", SHAPES, tensors, frozen=("backbone",)))
     finish_sum(world, is_wide=is_wide, parameters=parameters)
     assert world.outcome().reason == reason
 
@@ -40,7 +44,7 @@ def test_only_a_wide_total_omits_frozen_tensors(is_wide, parameters, reason):
     [({"unextended": ("d",)}, "d"), ({"is_wide": True, "extension": None}, "all devices")],
 )
 def test_mixed_or_truncated_inputs_never_become_a_model(total, culprit):
-    world = opened(sum_encoding="wide")
+    world = world_with_open_round(sum_encoding="wide")
     finish_sum(world, **total)
     assert world.outcome().outcome is RoundStatus.FAILED
     assert f"the inputs of {culprit} are too short" in world.outcome().message
@@ -57,11 +61,11 @@ def test_mixed_or_truncated_inputs_never_become_a_model(total, culprit):
     ids=["all current", "one upgraded later", "dropouts", "explicit"],
 )
 def test_experiment_switches_once_all_participants_support_it(requested, totals, expected):
-    world = lively()
-    world.see(*WHO)
+    world = connected_world()
+    world.announce(*WHO)
     quorum = len(WHO) - len(totals[0].get("missing", ()))
     request = {"participants": WHO, "k_of_n": quorum, "update_type": UpdateType.SUM, "rounds": 4}
-    starts = deliver(world, begin(world, sum_encoding=requested, **request))
+    starts = deliver_starts(world, start_experiment(world, sum_encoding=requested, **request))
     for total in totals:
-        starts += deliver(world, finish_sum(world, starts[-1].round_id, **total))
+        starts += deliver_starts(world, finish_sum(world, starts[-1].round_id, **total))
     assert [start.sum_encoding for start in starts] == expected

@@ -38,25 +38,25 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
 def test_unavailable_base_model_is_fetched_again() -> None:
     world = World(hold_base=True)
     world.open(k=1, timeout_s=9.0)
-    world.happen(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
+    world.handle(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
     assert "nothing on the topic" in (world.state().message or "")
-    world.pass_time(2.0)
-    assert len(world.of(FetchModel)) == 2
+    world.advance_time(2.0)
+    assert len(world.effects_of(FetchModel)) == 2
     world.read_bases()
     assert world.state().message is None
-    world.happen(BaseModelUnavailable(world.now, "r", "late news"))
-    world.pass_time(2.0)
-    assert len(world.of(FetchModel)) == 2, "it is there already"
-    world.happen(BaseModelRead(world.now, "r", "other", "other", "other"))
-    world.arrive("a")
+    world.handle(BaseModelUnavailable(world.now, "r", "late news"))
+    world.advance_time(2.0)
+    assert len(world.effects_of(FetchModel)) == 2, "it is there already"
+    world.handle(BaseModelRead(world.now, "r", "other", "other", "other"))
+    world.send_update("a")
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
 def test_timeout_message_includes_the_base_model_error() -> None:
     world = World(hold_base=True)
     world.open(k=1, timeout_s=1.0)
-    world.happen(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
-    world.pass_time(1.0)
+    world.handle(BaseModelUnavailable(world.now, "r", "nothing on the topic"))
+    world.advance_time(1.0)
     assert "0 of 1 updates within 1 s; waiting for the base model: nothing" in (
         world.outcome().message or ""
     )
@@ -69,12 +69,12 @@ def test_closing_a_round_cancels_only_unneeded_tasks() -> None:
     world.task("a", TaskStatus.RUNNING)
     world.task("b", TaskStatus.RUNNING)
     world.task("c", TaskStatus.FAILED)
-    world.arrive("a")
-    cancelled = [each.topic for each in world.of(Publish) if each.topic.endswith("/cancel")]
+    world.send_update("a")
+    cancelled = [each.topic for each in world.effects_of(Publish) if each.topic.endswith("/cancel")]
     assert cancelled == ["tasks/r:b/cancel"]
     world.task("d", TaskStatus.DISPATCHED)
     world.task("a", TaskStatus.RUNNING)
-    cancelled = [each.topic for each in world.of(Publish) if each.topic.endswith("/cancel")]
+    cancelled = [each.topic for each in world.effects_of(Publish) if each.topic.endswith("/cancel")]
     assert cancelled == ["tasks/r:b/cancel", "tasks/r:d/cancel"]
 
 
@@ -84,11 +84,11 @@ def test_failures_that_make_k_unreachable_end_the_round_after_two_seconds() -> N
     world.open(k=2)
     world.task("a", TaskStatus.FAILED, reason="trap")
     assert world.state().failed == {"a": "trap"}
-    world.pass_time(3.0)
+    world.advance_time(3.0)
     world.task("b", TaskStatus.EXPIRED)
-    world.pass_time(1.9)
+    world.advance_time(1.9)
     assert world.round().status is RoundStatus.OPEN
-    world.pass_time(0.1)
+    world.advance_time(0.1)
     outcome = world.outcome()
     assert outcome.reason == "quorum_unreachable"
     assert outcome.verdicts == {
@@ -107,7 +107,7 @@ def test_failure_detail_appears_in_state_message_and_verdict() -> None:
     assert world.state().failed == {"a": f"exit_code: {said}"}
     for each in "bcd":
         world.task(each, TaskStatus.EXPIRED)
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     outcome = world.outcome()
     assert outcome.verdicts["a"] == f"exit_code: {said}"
     assert outcome.message == (
@@ -124,7 +124,7 @@ def test_outcome_message_lists_three_failure_reasons_and_counts_the_rest() -> No
     world.open(who=("a", "b", "c", "d", "e"), k=5)
     for who, reason in zip("abcde", ("trap", "exit_code", "trap", "lost", "internal"), strict=True):
         world.task(who, TaskStatus.FAILED, reason=reason)
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     told = "participants remain: a, c: trap; b: exit_code; d: lost; and 1 more. "
     assert told in (world.outcome().message or "")
 
@@ -136,10 +136,10 @@ def test_only_the_first_fifty_failures_include_details() -> None:
     world.open(who=names, k=1)
     for each in names[:52]:
         world.task(each, TaskStatus.FAILED, reason="trap", detail="why")
-    world.pass_time(0.2)
+    world.advance_time(0.2)
     assert world.state().failures == 52
     assert world.state().failed == dict.fromkeys(names[:50], "trap: why")
-    world.arrive("p59")
+    world.send_update("p59")
     verdicts = world.outcome().verdicts
     assert [verdicts[each] for each in names[49:53]] == ["trap: why", "trap", "trap", "missing"]
 
@@ -159,15 +159,15 @@ def test_continuous_task_successes_do_not_delay_resend_requests() -> None:
     world = World()
     names = [f"p{number}" for number in range(30)]
     world.open(who=names, k=30)
-    world.pass_time(0.5)
+    world.advance_time(0.5)
     made = []
     for each in names:
         world.task(each, TaskStatus.SUCCEEDED)
-        made += world.pass_time(0.1)
+        made += world.advance_time(0.1)
     asked = [each.topic for each in made if isinstance(each, Publish) and "/resend" in each.topic]
     assert asked == [f"tasks/r:p{number}/resend" for number in range(len(asked))]
     assert 0 < len(asked) < 20
-    made = world.pass_time(4.0)
+    made = world.advance_time(4.0)
     assert len(published(made, "tasks/r:p29/resend")) == 1
 
 
@@ -179,7 +179,7 @@ def test_timeout_reports_the_status_of_each_task() -> None:
     world.task("b", TaskStatus.SUCCEEDED)
     world.task("c", TaskStatus.FAILED, reason="lost")
     world.task("d", TaskStatus.QUEUED, detail="it is being drained")
-    world.pass_time(10.0)
+    world.advance_time(10.0)
     outcome = world.outcome()
     assert outcome.reason == "timed_out"
     assert outcome.verdicts == {
@@ -200,7 +200,7 @@ def test_timeout_gives_wait_reasons_for_only_fifty_tasks() -> None:
     world.open(who=who, k=52, timeout_s=10.0)
     for each in who:
         world.task(each, TaskStatus.QUEUED, detail="it is being drained")
-    world.pass_time(10.0)
+    world.advance_time(10.0)
     verdicts = world.outcome().verdicts
     in_full = "missing: its task is queued: it is being drained"
     assert [verdicts[each] == in_full for each in who] == [True] * 50 + [False] * 2
@@ -213,15 +213,15 @@ def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
     world.open(who=("a", "b", "c", "d"), k=4, timeout_s=10.0)
     for who in "ab":
         world.task(who, TaskStatus.RUNNING)
-    world.arrive("d")
+    world.send_update("d")
     assert world.state().offline == ()
     for who in "abcd":
-        world.happen(PropletPresenceReceived(world.now, who, offline=True))
+        world.handle(PropletPresenceReceived(world.now, who, offline=True))
     assert world.state().offline == ("a", "b", "c")
-    world.happen(PropletPresenceReceived(world.now, "a"))
+    world.handle(PropletPresenceReceived(world.now, "a"))
     assert world.state().offline == ("b", "c")
-    assert world.happen(PropletPresenceReceived(world.now, "a")) == [], "that is no news"
-    world.pass_time(10.0)
+    assert world.handle(PropletPresenceReceived(world.now, "a")) == [], "that is no news"
+    world.advance_time(10.0)
     assert world.state().offline == ("b", "c")
     assert world.outcome().verdicts == {
         "a": "missing: its task is running",
@@ -229,7 +229,7 @@ def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
         "c": "missing: it is offline, no task was launched for it; is the manager running?",
         "d": "accepted",
     }
-    assert world.happen(PropletPresenceReceived(world.now, "b")) == [], (
+    assert world.handle(PropletPresenceReceived(world.now, "b")) == [], (
         "nobody waits for it any more"
     )
 
@@ -240,10 +240,10 @@ def test_update_within_the_grace_period_prevents_round_failure() -> None:
     world.open(k=2)
     world.task("a", TaskStatus.FAILED)
     world.task("b", TaskStatus.FAILED)
-    world.arrive("b")
-    world.pass_time(5.0)
+    world.send_update("b")
+    world.advance_time(5.0)
     assert world.round().status is RoundStatus.OPEN
-    world.arrive("c")
+    world.send_update("c")
     assert world.outcome().outcome is RoundStatus.COMPLETED
 
 
@@ -251,11 +251,11 @@ def test_a_refused_update_of_a_task_that_succeeded_is_a_failure() -> None:
     """The task would only resend the same update (ROUND-016)."""
     world = World()
     world.open(k=3)
-    world.arrive("a", shapes="x")
-    world.pass_time(5.0)
+    world.send_update("a", shapes="x")
+    world.advance_time(5.0)
     assert world.round().status is RoundStatus.OPEN, "it may be a person who tries again"
     world.task("a", TaskStatus.SUCCEEDED)
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     assert world.outcome().reason == "quorum_unreachable"
 
 
@@ -264,7 +264,7 @@ def test_queued_task_keeps_the_round_open_until_timeout() -> None:
     world = World()
     world.open(k=3, timeout_s=60.0)
     world.task("a", TaskStatus.QUEUED)
-    world.pass_time(59.0)
+    world.advance_time(59.0)
     assert world.round().status is RoundStatus.OPEN
 
 
@@ -272,8 +272,8 @@ def test_too_few_updates_at_the_timeout_fail_the_round() -> None:
     """The model is unchanged (ROUND-017, ROUND-033)."""
     world = World()
     world.open(k=2, timeout_s=10.0)
-    world.arrive("a")
-    world.pass_time(10.0)
+    world.send_update("a")
+    world.advance_time(10.0)
     assert (world.outcome().reason, world.outcome().updates) == ("timed_out", 1)
     assert "1 of 2 updates within 10 s" in (world.outcome().message or "")
     assert len(world.versions) == 1
@@ -287,8 +287,8 @@ def test_on_timeout_aggregate_completes_only_with_min_updates(
     world = World()
     world.open(k=3, timeout_s=10.0, on_timeout="aggregate", min_updates=2)
     for each in ("a", "b")[:count]:
-        world.arrive(each)
-    world.pass_time(10.0)
+        world.send_update(each)
+    world.advance_time(10.0)
     assert (world.outcome().outcome, world.outcome().updates) == (status, count)
 
 
@@ -296,12 +296,12 @@ def test_on_timeout_aggregate_completes_early_when_no_device_is_pending() -> Non
     """ROUND-016."""
     world = World()
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
-    world.arrive("a")
+    world.send_update("a")
     world.task("b", TaskStatus.FAILED)
-    world.pass_time(10.0)
+    world.advance_time(10.0)
     assert world.round().status is RoundStatus.OPEN, "c may bring the second"
-    world.arrive("c")
-    world.pass_time(2.0)
+    world.send_update("c")
+    world.advance_time(2.0)
     assert (world.outcome().outcome, world.outcome().updates) == (RoundStatus.COMPLETED, 2)
 
 
@@ -311,7 +311,7 @@ def test_on_timeout_aggregate_fails_early_when_min_updates_is_unreachable() -> N
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
     world.task("b", TaskStatus.FAILED)
     world.task("c", TaskStatus.FAILED)
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     assert world.outcome().reason == "quorum_unreachable"
 
 
@@ -320,20 +320,20 @@ def test_missing_tasks_and_updates_are_requested_again_with_backoff() -> None:
     world = World()
     world.open(k=3, timeout_s=300.0)
     world.task("a", TaskStatus.RUNNING)
-    made = world.pass_time(3.0)
+    made = world.advance_time(3.0)
     (again,) = published(made, START)
     assert again.payload == world.states.get("start", "r").payload.encode()
     assert again.expiry_s == 297.0
     world.task("b", TaskStatus.RUNNING)
     world.task("c", TaskStatus.SUCCEEDED)
-    made = world.pass_time(2.0)
+    made = world.advance_time(2.0)
     assert len(published(made, "tasks/r:c/resend")) == 1
     assert not published(made, START), "no task state is missing now"
-    seconds = (world.pass_time(1.0) for _ in range(100))
+    seconds = (world.advance_time(1.0) for _ in range(100))
     times = [world.now - 1000.0 for made in seconds if published(made, "tasks/r:c/resend")]
     assert times == [8, 14, 26, 50, 80]
-    world.arrive("c")
-    assert not published(world.pass_time(40.0), "tasks/r:c/resend")
+    world.send_update("c")
+    assert not published(world.advance_time(40.0), "tasks/r:c/resend")
 
 
 def test_start_is_not_resent_while_disconnected() -> None:
@@ -341,18 +341,18 @@ def test_start_is_not_resent_while_disconnected() -> None:
     world = World()
     world.open(k=3)
     world.disconnect()
-    assert not published(world.pass_time(10.0), START)
+    assert not published(world.advance_time(10.0), START)
 
 
 def test_update_awaiting_validation_gets_no_resend_request() -> None:
     """ROUND-018."""
     world = World(hold_base=True)
     world.open(k=3)
-    world.arrive("a")
+    world.send_update("a")
     for each in ("a", "b"):
         world.task(each, TaskStatus.SUCCEEDED)
     world.task("c", TaskStatus.FAILED)
-    made = world.pass_time(1.9) + world.pass_time(0.2)
+    made = world.advance_time(1.9) + world.advance_time(0.2)
     assert not published(made, "tasks/r:a/resend")
     world.read_bases()
     assert world.outcome().reason == "quorum_unreachable"
@@ -365,7 +365,7 @@ def test_tasks_of_another_start_are_cancelled_and_count_as_failures() -> None:
     made = world.task("a", TaskStatus.RUNNING, start="other bytes")
     assert len(published(made, "tasks/r:a/cancel")) == 1
     assert world.state().failed == {"a": "other_launch"}
-    world.arrive("a")
+    world.send_update("a")
     assert world.state().refusals == {"other_launch": 1}
     assert not published(
         world.task("a", TaskStatus.CANCELLED, start="other bytes"), "tasks/r:a/cancel"
@@ -381,49 +381,49 @@ def test_tasks_of_an_unknown_round_are_cancelled_after_ten_seconds() -> None:
     world.connect()
     world.task("a", TaskStatus.RUNNING, "ghost")
     world.task("b", TaskStatus.SUCCEEDED, "ghost")
-    assert not published(world.pass_time(9.9), "tasks/ghost:a/cancel")
-    made = world.pass_time(0.1)
+    assert not published(world.advance_time(9.9), "tasks/ghost:a/cancel")
+    made = world.advance_time(0.1)
     assert len(published(made, "tasks/ghost:a/cancel")) == 1
     assert not published(made, "tasks/ghost:b/cancel")
-    world.see("a", "b", "c")
+    world.announce("a", "b", "c")
     world.index()
     world.task("a", TaskStatus.RUNNING, "soon")
-    world.order("soon")
-    assert not published(world.pass_time(11.0), "tasks/soon:a/cancel")
+    world.start_round("soon")
+    assert not published(world.advance_time(11.0), "tasks/soon:a/cancel")
 
 
 def test_unknown_round_grace_period_restarts_on_reconnect() -> None:
     """The broker may have lost the start request, which its sender repeats (ROUND-019)."""
     world = World()
     world.connect()
-    world.see("a", "b", "c")
+    world.announce("a", "b", "c")
     world.task("a", TaskStatus.RUNNING, "r")
-    world.pass_time(1.0)
+    world.advance_time(1.0)
     world.disconnect()
-    assert not published(world.pass_time(10.0), "tasks/r:a/cancel")
+    assert not published(world.advance_time(10.0), "tasks/r:a/cancel")
     world.connect()
-    assert not published(world.pass_time(9.0), "tasks/r:a/cancel")
+    assert not published(world.advance_time(9.0), "tasks/r:a/cancel")
     world.index()
-    world.order("r")
-    assert not published(world.pass_time(11.0), "tasks/r:a/cancel")
+    world.start_round("r")
+    assert not published(world.advance_time(11.0), "tasks/r:a/cancel")
     world.task("a", TaskStatus.RUNNING, "ghost")
     world.disconnect()
     world.connect()
-    assert len(published(world.pass_time(10.0), "tasks/ghost:a/cancel")) == 1
+    assert len(published(world.advance_time(10.0), "tasks/ghost:a/cancel")) == 1
 
 
 def test_aggregation_failure_fails_the_round_with_its_reason() -> None:
     """ROUND-022."""
     world = World(answers=False)
     world.open(k=1)
-    world.happen(BaseModelRead(world.now, "r", "shapes", ()))
-    world.arrive("a")
-    world.happen(AggregationFailed(world.now, "r", AVERAGE_FAILED, "disk full"))
+    world.handle(BaseModelRead(world.now, "r", "shapes", ()))
+    world.send_update("a")
+    world.handle(AggregationFailed(world.now, "r", AVERAGE_FAILED, "disk full"))
     outcome = world.outcome()
     assert (outcome.reason, outcome.message) == ("average_failed", "disk full")
     before = world.round()
-    world.happen(AggregationFailed(world.now, "r", AVERAGE_FAILED, "again"))
-    world.happen(AggregationSucceeded(world.now, "r", "ab" * 32))
+    world.handle(AggregationFailed(world.now, "r", AVERAGE_FAILED, "again"))
+    world.handle(AggregationSucceeded(world.now, "r", "ab" * 32))
     assert world.round() == before
 
 
@@ -431,17 +431,17 @@ def test_outdated_aggregation_results_and_timers_are_ignored() -> None:
     world = World(answers=False)
     world.open(k=1)
     before = world.round()
-    world.happen(AggregationSucceeded(world.now, "r", "ab" * 32))
-    world.happen(AggregationFailed(world.now, "r", AVERAGE_FAILED, "x"))
+    world.handle(AggregationSucceeded(world.now, "r", "ab" * 32))
+    world.handle(AggregationFailed(world.now, "r", AVERAGE_FAILED, "x"))
     for kind in ("publish", "grace", "prepare"):
-        world.happen(TimerFired(world.now, f"{kind}/r"))
-    world.happen(TimerFired(world.now, "deadline/nobody"))
+        world.handle(TimerFired(world.now, f"{kind}/r"))
+    world.handle(TimerFired(world.now, "deadline/nobody"))
     assert world.round() == before
-    world.happen(BaseModelRead(world.now, "r", "shapes", ()))
-    world.arrive("a")
+    world.handle(BaseModelRead(world.now, "r", "shapes", ()))
+    world.send_update("a")
     before = world.round()
     for kind in ("check", "base"):
-        world.happen(TimerFired(world.now, f"{kind}/r"))
+        world.handle(TimerFired(world.now, f"{kind}/r"))
     assert world.round() == before
 
 
@@ -470,7 +470,7 @@ REFUSED = "launch_task (202): launch 'r': mounts.0: no name"
 def refused(world: World, start: str | None = None) -> list[Any]:
     """Let the manager list a round's start, or other bytes, among the launches that it refused."""
     digest = world.round().start_sha256 if start is None else sha(start)
-    return world.happen(RoundStartsRejected(world.now, {digest: REFUSED}))
+    return world.handle(RoundStartsRejected(world.now, {digest: REFUSED}))
 
 
 @pytest.mark.parametrize("preparing", [False, True])
@@ -480,7 +480,7 @@ def test_start_rejected_by_the_manager_fails_the_round_immediately(preparing: bo
     world.open(k=1)
     if preparing:
         world = World()
-        world.order(k=1)
+        world.start_round(k=1)
         assert world.round().status is RoundStatus.PREPARING
     refused(world, "other bytes")
     assert not world.round().status.final
@@ -493,10 +493,10 @@ def test_start_rejected_by_the_manager_fails_the_round_immediately(preparing: bo
 def test_a_round_without_tasks_reports_a_missing_binding(unbound: bool) -> None:
     """The manager's latest state counts."""
     world = World()
-    world.happen(RoundStartsRejected(world.now, {}, unbound=not unbound))
+    world.handle(RoundStartsRejected(world.now, {}, unbound=not unbound))
     world.open(k=1)
-    world.happen(RoundStartsRejected(world.now, {}, unbound=unbound))
-    world.pass_time(3600.0)
+    world.handle(RoundStartsRejected(world.now, {}, unbound=unbound))
+    world.advance_time(3600.0)
     verdict = world.outcome().verdicts["a"]
     assert ("no binding handles fl/rounds/start" in verdict) is unbound
     assert ("is the manager running?" in verdict) is not unbound
@@ -508,7 +508,7 @@ def test_manager_rejection_is_ignored_once_a_task_exists() -> None:
     world.open(k=1)
     world.task("b", TaskStatus.QUEUED)
     refused(world)
-    assert world.pass_time(10.0) is not None
+    assert world.advance_time(10.0) is not None
     assert world.round().status is RoundStatus.OPEN
 
 
@@ -519,16 +519,16 @@ def test_earlier_manager_rejection_counts_only_if_listed_after_three_seconds(
     """The rejection may belong to an earlier attempt (ROUND-024)."""
     world, twin = World(), World()
     twin.open(k=1)
-    world.happen(RoundStartsRejected(world.now, {twin.round().start_sha256: REFUSED}))
-    world.pass_time(1.0)
+    world.handle(RoundStartsRejected(world.now, {twin.round().start_sha256: REFUSED}))
+    world.advance_time(1.0)
     world.open(k=1)
     assert world.round().start_sha256 == twin.round().start_sha256
     refused(world)
-    world.pass_time(2.0)
+    world.advance_time(2.0)
     assert world.round().status is RoundStatus.OPEN
     if launched_after_all:
-        world.happen(RoundStartsRejected(world.now, {}))
-    world.pass_time(1.5)
+        world.handle(RoundStartsRejected(world.now, {}))
+    world.advance_time(1.5)
     assert world.round().status is (RoundStatus.OPEN if launched_after_all else RoundStatus.FAILED)
 
 
@@ -536,27 +536,27 @@ def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
     """ROUND-037."""
     world = World()
     world.open(k=1)
-    world.see("idle")
+    world.announce("idle")
     for who in ("idle", "a", "stranger"):
-        world.happen(PropletPresenceCleared(world.now, who))
+        world.handle(PropletPresenceCleared(world.now, who))
     assert "idle" not in world.states.all("proplet")
     assert "a" in world.states.all("proplet")
-    world.happen(RoundStartsRejected(world.now, {world.round().start_sha256: REFUSED}))
-    world.happen(PropletPresenceCleared(world.now, "a"))
+    world.handle(RoundStartsRejected(world.now, {world.round().start_sha256: REFUSED}))
+    world.handle(PropletPresenceCleared(world.now, "a"))
     assert "a" not in world.states.all("proplet")
 
 
 def test_proplet_limit_ignores_new_names_without_evicting_known_proplets() -> None:
     """ROUND-037."""
     world = World(keep=RetentionLimits(proplets=5))
-    world.see("real")
-    world.see(*(f"forged-{number}" for number in range(50)))
+    world.announce("real")
+    world.announce(*(f"forged-{number}" for number in range(50)))
     assert len(world.states.all("proplet")) == 5
     assert world.notes().count("proplet.ignored") == 46
-    world.happen(PropletPresenceReceived(world.now, "real", offline=True))
+    world.handle(PropletPresenceReceived(world.now, "real", offline=True))
     assert world.states.get("proplet", "real").offline
-    world.happen(PropletPresenceCleared(world.now, "forged-1"))
-    world.see("late")
+    world.handle(PropletPresenceCleared(world.now, "forged-1"))
+    world.announce("late")
     assert "late" in world.states.all("proplet")
 
 
@@ -566,10 +566,10 @@ def test_resend_requests_pause_while_disconnected() -> None:
     world.open(k=3, timeout_s=7200.0)
     world.task("a", TaskStatus.SUCCEEDED)
     world.disconnect()
-    made = world.pass_time(3600.0)
+    made = world.advance_time(3600.0)
     assert not [each for each in made if isinstance(each, Publish) and not each.retain]
     world.connect()
-    made = world.pass_time(3.0)
+    made = world.advance_time(3.0)
     asked = [each.topic for each in made if isinstance(each, Publish) and not each.retain]
     assert asked == ["fl/rounds/start", "tasks/r:a/resend"]
 
@@ -586,10 +586,10 @@ def test_single_diverged_device_does_not_fail_the_round(said: str) -> None:
     world = World()
     world.open(k=3)
     world.task("a", TaskStatus.FAILED, reason="exit_code", detail=said)
-    world.arrive("b")
-    world.pass_time(3.0)
+    world.send_update("b")
+    world.advance_time(3.0)
     assert world.round().status is RoundStatus.OPEN
-    world.arrive("c")
+    world.send_update("c")
     assert world.round().status is not RoundStatus.OPEN
     assert (world.round().updates, world.round().reason) == (2, None)
 
@@ -600,8 +600,8 @@ def test_round_fails_if_most_devices_diverge() -> None:
     world.open(k=3)
     for who in "ab":
         world.task(who, TaskStatus.FAILED, reason="exit_code", detail=DIVERGED[0])
-    world.arrive("c")
-    world.pass_time(3.0)
+    world.send_update("c")
+    world.advance_time(3.0)
     assert world.outcome().reason == "quorum_unreachable"
 
 
@@ -610,5 +610,5 @@ def test_divergence_fails_the_round_below_the_strategys_minimum_updates() -> Non
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5, strategy="multikrum")
     world.task("a", TaskStatus.FAILED, reason="exit_code", detail=DIVERGED[0])
-    world.pass_time(3.0)
+    world.advance_time(3.0)
     assert world.outcome().reason == "quorum_unreachable"

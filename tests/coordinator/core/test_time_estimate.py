@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from roost.protocol.round.messages import Until
 
-from .test_experiments import begin, deliver, lively
+from .test_experiments import connected_world, deliver_starts, start_experiment
 
 ROUNDS = 16
 EVEN = dict.fromkeys("abcd", 1.0)
@@ -24,11 +24,11 @@ def told_and_true(
     Devices vary by a tenth from round to round, and take 3 s more for the first, in which they
     fetch and compile the program.
     """
-    world, rng, said = lively(), random.Random(seed), []
-    world.see(*speeds)
+    world, rng, said = connected_world(), random.Random(seed), []
+    world.announce(*speeds)
     order = {"rounds": ROUNDS, "participants": tuple(speeds), "k_of_n": len(speeds), **order}
-    effects = begin(world, **order)
-    while starts := deliver(world, effects):
+    effects = start_experiment(world, **order)
+    while starts := deliver_starts(world, effects):
         (start,) = starts
         state, began, effects = world.experiment("e"), world.now, []
         if state.rounds_completed >= 2:
@@ -37,8 +37,8 @@ def told_and_true(
         times = sorted((speeds[who] * rng.uniform(0.9, 1.1), who) for who in start.participants)
         for took, who in times[: start.k_of_n]:
             world.now = began + first + took
-            update = world.arrival(who, start.round_id)
-            effects += world.happen_update(replace(update, base_model_uri=start.model_uri))
+            update = world.make_update(who, start.round_id)
+            effects += world.deliver_update(replace(update, base_model_uri=start.model_uri))
     assert world.experiment("e").state == "completed"
     return [(left or 0.0, world.now - at) for left, at in said]
 

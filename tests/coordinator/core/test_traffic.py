@@ -9,59 +9,59 @@ from roost.protocol.round.topics import quantized_topic
 
 from tests.coordinator.world import BASE, SHAPES, TENSORS, World
 
-from .test_fedbuff import Async
+from .test_fedbuff import AsyncExperiment
 
 MODEL = 1000  # bytes of each version in the world's index
 
 
-def lively() -> World:
+def connected_world() -> World:
     """Return a world that is connected and knows a, b, c and version 0."""
     world = World()
     world.connect()
-    world.see("a", "b", "c")
+    world.announce("a", "b", "c")
     world.index()
     return world
 
 
 def test_traffic_counts_a_model_download_for_every_online_participant() -> None:
-    world = lively()
-    world.happen(PropletPresenceReceived(world.now, "c", offline=True))
-    world.order("r", ("a", "b", "c"), 1)
-    world.happen_update(replace(world.arrival("a"), size=300))
+    world = connected_world()
+    world.handle(PropletPresenceReceived(world.now, "c", offline=True))
+    world.start_round("r", ("a", "b", "c"), 1)
+    world.deliver_update(replace(world.make_update("a"), size=300))
     assert world.outcome("r").traffic == 2 * MODEL + 300
 
 
 def test_quantized_model_counts_a_quarter_of_the_bytes() -> None:
-    world = lively()
-    world.order("r", ("a",), 1, model_uri=quantized_topic(BASE), update_type="I8")
-    world.happen_update(replace(world.arrival("a"), size=300))
+    world = connected_world()
+    world.start_round("r", ("a",), 1, model_uri=quantized_topic(BASE), update_type="I8")
+    world.deliver_update(replace(world.make_update("a"), size=300))
     assert world.outcome("r").traffic == MODEL // 4 + 300
 
 
 def test_round_that_never_opened_has_no_traffic() -> None:
-    world = lively()
-    world.order("r", ("a", "nobody"), 3)
+    world = connected_world()
+    world.start_round("r", ("a", "nobody"), 3)
     assert world.outcome("r").traffic == 0
 
 
 def test_straggler_model_download_is_not_counted_twice() -> None:
-    run = Async()
-    run.arrive("a", 1, size=10)
-    run.arrive("b", 1, size=20)
+    run = AsyncExperiment()
+    run.send_update("a", 1, size=10)
+    run.send_update("b", 1, size=20)
     assert run.world.outcome("e:0001").traffic == 4 * MODEL + 30
     assert run.next_round() == ("a", "b")
-    run.arrive("c", 1, size=40)
-    run.arrive("a", 2, size=80)
+    run.send_update("c", 1, size=40)
+    run.send_update("a", 2, size=80)
     assert run.world.outcome("e:0002").traffic == 2 * MODEL + 120
 
 
 def test_frozen_part_counts_as_cached_once_a_device_has_used_it() -> None:
     """MODEL-066. Device c runs a release without the cache."""
-    world = lively()
+    world = connected_world()
     world.hold_base = True
     for name in "ab":
         capabilities = PropletCapabilities(caches_stable_parts=True)
-        world.happen(
+        world.handle(
             PropletPresenceReceived(world.now, name, offline=False, capabilities=capabilities)
         )
     backbone, other, huge = FrozenPart(900, "x"), FrozenPart(900, "y"), FrozenPart(2**30, "z")
@@ -76,8 +76,8 @@ def test_frozen_part_counts_as_cached_once_a_device_has_used_it() -> None:
     ]
     for number, (part, senders, cached) in enumerate(steps):
         round_id = f"r{number}"
-        world.order(round_id, ("a", "b", "c"), 2)
-        world.happen(BaseModelRead(world.now, round_id, SHAPES, TENSORS, frozen_part=part))
+        world.start_round(round_id, ("a", "b", "c"), 2)
+        world.handle(BaseModelRead(world.now, round_id, SHAPES, TENSORS, frozen_part=part))
         for name in senders:
-            world.arrive(name, round_id)
+            world.send_update(name, round_id)
         assert world.outcome(round_id).cached_traffic == cached

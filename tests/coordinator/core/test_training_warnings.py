@@ -16,12 +16,12 @@ def complete(*unchanged: str) -> World:
     world.open(k=3)
     world.answers = False
     for who in "abc":
-        world.arrive(who)
-    (effect,) = world.of(Average)
+        world.send_update(who)
+    (effect,) = world.effects_of(Average)
     spools = tuple(each.spool for each in effect.updates if world.spools[each.spool] in unchanged)
     world.answers = True
     made = {"non_trainable": 2, "unchanged": spools}
-    world.happen(AggregationSucceeded(world.now, "r", sha("made"), **made))
+    world.handle(AggregationSucceeded(world.now, "r", sha("made"), **made))
     return world
 
 
@@ -50,8 +50,8 @@ def test_non_finite_metrics_are_reported_per_device() -> None:
     """The mean over the other devices would hide the problem (UPDATE-005)."""
     world = World()
     world.open(k=2)
-    world.happen_update(replace(world.arrival("a"), not_finite=("accuracy", "loss")))
-    world.happen_update(replace(world.arrival("b"), not_finite=("loss",)))
+    world.deliver_update(replace(world.make_update("a"), not_finite=("accuracy", "loss")))
+    world.deliver_update(replace(world.make_update("b"), not_finite=("loss",)))
     assert world.outcome().message == (
         "accuracy was NaN or infinite on a; loss was NaN or infinite on a, b: these values are "
         "excluded from the means"
@@ -61,14 +61,14 @@ def test_non_finite_metrics_are_reported_per_device() -> None:
 def test_evaluation_round_warns_about_non_finite_metrics() -> None:
     world = World()
     world.open(k=2)
-    world.arrive("a")
-    world.arrive("b")
+    world.send_update("a")
+    world.send_update("b")
     start = EvaluationStart(
         round_id="m", participants=("a",), k_of_n=1, model_uri=BASE, task_wasm_image=IMAGE,
         timeout_s=60.0,
     )  # fmt: skip
-    world.order_as(start)
-    world.happen(EvaluationArrived(world.now, "m", "a", {"num_samples": 7}, ("loss",)))
+    world.submit_start(start)
+    world.handle(EvaluationArrived(world.now, "m", "a", {"num_samples": 7}, ("loss",)))
     outcome = world.outcome("m")
     assert (
         outcome.message == "loss was NaN or infinite on a: these values are excluded from the means"

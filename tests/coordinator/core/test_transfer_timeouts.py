@@ -32,7 +32,9 @@ EXTENDABLE = {"timeout_s": 100, "deadline_s": 86_400}
 
 def fleet_with_model(size: int) -> Fleet:
     """Return a connected fleet of a, b and x, whose base model has `size` bytes."""
-    return Fleet(versions=[version(0).model_copy(update={"size": size})]).wake("a", "b", "x")
+    return Fleet(versions=[version(0).model_copy(update={"size": size})]).connect_and_sync(
+        "a", "b", "x"
+    )
 
 
 def request(**fields: Any) -> str:
@@ -45,7 +47,7 @@ def open_round(size: int = 2 * GB, **fields: Any) -> Fleet:
     """Return a fleet whose round `r` has dispatched its tasks."""
     fleet, payload = fleet_with_model(size), request(round_id="r", **fields)
     start = RoundStart.decode(payload.encode())
-    fleet.happen(RoundRequested(fleet.now, start, payload, sha(payload)))
+    fleet.handle(RoundRequested(fleet.now, start, payload, sha(payload)))
     for name in start.participants:
         fleet.task(name, TaskStatus.DISPATCHED)
     return fleet
@@ -58,20 +60,22 @@ def report(
     progress = TransferProgress(
         task_id=task_id, direction=direction, bytes=done, total=2 * GB, rate=rate
     )
-    fleet.happen(TelemetryReceived(fleet.now, "a", MAINS, transfers=(progress,)))
+    fleet.handle(TelemetryReceived(fleet.now, "a", MAINS, transfers=(progress,)))
 
 
 def transfer(fleet: Fleet, direction: TransferDirection, start: int, stop: int, rate: int) -> None:
     """Let device a transfer the bytes from `start` to `stop`, reporting every 50 s."""
     for done in range(start, stop, 50 * rate):
         report(fleet, direction, done, rate=rate)
-        fleet.pass_time(50.0)
+        fleet.advance_time(50.0)
     report(fleet, direction, stop, rate=rate)
 
 
 def topics(fleet: Fleet, suffix: str) -> list[str]:
     """Return the published topics that end in `suffix`."""
-    return [message.topic for message in fleet.of(Publish) if message.topic.endswith(suffix)]
+    return [
+        message.topic for message in fleet.effects_of(Publish) if message.topic.endswith(suffix)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -91,9 +95,9 @@ def test_round_without_progress_ends_at_its_timeout(
 ) -> None:
     """Only the default timeout scales with the model size (ROUND-120)."""
     fleet = open_round(size, **fields)
-    fleet.pass_time(timeout_s - 1)
+    fleet.advance_time(timeout_s - 1)
     assert fleet.round().status is RoundStatus.OPEN
-    fleet.pass_time(1.0)
+    fleet.advance_time(1.0)
     assert (fleet.outcome().message or "").startswith(f"0 of 2 updates within {timeout_s} s;")
     assert topics(fleet, "/cancel") == ["tasks/r:a/cancel", "tasks/r:b/cancel"]
 
@@ -109,20 +113,20 @@ def test_default_fields_cover_a_slow_link_and_leave_sums_fixed() -> None:
 def test_a_slow_device_with_outages_in_both_directions_counts() -> None:
     """At 4 Mbit/s it needs twice the default timeout, and `at_least` would drop it (ROUND-121)."""
     fleet = open_round(at_least=1)
-    fleet.arrive("b")
+    fleet.send_update("b")
     for direction in (DOWN, UP):
         transfer(fleet, direction, 0, GB, 500_000)
-        fleet.leave("a")
+        fleet.take_offline("a")
         assert (fleet.state().transfers or {})["a"].rate == 0
-        fleet.pass_time(240.0)
-        fleet.come("a")
+        fleet.advance_time(240.0)
+        fleet.bring_online("a")
         transfer(fleet, direction, GB, 2 * GB, 500_000)
         assert fleet.state().transfers is None
         if direction is DOWN:
             fleet.task("a", TaskStatus.RUNNING)
-            fleet.pass_time(2000.0)
+            fleet.advance_time(2000.0)
             fleet.task("a", TaskStatus.SUCCEEDED)
-    fleet.arrive("a")
+    fleet.send_update("a")
     assert fleet.outcome().verdicts == {"a": "accepted", "b": "accepted"}
     assert not fleet.states.all("transfer")
 
@@ -131,11 +135,11 @@ def test_offline_device_is_dropped_after_its_grace_period() -> None:
     """The grace period is five minutes during a transfer and 15 s during training (ROUND-122)."""
     fleet = open_round(at_least=1, participants=["a", "b", "x"], k_of_n=3)
     fleet.task("b", TaskStatus.RUNNING)
-    fleet.pass_time(1.0)
-    fleet.leave("a", "b")
-    fleet.pass_time(20.0)
+    fleet.advance_time(1.0)
+    fleet.take_offline("a", "b")
+    fleet.advance_time(20.0)
     assert list(fleet.state().failed) == ["b"]
-    fleet.pass_time(285.0)
+    fleet.advance_time(285.0)
     assert list(fleet.state().failed) == ["b", "a"]
 
 
@@ -145,9 +149,9 @@ def test_offline_device_is_dropped_after_its_grace_period() -> None:
 def test_explicit_timeout_is_not_extended(fields: dict[str, int]) -> None:
     """The outcome reports how far the transfer got (ROUND-121, ROUND-123)."""
     fleet = open_round(**fields)
-    fleet.pass_time(45.0)
+    fleet.advance_time(45.0)
     transfer(fleet, DOWN, 0, 50 * MB, MB)
-    fleet.pass_time(5.0)
+    fleet.advance_time(5.0)
     assert fleet.outcome().duration_s == 100
     assert fleet.outcome().verdicts["a"] == (
         "missing: its download was at 50.0 of 2,000.0 MB, moving 1,000 kB/s"
@@ -157,14 +161,14 @@ def test_explicit_timeout_is_not_extended(fields: dict[str, int]) -> None:
 def test_a_stalled_upload_ends_the_round_and_is_named() -> None:
     """Repeated reports and offers of the same bytes add no time (ROUND-121, ROUND-123)."""
     fleet = open_round(**EXTENDABLE)
-    fleet.arrive("b")
+    fleet.send_update("b")
     fleet.task("a", TaskStatus.SUCCEEDED)
     transfer(fleet, UP, 0, 150 * MB, MB)
-    fleet.happen(UpdateUnreadable(fleet.now, "r", "a", BLOB_UNAVAILABLE, "no progress"))
+    fleet.handle(UpdateUnreadable(fleet.now, "r", "a", BLOB_UNAVAILABLE, "no progress"))
     manifest = Manifest(owner="a", sha256="ab" * 32, size=2 * GB)
-    fleet.happen(UpdateManifestArrived(fleet.now, "r", "a", manifest))
+    fleet.handle(UpdateManifestArrived(fleet.now, "r", "a", manifest))
     for _ in range(40):
-        fleet.pass_time(10.0)
+        fleet.advance_time(10.0)
         report(fleet, UP, 150 * MB, rate=0)
     assert (fleet.outcome().message or "").startswith(
         "1 of 2 updates within 100 s and 360 s more for transfers; "
@@ -183,7 +187,7 @@ def test_an_offered_update_gets_time_without_progress_reports() -> None:
     """A device owner's rules may withhold progress reports (ROUND-121)."""
     fleet = open_round(**EXTENDABLE)
     manifest = Manifest(owner="a", sha256="ab" * 32, size=2 * GB)
-    fleet.happen(UpdateManifestArrived(fleet.now, "r", "a", manifest))
+    fleet.handle(UpdateManifestArrived(fleet.now, "r", "a", manifest))
     assert fleet.state().time_left_s == 300 + 800 + 10
 
 
@@ -192,10 +196,10 @@ def test_an_extension_survives_a_restart() -> None:
     fleet = open_round(**EXTENDABLE)
     transfer(fleet, UP, 0, 50 * MB, MB)
     fleet.restart()
-    fleet.wake("a", "b")
-    fleet.pass_time(300.0)
+    fleet.connect_and_sync("a", "b")
+    fleet.advance_time(300.0)
     assert fleet.round().status is RoundStatus.OPEN
-    fleet.pass_time(10.0)
+    fleet.advance_time(10.0)
     assert fleet.outcome().reason == "timed_out"
 
 
@@ -209,9 +213,9 @@ def test_progress_reports_keep_the_duration_between_timeout_and_deadline(
     """ROUND-121."""
     fleet = open_round(timeout_s=100, deadline_s=500)
     for wait_s, direction, done in reports:
-        fleet.pass_time(wait_s)
+        fleet.advance_time(wait_s)
         report(fleet, direction, done)
-    fleet.pass_time(500.0)
+    fleet.advance_time(500.0)
     assert 100 <= fleet.outcome().duration_s <= 500
 
 
@@ -239,7 +243,7 @@ def test_a_finished_download_or_failed_task_is_not_shown() -> None:
     report(fleet, UP, MB)
     fleet.task("a", TaskStatus.FAILED, reason="internal", detail="disk error")
     assert fleet.state().transfers is None
-    fleet.arrive("b")
+    fleet.send_update("b")
     assert fleet.outcome().verdicts["a"].startswith("internal: disk error; its upload was at 1.0")
 
 
@@ -259,8 +263,8 @@ def test_updates_are_discarded_when_the_round_ends(
     """This includes tasks whose success is reported after the round ends (ROUND-073)."""
     fleet = open_round(size, **fields)
     fleet.task("a", TaskStatus.SUCCEEDED)
-    fleet.arrive("a")
-    fleet.arrive("b")
+    fleet.send_update("a")
+    fleet.send_update("b")
     fleet.task("b", TaskStatus.SUCCEEDED)
     assert topics(fleet, "/discard") == ["tasks/r:a/discard", "tasks/r:b/discard"][:discarded]
 
@@ -268,7 +272,7 @@ def test_updates_are_discarded_when_the_round_ends(
 def test_a_reserve_is_called_at_half_the_scaled_timeout_with_the_hard_limit() -> None:
     """Its task must not expire while the round is extended (ROUND-122)."""
     fleet = open_round(reserve=["x"])
-    fleet.pass_time(1950.0)
+    fleet.advance_time(1950.0)
     call = fleet.starts["r.reserve1"]
     assert (call.timeout_s, call.deadline_s) == (1950, 86_400 - 1950)
 
@@ -277,9 +281,9 @@ def test_a_secure_sum_without_a_timeout_closes_on_time() -> None:
     """Its tasks' deadline is a day, so the coordinator cancels the stragglers (ROUND-122)."""
     fleet = open_round(1000, participants=["a", "b", "x"], k_of_n=3, update_type="sum")
     fleet.task("a", TaskStatus.SUCCEEDED)
-    fleet.pass_time(299.0)
+    fleet.advance_time(299.0)
     assert not topics(fleet, "/cancel")
-    fleet.pass_time(1.0)
+    fleet.advance_time(1.0)
     assert topics(fleet, "/cancel") == ["tasks/r:b/cancel", "tasks/r:x/cancel"]
 
 
@@ -299,7 +303,7 @@ def test_an_experiment_passes_its_timeouts_to_training_and_evaluation(
     fleet = fleet_with_model(size)
     payload = request(experiment_id="e", rounds=2, evaluate_every=1, **fields)
     start = ExperimentStart.decode(payload.encode())
-    fleet.happen(ExperimentRequested(fleet.now, start, payload, sha(payload)))
+    fleet.handle(ExperimentRequested(fleet.now, start, payload, sha(payload)))
     fleet.train("e:0001")
     assert [(sent.timeout_s, sent.deadline_s) for sent in fleet.starts.values()] == [expected] * 2
 
@@ -307,11 +311,11 @@ def test_an_experiment_passes_its_timeouts_to_training_and_evaluation(
 def test_a_stragglers_update_is_discarded_only_once_it_is_too_stale() -> None:
     """With asynchronous aggregation, the next round may still fetch it (ROUND-073)."""
     fleet = fleet_with_model(1000)
-    fleet.begin(
+    fleet.start_experiment(
         participants=("a", "b"), k_of_n=1, at_least=None, rounds=4, max_staleness=1, deadline_s=900
     )
     fleet.task("a", TaskStatus.SUCCEEDED, "e:0001")
     fleet.train("e:0001", "b")
-    assert not fleet.told("tasks/e:0001:a/discard")
+    assert not fleet.published_on("tasks/e:0001:a/discard")
     fleet.train("e:0002", "b")
-    assert fleet.told("tasks/e:0001:a/discard")
+    assert fleet.published_on("tasks/e:0001:a/discard")

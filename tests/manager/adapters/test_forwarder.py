@@ -10,7 +10,7 @@ from roost.manager.adapters.forwarder import Forwarder
 
 from tests.conftest import Mosquitto
 from tests.manager.client import Client
-from tests.manager.forwarding import Drops
+from tests.manager.forwarding import DropRecorder
 
 pytestmark = pytest.mark.system
 
@@ -127,7 +127,7 @@ def test_source_topic_omits_the_topic_prefix(
 
 
 def test_copy_above_the_broker_limit_is_dropped_and_reported(
-    client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder]
+    client: Client, drops: DropRecorder, make_forwarder: Callable[..., Forwarder]
 ) -> None:
     """FWD-006."""
     make_forwarder(("i/+", "all"))
@@ -153,7 +153,7 @@ def test_copy_exactly_at_the_broker_limit_is_forwarded(
 
 
 def test_changed_rules_update_the_subscriptions(
-    client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder]
+    client: Client, drops: DropRecorder, make_forwarder: Callable[..., Forwarder]
 ) -> None:
     forwarder = make_forwarder()
     assert forwarder.apply([("new/+", "all")]) is None

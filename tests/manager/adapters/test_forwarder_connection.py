@@ -17,7 +17,7 @@ from roost.manager.adapters.wiring import forwarding_session
 from tests import conftest as broker_setup
 from tests.conftest import Mosquitto
 from tests.manager.client import DEADLINE_S, Client
-from tests.manager.forwarding import RULES, Drops
+from tests.manager.forwarding import RULES, DropRecorder
 
 pytestmark = pytest.mark.system
 
@@ -70,7 +70,7 @@ def strict_broker(
 
 
 def test_copy_rejected_by_the_broker_is_dropped_and_reported(
-    strict_broker: Mosquitto, drops: Drops, make_forwarder: Callable[..., Forwarder]
+    strict_broker: Mosquitto, drops: DropRecorder, make_forwarder: Callable[..., Forwarder]
 ) -> None:
     """FWD-006."""
     make_forwarder(("in/+/out", "forbidden"), ("in/last", "all"), port=strict_broker.port)
@@ -85,7 +85,7 @@ def test_copy_rejected_by_the_broker_is_dropped_and_reported(
 
 
 def test_message_that_causes_an_exception_is_dropped_and_reported(
-    client: Client, drops: Drops, make_forwarder: Callable[..., Forwarder], monkeypatch: Any
+    client: Client, drops: DropRecorder, make_forwarder: Callable[..., Forwarder], monkeypatch: Any
 ) -> None:
     """FWD-006."""
     forwarder = make_forwarder()
@@ -104,7 +104,9 @@ def test_message_that_causes_an_exception_is_dropped_and_reported(
     assert drops.wait(1) == [("forward_failed", "RuntimeError('boom')")]
 
 
-def test_forwarder_connects_to_a_broker_that_starts_later(broker: Mosquitto, drops: Drops) -> None:
+def test_forwarder_connects_to_a_broker_that_starts_later(
+    broker: Mosquitto, drops: DropRecorder
+) -> None:
     broker.kill()
     session = session_to(broker.url, pytest.fail)
     forwarder = Forwarder(session, drops)
@@ -124,7 +126,7 @@ def test_session_taken_over_reason_code_is_fatal() -> None:
     heard: queue.SimpleQueue[str] = queue.SimpleQueue()
     with socket.create_server(("127.0.0.1", 0)) as server:
         session = session_to(f"mqtt://127.0.0.1:{server.getsockname()[1]}", heard.put)
-        forwarder = Forwarder(session, Drops())
+        forwarder = Forwarder(session, DropRecorder())
         forwarder.start()
         connection, _ = server.accept()
         with connection:
@@ -136,7 +138,7 @@ def test_session_taken_over_reason_code_is_fatal() -> None:
 
 
 def test_repeated_displacement_by_a_duplicate_client_id_is_fatal(
-    broker: Mosquitto, drops: Drops
+    broker: Mosquitto, drops: DropRecorder
 ) -> None:
     """Mosquitto 2.0 sends no reason code, so short connections are the only sign."""
     heard: list[str] = []

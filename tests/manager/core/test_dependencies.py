@@ -93,7 +93,7 @@ def test_unknown_or_self_dependency_is_rejected(world: World, after: list[str], 
     world.launch("a")
     world.launch("c", after=after)
     world.wait(1)
-    assert why in world.shown()["last_refusal"]
+    assert why in world.workloads_state()["last_refusal"]
     assert "tasks/c/state" not in world.retained
 
 

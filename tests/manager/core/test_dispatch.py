@@ -142,7 +142,7 @@ def test_last_will_of_an_earlier_process_is_ignored(world: World) -> None:
     world.presence("p", boot_id="b1")
     world.presence("p", boot_id="b2")
     world.presence("p", "offline", boot_id="b1")
-    assert world.noted("presence.ignored") == ["earlier_process"]
+    assert world.logged_reasons("presence.ignored") == ["earlier_process"]
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
     world.presence("p", "offline", boot_id="b2")

@@ -172,7 +172,7 @@ def test_invalid_declaration_is_rejected(fields, reason):
     world = make_fleet()
     follow(world, **fields)
     world.wait(5)
-    assert reason in world.shown()["last_refusal"]
+    assert reason in world.workloads_state()["last_refusal"]
 
 
 @pytest.mark.parametrize("seed", range(30))

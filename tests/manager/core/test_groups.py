@@ -222,7 +222,9 @@ def test_invalid_group_request_is_rejected_with_a_reply(
 ) -> None:
     """TASK-151."""
     body = {"task_id": "g", "image": "file:/x", **wanted}
-    world.order("tasks/launch", json.dumps(body).encode(), response_topic="replies/me/launch")
+    world.send_request(
+        "tasks/launch", json.dumps(body).encode(), response_topic="replies/me/launch"
+    )
     ((_, reply),) = world.bodies("replies/me/launch")
     assert not reply["accepted"]
     assert "tasks/g/state" not in world.retained

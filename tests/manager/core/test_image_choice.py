@@ -4,7 +4,7 @@ import pytest
 
 from tests.manager.world import EACH_BINDING, World, make_world
 
-from .test_runtimes import images, launch
+from .test_runtimes import launch, started_images
 
 NEW, OLD, OLDEST = (f"blob:operator/{digit * 64}" for digit in "abc")
 GUESTS = f"{NEW} {OLD} {OLDEST}"
@@ -34,7 +34,7 @@ def test_each_proplet_gets_the_guest_that_it_announces(world: World) -> None:
     for proplet, digits in {"both": "ba", "old": "b", "oldest": "c", "none": "d"}.items():
         announce(world, proplet, *digits)
     launch(world, GUESTS, "both", "old", "oldest", "none")
-    assert images(world) == {"both": NEW, "old": OLD, "oldest": OLDEST, "none": NEW}
+    assert started_images(world) == {"both": NEW, "old": OLD, "oldest": OLDEST, "none": NEW}
 
 
 @pytest.mark.parametrize("card", [{}, {"guarded": ["train"]}])
@@ -45,9 +45,9 @@ def test_a_proplet_that_announces_no_policy_is_offered_each_guest(
     world.presence("p", mounts=["train"], **card)
     launch(world, GUESTS, "p")
     for attempt, guest in enumerate((NEW, OLD), 1):
-        assert images(world) == {"p": guest}
+        assert started_images(world) == {"p": guest}
         refuse(world, attempt)
-    assert images(world) == {"p": OLDEST}
+    assert started_images(world) == {"p": OLDEST}
     world.report("p", "j:p", 3, "succeeded")
     state = world.state("j:p")
     assert (state["state"], state["image"], state.get("failures")) == ("succeeded", OLDEST, None)

@@ -154,14 +154,14 @@ def test_pending_resolution_survives_a_restart(world: World) -> None:
     assert starts(world) == [("p", 1)]
 
 
-def far(world: World, proplet: str) -> None:
-    """Let a proplet say that it reaches only the broker."""
+def announce_broker_only(world: World, proplet: str) -> None:
+    """Announce a proplet that can reach only the broker."""
     world.presence(proplet, image_source="broker")
 
 
 def test_only_broker_only_devices_wait_for_the_image_offer(world: World) -> None:
     """IMAGE-020, IMAGE-021."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     world.presence("near")
     launch_many(world, "far", "near", image=IMAGE)
     assert asked(world) == [OfferImage(IMAGE)]
@@ -177,7 +177,7 @@ def test_only_broker_only_devices_wait_for_the_image_offer(world: World) -> None
 
 
 def test_blob_image_needs_no_offer(world: World) -> None:
-    far(world, "far")
+    announce_broker_only(world, "far")
     world.launch("t", proplet="far", image=f"blob:operator/{'0' * 64}")
     assert starts(world) == [("far", 1)]
     assert asked(world) == []
@@ -192,13 +192,13 @@ def test_proplet_without_presence_is_assumed_to_reach_the_registry(world: World)
 
 def test_stale_offer_is_refreshed_before_dispatch(world: World) -> None:
     """The image may have been signed since, or the broker may have lost it."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
     world.report("far", "j:far", 1, "succeeded")
     asked(world), starts(world)
     world.at += FRESH_S
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE, key="k")
     assert asked(world) == [OfferImage(IMAGE)]
     assert starts(world) == []
@@ -211,7 +211,7 @@ def test_image_failure_forces_an_offer_refresh_on_the_next_launch(
     world: World, reason: str
 ) -> None:
     """Regression: a newly added signature went unnoticed for a minute (IMAGE-022)."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
     world.report("far", "j:far", 1, "failed", reason=reason)
@@ -228,7 +228,7 @@ def test_image_failure_forces_an_offer_refresh_on_the_next_launch(
 
 def test_failed_offer_fails_only_dependent_tasks_and_is_not_cached(world: World) -> None:
     """IMAGE-023."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", "near", image=IMAGE)
     world.launch("any", selector={"room": "attic"})
     why = "no such image"
@@ -244,7 +244,7 @@ def test_failed_offer_fails_only_dependent_tasks_and_is_not_cached(world: World)
 
 def test_reconnect_repeats_offers_unless_already_in_progress(world: World) -> None:
     """IMAGE-022."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     asked(world)
     world.disconnect()
@@ -260,12 +260,12 @@ def test_reconnect_repeats_offers_unless_already_in_progress(world: World) -> No
 
 def test_unused_image_is_withdrawn_except_for_shared_blobs(world: World) -> None:
     """IMAGE-022."""
-    far(world, "far")
+    announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
     world.report("far", "j:far", 1, "succeeded")
     world.wait(PRUNE_EVERY_S - 10)
-    far(world, "far")
+    announce_broker_only(world, "far")
     world.receive("tasks/launch", {"task_id": "t", "image": OTHER, "proplet": "far",
                                    "deadline_s": 100_000})  # fmt: skip
     world.handle(ImageOffered(world.at, OTHER, ("c" * 64, BLOBS[1])))

@@ -71,7 +71,7 @@ def test_each_start_is_sent_once_and_within_the_window(seed):
     """TASK-264."""
     world, rng, names = make_world(), random.Random(seed), [f"p{n}" for n in range(12)]
     launch_on(world, names, 3)
-    world.order(f"tasks/{names.pop(7)}/cancel", b"")
+    world.send_request(f"tasks/{names.pop(7)}/cancel", b"")
     unanswered, answered = [], []
     while unanswered := unanswered + [name for name, _ in starts(world)]:
         assert len(unanswered) == min(3, len(names) - len(answered))

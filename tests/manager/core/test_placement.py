@@ -11,7 +11,7 @@ from roost.manager.core.states import MATCH_CACHE
 
 from tests.manager.world import IMAGE, World, make_world, starts, stops
 
-from .test_scale import Watched
+from .test_scale import CountingView
 
 
 def has(cores: int = 4, memory_mb: int = 4096, **more: Any) -> dict[str, Any]:
@@ -191,7 +191,7 @@ def test_placement_cost_is_independent_of_fleet_size(wanted: dict[str, Any]) -> 
             world.telemetry(f"p{number}", thermal="fair" if number % 2 else None)
         world.presence("pc", resources=has(32, gpu=True))
         world.telemetry("pc", thermal="serious")
-        view, request = Watched(world), json.dumps({"task_id": "t", "image": IMAGE, **wanted})
+        view, request = CountingView(world), json.dumps({"task_id": "t", "image": IMAGE, **wanted})
         decision = ManagerCore().handle(
             RequestReceived(world.at, "tasks/launch", request.encode()), view
         )
@@ -214,7 +214,7 @@ def test_selector_match_cache_is_bounded_and_invalidated_by_presence(
             world.presence(name, labels=attic, resources=has(cores), slots=2)
         assert order_of(world, 3, selector=attic) == ["b", "a", "b"]
         request = json.dumps({"task_id": "t", "image": IMAGE, "selector": attic}).encode()
-        view = Watched(world)
+        view = CountingView(world)
         ManagerCore().handle(RequestReceived(world.at, "tasks/launch", request), view)
         costs.append(len(view.reads))
         world.presence("p0", labels=attic)

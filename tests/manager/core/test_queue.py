@@ -75,7 +75,7 @@ def test_full_queue_rejects_launches_until_a_task_finishes() -> None:
     world.core = ManagerCore(max_tasks=2)
     for name in ("a", "b", "c"):
         body = json.dumps({"task_id": name, "image": "file:/x"}).encode()
-        world.order("tasks/launch", body, response_topic="replies/me/launch")
+        world.send_request("tasks/launch", body, response_topic="replies/me/launch")
     replies = [body for _, body in world.bodies("replies/me/launch")]
     assert [reply["accepted"] for reply in replies] == [True, True, False]
     assert replies[2]["code"] == 213

@@ -39,7 +39,7 @@ def test_identical_launch_is_ignored(world: World) -> None:
     world.receive("jobs/start", JOB)
     assert world.states["task"] == before
     assert world.take() == []
-    assert world.noted("launch.repeated") == ["same_bytes"]
+    assert world.logged_reasons("launch.repeated") == ["same_bytes"]
     assert "refusals" not in world.retained
 
 
@@ -54,15 +54,18 @@ def test_reused_key_with_new_content_is_rejected_after_pruning_and_restart(world
         assert not world.all("ended")
         world.restart()
         world.connect()
-    assert world.shown()["refusals"] == {"launch_key_reused": 2}
-    assert "'j1' was already launched with different content" in world.shown()["last_refusal"]
+    assert world.workloads_state()["refusals"] == {"launch_key_reused": 2}
+    assert (
+        "'j1' was already launched with different content"
+        in world.workloads_state()["last_refusal"]
+    )
 
 
 def test_whitespace_difference_counts_as_different_content(world: World) -> None:
     """TASK-007."""
     world.receive("jobs/start", json.dumps(JOB).encode())
     world.receive("jobs/start", json.dumps(JOB).encode() + b" ")
-    assert world.shown()["refusals"] == {"launch_key_reused": 1}
+    assert world.workloads_state()["refusals"] == {"launch_key_reused": 1}
 
 
 def test_rejected_launch_does_not_consume_its_key(world: World) -> None:
@@ -87,7 +90,7 @@ def test_task_id_collision_across_launch_topics_is_rejected() -> None:
     world.receive("jobs/start", JOB)
     world.receive("works/start", {**JOB, "devices": ["x", "b"]})
     assert world.all("task").keys() == {"j1:a", "j1:b"}
-    assert "task 'j1:b' was launched on jobs/start" in world.shown()["last_refusal"]
+    assert "task 'j1:b' was launched on jobs/start" in world.workloads_state()["last_refusal"]
     world.receive("works/start", {**JOB, "devices": ["x"]})
     assert "j1:x" in world.all("task")
 
@@ -95,7 +98,7 @@ def test_task_id_collision_across_launch_topics_is_rejected() -> None:
 def test_message_on_a_topic_without_a_binding_is_ignored(world: World) -> None:
     """An older session may have left the subscription behind."""
     world.receive("jobs/other", JOB)
-    assert world.noted("order.ignored") == ["no_rule"]
+    assert world.logged_reasons("order.ignored") == ["no_rule"]
     assert not world.all("task")
 
 
@@ -105,7 +108,7 @@ def test_retained_request_is_rejected(world: World, topic: str) -> None:
     """WIRE-007, BIND-010."""
     world.launch("t", proplet="p")
     world.receive(topic, JOB, retain=True)
-    assert world.shown()["refusals"] == {"retained_order": 1}
+    assert world.workloads_state()["refusals"] == {"retained_order": 1}
     assert world.state("t")["state"] == "queued"
     assert world.asked == []
 
@@ -118,13 +121,13 @@ def streaming(topics: list[str], to: str) -> dict[str, Any]:
 def test_launch_reply_echoes_correlation_data_and_is_idempotent(world: World) -> None:
     """TASK-006, TASK-007."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
-    world.order("tasks/launch", request, response_topic=REPLY_TO, correlation=b"\x00c")
+    world.send_request("tasks/launch", request, response_topic=REPLY_TO, correlation=b"\x00c")
     (answer,) = world.take(REPLY_TO)
     assert json.loads(answer.payload) == {"v": 1, "task_id": "t", "accepted": True}
     assert (answer.correlation, answer.retain, answer.expiry_s) == (b"\x00c", False, 60)
-    world.order("tasks/launch", request, response_topic=REPLY_TO)
+    world.send_request("tasks/launch", request, response_topic=REPLY_TO)
     assert replies(world) == [{"v": 1, "task_id": "t", "accepted": True}]
-    world.order("tasks/launch", request + b" ", response_topic=REPLY_TO)
+    world.send_request("tasks/launch", request + b" ", response_topic=REPLY_TO)
     (answer,) = replies(world)
     assert (answer["task_id"], answer["accepted"], answer["code"]) == ("t", False, 203)
     assert "'t' was already launched with different content" in answer["reason"]
@@ -159,7 +162,7 @@ def test_rejected_launch_gets_a_reply_with_code_and_reason(
 ) -> None:
     """TASK-004, TASK-005, TASK-006, STREAM-006."""
     payload = body if isinstance(body, bytes) else json.dumps(body).encode()
-    world.order("tasks/launch", payload, response_topic=REPLY_TO)
+    world.send_request("tasks/launch", payload, response_topic=REPLY_TO)
     (answer,) = replies(world)
     assert (answer["accepted"], answer["code"]) == (False, code)
     assert why in answer["reason"]
@@ -172,9 +175,9 @@ def test_rejected_launch_gets_a_reply_with_code_and_reason(
 def test_invalid_response_topic_gets_no_reply(world: World, topic: str) -> None:
     """TASK-006."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
-    world.order("tasks/launch", request, response_topic=topic)
+    world.send_request("tasks/launch", request, response_topic=topic)
     assert [message.topic for message in world.take()] == ["tasks/t/state"]
-    assert world.noted("reply.refused") == ["response_topic"]
+    assert world.logged_reasons("reply.refused") == ["response_topic"]
 
 
 @pytest.mark.parametrize("prefix", [b"", b"\xef\xbb\xbf"], ids=["plain", "byte order mark"])
@@ -182,7 +185,7 @@ def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes)
     """TASK-006."""
     extra = {"ticket": 7, **{f"x{number}" * 100: 1 for number in range(19)}}
     request = json.dumps({"v": 1, "task_id": "t", "image": IMAGE, **extra}).encode()
-    world.order("tasks/launch", prefix + request)
+    world.send_request("tasks/launch", prefix + request)
     assert "tasks/t/state" in world.retained
     texts = [dict(n.fields)["why"] for n in world.notes if n.event == "launch.field_ignored"]
     assert texts[0] == "the request's unknown field 'ticket' is ignored"
@@ -215,11 +218,11 @@ def test_a_misspelled_field_is_rejected(topic, fields, intended) -> None:
     """)
     world.wait(1)
     world.receive(topic, fields)
-    assert f"did you mean '{intended}'" in world.shown()["last_refusal"]
+    assert f"did you mean '{intended}'" in world.workloads_state()["last_refusal"]
     world.receive("jobs/start", {"job": "j", "options": {"size": 1}})
     assert world.state("j")["launch"]["ignored_fields"] == ["options.size"]
     world.receive("tasks/j/cancel", {"ticket": 7})
-    assert world.noted("request.fields_ignored")
+    assert world.logged_reasons("request.fields_ignored")
 
 
 def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> None:
@@ -238,7 +241,7 @@ def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> No
     assert not world.timers.keys() - {"known", "prune", "settle"}
     world.receive("tasks/t/cancel")
     assert world.take() == []
-    assert world.noted("cancel.ignored") == ["task_ended"]
+    assert world.logged_reasons("cancel.ignored") == ["task_ended"]
 
 
 def test_cancelling_a_queued_task_sends_no_stop_or_start(world: World) -> None:
@@ -255,8 +258,8 @@ def test_cancelling_a_queued_task_sends_no_stop_or_start(world: World) -> None:
 def test_request_for_an_unknown_task_is_rejected(world: World, what: str) -> None:
     """TASK-019, TASK-051."""
     world.receive(f"tasks/t/{what}")
-    assert world.shown()["refusals"] == {"unknown_task": 1}
-    assert world.shown()["last_refusal"].startswith(f"tasks/t/{what}: unknown_task (205)")
+    assert world.workloads_state()["refusals"] == {"unknown_task": 1}
+    assert world.workloads_state()["last_refusal"].startswith(f"tasks/t/{what}: unknown_task (205)")
 
 
 def test_malformed_cancel_is_rejected(world: World) -> None:
@@ -264,7 +267,7 @@ def test_malformed_cancel_is_rejected(world: World) -> None:
     world.launch("t")
     world.receive("tasks/t/cancel", b"{")
     assert world.state("t")["state"] == "queued"
-    assert world.shown()["refusals"] == {"malformed": 1}
+    assert world.workloads_state()["refusals"] == {"malformed": 1}
 
 
 def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: World) -> None:
@@ -273,7 +276,7 @@ def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: W
     world.launch("t", proplet="p")
     world.receive("tasks/t/resend")
     assert world.take("/resend") == []
-    assert world.noted("resend.ignored") == ["dispatched"]
+    assert world.logged_reasons("resend.ignored") == ["dispatched"]
     world.report("p", "t", 1, "succeeded")
     world.restart()
     world.receive("tasks/t/resend")
@@ -283,7 +286,7 @@ def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: W
     world.wait(300)
     world.receive("tasks/t/resend")
     assert world.take("/resend") == []
-    assert world.shown()["refusals"] == {"outputs_gone": 1}
+    assert world.workloads_state()["refusals"] == {"outputs_gone": 1}
 
 
 def test_discard_deletes_outputs_of_a_succeeded_task_and_prevents_resend(world: World) -> None:
@@ -303,7 +306,7 @@ def test_discard_deletes_outputs_of_a_succeeded_task_and_prevents_resend(world: 
     world.receive("tasks/t/resend")
     assert world.take("/stop") == world.take("/resend") == []
     assert world.state("t")["state"] == "succeeded"
-    assert world.shown()["refusals"] == {"outputs_gone": 1}
+    assert world.workloads_state()["refusals"] == {"outputs_gone": 1}
 
 
 def test_a_missed_discard_is_repeated_when_the_proplet_returns(world: World) -> None:
@@ -333,7 +336,7 @@ def test_served_outputs_are_not_part_of_a_proplets_record(world: World) -> None:
 def test_missing_field_error_names_topic_key_and_binding_line(world: World) -> None:
     """BIND-016."""
     world.receive("jobs/start", {"id": "j9", "image": IMAGE, "devices": ["a"]})
-    assert world.shown()["last_refusal"].startswith(
+    assert world.workloads_state()["last_refusal"].startswith(
         "jobs/start: launch_field (201): launch 'j9': the field 'options' is missing (0.toml:12"
     )
 
@@ -364,9 +367,9 @@ def test_rerun_copies_a_running_or_finished_task_under_a_new_id(world: World) ->
         assert tasks[name].launch.topic == "tasks/j1:a/rerun"
     before = dict(tasks)
     world.receive("tasks/j1:a/rerun", {"task_id": "t2"})
-    assert world.noted("launch.repeated") == ["same_bytes"]
+    assert world.logged_reasons("launch.repeated") == ["same_bytes"]
     world.receive("tasks/j1:b/rerun", {"task_id": "t2"})
-    assert "'t2' was launched on tasks/j1:a/rerun" in world.shown()["last_refusal"]
+    assert "'t2' was launched on tasks/j1:a/rerun" in world.workloads_state()["last_refusal"]
     assert tasks == before
     world.wait(2 * STATE_RETENTION_S)
     assert not world.all("request")
@@ -378,8 +381,8 @@ def test_large_request_is_not_stored_for_rerun(world: World) -> None:
     world.launch("t", env={"TEXT": "x" * 32_768})
     world.receive("tasks/t/cancel")
     world.receive("tasks/t/rerun", {"task_id": "again"})
-    assert world.shown()["refusals"] == {"request_gone": 1}
-    assert "cannot rerun 't' as 'again'" in world.shown()["last_refusal"]
+    assert world.workloads_state()["refusals"] == {"request_gone": 1}
+    assert "cannot rerun 't' as 'again'" in world.workloads_state()["last_refusal"]
 
 
 def test_succeeded_task_state_lists_its_outputs(world: World) -> None:

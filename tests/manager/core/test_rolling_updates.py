@@ -22,7 +22,7 @@ def say(world: World, *names: str) -> None:
 
 
 def wait(world: World, seconds: float, *names: str) -> None:
-    """Let time pass in which these devices show life."""
+    """Advance the clock while these devices send heartbeats."""
     for _ in range(int(seconds // 10)):
         say(world, *names)
         world.wait(10)
@@ -274,13 +274,13 @@ def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> N
     wait(world, 40, "a")
     assert world.state("t")["update"]["state"] == "completed"
     world.launch("t", env={"VERSION": "2"}, **{**policy, "proplet": "b"})
-    assert "cannot change its devices" in world.shown()["last_refusal"]
+    assert "cannot change its devices" in world.workloads_state()["last_refusal"]
 
 
 def test_changed_request_without_an_update_policy_is_rejected(world: World) -> None:
     """TASK-007."""
     world.launch("s", proplets=list(NAMES), restart="always", env={"VERSION": "2"})
-    assert "launch_key_reused" in world.shown()["last_refusal"]
+    assert "launch_key_reused" in world.workloads_state()["last_refusal"]
 
 
 def test_superseding_update_rolls_back_to_the_last_fully_deployed_version(world: World) -> None:

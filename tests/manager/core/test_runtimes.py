@@ -31,8 +31,8 @@ def launch(world: World, image: str, *devices: str, key: str = "j") -> None:
     world.receive("jobs/start", body)
 
 
-def images(world: World) -> dict[str, str]:
-    """Take the start orders: the image that each proplet was told to run."""
+def started_images(world: World) -> dict[str, str]:
+    """Take the start requests, and return the image of each proplet."""
     return {topic.split("/")[1]: body["task"]["image"] for topic, body in world.bodies("/start")}
 
 
@@ -90,7 +90,7 @@ def test_task_pinned_to_an_incapable_proplet_fails_immediately(world: World, sta
     """TASK-111."""
     world.presence("phone", status, runtimes=["wasm"])
     launch(world, DIGITS, "ws", "phone", "board")
-    assert images(world) == {"ws": DIGITS}
+    assert started_images(world) == {"ws": DIGITS}
     state = world.state("j:phone")
     assert (state["state"], state["reason"]) == ("failed", "image_refused")
     assert state["message"] == ("proplet 'phone' cannot run program:digits; only ws can")
@@ -102,7 +102,7 @@ def test_offline_proplet_capability_is_checked_on_return(world: World) -> None:
     launch(world, DIGITS, "board", "new")
     assert {world.state(f"j:{each}")["state"] for each in ("board", "new")} == {"queued"}
     world.presence("board", boot_id="b2", **WORKSTATION)
-    assert images(world) == {"board": DIGITS}
+    assert started_images(world) == {"board": DIGITS}
     world.presence("new", **BOARD)
     assert world.state("j:new")["reason"] == "image_refused"
 
@@ -120,46 +120,46 @@ def test_program_task_waits_for_presence_if_only_telemetry_is_known(world: World
     launch(world, DIGITS, "late")
     assert world.state("j:late")["state"] == "queued"
     world.presence("late", retain=True, **WORKSTATION)
-    assert images(world) == {"late": DIGITS}
+    assert started_images(world) == {"late": DIGITS}
 
 
 def test_each_proplet_runs_its_first_supported_image(world: World) -> None:
     """TASK-112."""
     launch(world, f"{DIGITS} {IMAGE}", "ws", "board", "old", "away")
-    assert images(world) == {"ws": DIGITS, "board": IMAGE, "old": IMAGE}
+    assert started_images(world) == {"ws": DIGITS, "board": IMAGE, "old": IMAGE}
     assert world.state("j:ws")["image"] == DIGITS
     assert world.state("j:away")["image"] == f"{DIGITS} {IMAGE}"
     launch(world, f"{IMAGE} {DIGITS}", "ws", key="k")
-    assert images(world) == {"ws": IMAGE}
+    assert started_images(world) == {"ws": IMAGE}
 
 
 def test_image_is_chosen_again_after_a_lost_attempt(world: World) -> None:
     """TASK-112."""
     world.launch("t", image=f"{DIGITS} {IMAGE}", selector={"room": "lab"})
     world.presence("ws2", labels={"room": "lab"}, **WORKSTATION)
-    assert images(world) == {"ws2": DIGITS}
+    assert started_images(world) == {"ws2": DIGITS}
     world.report("ws2", "t", 1, "running")
     world.presence("ws2", "offline")
     world.presence("board2", labels={"room": "lab"}, **BOARD)
     for _ in range(5):
         world.wait(10)
         world.telemetry("board2")
-    assert images(world) == {"board2": IMAGE}
+    assert started_images(world) == {"board2": IMAGE}
     assert (world.state("t")["image"], world.state("t")["attempt"]) == (IMAGE, 2)
 
 
 def test_program_starts_without_waiting_for_tag_resolution(world: World) -> None:
     launch(world, f"{DIGITS} {TAG}", "ws", "board")
-    assert images(world) == {"ws": DIGITS}
+    assert started_images(world) == {"ws": DIGITS}
     [effect] = world.asked
     world.handle(ImageResolved(world.at, effect.id, IMAGE))
-    assert images(world) == {"board": IMAGE}
+    assert started_images(world) == {"board": IMAGE}
     world.report("board", "j:board", 1, "accepted")
     # Should the workstation lose the program with the attempt, it runs the same guest.
     world.report("ws", "j:ws", 1, "accepted")
     world.presence("ws", boot_id="b2", **BOARD)
     world.wait(6)
-    assert images(world) == {"ws": IMAGE}
+    assert started_images(world) == {"ws": IMAGE}
 
 
 def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World) -> None:
@@ -172,7 +172,7 @@ def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World
     assert world.state("j:board")["message"] == "no such image"
     assert world.state("j:ws")["state"] == "queued"
     world.presence("ws", **WORKSTATION)
-    assert images(world) == {"ws": DIGITS}
+    assert started_images(world) == {"ws": DIGITS}
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World
 )
 def test_invalid_image_list_is_rejected(world: World, image: str, why: str) -> None:
     world.launch("t", image=image)
-    assert why in world.shown()["last_refusal"]
+    assert why in world.workloads_state()["last_refusal"]
     assert starts(world) == []
 
 
@@ -206,9 +206,9 @@ def test_stream_task_requires_stream_support(world: World) -> None:
     there = world.state("there")
     assert (there["state"], there["reason"]) == ("failed", "image_refused")
     world.launch("plain")
-    assert list(images(world).values()) == [IMAGE], "of the plain task"
+    assert list(started_images(world).values()) == [IMAGE], "of the plain task"
     world.presence("new", runtimes=["wasm", "streams"])
-    assert list(images(world)) == ["new"]
+    assert list(started_images(world)) == ["new"]
 
 
 def test_shared_stream_requires_shared_stream_support(world: World) -> None:

@@ -32,7 +32,7 @@ class Counted(Mapping[str, Any]):
             yield id_
 
 
-class Watched:
+class CountingView:
     """A view that counts what is read of it."""
 
     def __init__(self, world: World) -> None:
@@ -60,7 +60,7 @@ def launched(devices: int) -> World:
     world = make_world(EACH_BINDING)
     for number in range(2, devices):
         world.presence(f"p{number:03d}")
-    world.order("jobs/start", order(devices))
+    world.send_request("jobs/start", order(devices))
     world.report("p005", "j:p005", 1, "accepted")
     return world
 
@@ -91,7 +91,7 @@ def test_proplet_event_cost_is_independent_of_fleet_size(name: str) -> None:
     costs = []
     for devices in (30, 100):
         world = launched(devices)
-        view = Watched(world)
+        view = CountingView(world)
         decision = ManagerCore().handle(EVENTS[name](world.at), view)
         costs.append((len(view.reads), len(decision.puts), len(decision.effects)))
     assert costs[0] == costs[1]
@@ -100,7 +100,7 @@ def test_proplet_event_cost_is_independent_of_fleet_size(name: str) -> None:
 def test_duplicate_launch_is_not_expanded() -> None:
     """A launch may name thousands of devices, and its sender may repeat it (TASK-007)."""
     world = launched(100)
-    view = Watched(world)
+    view = CountingView(world)
     decision = ManagerCore().handle(RequestReceived(world.at, "jobs/start", order(100)), view)
     assert not decision.puts
     assert {kind for kind, _ in view.reads} == {"bindings", "launch", "workloads"}
@@ -131,11 +131,11 @@ def test_placing_many_unpinned_tasks_takes_linear_proplet_reads(binding: str) ->
     world = make_world(binding)
     for number in range(proplets):
         world.presence(f"p{number:03d}")
-    view = Watched(world)
+    view = CountingView(world)
     ManagerCore().handle(RequestReceived(world.at, "jobs/start", order(tasks)), view)
     assert sum(kind == "proplet" for kind, _ in view.reads) <= 2 * (tasks + proplets)
-    world.order("jobs/start", order(tasks))
-    view = Watched(world)
+    world.send_request("jobs/start", order(tasks))
+    view = CountingView(world)
     ManagerCore().handle(PresenceArrived(world.at, card("new"), retained=False), view)
     assert sum(kind == "proplet" for kind, _ in view.reads) <= 2 * (tasks + proplets)
 
@@ -145,7 +145,7 @@ def test_queueing_tasks_for_unknown_proplets_takes_linear_proplet_reads() -> Non
     world = make_world(EACH_BINDING)
     for number in range(30):
         world.presence(f"other{number:02d}")
-    view = Watched(world)
+    view = CountingView(world)
     ManagerCore().handle(RequestReceived(world.at, "jobs/start", order(40)), view)
     assert sum(kind == "proplet" for kind, _ in view.reads) <= 40 * 3 + 30 * 2
 
@@ -185,7 +185,7 @@ def test_per_task_cost_is_independent_of_queue_length(name: str) -> None:
     costs = []
     for size in (10, 40):
         world = waiting(size, size)
-        view = Watched(world)
+        view = CountingView(world)
         decision = ManagerCore().handle(ONE_MORE[name](world.at), view)
         costs.append((len(view.reads), len(decision.puts), len(decision.effects)))
     assert costs[0] == costs[1]
@@ -200,7 +200,7 @@ def test_silent_proplets_are_not_rescanned_until_their_next_heartbeat() -> None:
     world.telemetry("p019")
     world.launch("new")
     assert world.state("new")["proplet"] == "p019"
-    view = Watched(world)
+    view = CountingView(world)
     ManagerCore().handle(RequestReceived(world.at, "tasks/launch", request("next", "attic")), view)
     assert {id_ for kind, id_ in view.reads if kind == "proplet"} <= {"", "p019"}
     world.telemetry("p000")

@@ -34,8 +34,8 @@ def moment(text: str) -> float:
 
 
 @dataclass
-class Timed(World):
-    """A manager beside a wall clock that can be set.
+class ClockedWorld(World):
+    """A manager with an adjustable wall clock.
 
     Attributes:
         shift: How far the wall clock is ahead of the manager's own.
@@ -67,19 +67,19 @@ class Timed(World):
         return sorted(task.id.removeprefix("job:") for task in tasks)
 
     def job(self, name: str = "job") -> Any:
-        """Return what people see of a schedule."""
+        """Return a schedule's published state."""
         return json.loads(self.retained[f"tasks/schedules/{name}/state"])
 
 
 @pytest.fixture
-def world() -> Timed:
+def world() -> ClockedWorld:
     """Return a connected manager on Monday evening, with a proplet that is online."""
     return make_timed()
 
 
-def make_timed() -> Timed:
+def make_timed() -> ClockedWorld:
     """Return such a manager."""
-    made = Timed()
+    made = ClockedWorld()
     made.restart()
     made.connect()
     made.set_clock("2026-01-05T20:00:00+01:00")
@@ -87,7 +87,7 @@ def make_timed() -> Timed:
     return made
 
 
-def test_run_launches_on_time_and_state_shows_next_and_last_run(world: Timed) -> None:
+def test_run_launches_on_time_and_state_shows_next_and_last_run(world: ClockedWorld) -> None:
     """TASK-120."""
     world.schedule()
     assert world.job()["next_run"] == "2026-01-06T03:00:00+01:00"
@@ -113,7 +113,7 @@ def test_run_launches_on_time_and_state_shows_next_and_last_run(world: Timed) ->
         {"selector": {}},
     ],
 )
-def test_schedule_state_shows_the_placement(world: Timed, where: dict[str, Any]) -> None:
+def test_schedule_state_shows_the_placement(world: ClockedWorld, where: dict[str, Any]) -> None:
     """TASK-120."""
     world.schedule(task={"image": IMAGE, **where})
     job = world.job()
@@ -138,18 +138,18 @@ def test_schedule_state_shows_the_placement(world: Timed, where: dict[str, Any])
     ],
 )  # fmt: skip
 def test_invalid_schedule_is_rejected_and_the_previous_is_kept(
-    world: Timed, fields: Any, culprit: str
+    world: ClockedWorld, fields: Any, culprit: str
 ) -> None:
     """TASK-121."""
     world.schedule()
     before = world.job()
     world.schedule(**fields)
     world.wait(1)
-    assert culprit in world.shown()["last_refusal"]
+    assert culprit in world.workloads_state()["last_refusal"]
     assert world.job() == before
 
 
-def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: Timed) -> None:
+def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: ClockedWorld) -> None:
     """TASK-121."""
     world.schedule()
     before = dict(world.states["schedule"])
@@ -159,7 +159,7 @@ def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: Time
     assert world.job()["next_run"] == "2026-01-05T21:00:00+01:00"
 
 
-def test_paused_schedule_neither_runs_nor_catches_up(world: Timed) -> None:
+def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> None:
     """TASK-123."""
     world.schedule(missed="once")
     for _ in range(2):
@@ -174,7 +174,7 @@ def test_paused_schedule_neither_runs_nor_catches_up(world: Timed) -> None:
     assert not world.job()["paused"]
 
 
-def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: Timed) -> None:
+def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: ClockedWorld) -> None:
     """TASK-127."""
     world.schedule()
     world.receive(f"{AT}/pause")
@@ -188,10 +188,10 @@ def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: Timed
     assert world.job() == before
     world.receive("tasks/schedules/other/run", {"task_id": "then"})
     world.wait(1)
-    assert "no schedule 'other'" in world.shown()["last_refusal"]
+    assert "no schedule 'other'" in world.workloads_state()["last_refusal"]
 
 
-def test_removing_a_schedule_clears_its_state_and_timer(world: Timed) -> None:
+def test_removing_a_schedule_clears_its_state_and_timer(world: ClockedWorld) -> None:
     """TASK-123."""
     world.schedule()
     world.wait(7 * HOUR + 1)
@@ -203,11 +203,11 @@ def test_removing_a_schedule_clears_its_state_and_timer(world: Timed) -> None:
     assert "schedules" not in world.timers
     world.receive(f"{AT}/remove")
     world.wait(1)
-    assert "no schedule 'job'" in world.shown()["last_refusal"]
+    assert "no schedule 'job'" in world.workloads_state()["last_refusal"]
 
 
 @pytest.mark.parametrize("event", ["set", "run"])
-def test_restart_around_the_due_time_launches_exactly_once(world: Timed, event: str) -> None:
+def test_restart_around_the_due_time_launches_exactly_once(world: ClockedWorld, event: str) -> None:
     """TASK-122."""
     world.schedule()
     world.wait(7 * HOUR - 1 if event == "set" else 7 * HOUR + 1)
@@ -235,7 +235,7 @@ def test_short_outages_neither_lose_nor_duplicate_runs(spells: list[tuple[float,
 
 @pytest.mark.parametrize(("missed", "runs"), [("skip", []), ("once", ["20260106T0200Z"])])
 def test_runs_missed_during_downtime_follow_the_missed_policy(
-    world: Timed, missed: str, runs: list[str]
+    world: ClockedWorld, missed: str, runs: list[str]
 ) -> None:
     """TASK-124."""
     world.schedule(missed=missed)
@@ -249,7 +249,7 @@ def test_runs_missed_during_downtime_follow_the_missed_policy(
     assert ("was not running" in skipped.get("reason", "")) == (missed == "skip")
 
 
-def test_only_the_latest_run_missed_within_the_grace_period_launches(world: Timed) -> None:
+def test_only_the_latest_run_missed_within_the_grace_period_launches(world: ClockedWorld) -> None:
     """TASK-124."""
     world.schedule(cron="* * * * *")
     world.at += MISFIRE_GRACE_S - 10
@@ -257,7 +257,7 @@ def test_only_the_latest_run_missed_within_the_grace_period_launches(world: Time
     assert world.runs() == ["20260105T1904Z"]
 
 
-def test_run_is_skipped_while_the_previous_run_is_active(world: Timed) -> None:
+def test_run_is_skipped_while_the_previous_run_is_active(world: ClockedWorld) -> None:
     """TASK-125."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "a", "deadline_s": 700.0})
     for minutes, runs in ((11, ["20260105T1905Z"]), (10, ["20260105T1905Z", "20260105T1920Z"])):
@@ -268,7 +268,7 @@ def test_run_is_skipped_while_the_previous_run_is_active(world: Timed) -> None:
         assert "task 'job:20260105T1905Z', had not ended" in world.job()["last_skipped"]["reason"]
 
 
-def test_queued_run_is_not_replaced_by_the_next_run(world: Timed) -> None:
+def test_queued_run_is_not_replaced_by_the_next_run(world: ClockedWorld) -> None:
     """A newer run would go to the end of the queue (TASK-125)."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "deadline_s": 3000.0})
     world.wait(11 * MINUTE)
@@ -277,7 +277,7 @@ def test_queued_run_is_not_replaced_by_the_next_run(world: Timed) -> None:
 
 @pytest.mark.parametrize("drained", [False, True])
 def test_offline_or_draining_device_does_not_block_the_next_run(
-    world: Timed, *, drained: bool
+    world: ClockedWorld, *, drained: bool
 ) -> None:
     """Regression: one offline device held every group run open until its deadline (TASK-125)."""
     task = {"image": IMAGE, "proplets": ["a", "off"], "deadline_s": 3000.0}
@@ -299,7 +299,7 @@ def test_offline_or_draining_device_does_not_block_the_next_run(
     assert "last_skipped" not in world.job()
 
 
-def test_run_expiring_at_the_next_due_time_causes_no_skip(world: Timed) -> None:
+def test_run_expiring_at_the_next_due_time_causes_no_skip(world: ClockedWorld) -> None:
     """TASK-125."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "away"})
     for _ in range(8):
@@ -309,7 +309,7 @@ def test_run_expiring_at_the_next_due_time_causes_no_skip(world: Timed) -> None:
     assert "last_skipped" not in world.job()
 
 
-def test_forward_clock_jump_reschedules_within_a_minute(world: Timed) -> None:
+def test_forward_clock_jump_reschedules_within_a_minute(world: ClockedWorld) -> None:
     """TASK-126."""
     world.schedule()
     world.set_clock("2026-02-05T20:00:00+01:00")
@@ -318,7 +318,7 @@ def test_forward_clock_jump_reschedules_within_a_minute(world: Timed) -> None:
     assert world.job()["next_run"] == "2026-02-06T03:00:00+01:00"
 
 
-def test_backward_clock_jump_does_not_repeat_a_daily_run(world: Timed) -> None:
+def test_backward_clock_jump_does_not_repeat_a_daily_run(world: ClockedWorld) -> None:
     """TASK-126."""
     world.schedule()
     world.wait(7 * HOUR + 1)
@@ -328,7 +328,7 @@ def test_backward_clock_jump_does_not_repeat_a_daily_run(world: Timed) -> None:
     assert world.job()["next_run"] == "2026-01-07T03:00:00+01:00"
 
 
-def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: Timed) -> None:
+def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: ClockedWorld) -> None:
     """TASK-126."""
     world.set_clock("2036-01-05T20:00:00+01:00")
     world.schedule()
@@ -338,7 +338,7 @@ def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: Timed)
     assert world.runs() == ["20260107T0200Z", "20360106T0200Z"]
 
 
-def test_frequent_schedule_continues_after_a_backward_clock_jump(world: Timed) -> None:
+def test_frequent_schedule_continues_after_a_backward_clock_jump(world: ClockedWorld) -> None:
     """TASK-126."""
     world.schedule(cron="*/5 * * * *")
     world.wait(5 * MINUTE)
@@ -348,7 +348,7 @@ def test_frequent_schedule_continues_after_a_backward_clock_jump(world: Timed) -
     assert world.runs() == ["20260105T1905Z", "20260105T1905Z-2"]
 
 
-def test_unset_clock_suspends_runs_and_is_reported(world: Timed) -> None:
+def test_unset_clock_suspends_runs_and_is_reported(world: ClockedWorld) -> None:
     """TASK-126."""
     world.schedule(missed="once")
     world.set_clock("1970-01-01T01:00:00+00:00")
@@ -362,7 +362,7 @@ def test_unset_clock_suspends_runs_and_is_reported(world: Timed) -> None:
     assert (world.job()["next_run"], world.runs()) == ("2026-01-06T03:00:00+01:00", [])
 
 
-def test_daylight_saving_changes_neither_lose_nor_duplicate_runs(world: Timed) -> None:
+def test_daylight_saving_changes_neither_lose_nor_duplicate_runs(world: ClockedWorld) -> None:
     """TASK-120."""
     world.schedule(cron="30 2 * * *")
     for night, runs in (("2026-03-29", 1), ("2026-10-25", 2)):
@@ -389,7 +389,7 @@ def test_daily_run_is_not_due_again_in_the_repeated_dst_hour() -> None:
 
 
 def test_missing_time_zone_stops_only_the_affected_schedule(
-    world: Timed, monkeypatch: pytest.MonkeyPatch
+    world: ClockedWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TASK-120."""
     world.schedule()
@@ -409,7 +409,7 @@ def _only_utc(name: str) -> ZoneInfo:
     return ZoneInfo(name)
 
 
-def test_schedule_beyond_the_limit_is_rejected(world: Timed) -> None:
+def test_schedule_beyond_the_limit_is_rejected(world: ClockedWorld) -> None:
     """TASK-121."""
     world.schedule()
     known = world.states["schedule"]["job"]
@@ -417,7 +417,7 @@ def test_schedule_beyond_the_limit_is_rejected(world: Timed) -> None:
     world.receive("tasks/schedules/more/set", NIGHTLY)
     world.wait(1)
     assert "more" not in world.states["schedule"]
-    assert "remove one to set 'more'" in world.shown()["last_refusal"]
+    assert "remove one to set 'more'" in world.workloads_state()["last_refusal"]
 
 
 NIGHT = """\
@@ -432,7 +432,9 @@ outputs = [{{ file = "f", topic = "backups/{{proplet}}" }}]
 """
 
 
-def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(world: Timed) -> None:
+def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(
+    world: ClockedWorld,
+) -> None:
     """BIND-030."""
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one"), NIGHT.format(name="two")))
@@ -449,11 +451,11 @@ def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(world: T
 
 
 def test_file_schedule_beyond_the_limit_is_rejected_and_logged(
-    world: Timed, monkeypatch: pytest.MonkeyPatch
+    world: ClockedWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """BIND-030."""
     monkeypatch.setattr(schedules, "MAX_SCHEDULES", 1)
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one")))
     assert set(world.all("schedule")) == {"job"}
-    assert world.noted("schedule.refused") == ["schedule_invalid"]
+    assert world.logged_reasons("schedule.refused") == ["schedule_invalid"]

@@ -92,7 +92,7 @@ def test_sum_of_fewer_than_three_devices_is_rejected(where: dict[str, Any]) -> N
     world = rooms()
     world.launch("warm", outputs=[OUTPUT], **where)
     assert starts(world) == []
-    assert "secure sum of at least 3" in str(world.shown()["last_refusal"])
+    assert "secure sum of at least 3" in str(world.workloads_state()["last_refusal"])
 
 
 def test_task_fails_on_a_proplet_without_sum_support() -> None:
@@ -164,7 +164,7 @@ def test_a_total_that_the_acl_forbids_is_rejected_before_any_device_runs(way, to
         task = {"image": "file:x", "proplets": "all", "outputs": outputs}
         world.receive("tasks/schedules/warm/set", {"cron": "@daily", "task": task})
     assert starts(world) == []
-    assert "use a topic below outputs/sum-server/" in str(world.shown()["last_refusal"])
+    assert "use a topic below outputs/sum-server/" in str(world.workloads_state()["last_refusal"])
 
 
 @pytest.mark.parametrize("topic", ["outputs/sum-server/warm", "warm/today", "nightly/total"])
@@ -199,7 +199,7 @@ def test_an_invalid_sum_is_rejected_before_any_task_starts(proplets, outputs, re
     world = rooms()
     world.launch("warm", proplets=proplets, outputs=outputs)
     assert starts(world) == []
-    assert reason in str(world.shown()["last_refusal"])
+    assert reason in str(world.workloads_state()["last_refusal"])
 
 
 @pytest.mark.parametrize("proplets", ["all", 65])

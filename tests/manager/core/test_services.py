@@ -44,7 +44,7 @@ def test_invalid_service_request_is_rejected(world: World, more: Any, why: str) 
     """TASK-173."""
     serve(world, **more)
     world.wait(1)
-    assert why in world.shown()["last_refusal"]
+    assert why in world.workloads_state()["last_refusal"]
 
 
 def test_service_fails_on_a_proplet_without_service_support(world: World) -> None:
@@ -125,7 +125,7 @@ def test_task_id_cannot_be_reused_between_a_service_and_an_ordinary_task(world: 
     serve(world, proplet="a")
     world.receive("tasks/s/cancel")
     world.launch("s", proplet="a")
-    assert "launch_key_reused" in world.shown()["refusals"]
+    assert "launch_key_reused" in world.workloads_state()["refusals"]
     world.launch("t", proplet="a")
     world.receive("tasks/t/cancel")
     world.wait(1)

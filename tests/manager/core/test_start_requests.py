@@ -21,7 +21,7 @@ def launch(world: World, devices: int) -> None:
     for name in names:
         world.presence(name)
     body = {"id": "j", "devices": names, "image": IMAGE, "options": {}, "time": 300}
-    world.order("jobs/start", json.dumps(body).encode())
+    world.send_request("jobs/start", json.dumps(body).encode())
 
 
 def test_start_is_not_resent_before_the_broker_acknowledges(world: World) -> None:
@@ -32,7 +32,7 @@ def test_start_is_not_resent_before_the_broker_acknowledges(world: World) -> Non
     assert len(starts(world)) == 1
     world.wait(100)
     assert starts(world) == []
-    world.answer()
+    world.acknowledge()
     world.wait(START_BACKOFF_S[0] - 0.1)
     assert starts(world) == []
     world.wait(0.1)
@@ -47,7 +47,7 @@ def test_backoff_counts_from_each_broker_acknowledgement(world: World) -> None:
     for sends in range(7):
         assert starts(world) == [("p", 1)]
         world.wait(10)
-        world.answer()
+        world.acknowledge()
         world.wait(resend_delay_s(sends) - 0.1)
         assert starts(world) == []
         world.wait(0.1)
@@ -60,12 +60,12 @@ def test_broker_ack_after_acceptance_or_cancellation_schedules_no_resend(world: 
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "accepted")
-    world.answer()
+    world.acknowledge()
     world.take()
     assert world.timers.keys() & world.passing == {"known", "settle"}
     world.launch("u", proplet="p")
     world.receive("tasks/u/cancel")
-    world.answer()
+    world.acknowledge()
     assert len(starts(world)) == 1
     world.wait(60)
     assert starts(world) == []
@@ -87,7 +87,7 @@ def test_restart_resends_unaccepted_starts(world: World) -> None:
     assert starts(world) == [], "there is no connection yet"
     world.connect()
     assert starts(world) == [("p", 1)]
-    world.answer()
+    world.acknowledge()
     world.wait(START_BACKOFF_S[0])
     assert starts(world) == [("p", 1)]
 
@@ -98,7 +98,7 @@ def test_reconnect_resends_only_starts_that_the_broker_acknowledged(world: World
     for proplet in ("p", "q"):
         world.presence(proplet)
         world.launch(f"t-{proplet}", proplet=proplet)
-    world.answer(1)
+    world.acknowledge(1)
     world.take()
     for _ in range(3):
         world.disconnect()
@@ -169,13 +169,13 @@ def test_restarted_proplet_gets_the_start_immediately_then_with_backoff(world: W
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
-    world.answer()
+    world.acknowledge()
     world.wait(1)
     world.presence("p", boot_id="b2")
     assert len(starts(world)) == 2
     world.wait(5)
     assert starts(world) == [], "the broker has not answered yet"
-    world.answer()
+    world.acknowledge()
     world.wait(START_BACKOFF_S[1])
     assert starts(world) == [("p", 1)]
 
@@ -212,7 +212,7 @@ def test_broker_ack_for_an_earlier_attempt_starts_no_resend_timer(world: World) 
     world.presence("b")
     world.wait(10)
     assert starts(world) == [("a", 1), ("b", 2)]
-    world.answer(1)
+    world.acknowledge(1)
     assert "start t" not in world.timers
-    world.answer()
+    world.acknowledge()
     assert "start t" in world.timers

@@ -31,7 +31,7 @@ def test_adjacent_protocol_versions_are_compatible(world: World, theirs: int, re
     world.presence("p", protocols={"task": theirs}, retain=retain)
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
-    assert world.noted("proplet.refused") == []
+    assert world.logged_reasons("proplet.refused") == []
 
 
 @pytest.mark.parametrize("theirs", [1, OURS - 2, OURS + 2, 2**53 - 1])
@@ -45,7 +45,7 @@ def test_proplet_two_or_more_versions_apart_gets_no_task(
     assert starts(world) == []
     state = world.state("t")
     assert (state["state"], state["message"]) == ("queued", why(theirs))
-    assert world.noted("proplet.refused") == [PROTOCOL_VERSION.name]
+    assert world.logged_reasons("proplet.refused") == [PROTOCOL_VERSION.name]
     world.wait(100)
     assert world.state("t")["state"] == "expired"
     assert world.state("t")["message"] == f"not started within 100 s: {why(theirs)}"
@@ -86,7 +86,7 @@ def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
     world.presence("p", protocols={"task": OURS + 2})
     world.telemetry("p")
     assert world.take("/state") == []
-    assert world.noted("proplet.refused") == [PROTOCOL_VERSION.name]
+    assert world.logged_reasons("proplet.refused") == [PROTOCOL_VERSION.name]
 
 
 def test_queued_task_starts_after_a_compatible_upgrade(world: World) -> None:

@@ -30,7 +30,7 @@ def test_reload_switches_bindings_and_publishes_state_once_applied(world: World)
     )
     assert world.take("workloads/state") == []
     world.handle(BindingsApplied(world.at, "x1"))
-    shown = world.shown()
+    shown = world.workloads_state()
     assert shown["reload_id"] == "x1"
     assert shown["bindings"][0]["launches"] == ["w/start"]
     assert shown["bindings"][0]["forwards"] == ["w/+/results/+ -> results"]
@@ -48,46 +48,51 @@ def test_state_lists_schedules_and_services(world: World) -> None:
     )
     world.handle(BindingsRead(world.at, bindings_of(text), "x1"))
     world.handle(BindingsApplied(world.at, "x1"))
-    shown = world.shown()["bindings"][0]
+    shown = world.workloads_state()["bindings"][0]
     assert (shown["schedules"], shown["services"]) == (["nightly"], ["show"])
 
 
 def test_rejected_reload_keeps_the_previous_bindings(world: World) -> None:
     """TASK-050, BIND-001."""
     world.handle(BindingsRefused(world.at, "a.toml:3: wrong", "x2"))
-    assert (world.shown()["refused"], world.shown()["reload_id"]) == ("a.toml:3: wrong", "x2")
+    assert (world.workloads_state()["refused"], world.workloads_state()["reload_id"]) == (
+        "a.toml:3: wrong",
+        "x2",
+    )
     world.receive("jobs/start", JOB)
     assert len(world.all("task")) == 2
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING), "x3"))
     world.handle(BindingsApplied(world.at, "x3"))
-    assert "refused" not in world.shown()
+    assert "refused" not in world.workloads_state()
 
 
 def test_rejected_subscription_is_shown_in_the_state(world: World) -> None:
     """TASK-050."""
     world.handle(BindingsApplied(world.at, "x1", "not authorized"))
-    assert world.shown()["refused"] == "not authorized"
+    assert world.workloads_state()["refused"] == "not authorized"
 
 
 def test_malformed_reload_request_is_rejected(world: World) -> None:
     """TASK-050."""
     world.receive("workloads/reload", b"")
     assert world.asked == []
-    assert world.shown()["refusals"] == {"malformed": 1}
+    assert world.workloads_state()["refusals"] == {"malformed": 1}
 
 
 def test_dropped_forward_is_counted_in_refusals(world: World) -> None:
     """TASK-051."""
     world.handle(ForwardDropped(world.at, "forward_too_large", "a -> b: 5 MB"))
-    assert world.shown()["refusals"] == {"forward_too_large": 1}
-    assert world.shown()["last_refusal"] == "a -> b: 5 MB"
+    assert world.workloads_state()["refusals"] == {"forward_too_large": 1}
+    assert world.workloads_state()["last_refusal"] == "a -> b: 5 MB"
 
 
 def test_dead_lettered_message_is_counted_in_refusals(world: World) -> None:
     """WIRE-030."""
     world.handle(DeadLettered(world.at, "topic=jobs/start: KeyError()"))
-    assert world.shown()["refusals"] == {"set_aside": 1}
-    assert "set_aside (106): topic=jobs/start: KeyError(). " in world.shown()["last_refusal"]
+    assert world.workloads_state()["refusals"] == {"set_aside": 1}
+    assert (
+        "set_aside (106): topic=jobs/start: KeyError(). " in world.workloads_state()["last_refusal"]
+    )
 
 
 def digest_of(message: dict[str, Any]) -> str:
@@ -104,12 +109,12 @@ def test_last_20_rejected_launches_are_listed_by_digest(world: World) -> None:
     world.receive("tasks/none/cancel", b"")
     world.receive("tasks/launch", b"{}")
     world.wait(1)
-    listed = world.shown()["refused_launches"]
+    listed = world.workloads_state()["refused_launches"]
     expected = [*bad[2:5], *bad[6:], bad[5]]
     assert [each["sha256"] for each in listed] == [digest_of(each) for each in expected]
     assert {each["topic"] for each in listed} == {"jobs/start"}
     assert "launch_task (202): launch 'j5': " in listed[-1]["reason"]
-    assert len(world.shown()["last_refusal"]) > 0
+    assert len(world.workloads_state()["last_refusal"]) > 0
 
 
 def test_accepted_launch_is_removed_from_the_rejected_list(world: World) -> None:
@@ -120,12 +125,14 @@ def test_accepted_launch_is_removed_from_the_rejected_list(world: World) -> None
     for message in (JOB, other):
         world.receive("jobs/start", message)
     world.wait(1)
-    assert len(world.shown()["refused_launches"]) == 2
+    assert len(world.workloads_state()["refused_launches"]) == 2
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING)))
     world.handle(BindingsApplied(world.at))
     world.receive("jobs/start", JOB)
     world.wait(1)
-    assert [each["sha256"] for each in world.shown()["refused_launches"]] == [digest_of(other)]
+    assert [each["sha256"] for each in world.workloads_state()["refused_launches"]] == [
+        digest_of(other)
+    ]
     assert len(world.all("task")) == 2
 
 
@@ -136,7 +143,7 @@ def test_rejections_publish_at_most_one_state_per_second(world: World) -> None:
     assert len(world.take("workloads/state")) == 1
     world.wait(1)
     assert len(world.take("workloads/state")) == 1
-    assert world.shown()["refusals"] == {"malformed": 100}
+    assert world.workloads_state()["refusals"] == {"malformed": 100}
 
 
 def test_finished_tasks_and_their_retained_states_are_pruned_after_a_week(world: World) -> None:
@@ -209,6 +216,6 @@ def test_fixed_size_limits_are_published(
     text = EACH_BINDING.replace("[launch.task.env]", f"limits = {limits}\n[launch.task.env]")
     world.handle(BindingsRead(world.at, bindings_of(text), "x1"))
     world.handle(BindingsApplied(world.at, "x1"))
-    assert world.shown()["bindings"][0].get("limits") == (
+    assert world.workloads_state()["bindings"][0].get("limits") == (
         expected and {"jobs/start": {"memory_mb": 256, "stdout_mb": 16, **expected}}
     )

@@ -33,7 +33,7 @@ from roost.protocol.task.report import FailureReason
 from tests.proplet import guests, programs
 
 from .test_executor import NOW
-from .test_sum_only_data import NUMBERS, REFUSED, SECRET, SHORT, Device, told
+from .test_sum_only_data import NUMBERS, REFUSED, SECRET, SHORT, Device, observable_output
 
 BUDGET = "[[budget]]\nmount = 'attic'\nepsilon = 3\ndelta = 1e-5\n"
 ANSWER = {"file": "answer", "topic": "out"}
@@ -52,7 +52,7 @@ found = open(DATA + '/attic/x').read()
 WORKS = "cost(); write('answer', 'noise')"
 
 
-class Budgeted(Device):
+class BudgetedDevice(Device):
     """A device whose attic has a budget of three such tasks."""
 
     def __init__(self, folder: Path, modules: ModuleCache) -> None:
@@ -77,9 +77,9 @@ class Budgeted(Device):
 
 
 @pytest.fixture
-def device(tmp_path: Path, modules: ModuleCache) -> Budgeted:
+def device(tmp_path: Path, modules: ModuleCache) -> BudgetedDevice:
     """Return such a device."""
-    return Budgeted(tmp_path, modules)
+    return BudgetedDevice(tmp_path, modules)
 
 
 def test_budget_applies_to_all_grants_of_a_mount_and_drops_wildcard_and_reports() -> None:
@@ -115,12 +115,12 @@ def test_invalid_budget_is_rejected_with_its_line(text: str, why: str) -> None:
         read_grants("m", text.encode())
 
 
-def test_budgeted_run_has_no_checkpoint(device: Budgeted) -> None:
+def test_budgeted_run_has_no_checkpoint(device: BudgetedDevice) -> None:
     """Each run is charged only for its own work, so it must not inherit state (GUEST-072)."""
     assert device.run(f"assert not os.environ['ROOST_CHECKPOINT']; {WORKS}").reason is None
 
 
-def test_task_exceeding_the_budget_is_rejected_before_reading_data(device: Budgeted) -> None:
+def test_task_exceeding_the_budget_is_rejected_before_reading_data(device: BudgetedDevice) -> None:
     """Changing the data does not reset the budget (BUDGET-012, BUDGET-020)."""
     for rows in "abc":
         (device.data / "attic/x").write_text(rows)
@@ -133,7 +133,7 @@ def test_task_exceeding_the_budget_is_rejected_before_reading_data(device: Budge
     assert [each.payload for each in device.transport.sent] == [b"noise"] * 3
 
 
-def test_cost_query_gets_inputs_but_no_data(device: Budgeted) -> None:
+def test_cost_query_gets_inputs_but_no_data(device: BudgetedDevice) -> None:
     """The request cannot override `ROOST_COST` (BUDGET-010)."""
     has_input = "assert open(os.environ['ROOST_IN'] + '/i').read() == 'x'"
     outcome = device.run(
@@ -155,7 +155,7 @@ def test_cost_query_gets_inputs_but_no_data(device: Budgeted) -> None:
     ],
 )
 def test_program_that_declares_no_cost_is_denied_data(
-    device: Budgeted, asked: str, why: str
+    device: BudgetedDevice, asked: str, why: str
 ) -> None:
     """BUDGET-010, BUDGET-011."""
     refused = device.run(asked=asked)
@@ -164,7 +164,7 @@ def test_program_that_declares_no_cost_is_denied_data(
     assert (why in refused.message) == (find_bubblewrap() is not None)
 
 
-def test_wasm_guest_must_also_declare_its_cost(device: Budgeted) -> None:
+def test_wasm_guest_must_also_declare_its_cost(device: BudgetedDevice) -> None:
     """BUDGET-010."""
     said = json.dumps({"gaussian": [{"noise": 5, "rate": 1, "steps": 2}]})
     name = "(i32.const 1024) (i32.const 4)"
@@ -172,7 +172,7 @@ def test_wasm_guest_must_also_declare_its_cost(device: Budgeted) -> None:
     tells = guests.build(
         f"(drop (call $write {opened} (i32.const 1028) (i32.const {len(said)})))", f"cost{said}"
     )
-    digests = [device.transport.offer("ops", each) for each in (tells, guests.say("hi"))]
+    digests = [device.transport.offer("ops", each) for each in (tells, guests.prints("hi"))]
     device.rule(BUDGET, images=tuple(f"sha256:{each}" for each in digests))
     outputs = [{"file": "cost", "topic": "out"}]
     ended = [device.launch(f"blob:ops/{each}", outputs=outputs).reason for each in digests]
@@ -193,7 +193,7 @@ def test_wasm_guest_must_also_declare_its_cost(device: Budgeted) -> None:
     ],
 )
 def test_lower_actual_cost_is_charged_and_higher_cost_blocks_outputs(
-    device: Budgeted, script: str, reason: Any, steps: int
+    device: BudgetedDevice, script: str, reason: Any, steps: int
 ) -> None:
     """BUDGET-013."""
     outcome = device.run(script, asked="cost(2)", limits={"stdout_mb": 1})
@@ -215,10 +215,10 @@ WAYS = {
 
 @pytest.mark.parametrize("way", WAYS)
 def test_only_outputs_leave_the_device_even_if_reports_are_allowed(
-    device: Budgeted, way: str
+    device: BudgetedDevice, way: str
 ) -> None:
     """BUDGET-003."""
-    outcome, seen = told(device, WAYS[way])
+    outcome, seen = observable_output(device, WAYS[way])
     assert device.steps == [1]
     assert not [place for place, text in seen.items() if SHORT in text]
     assert outcome.exit_code in (0, None)
@@ -230,36 +230,36 @@ def test_only_outputs_leave_the_device_even_if_reports_are_allowed(
      {"stream": {"topics": ["a"], "to": "b"}}],
 )  # fmt: skip
 def test_streams_services_and_health_checks_are_denied_budgeted_mounts(
-    device: Budgeted, spec: Any
+    device: BudgetedDevice, spec: Any
 ) -> None:
     """BUDGET-003."""
     assert "streams and services are not allowed" in device.run(**spec).message
     device.run(allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
     error = device.executor._run_health_check(
-        check, Mock(), programs.order(device.folder), Stopper()
+        check, Mock(), programs.run_request(device.folder), Stopper()
     )
     assert "has a privacy budget" in (error or "")
 
 
-def test_outputs_created_before_the_budget_are_not_resent(device: Budgeted) -> None:
+def test_outputs_created_before_the_budget_are_not_resent(device: BudgetedDevice) -> None:
     """BUDGET-003."""
     device.run()
-    spec = device.order(b"", mounts=["attic"], outputs=[ANSWER]).spec
+    spec = device.run_effect(b"", mounts=["attic"], outputs=[ANSWER]).spec
     wish = SendOutputs("t:1", 2, spec, NOW + 60, DataAccess(("attic",), "program:x"))
     [sent] = device.outputs.send(wish)
     assert "budget after this task started" in sent.refused.message
     assert len(device.transport.sent) == 1
 
 
-def test_secure_sum_contribution_is_charged_to_the_budget(device: Budgeted) -> None:
+def test_secure_sum_contribution_is_charged_to_the_budget(device: BudgetedDevice) -> None:
     device.rule(f"sum_of = 3\n{BUDGET}")
     assert device.run().reason is REFUSED
     assert device.run("cost(); write('numbers', '7')", outputs=[NUMBERS]).reason is None
     assert device.steps == [1]
 
 
-def test_wildcard_images_and_task_supplied_scripts_are_denied(device: Budgeted) -> None:
+def test_wildcard_images_and_task_supplied_scripts_are_denied(device: BudgetedDevice) -> None:
     """BUDGET-002."""
     assert "task-supplied scripts" in device.run(allowed={"script": True}).message
     device.rule(BUDGET, images=("*",))
@@ -269,7 +269,7 @@ def test_wildcard_images_and_task_supplied_scripts_are_denied(device: Budgeted) 
 
 @pytest.mark.parametrize("place", ["attic", "attic/inner", "."])
 def test_symlinked_mount_overlapping_a_budgeted_folder_is_charged(
-    device: Budgeted, place: str
+    device: BudgetedDevice, place: str
 ) -> None:
     """BUDGET-004."""
     (device.data / "attic/inner").mkdir()
@@ -278,19 +278,21 @@ def test_symlinked_mount_overlapping_a_budgeted_folder_is_charged(
     assert device.steps == [1]
 
 
-def test_unsandboxed_program_is_subject_to_the_budget_without_mounts(device: Budgeted) -> None:
+def test_unsandboxed_program_is_subject_to_the_budget_without_mounts(
+    device: BudgetedDevice,
+) -> None:
     """Its error text is withheld because it may have stored private data (BUDGET-004)."""
     refused = device.run(asked=f"sys.exit('{SECRET}')", mounts=[], allowed={"network": True})
     assert refused.reason is REFUSED
     assert SECRET not in refused.message
 
 
-def test_concurrent_tasks_cannot_overspend_the_budget(device: Budgeted) -> None:
+def test_concurrent_tasks_cannot_overspend_the_budget(device: BudgetedDevice) -> None:
     """Either task would fit on its own (BUDGET-012)."""
     device.run(WORKS.replace("cost()", "cost(2)"), asked="cost(2)")
     device.ledgers.reset("attic")
     executor = replace(device.executor, slots=threading.Semaphore(2))
-    order = device.order(b"", mounts=["attic"], outputs=[ANSWER])
+    order = device.run_effect(b"", mounts=["attic"], outputs=[ANSWER])
     order = replace(order, spec=order.spec.model_copy(update={"image": "program:x"}))
     ended: list[Any] = []
     both = [
@@ -304,7 +306,7 @@ def test_concurrent_tasks_cannot_overspend_the_budget(device: Budgeted) -> None:
     assert ({each.outcome.reason for each in ended}, device.steps) == ({None, REFUSED}, [2])
 
 
-def test_presence_reports_the_spent_budget_after_a_charge(device: Budgeted) -> None:
+def test_presence_reports_the_spent_budget_after_a_charge(device: BudgetedDevice) -> None:
     """BUDGET-023."""
     news: list[PrivacyBudgetsReported] = []
     PrivacyBudgetWatcher(device.executor.mounts, 3600, lambda: NOW, news.append).poll()

@@ -15,26 +15,33 @@ from roost.protocol.task.request import TaskSpec
 
 from tests.proplet import programs
 
-from .test_executor import Bench, bench  # noqa: F401 - a fixture
+from .test_executor import ExecutorHarness, executor_harness  # noqa: F401 - a fixture
 
 COUNTS = 'echo . >> "$ROOST_CHECKPOINT/runs"; wc -l < "$ROOST_CHECKPOINT/runs"; '
 DIES_TWICE = COUNTS + '[ $(wc -l < "$ROOST_CHECKPOINT/runs") = 3 ] || kill -9 $$; cat $ROOST_IN/x'
 
 
-def order(bench: Bench, script: str, allowed: dict[str, Any] | None = None, **spec: Any) -> Execute:  # noqa: F811
+def order(
+    executor_harness: ExecutorHarness,  # noqa: F811
+    script: str,
+    allowed: dict[str, Any] | None = None,
+    **spec: Any,
+) -> Execute:
     """Allow a shell script, and return the effect that runs it."""
-    folder = bench.data.parent
+    folder = executor_harness.data.parent
     programs.allow(folder, x=programs.entry(folder, ["/bin/sh", "-c", script], **allowed or {}))
     wanted = {"image": "program:x", "inputs": [{"name": "x", "text": "input"}], **spec}
-    return Execute("t:1", 2, TaskSpec.model_validate(wanted, strict=False), bench.now + 60)
+    return Execute(
+        "t:1", 2, TaskSpec.model_validate(wanted, strict=False), executor_harness.now + 60
+    )
 
 
-def test_killed_program_resumes_from_its_checkpoint(bench: Bench) -> None:  # noqa: F811
+def test_killed_program_resumes_from_its_checkpoint(executor_harness: ExecutorHarness) -> None:  # noqa: F811
     """GUEST-070, GUEST-071."""
-    outcome = bench.outcome(order(bench, DIES_TWICE))
-    assert (outcome.reason, bench.stdout.split()) == (None, ["3", "input"])
+    outcome = executor_harness.outcome(order(executor_harness, DIES_TWICE))
+    assert (outcome.reason, executor_harness.stdout.split()) == (None, ["3", "input"])
     assert outcome.usage.resumed
-    assert not list(bench.data.parent.rglob("checkpoint*"))
+    assert not list(executor_harness.data.parent.rglob("checkpoint*"))
 
 
 @pytest.mark.parametrize(
@@ -42,34 +49,40 @@ def test_killed_program_resumes_from_its_checkpoint(bench: Bench) -> None:  # no
     [("kill -9 $$", 1), (COUNTS + "exit 1", 1), (COUNTS + "kill -9 $$", 1 + MAX_KILLS)],
 )
 def test_only_killed_runs_with_a_checkpoint_are_resumed_up_to_a_limit(
-    bench: Bench,  # noqa: F811
+    executor_harness: ExecutorHarness,  # noqa: F811
     script: str,
     runs: int,
 ) -> None:
     """GUEST-071."""
-    assert bench.outcome(order(bench, script)).reason is FailureReason.EXIT_CODE
-    assert len(bench.posted) == runs
-    assert not list(bench.data.parent.rglob("checkpoint*"))
+    assert (
+        executor_harness.outcome(order(executor_harness, script)).reason is FailureReason.EXIT_CODE
+    )
+    assert len(executor_harness.posted) == runs
+    assert not list(executor_harness.data.parent.rglob("checkpoint*"))
 
 
 def test_owner_time_limit_covers_all_resumed_runs(tmp_path: Path) -> None:
     """Otherwise a program could gain time by killing itself (GUEST-072)."""
-    program = programs.find(tmp_path, ["/bin/sleep", "5"], wall_s=50)
-    ended = program.run(programs.order(tmp_path, ran_s=49.99), Stopper(), None)
+    program = programs.allowed_program(tmp_path, ["/bin/sleep", "5"], wall_s=50)
+    ended = program.run(programs.run_request(tmp_path, ran_s=49.99), Stopper(), None)
     assert ended.reason is FailureReason.TIME_LIMIT
     assert "after 50 s (the device owner's limit)" in ended.message
 
 
-def test_a_service_has_no_checkpoint(bench: Bench) -> None:  # noqa: F811
+def test_a_service_has_no_checkpoint(executor_harness: ExecutorHarness) -> None:  # noqa: F811
     """GUEST-072."""
     script = '[ -z "$ROOST_CHECKPOINT" ]'
-    assert bench.outcome(order(bench, script, restart="always")).reason is None
-    assert bench.outcome(order(bench, script)).reason is FailureReason.EXIT_CODE
+    assert (
+        executor_harness.outcome(order(executor_harness, script, restart="always")).reason is None
+    )
+    assert (
+        executor_harness.outcome(order(executor_harness, script)).reason is FailureReason.EXIT_CODE
+    )
 
 
 def test_checkpoints_are_separate_per_program_and_mounts(tmp_path: Path) -> None:
     """Otherwise guarded data could leak through an unguarded run (GUEST-072)."""
-    folder, run = AttemptFolder(tmp_path), programs.order(tmp_path)
+    folder, run = AttemptFolder(tmp_path), programs.run_request(tmp_path)
     guarded = replace(run, mounts={"attic": tmp_path})
     found = [open_checkpoint(folder, *each) for each in (("a", run), ("b", run), ("a", guarded))]
     assert len(set(found)) == 3
@@ -80,7 +93,7 @@ def test_checkpoints_are_separate_per_program_and_mounts(tmp_path: Path) -> None
 
 def test_checkpoint_survives_the_workspace_sweep(tmp_path: Path) -> None:
     """GUEST-071."""
-    runtime, run = programs.runtime(tmp_path), programs.order(tmp_path)
+    runtime, run = programs.runtime(tmp_path), programs.run_request(tmp_path)
     run = replace(run, checkpoint=open_checkpoint(AttemptFolder(tmp_path), "program:x", run))
     place = Workspace.create(runtime.folder, "x", None, ())
     lent = place.stage_task(run, 1).checkpoint

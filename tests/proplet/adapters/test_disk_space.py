@@ -12,8 +12,8 @@ from roost.proplet.errors import InputUnavailableError
 
 from tests.proplet import guests, programs
 
-from .test_budgets import Budgeted
-from .test_executor import Bench
+from .test_budgets import BudgetedDevice
+from .test_executor import ExecutorHarness
 
 OUTPUTS = [{"file": "answer", "topic": "out"}]
 FULL = OSError(errno.ENOSPC, "No space left on device")
@@ -39,13 +39,13 @@ class _Disk:
 
 @pytest.fixture
 def bench(tmp_path, modules):
-    return Bench(tmp_path, modules)
+    return ExecutorHarness(tmp_path, modules)
 
 
 def fail_first_fetch(bench, error):
     fetch = Mock(wraps=bench.executor.inputs.fetch, side_effect=[error, DEFAULT])
     bench.executor = replace(bench.executor, inputs=Mock(fetch=fetch))
-    return bench.order(guests.say("42"), outputs=OUTPUTS)
+    return bench.run_effect(guests.prints("42"), outputs=OUTPUTS)
 
 
 def install(folder, script):
@@ -77,7 +77,7 @@ def test_program_runs_again_only_if_its_outputs_lacked_space(
 ):
     install(tmp_path, script)
     _Disk(bench, free, on_freed=lambda: install(tmp_path, "print(42)"))
-    assert bench.outcome(bench.order(b"", image="program:x", outputs=outputs)).reason == reason
+    assert bench.outcome(bench.run_effect(b"", image="program:x", outputs=outputs)).reason == reason
 
 
 def test_waiting_task_fails_at_its_deadline_and_the_fault_stays_reported(bench):
@@ -96,13 +96,13 @@ def test_waiting_task_can_be_cancelled(bench):
 
 
 def test_run_that_was_charged_to_a_budget_is_not_repeated(tmp_path, modules):
-    device = Budgeted(tmp_path, modules)
+    device = BudgetedDevice(tmp_path, modules)
     _Disk(device)
     assert (device.run(WRITE_FAILS).reason, device.steps) == ("exit_code", [1])
 
 
 def test_run_whose_charge_could_not_be_written_is_charged_once(tmp_path, modules, monkeypatch):
-    device = Budgeted(tmp_path, modules)
+    device = BudgetedDevice(tmp_path, modules)
     monkeypatch.setattr(type(device.ledgers), "_append", Mock(side_effect=FULL))
     _Disk(device, on_freed=monkeypatch.undo)
     assert (device.run().reason, device.steps) == (None, [1])

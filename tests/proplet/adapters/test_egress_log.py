@@ -21,7 +21,7 @@ from roost.protocol.task.topics import FOLLOW
 
 from tests.proplet import guests
 
-from .test_executor import NOW, Bench
+from .test_executor import NOW, ExecutorHarness
 
 ONE = EgressRecord("output", "t", "program:x", "out/t", 5)
 
@@ -88,7 +88,7 @@ def test_printed_output_is_logged_on_every_egress_path(
     tmp_path: Path, modules: ModuleCache
 ) -> None:
     """SUM-034."""
-    bench, noted = Bench(tmp_path, modules), list[EgressRecord]()
+    bench, noted = ExecutorHarness(tmp_path, modules), list[EgressRecord]()
     followers, session = bench.executor.followers, bench.broker.session()
     followers.record_egress = noted.append
     followers.start()
@@ -98,9 +98,9 @@ def test_printed_output_is_logged_on_every_egress_path(
         session.publish(follow) if isinstance(event, GuestProgressed) else None
     )
     bench.executor = replace(bench.executor, record_egress=noted.append)
-    bench.outcome(bench.order(guests.say('{"n": 1}\n')))
+    bench.outcome(bench.run_effect(guests.prints('{"n": 1}\n')))
     stream = {"topics": ["in"], "to": "out/lines"}
-    bench.outcome(bench.order(guests.NOTHING, stream=stream))
+    bench.outcome(bench.run_effect(guests.NOTHING, stream=stream))
     requests = LogRequestHandler(session, "p", bench.executor.output_log, lambda: NOW, noted.append)
     for wish in (ReadLog(request_id="r"), None):
         requests._requests.put(wish)

@@ -16,7 +16,7 @@ from roost.protocol.task.report import Usage
 from tests.proplet import guests
 from tests.support.platforms import linux_only
 
-from .test_executor import Bench
+from .test_executor import ExecutorHarness
 
 TICKS = os.sysconf("SC_CLK_TCK")
 
@@ -109,10 +109,10 @@ def test_task_reports_joules_unless_reading_guarded_data(
 ) -> None:
     """Energy use could reveal information about the data (TASK-230)."""
     battery(tmp_path, power_now=3_000_000)
-    bench = Bench(tmp_path, modules)
+    bench = ExecutorHarness(tmp_path, modules)
     meter = TaskEnergyMeter(tmp_path, count(step=10).__next__, period_s=3600)
     bench.executor = replace(bench.executor, meter=meter)
-    order = bench.order(guests.say("hi"), mounts=["attic"])
+    order = bench.run_effect(guests.prints("hi"), mounts=["attic"])
     if guarded:
         (bench.data / RULES_FILE_NAME).write_text(
             '[[allow]]\nmount = "attic"\nimages = ["*"]\ntopics = ["#"]\n'

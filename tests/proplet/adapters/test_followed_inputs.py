@@ -10,7 +10,7 @@ from roost.proplet.core.effects import StopGuest
 from roost.proplet.errors import InputUnavailableError
 
 from tests.proplet.adapters.test_executor import MemoryTransport
-from tests.proplet.adapters.test_streams import Site, stream
+from tests.proplet.adapters.test_streams import StreamHarness, stream
 
 
 def provide(folder, transport, sha256):
@@ -64,7 +64,7 @@ def read_next_run(site, topic="in"):
 @pytest.mark.parametrize("bytes_read", [2, 5])
 def test_next_run_gets_the_messages_that_no_run_has_begun_to_read(tmp_path, bytes_read):
     """STREAM-013."""
-    site = Site(tmp_path)
+    site = StreamHarness(tmp_path)
     with site.streams.open("s", stream("in"), None, is_held=True) as pipes:
         site.send("in", b"read")
         site.send("in", b"unread")
@@ -81,7 +81,7 @@ def test_next_run_gets_the_messages_that_no_run_has_begun_to_read(tmp_path, byte
 
 
 def test_next_run_subscribes_if_the_previous_one_could_not(tmp_path):
-    site = Site(tmp_path)
+    site = StreamHarness(tmp_path)
     (filters_file := tmp_path / "streams").mkdir()
     with pytest.raises(OSError, match="streams"):
         read_next_run(site)

@@ -17,7 +17,7 @@ from roost.protocol.task.report import FailureReason
 from wasmtime import wat2wasm
 
 from tests.proplet import guests
-from tests.proplet.adapters.test_executor import Bench
+from tests.proplet.adapters.test_executor import ExecutorHarness
 from tests.proplet.http_component import http_get
 
 MODULE = """(module (memory 1) (global $ready (mut i32) (i32.const 0))
@@ -49,13 +49,13 @@ RULE = '[[allow]]\nmount = "attic"\nimages = ["{}"]\ntopics = ["#"]\n'
 
 @pytest.fixture
 def bench(tmp_path, modules):
-    return Bench(tmp_path, modules)
+    return ExecutorHarness(tmp_path, modules)
 
 
 def _call(bench, command, **fields):
     image, function, *args = command.split()
     wasm = bytes(wat2wasm(IMAGES[image]))
-    return bench.outcome(bench.order(wasm, invoke=function, args=args, **fields))
+    return bench.outcome(bench.run_effect(wasm, invoke=function, args=args, **fields))
 
 
 def _digest(wasm):
@@ -121,13 +121,13 @@ def test_root_is_a_fresh_writable_copy_of_the_inputs(bench):
     inputs = [{"name": "x", "text": "abc"}, _archive("./etc/y")]
     appends, reads = guests.counts_in_keep(3), guests.copies(3, "etc/y")
     for wasm, printed in ((appends, "abc"), (appends, "abc"), (reads, "nested")):
-        outcome = bench.outcome(bench.order(wasm, writable_root=True, inputs=inputs))
+        outcome = bench.outcome(bench.run_effect(wasm, writable_root=True, inputs=inputs))
         assert (outcome.reason, bench.stdout) == (None, printed)
     assert not list(bench.folders.root.rglob("root"))
 
 
 def test_root_is_bounded(bench):
-    order = bench.order(guests.fills_out(), writable_root=True, limits={"out_mb": 1})
+    order = bench.run_effect(guests.fills_out(), writable_root=True, limits={"out_mb": 1})
     assert bench.outcome(order).message.startswith("/ is full")
 
 
@@ -140,7 +140,7 @@ def test_root_is_bounded(bench):
     ],
 )
 def test_invalid_archive_is_refused(bench, archive, message):
-    order = bench.order(guests.say("hi"), writable_root=True, inputs=[archive])
+    order = bench.run_effect(guests.prints("hi"), writable_root=True, inputs=[archive])
     assert message in bench.outcome(order).message
 
 
@@ -170,13 +170,17 @@ def _grant(bench, **grants):
 def test_http_needs_a_grant_and_opens_no_protected_data(bench, server):
     """GUEST-105, GUEST-106."""
     wasm = http_get(server.server_port)
-    assert f"roost guest allow-http {_digest(wasm)}" in bench.outcome(bench.order(wasm)).message
+    assert (
+        f"roost guest allow-http {_digest(wasm)}" in bench.outcome(bench.run_effect(wasm)).message
+    )
     _grant(bench, digests=[_digest(wasm)])
     (bench.data / "mounts.toml").write_text(RULE.format("*"))
-    assert bench.outcome(bench.order(wasm, mounts=["attic"])).reason is FailureReason.DATA_REFUSED
+    assert (
+        bench.outcome(bench.run_effect(wasm, mounts=["attic"])).reason is FailureReason.DATA_REFUSED
+    )
     assert server.requests == 0
     for invoke in (None, "run"):
-        outcome = bench.outcome(bench.order(wasm, invoke=invoke))
+        outcome = bench.outcome(bench.run_effect(wasm, invoke=invoke))
         assert outcome.reason is None, outcome
     assert server.requests == 2
 
@@ -190,5 +194,5 @@ def test_http_can_be_granted_to_a_signer(bench, server):
     for key, requests in ((other, 0), (trusted, 1)):
         signature = sign(key, ImageDigests(hashlib.sha256(wasm).hexdigest()), None)
         signature_path(file).write_text(signature_to_base64(signature))
-        bench.outcome(bench.order(wasm, image=f"file:{file}"))
+        bench.outcome(bench.run_effect(wasm, image=f"file:{file}"))
         assert server.requests == requests

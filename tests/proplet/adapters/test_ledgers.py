@@ -29,7 +29,7 @@ NOISE = 2.905
 
 
 def entry(name: object, steps: int = 1, noise: float = NOISE) -> PrivacyLedgerEntry:
-    """Return a run that costs so many sums over all rows."""
+    """Return a ledger entry that costs a number of sums over all rows."""
     cost = Cost(gaussian=(Gaussian(noise=noise, rate=1, steps=steps),))
     return PrivacyLedgerEntry(id=str(name), at=0, task=f"t-{name}", program="program:x", cost=cost)
 

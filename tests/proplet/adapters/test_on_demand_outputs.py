@@ -25,7 +25,7 @@ from roost.proplet.core.effects import Sweep
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
 
 from .test_private_data import allow
@@ -59,7 +59,7 @@ class Device:
                 self.transport, folders.blob_lists, server=self.server, on_demand_above=0
             ),
             self.clock,
-            private_sums(root, self.transport),
+            make_masker(root, self.transport),
             self.logged.append,
             self.stored,
             stays_loaded=lambda _image: True,

@@ -26,7 +26,7 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Manifest
 
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryTransport
 
 NOW = 1000.0
@@ -48,7 +48,7 @@ def outputs(tmp_path: Path, transport: MemoryTransport) -> OutputPublisher:
     """Return outputs over fakes."""
     mounts = Mounts(tmp_path / "data", MountRulesFile(tmp_path / "data" / RULES_FILE_NAME))
     folders = TaskFolders(tmp_path / "tasks")
-    sums = private_sums(tmp_path, transport)
+    sums = make_masker(tmp_path, transport)
     return OutputPublisher(
         "p1", folders, mounts, FilePublisher(transport, folders.blob_lists), lambda: NOW, sums
     )

@@ -20,8 +20,8 @@ from roost.sums.partners import format_partner
 
 from tests.proplet import guests, programs
 
-from .test_budgets import BUDGET, Budgeted
-from .test_sum_only_data import NUMBERS, REFUSED, SECRET, Device, told
+from .test_budgets import BUDGET, BudgetedDevice
+from .test_sum_only_data import NUMBERS, REFUSED, SECRET, Device, observable_output
 
 SETTINGS = "settings = { least = 5, names = ['a'] }"
 POLICY = [{"least": 5, "names": ["a"]}]
@@ -128,7 +128,7 @@ def test_outputs_are_withheld_if_settings_changed_during_the_run(
 def test_the_reason_for_a_refusal_reaches_only_the_owner(device: Device) -> None:
     """GUEST-053, SUM-034."""
     script = "print('error: only', found, 'rows', file=sys.stderr); sys.exit(77)"
-    outcome, seen = told(device, script, requested_by="alice")
+    outcome, seen = observable_output(device, script, requested_by="alice")
     assert outcome.reason is REFUSED
     assert "`roost data sent`" in outcome.message
     assert not [place for place, text in seen.items() if SECRET in text]
@@ -139,7 +139,7 @@ def test_the_reason_for_a_refusal_reaches_only_the_owner(device: Device) -> None
 
 def test_exit_code_77_is_a_refusal_only_on_guarded_data(device: Device) -> None:
     """GUEST-053."""
-    digest = device.transport.offer("ops", guests.build(guests.leave(77)))
+    digest = device.transport.offer("ops", guests.build(guests.exits(77)))
     device.rule("", images=(f"sha256:{digest}",))
     assert device.launch(f"blob:ops/{digest}", outputs=[]).reason is REFUSED
     unguarded = device.launch(f"blob:ops/{digest}", mounts=[], outputs=[])
@@ -150,7 +150,7 @@ def test_cost_query_receives_settings_and_refusal_charges_no_budget(
     tmp_path: Path, modules: ModuleCache
 ) -> None:
     """GUEST-051, GUEST-053."""
-    device = Budgeted(tmp_path, modules)
+    device = BudgetedDevice(tmp_path, modules)
     device.executor = replace(device.executor, record_egress=device.noted.append)
     device.rule(f"{SETTINGS}\n{BUDGET}")
     refuse = "print(os.environ['ROOST_POLICY'], file=sys.stderr); sys.exit(77)"
@@ -203,10 +203,10 @@ def test_partners_are_checked_again_if_the_plan_was_late(device: Device) -> None
 
 def test_partner_checks_depend_on_the_task_digest(device: Device) -> None:
     """SUM-072."""
-    digest = device.transport.offer("ops", guests.say("1"))
+    digest = device.transport.offer("ops", guests.prints("1"))
     text = f"sum_of = 3\npartners = ['{partner(device, 'p2')}']"
     device.rule(text, images=(f"sha256:{digest}",))
-    effect = device.order(guests.say("1"), mounts=["attic"], outputs=[NUMBERS])
+    effect = device.run_effect(guests.prints("1"), mounts=["attic"], outputs=[NUMBERS])
     [ended] = device.executor.execute(effect)
     assert ended.access.task_digest == compute_task_digest(effect.spec, digest, device.folder, "p")
     checks = []

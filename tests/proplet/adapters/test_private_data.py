@@ -28,10 +28,10 @@ from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import INLINE_LIMIT
 
 from tests.proplet import guests
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryTransport
 
-from .test_executor import NOW, Bench
+from .test_executor import NOW, ExecutorHarness
 
 REFUSED = FailureReason.DATA_REFUSED
 READS = guests.copies(5, "x")
@@ -54,18 +54,20 @@ def digest(order: Any) -> str:
 
 
 @pytest.fixture
-def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
+def bench(tmp_path: Path, modules: ModuleCache) -> ExecutorHarness:
     """Return an executor over fakes, on a device with two mounts."""
-    made = Bench(tmp_path, modules)
+    made = ExecutorHarness(tmp_path, modules)
     (made.data / "cellar").mkdir()
     (made.data / "cellar/x").write_text("hidden")
     return made
 
 
-def test_only_the_allowed_image_can_read_a_guarded_mount(bench: Bench) -> None:
+def test_only_the_allowed_image_can_read_a_guarded_mount(bench: ExecutorHarness) -> None:
     """GUEST-042, GUEST-043."""
-    order = bench.order(READS, mounts=["attic"], outputs=OUT)
-    foreign = bench.order(guests.copies(5, "x") + b"\0\x02\x01x", mounts=["attic"], outputs=OUT)
+    order = bench.run_effect(READS, mounts=["attic"], outputs=OUT)
+    foreign = bench.run_effect(
+        guests.copies(5, "x") + b"\0\x02\x01x", mounts=["attic"], outputs=OUT
+    )
     allow(bench.data, ("attic", [digest(order)], ["out/+/p1"]))
     assert bench.outcome(order).reason is None
     assert bench.stdout == "private"
@@ -77,9 +79,9 @@ def test_only_the_allowed_image_can_read_a_guarded_mount(bench: Bench) -> None:
     assert bench.posted == [], "it never began"
 
 
-def test_disallowed_output_topic_is_refused_before_any_download(bench: Bench) -> None:
+def test_disallowed_output_topic_is_refused_before_any_download(bench: ExecutorHarness) -> None:
     """GUEST-042."""
-    order = bench.order(
+    order = bench.run_effect(
         READS, mounts=["attic"], outputs=[*OUT, {"file": "more", "topic": "out/1/p2"}]
     )
     allow(bench.data, ("attic", [digest(order)], ["out/+/p1"]))
@@ -89,9 +91,9 @@ def test_disallowed_output_topic_is_refused_before_any_download(bench: Bench) ->
     assert bench.transport.fetched == []
 
 
-def test_access_depends_on_image_digest_not_name(bench: Bench, tmp_path: Path) -> None:
+def test_access_depends_on_image_digest_not_name(bench: ExecutorHarness, tmp_path: Path) -> None:
     """GUEST-042."""
-    order = bench.order(READS, mounts=["attic"])
+    order = bench.run_effect(READS, mounts=["attic"])
     allow(bench.data, ("attic", [digest(order)], []))
     sha256 = bench.transport.offer("mallory", READS)
     other = order.spec.model_copy(update={"image": f"blob:mallory/{sha256}"})
@@ -101,7 +103,7 @@ def test_access_depends_on_image_digest_not_name(bench: Bench, tmp_path: Path) -
     by_name = executor_order(order, order.spec.model_copy(update={"image": f"file:{named}"}))
     named.write_bytes(READS)
     assert bench.outcome(by_name).reason is None
-    named.write_bytes(guests.say("I was swapped"))
+    named.write_bytes(guests.prints("I was swapped"))
     assert bench.outcome(by_name).reason is REFUSED
 
 
@@ -110,16 +112,16 @@ def executor_order(order: Any, spec: TaskSpec) -> Any:
     return type(order)(order.task_id, order.attempt, spec, order.until)
 
 
-def test_guarded_optional_mount_is_refused_only_if_present(bench: Bench) -> None:
+def test_guarded_optional_mount_is_refused_only_if_present(bench: ExecutorHarness) -> None:
     """Skipping the mount silently would look like a device without data (GUEST-043)."""
     allow(bench.data, ("attic", [], []), ("loft", [], []))
-    assert bench.outcome(bench.order(READS, mounts=["attic?"])).reason is REFUSED
-    assert bench.outcome(bench.order(guests.NOTHING, mounts=["loft?"])).reason is None
+    assert bench.outcome(bench.run_effect(READS, mounts=["attic?"])).reason is REFUSED
+    assert bench.outcome(bench.run_effect(guests.NOTHING, mounts=["loft?"])).reason is None
 
 
-def test_task_with_two_mounts_needs_permission_for_both(bench: Bench) -> None:
+def test_task_with_two_mounts_needs_permission_for_both(bench: ExecutorHarness) -> None:
     """GUEST-044."""
-    order = bench.order(READS, mounts=["attic", "cellar"], outputs=OUT)
+    order = bench.run_effect(READS, mounts=["attic", "cellar"], outputs=OUT)
     image = [digest(order)]
     allow(bench.data, ("attic", image, ["#"]), ("cellar", image, ["out/+/p1"]))
     assert bench.outcome(order).reason is None
@@ -130,30 +132,32 @@ def test_task_with_two_mounts_needs_permission_for_both(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("target", ["attic", ".", "attic/inner"])
-def test_symlink_alias_does_not_bypass_mount_rules(bench: Bench, target: str) -> None:
+def test_symlink_alias_does_not_bypass_mount_rules(bench: ExecutorHarness, target: str) -> None:
     """GUEST-045."""
     (bench.data / "attic/inner").mkdir()
     (bench.data / "alias").symlink_to(bench.data / target)
     allow(bench.data, ("attic", [], []))
-    refused = bench.outcome(bench.order(guests.NOTHING, mounts=["alias"]))
+    refused = bench.outcome(bench.run_effect(guests.NOTHING, mounts=["alias"]))
     assert refused.reason is REFUSED
     assert "mount 'attic'" in refused.message
-    assert bench.outcome(bench.order(READS, mounts=["cellar"])).reason is None
+    assert bench.outcome(bench.run_effect(READS, mounts=["cellar"])).reason is None
 
 
 @pytest.mark.parametrize("target", ["../cellar/x", "/etc/hostname", "{data}/cellar/x"])
-def test_guest_cannot_follow_a_symlink_out_of_its_mount(bench: Bench, target: str) -> None:
+def test_guest_cannot_follow_a_symlink_out_of_its_mount(
+    bench: ExecutorHarness, target: str
+) -> None:
     """GUEST-045."""
     (bench.data / "attic/x").unlink()
     (bench.data / "attic/x").symlink_to(target.format(data=bench.data))
-    outcome = bench.outcome(bench.order(READS, mounts=["attic"]))
+    outcome = bench.outcome(bench.run_effect(READS, mounts=["attic"]))
     assert outcome.exit_code == 41, "it cannot be opened"
 
 
-def test_env_and_args_do_not_grant_access_to_another_mount(bench: Bench) -> None:
+def test_env_and_args_do_not_grant_access_to_another_mount(bench: ExecutorHarness) -> None:
     """GUEST-010."""
     allow(bench.data, ("cellar", [], []))
-    order = bench.order(
+    order = bench.run_effect(
         guests.copies(6, "x"), mounts=["attic"], env={"DATASET": "cellar"}, args=["/data/cellar"]
     )
     assert bench.outcome(order).exit_code == 41, "there is no second mount"
@@ -162,19 +166,19 @@ def test_env_and_args_do_not_grant_access_to_another_mount(bench: Bench) -> None
 @pytest.mark.parametrize(
     ("guest", "reason"),
     [
-        (guests.say('{"found": 4711}\n', then=guests.leave(0)), None),
-        (guests.say("4711", fd=2, then=guests.leave(47)), FailureReason.EXIT_CODE),
-        (guests.say("4711", fd=2, then="unreachable"), FailureReason.TRAP),
-        (guests.say("4711", then=guests.SLEEP), FailureReason.TIME_LIMIT),
+        (guests.prints('{"found": 4711}\n', then=guests.exits(0)), None),
+        (guests.prints("4711", fd=2, then=guests.exits(47)), FailureReason.EXIT_CODE),
+        (guests.prints("4711", fd=2, then="unreachable"), FailureReason.TRAP),
+        (guests.prints("4711", then=guests.SLEEP), FailureReason.TIME_LIMIT),
         (guests.writes("4711", "x" * 4711), FailureReason.OUTPUT_MISSING),
     ],
 )
 def test_guarded_task_details_are_redacted_unless_reports_are_allowed(
-    bench: Bench, guest: bytes, reason: FailureReason | None
+    bench: ExecutorHarness, guest: bytes, reason: FailureReason | None
 ) -> None:
     """GUEST-048."""
     wall_s = 0.3 if reason is FailureReason.TIME_LIMIT else 60
-    order = bench.order(guest, mounts=["attic"], outputs=OUT, limits={"wall_s": wall_s})
+    order = bench.run_effect(guest, mounts=["attic"], outputs=OUT, limits={"wall_s": wall_s})
     entry = ("attic", [digest(order)], ["#"])
     allow(bench.data, entry)
     outcome = bench.outcome(order)
@@ -195,7 +199,7 @@ def test_guarded_task_details_are_redacted_unless_reports_are_allowed(
 
 
 def test_internal_error_after_guest_start_is_redacted(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: ExecutorHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The error could contain a name that the guest chose (GUEST-048)."""
 
@@ -203,7 +207,7 @@ def test_internal_error_after_guest_start_is_redacted(
         raise ValueError("cannot keep 4711")
 
     monkeypatch.setattr(run_outcome.UnsyncedOutputs, "add", fail)
-    order = bench.order(READS, mounts=["attic"])
+    order = bench.run_effect(READS, mounts=["attic"])
     allow(bench.data, ("attic", [digest(order)], []))
     outcome = bench.outcome(order)
     assert outcome.reason is FailureReason.INTERNAL
@@ -211,10 +215,10 @@ def test_internal_error_after_guest_start_is_redacted(
 
 
 def test_access_revoked_during_image_download_refuses_the_task(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
+    bench: ExecutorHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """GUEST-047."""
-    order = bench.order(READS, mounts=["attic"])
+    order = bench.run_effect(READS, mounts=["attic"])
     allow(bench.data, ("attic", [digest(order)], []))
     fetch = bench.transport.fetch_blob
 
@@ -227,20 +231,20 @@ def test_access_revoked_during_image_download_refuses_the_task(
     assert bench.posted == []
 
 
-def test_invalid_rules_file_blocks_all_mounts(bench: Bench) -> None:
+def test_invalid_rules_file_blocks_all_mounts(bench: ExecutorHarness) -> None:
     """Tasks without mounts still run, and deleting the file lifts no restriction (GUEST-049)."""
     allow(bench.data, ("attic", [], []))
-    assert bench.outcome(bench.order(READS, mounts=["attic"])).reason is REFUSED
+    assert bench.outcome(bench.run_effect(READS, mounts=["attic"])).reason is REFUSED
     (bench.data / RULES_FILE_NAME).write_text("[[allow]]\nmount = 'cel")
-    refused = bench.outcome(bench.order(READS, mounts=["cellar"]))
+    refused = bench.outcome(bench.run_effect(READS, mounts=["cellar"]))
     assert refused.reason is REFUSED
     assert f"{RULES_FILE_NAME}:2: not TOML" in refused.message
-    assert bench.outcome(bench.order(guests.NOTHING)).reason is None
+    assert bench.outcome(bench.run_effect(guests.NOTHING)).reason is None
     (bench.data / RULES_FILE_NAME).unlink()
-    assert bench.outcome(bench.order(READS, mounts=["attic"])).reason is REFUSED
-    assert bench.outcome(bench.order(READS, mounts=["cellar"])).reason is None
+    assert bench.outcome(bench.run_effect(READS, mounts=["attic"])).reason is REFUSED
+    assert bench.outcome(bench.run_effect(READS, mounts=["cellar"])).reason is None
     allow(bench.data, ("attic", ["*"], ["#"]))
-    assert bench.outcome(bench.order(READS, mounts=["attic"])).reason is None
+    assert bench.outcome(bench.run_effect(READS, mounts=["attic"])).reason is None
 
 
 @pytest.fixture
@@ -250,7 +254,7 @@ def send(tmp_path: Path) -> Callable[..., Any]:
     transport = MemoryTransport()
     mounts = Mounts(tmp_path / "data", MountRulesFile(tmp_path / "data" / RULES_FILE_NAME))
     folders = TaskFolders(tmp_path / "tasks")
-    sums = private_sums(tmp_path, transport)
+    sums = make_masker(tmp_path, transport)
     outputs = OutputPublisher(
         "p1", folders, mounts, FilePublisher(transport, folders.blob_lists), lambda: NOW, sums
     )

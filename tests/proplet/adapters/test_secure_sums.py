@@ -12,19 +12,19 @@ from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.sums import PartHead, PrivateSum, SummingDevice
 from roost.sums.plan import make_plan
 
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryTransport
 
 NAMES = ("p1", "p2", "p3")
 PLAN = "tasks/sums/s/plan"
-HandIn = Callable[..., bytes]
+MaskOutput = Callable[..., bytes]
 
 
 @pytest.fixture
 def devices(tmp_path: Path) -> dict[str, OutputMasker]:
     """Three devices that have read one plan."""
     transport = MemoryTransport()
-    found = {name: private_sums(tmp_path, transport, name) for name in NAMES}
+    found = {name: make_masker(tmp_path, transport, name) for name in NAMES}
     publish(found)
     return found
 
@@ -44,8 +44,8 @@ def publish(
 
 
 @pytest.fixture
-def hand_in(devices: dict[str, OutputMasker], tmp_path: Path) -> HandIn:
-    """Return what makes the part of an output."""
+def mask_output(devices: dict[str, OutputMasker], tmp_path: Path) -> MaskOutput:
+    """Return a function that masks an output."""
 
     def go(
         content: bytes, attempt: str = "1", limit: float | None = None, at_least: int = 3
@@ -60,10 +60,10 @@ def hand_in(devices: dict[str, OutputMasker], tmp_path: Path) -> HandIn:
     return go
 
 
-def test_resubmission_returns_the_same_masked_input(hand_in: HandIn) -> None:
+def test_resubmission_returns_the_same_masked_input(mask_output: MaskOutput) -> None:
     """SUM-015."""
-    part = hand_in(b"21.5\n")
-    assert hand_in(b"21.5\n") == part
+    part = mask_output(b"21.5\n")
+    assert mask_output(b"21.5\n") == part
     line, _, numbers = part.partition(b"\n")
     assert PartHead.decode(line).count == 3
     assert len(numbers) == 12
@@ -71,7 +71,7 @@ def test_resubmission_returns_the_same_masked_input(hand_in: HandIn) -> None:
 
 
 def test_replay_records_are_synced_before_every_submission(
-    hand_in: HandIn, monkeypatch: pytest.MonkeyPatch
+    mask_output: MaskOutput, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A killed process may have written the records without syncing them (SUM-015)."""
     records: list[int] = []
@@ -81,35 +81,35 @@ def test_replay_records_are_synced_before_every_submission(
             records.append(path.stat().st_size // 64)
 
     monkeypatch.setattr("roost.proplet.adapters.secure_sum.replay_guard.sync", sync)
-    hand_in(b"21.5\n")
+    mask_output(b"21.5\n")
     assert records == [2]
-    hand_in(b"21.5\n")
+    mask_output(b"21.5\n")
     assert records == [2, 2]
 
 
-def test_second_attempt_cannot_submit_to_the_same_sum(hand_in: HandIn) -> None:
+def test_second_attempt_cannot_submit_to_the_same_sum(mask_output: MaskOutput) -> None:
     """Two inputs with the same masks would reveal the difference of their values (SUM-015)."""
-    hand_in(b"21.5\n")
+    mask_output(b"21.5\n")
     with pytest.raises(PropletError, match="already submitted different values"):
-        hand_in(b"21.5\n", attempt="2")
+        mask_output(b"21.5\n", attempt="2")
 
 
 def test_changed_plan_for_the_same_sum_is_refused(
-    hand_in: HandIn, devices: dict[str, OutputMasker]
+    mask_output: MaskOutput, devices: dict[str, OutputMasker]
 ) -> None:
     """A second total without one device would reveal that device's values (SUM-011)."""
-    hand_in(b"21.5\n")
+    mask_output(b"21.5\n")
     plans = devices["p1"].plans
     plans._known.clear()
     publish({name: devices[name] for name in ("p1", "p2", "p3")}, limit=1.0)
     with pytest.raises(PropletError, match="already had a different plan"):
-        hand_in(b"21.5\n", attempt="2", limit=1.0)
+        mask_output(b"21.5\n", attempt="2", limit=1.0)
 
 
-def test_plan_below_the_task_device_minimum_is_refused(hand_in: HandIn) -> None:
+def test_plan_below_the_task_device_minimum_is_refused(mask_output: MaskOutput) -> None:
     """SUM-011."""
     with pytest.raises(PropletError, match="lower device minimum"):
-        hand_in(b"21.5\n", at_least=4)
+        mask_output(b"21.5\n", at_least=4)
 
 
 @pytest.mark.parametrize(
@@ -122,12 +122,16 @@ def test_plan_below_the_task_device_minimum_is_refused(hand_in: HandIn) -> None:
     ],
 )
 def test_invalid_values_are_refused_without_revealing_the_output(
-    hand_in: HandIn, devices: dict[str, OutputMasker], content: bytes, limit: float | None, why: str
+    mask_output: MaskOutput,
+    devices: dict[str, OutputMasker],
+    content: bytes,
+    limit: float | None,
+    why: str,
 ) -> None:
     """SUM-021, SUM-022."""
     publish(devices, limit=limit)
     with pytest.raises(PropletError, match=why) as refused:
-        hand_in(content, limit=limit)
+        mask_output(content, limit=limit)
     assert "secret" not in str(refused.value)
     assert refused.value.reason == "output_refused"
 

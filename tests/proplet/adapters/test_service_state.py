@@ -13,14 +13,14 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskSpec
 
 from tests.proplet import guests, programs
-from tests.proplet.adapters.test_executor import Bench
+from tests.proplet.adapters.test_executor import ExecutorHarness
 
 COUNTER = ["/bin/sh", "-c", "cd; mkdir -p d; printf x >> d/n; cat d/n >&2"]
 GRACEFUL = "cd; trap 'echo >> $HOME/flushed; exit' TERM; echo > ready; tail -f /dev/null & wait"
 STREAM = {"topics": ["sensors/+"], "to": "totals"}
 
 
-class _Device(Bench):
+class _Device(ExecutorHarness):
     def __init__(self, folder, modules):
         super().__init__(folder, modules)
         self.root = folder

@@ -30,8 +30,8 @@ from tests.support.memory_broker import MemoryBroker
 DEADLINE_S = 60.0
 
 
-class Site:
-    """A broker, a proplet's streams, and somebody who hears what comes out."""
+class StreamHarness:
+    """A broker, a proplet's streams, and a subscriber to their output."""
 
     def __init__(self, folder: Path) -> None:
         self.broker = MemoryBroker()
@@ -51,9 +51,9 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Site:
+def site(tmp_path: Path) -> StreamHarness:
     """Return a broker and a proplet's streams."""
-    return Site(tmp_path)
+    return StreamHarness(tmp_path)
 
 
 def stream(*topics: str, form: LineFormat = LineFormat.TEXT) -> TaskStream:
@@ -62,7 +62,7 @@ def stream(*topics: str, form: LineFormat = LineFormat.TEXT) -> TaskStream:
 
 
 def test_guest_reads_messages_from_stdin_and_stdout_is_published_live(
-    site: Site, modules: ModuleCache, tmp_path: Path
+    site: StreamHarness, modules: ModuleCache, tmp_path: Path
 ) -> None:
     """STREAM-001, STREAM-002, STREAM-008."""
     image = tmp_path / "echo.wasm"
@@ -76,19 +76,19 @@ def test_guest_reads_messages_from_stdin_and_stdout_is_published_live(
 
 
 def test_program_reads_messages_from_stdin_and_stdout_is_published_live(
-    site: Site, tmp_path: Path
+    site: StreamHarness, tmp_path: Path
 ) -> None:
     """STREAM-001."""
     script = 'while read -r t; do [ "$t" -gt 30 ] && echo "hot: $t"; done'
-    program = programs.find(tmp_path, ["/bin/sh", "-c", script], stay=True)
+    program = programs.allowed_program(tmp_path, ["/bin/sh", "-c", script], stay=True)
 
     def run(piped: StdioPipes, stopper: Stopper) -> GuestOutcome:
-        return program.run(programs.order(tmp_path, piped=piped), stopper, None)
+        return program.run(programs.run_request(tmp_path, piped=piped), stopper, None)
 
     _check(site, run, b"12", b"hot: 31", more=b"31")
 
 
-def _check(site: Site, run: Any, payload: bytes, heard: bytes, more: bytes = b"") -> None:
+def _check(site: StreamHarness, run: Any, payload: bytes, heard: bytes, more: bytes = b"") -> None:
     told: list[dict[str, Any]] = []
     stopper, ended = Stopper(), queue.Queue[GuestOutcome]()
     with site.streams.open("t", stream("sensors/+/t"), told.append) as piped:
@@ -120,7 +120,7 @@ def test_progress_reports_throughput_and_response_latency() -> None:
 
 
 def test_messages_for_a_slow_reader_are_dropped_and_reported(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: StreamHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """STREAM-004."""
     monkeypatch.setattr(stdio_lines, "MAX_WAITING_BYTES", 1000)
@@ -132,7 +132,7 @@ def test_messages_for_a_slow_reader_are_dropped_and_reported(
     assert "slowly" in told[-1]["trouble"]
 
 
-def test_output_is_split_into_lines_of_limited_length(site: Site) -> None:
+def test_output_is_split_into_lines_of_limited_length(site: StreamHarness) -> None:
     """STREAM-002, for a task that only publishes."""
     reports = []
     with site.streams.open("t", stream(), reports.append) as pipes:
@@ -142,7 +142,7 @@ def test_output_is_split_into_lines_of_limited_length(site: Site) -> None:
     assert "longer than" in reports[-1]["trouble"]
 
 
-def test_binary_payloads_pass_through_as_base64(site: Site) -> None:
+def test_binary_payloads_pass_through_as_base64(site: StreamHarness) -> None:
     """STREAM-003."""
     payload, reports = bytes(range(256)), []
     with site.streams.open("t", stream("s", form=LineFormat.BASE64), reports.append) as pipes:
@@ -154,7 +154,7 @@ def test_binary_payloads_pass_through_as_base64(site: Site) -> None:
     assert json.loads(line) == {"topic": "s", "payload": "/wo="}
 
 
-def test_input_ends_after_the_queued_lines_and_output_continues(site: Site) -> None:
+def test_input_ends_after_the_queued_lines_and_output_continues(site: StreamHarness) -> None:
     reports = []
     with site.streams.open("t", stream("s"), reports.append) as pipes:
         site.send("s", b"1")
@@ -166,7 +166,7 @@ def test_input_ends_after_the_queued_lines_and_output_continues(site: Site) -> N
     assert (reports[-1]["read"], reports[-1]["dropped"]) == (1, 1)
 
 
-def test_messages_sent_while_disconnected_are_not_delivered(site: Site) -> None:
+def test_messages_sent_while_disconnected_are_not_delivered(site: StreamHarness) -> None:
     """Regression: hours of stale readings arrived ahead of a stop request."""
     told: list[dict[str, Any]] = []
     with site.streams.open("t", stream("s"), told.append) as piped:
@@ -178,7 +178,7 @@ def test_messages_sent_while_disconnected_are_not_delivered(site: Site) -> None:
     assert told[-1]["gaps"] == 1
 
 
-def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: Site) -> None:
+def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: StreamHarness) -> None:
     """STREAM-003."""
     message = ReceivedMessage("a/b", b"one\ntwo\n")
     with pytest.raises(ValueError, match=r'several lines: .*"lines": "json"'):
@@ -193,7 +193,7 @@ def test_multiline_message_is_rejected_as_text_but_accepted_as_json(site: Site) 
     assert told == [{"read": 0, "printed": 0, "dropped": 1, "trouble": told[0]["trouble"]}]
 
 
-def test_overlapping_filters_deliver_each_message_once(site: Site) -> None:
+def test_overlapping_filters_deliver_each_message_once(site: StreamHarness) -> None:
     """STREAM-006."""
     with (
         site.streams.open("a", stream("s/+/temp", "s/b1/#"), None) as first,
@@ -281,7 +281,9 @@ def test_removed_device_is_not_assigned_messages(tmp_path: Path) -> None:
         fleet.broker.route(Publish("proplets/b/presence", b"", retain=True))
 
 
-def test_sweep_removes_subscriptions_left_by_a_killed_proplet(site: Site, tmp_path: Path) -> None:
+def test_sweep_removes_subscriptions_left_by_a_killed_proplet(
+    site: StreamHarness, tmp_path: Path
+) -> None:
     """The broker keeps the session's subscriptions across restarts (STREAM-007)."""
     left = site.streams.open("t", stream("a", "b/+"), None)
     left.__enter__()
@@ -294,7 +296,7 @@ def test_sweep_removes_subscriptions_left_by_a_killed_proplet(site: Site, tmp_pa
     assert subscriptions.STATS_INTERVAL_S > 1
 
 
-def test_unacknowledged_subscription_delays_only_its_own_stream(site: Site) -> None:
+def test_unacknowledged_subscription_delays_only_its_own_stream(site: StreamHarness) -> None:
     """The stream takes no share of the messages until the wait ends (WIRE-029)."""
     shares: list[tuple[str, ...]] = []
     site.streams.sharing = StreamLoadBalancer("a", shares.append)

@@ -33,9 +33,9 @@ from roost.sums.plan import make_plan
 from roost.wire.blob import INLINE_LIMIT
 
 from tests.proplet import guests, programs
-from tests.proplet.sums import private_sums
+from tests.proplet.sums import make_masker
 
-from .test_executor import NOW, Bench
+from .test_executor import NOW, ExecutorHarness
 
 SECRET = "4711081"
 SHORT = SECRET[:4]
@@ -45,7 +45,7 @@ SUM = {"at_least": 3, "id": "s"}
 NUMBERS: dict[str, Any] = {"file": "numbers", "topic": "clinic/total", "sum": SUM}
 
 
-class Device(Bench):
+class Device(ExecutorHarness):
     """A device whose owner lets what ``program:x`` finds in the attic leave in sums of three."""
 
     def __init__(self, folder: Path, modules: ModuleCache) -> None:
@@ -54,7 +54,7 @@ class Device(Bench):
         (self.data / "attic/x").write_text(SECRET)
         self.rule("sum_of = 3")
         names = ("p1", "p2", "p3")
-        self.sums = {name: private_sums(folder, self.transport, name) for name in names}
+        self.sums = {name: make_masker(folder, self.transport, name) for name in names}
         self.plan()
         mounts: Mounts = self.executor.mounts
         offers = FilePublisher(self.transport, self.folders.blob_lists)
@@ -88,7 +88,7 @@ class Device(Bench):
     def launch(self, image: str, **spec: Any) -> AttemptOutcome:
         """Run a task, with one sum as its output unless more is said, and send what it made."""
         wanted = {"mounts": ["attic"], "outputs": [NUMBERS], **spec}
-        effect = self.order(b"", **wanted)
+        effect = self.run_effect(b"", **wanted)
         effect = type(effect)(
             "t:1", 2, effect.spec.model_copy(update={"image": image}), effect.until
         )
@@ -129,8 +129,10 @@ WAYS = {
 """What a program does with the secret that it has found."""
 
 
-def told(device: Device, script: str, **spec: Any) -> tuple[AttemptOutcome, dict[str, str]]:
-    """Run a program that somebody follows; all that others get to see of it, by its way."""
+def observable_output(
+    device: Device, script: str, **spec: Any
+) -> tuple[AttemptOutcome, dict[str, str]]:
+    """Run a program with log streaming, and return all that others can see, by channel."""
     session = device.broker.session()
     session.start()
     device.executor.followers.start()
@@ -155,7 +157,7 @@ def told(device: Device, script: str, **spec: Any) -> tuple[AttemptOutcome, dict
 @pytest.mark.parametrize("way", WAYS)
 def test_only_the_masked_input_leaves_the_device(device: Device, way: str) -> None:
     """SUM-031."""
-    outcome, seen = told(device, WAYS[way])
+    outcome, seen = observable_output(device, WAYS[way])
     assert not [place for place, text in seen.items() if SECRET in text]
     seen.pop("outputs")  # by chance four digits are among random ones
     assert not [place for place, text in seen.items() if SHORT in text]
@@ -179,15 +181,15 @@ def test_secret_is_detected_in_every_channel_without_the_rule(device: Device) ->
     """This is the control for the leak tests."""
     (device.data / RULES_FILE_NAME).unlink()
     device.executor.mounts.rules.__init__(device.data / RULES_FILE_NAME)  # type: ignore[misc]
-    _, seen = told(device, "print('{\"step\": ' + found + '}')", outputs=[])
+    _, seen = observable_output(device, "print('{\"step\": ' + found + '}')", outputs=[])
     assert {place for place, text in seen.items() if SECRET in text} == {
         "events", "its report", "the kept log", "followers",
     }  # fmt: skip
     plain = {"file": "numbers", "topic": "out"}
-    _, seen = told(device, "print(found)", outputs=[plain])
+    _, seen = observable_output(device, "print(found)", outputs=[plain])
     assert SECRET in seen["outputs"]
     device.transport.problem = PacketTooLargeError(f"{SECRET} bytes")
-    _, seen = told(device, "print(found)", outputs=[plain])
+    _, seen = observable_output(device, "print(found)", outputs=[plain])
     assert SECRET in seen["the proplet's log, of which a failed update reports the end"]
 
 
@@ -324,7 +326,7 @@ def test_health_check_cannot_read_sum_only_data(device: Device) -> None:
     device.run("print(1)", allowed={"mounts": ["attic"]})
     check = HealthCheck(interval_s=5, program="program:x")
     error = device.executor._run_health_check(
-        check, Mock(), programs.order(device.folder), Stopper()
+        check, Mock(), programs.run_request(device.folder), Stopper()
     )
     assert error is not None
     assert "only in a secure sum" in error
@@ -341,7 +343,7 @@ def test_plaintext_is_deleted_after_masking_and_resend_is_identical(device: Devi
         if SECRET.encode() in path.read_bytes()
     ]
     assert left == []
-    task = device.order(b"", mounts=["attic"], outputs=[NUMBERS]).spec
+    task = device.run_effect(b"", mounts=["attic"], outputs=[NUMBERS]).spec
     wish = SendOutputs("t:1", 2, task, NOW + 60, DataAccess(("attic",), "program:x"))
     [again] = device.outputs.send(wish)
     assert again.refused is None

@@ -10,8 +10,8 @@ from roost.proplet.adapters.secure_sum.committee import CommitteeMember
 from roost.protocol.task.sums import OpenSum, SumOpened
 from roost.sums import keys
 
-from tests.proplet.sums import private_sums
-from tests.sums.devices import known, name
+from tests.proplet.sums import make_masker
+from tests.sums.devices import cached_keys, device_name
 from tests.sums.graph_vectors import FILE, PRESENT, expand_plan
 from tests.sums.shared_vectors import SECOND
 from tests.support.memory_broker import MemoryTransport
@@ -24,8 +24,8 @@ def test_proplet_with_keys_from_a_release_announces_version_2_and_reveals_pages(
     case = json.loads(FILE.read_text(encoding="utf-8"))["opening"]
     plan, transport = expand_plan(case), MemoryTransport()
     transport.topics["tasks/sums/sum-1/plan"] = plan.text
-    device = name(plan.content.members[0])
-    sums, own = private_sums(tmp_path, transport, device), known(SECOND)[0]
+    device = device_name(plan.content.members[0])
+    sums, own = make_masker(tmp_path, transport, device), cached_keys(SECOND)[0]
     (sums.keys.folder / "public.json").write_text(json.dumps(case["keys"]), encoding="utf-8")
     (sums.keys.folder / "sign.pem").write_bytes(keys.dump(own.sign))
     (sums.keys.folder / "agree.pem").write_bytes(keys.dump(own.agree))

@@ -59,7 +59,7 @@ class World(TaskWorld):
 
 
 def world(slots: int = 1, *, connected: bool = True) -> World:
-    """Return a proplet that has just begun."""
+    """Return a newly started proplet."""
     made = World(PropletCore(CARD, slots))
     made.do(Started(0.0))
     made.do(DataMountsReported(0.0, ("attic",)))
@@ -71,7 +71,7 @@ def world(slots: int = 1, *, connected: bool = True) -> World:
 def start(
     task_id: str, attempt: int = 1, at: float = 1.0, spec: TaskSpec = PLAIN
 ) -> StartRequested:
-    """Return a start order."""
+    """Return a start request."""
     return StartRequested(at, task_id, attempt, 60.0, spec)
 
 

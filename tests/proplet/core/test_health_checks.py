@@ -17,9 +17,9 @@ from roost.protocol.task.health import Health, HealthCheck
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests, programs
-from tests.proplet.adapters.test_executor import Bench
+from tests.proplet.adapters.test_executor import ExecutorHarness
 
-from .test_services import CRASH, SERVICE, Board
+from .test_services import CRASH, SERVICE, ServiceHarness
 
 LINES = HealthCheck(interval_s=60.0, retries=2, start_period_s=90.0)
 CHECKED = SERVICE.model_copy(update={"health": LINES})
@@ -69,7 +69,7 @@ def test_complete_output_line_immediately_marks_the_service_healthy() -> None:
 
 def test_health_changes_are_reported_live_and_after_reconnect() -> None:
     """TASK-191."""
-    board = Board()
+    board = ServiceHarness()
     board.handle(Connected(board.at, 1))
     board.start("s", CHECKED)
     board.handle(GuestStarted(board.at, "s", 1))
@@ -89,11 +89,11 @@ def test_health_changes_are_reported_live_and_after_reconnect() -> None:
 
 
 @pytest.fixture
-def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
+def bench(tmp_path: Path, modules: ModuleCache) -> ExecutorHarness:
     """Return an executor over fakes, on a device with a program that complains."""
     complains = "import sys; sys.exit('the door is shut')"
     programs.allow(tmp_path, check=programs.entry(tmp_path, [*programs.PYTHON, complains]))
-    return Bench(tmp_path, modules)
+    return ExecutorHarness(tmp_path, modules)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def bench(tmp_path: Path, modules: ModuleCache) -> Bench:
     [("program:check", "exit code 1: the door is shut"), ("program:none", "'none' is not allowed")],
 )
 def test_failing_check_program_stops_the_service_as_unhealthy(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch, program: str, why: str
+    bench: ExecutorHarness, monkeypatch: pytest.MonkeyPatch, program: str, why: str
 ) -> None:
     """TASK-190."""
     interval_s, enter = (
@@ -115,7 +115,7 @@ def test_failing_check_program_stops_the_service_as_unhealthy(
 
     monkeypatch.setattr(ServiceHealthMonitor, "__enter__", enter_late)
     health = {"interval_s": interval_s, "program": program, "retries": 1}
-    order = bench.order(guests.SLEEPS, restart="always", health=health)
+    order = bench.run_effect(guests.SLEEPS, restart="always", health=health)
     outcome = bench.outcome(order)
     assert outcome.reason is FailureReason.UNHEALTHY
     assert why in outcome.message

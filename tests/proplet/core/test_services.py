@@ -27,7 +27,7 @@ CRASH = AttemptOutcome(
 YEAR_S = 365 * 86_400.0
 
 
-class Board:
+class ServiceHarness:
     """A proplet's core with one slot, its states, timers and runs."""
 
     def __init__(self) -> None:
@@ -75,15 +75,17 @@ class Board:
 
 
 @pytest.fixture
-def board() -> Board:
+def board() -> ServiceHarness:
     """Return a board that runs one service, and has never met a broker."""
-    made = Board()
+    made = ServiceHarness()
     made.handle(Started(made.at))
     made.start("s", SERVICE)
     return made
 
 
-def test_service_restarts_with_exponential_backoff_reset_by_a_long_run(board: Board) -> None:
+def test_service_restarts_with_exponential_backoff_reset_by_a_long_run(
+    board: ServiceHarness,
+) -> None:
     """TASK-170."""
     pauses = [board.end("s") for _ in range(11)]
     assert pauses[:4] == [1.0, 2.0, 4.0, 8.0]
@@ -93,7 +95,7 @@ def test_service_restarts_with_exponential_backoff_reset_by_a_long_run(board: Bo
     assert board.end("s", AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "away")) == 2.0
 
 
-def test_restarted_service_reports_running_with_its_last_exit_reason(board: Board) -> None:
+def test_restarted_service_reports_running_with_its_last_exit_reason(board: ServiceHarness) -> None:
     """TASK-170."""
     board.handle(Connected(board.at, 1))
     board.end("s")
@@ -105,12 +107,12 @@ def test_restarted_service_reports_running_with_its_last_exit_reason(board: Boar
     assert second.endswith("2 s after its last exit: it ended with exit code 0")
 
 
-def test_service_has_no_deadline(board: Board) -> None:
+def test_service_has_no_deadline(board: ServiceHarness) -> None:
     """TASK-171."""
     assert board.timers["deadline/s"] > board.at + 50 * YEAR_S
 
 
-def test_a_service_takes_no_slot(board: Board) -> None:
+def test_a_service_takes_no_slot(board: ServiceHarness) -> None:
     """TASK-172."""
     for name in ("job-1", "job-2"):
         board.start(name, JOB)
@@ -119,7 +121,9 @@ def test_a_service_takes_no_slot(board: Board) -> None:
 
 
 @pytest.mark.parametrize("resting", [False, True])
-def test_cancel_stops_a_service_while_running_or_in_backoff(board: Board, *, resting: bool) -> None:
+def test_cancel_stops_a_service_while_running_or_in_backoff(
+    board: ServiceHarness, *, resting: bool
+) -> None:
     """TASK-170."""
     if resting:
         board.handle(GuestEnded(board.at, "s", 1, CRASH))
@@ -133,7 +137,9 @@ def test_cancel_stops_a_service_while_running_or_in_backoff(board: Board, *, res
     assert board.timers["deadline/s"] == board.at + TOMBSTONE_S, "it is not remembered for ever"
 
 
-def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(board: Board) -> None:
+def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(
+    board: ServiceHarness,
+) -> None:
     """Regression: about 40 services took all threads, blocking runs and cancellations.
 
     TASK-172.
@@ -149,12 +155,14 @@ def test_service_limit_rejects_new_services_but_not_new_attempts_or_tasks(board:
     assert board.runs[-2:] == ["s1", "job"]
 
 
-def test_a_refusal_names_its_code_once(board: Board) -> None:
+def test_a_refusal_names_its_code_once(board: ServiceHarness) -> None:
     board.end("s", AttemptOutcome(FailureReason.DATA_REFUSED, "data_refused (209): no broker"))
     assert board.get("task", "s").said.endswith("last exit: data_refused: no broker")
 
 
-def test_replaced_version_is_stopped_only_after_the_next_inputs_arrive(board: Board) -> None:
+def test_replaced_version_is_stopped_only_after_the_next_inputs_arrive(
+    board: ServiceHarness,
+) -> None:
     """TASK-313."""
 
     def awaited(event):

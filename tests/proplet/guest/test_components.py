@@ -151,7 +151,7 @@ def test_a_python_exception_replaces_the_trap_in_the_message(run: RunGuest) -> N
         "thread '<unnamed>' (1) panicked at runtime/src/lib.rs:1293:29:\n"
         "Python function threw an unexpected exception"
     )
-    outcome = run(guests.say(stderr, fd=2, then="unreachable"))
+    outcome = run(guests.prints(stderr, fd=2, then="unreachable"))
     assert (outcome.reason, outcome.message) == (FailureReason.TRAP, "it raised KeyError: 1")
     assert outcome.stderr_tail == stderr
 
@@ -170,7 +170,7 @@ def test_a_module_missing_from_a_python_build_names_the_import(
 ) -> None:
     """The standard library imports these modules lazily, after the build (GUEST-008)."""
     stderr = f'Traceback (most recent call last):\n  File "/0/app.py", line 5, in run\n{exception}'
-    outcome = run(guests.say(stderr, fd=2, then="unreachable"))
+    outcome = run(guests.prints(stderr, fd=2, then="unreachable"))
     assert outcome.message == (
         f"it raised {exception}; a component contains only the modules imported at build time, "
         f"so add `import {module}` at the top of your file and rebuild it"

@@ -30,7 +30,7 @@ class Guests:
     def begin(self, name: str) -> tuple[Stopper, Future[GuestOutcome]]:
         """Return the stopper and the outcome of a guest that has begun to sleep."""
         image, begun, stopper = self._folder / "sleeper", threading.Event(), Stopper()
-        image.write_bytes(guests.say("x", then=guests.SLEEP))
+        image.write_bytes(guests.prints("x", then=guests.SLEEP))
         run = GuestRun(image, self._folder / name, self._folder / f"{name}.txt", wall_s=60)
         ended = self._pool.submit(
             run_guest, run, self._modules, stopper=stopper, on_output=lambda *_: begun.set()

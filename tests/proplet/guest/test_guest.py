@@ -22,7 +22,7 @@ from tests.support.child_processes import children, workers
 
 def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path: Path) -> None:
     """GUEST-020."""
-    outcome = run(guests.say("hello\n"))
+    outcome = run(guests.prints("hello\n"))
     assert outcome.reason is None
     assert outcome.exit_code == 0
     assert (tmp_path / "stdout").read_text() == "hello\n"
@@ -35,12 +35,12 @@ def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path:
 
 def test_exit_zero_is_success(run: RunGuest) -> None:
     """The engine reports an explicit exit(0) as an error."""
-    assert run(guests.build(guests.leave(0))).reason is None
+    assert run(guests.build(guests.exits(0))).reason is None
 
 
 def test_nonzero_exit_is_reported_with_code_and_stderr(run: RunGuest) -> None:
     """TASK-040, GUEST-020."""
-    outcome = run(guests.say("no such file\n", fd=2, then=guests.leave(3)))
+    outcome = run(guests.prints("no such file\n", fd=2, then=guests.exits(3)))
     assert outcome.reason is FailureReason.EXIT_CODE
     assert outcome.exit_code == 3
     assert outcome.stderr_tail == "no such file"
@@ -50,7 +50,7 @@ def test_nonzero_exit_is_reported_with_code_and_stderr(run: RunGuest) -> None:
 @pytest.mark.parametrize("code", [125, 126, 255, -1])
 def test_out_of_range_exit_code_is_not_reported_as_a_trap(run: RunGuest, code: int) -> None:
     """The engine does not expose exit codes above 125 (GUEST-020)."""
-    outcome = run(guests.say("gave up", fd=2, then=guests.leave(code)))
+    outcome = run(guests.prints("gave up", fd=2, then=guests.exits(code)))
     assert outcome.reason is FailureReason.EXIT_CODE
     assert outcome.exit_code == (code if code == 125 else None)
     assert outcome.stderr_tail == "gave up"
@@ -61,7 +61,7 @@ def test_out_of_range_exit_code_is_not_reported_as_a_trap(run: RunGuest, code: i
 def test_only_the_tail_of_stderr_is_kept(run: RunGuest) -> None:
     """GUEST-024."""
     text = "x" * 5000 + "the cause"
-    outcome = run(guests.say(text, fd=2, then=guests.leave(1)))
+    outcome = run(guests.prints(text, fd=2, then=guests.exits(1)))
     assert len(outcome.stderr_tail) == 4000
     assert outcome.stderr_tail.endswith("the cause")
 
@@ -136,7 +136,7 @@ def test_inputs_and_mounts_are_read_only(run: RunGuest, tmp_path: Path, fd: int)
     (tmp_path / "in").mkdir()
     (tmp_path / "attic").mkdir()
     where = {"inputs": tmp_path / "in", "mounts": {"attic": tmp_path / "attic"}}
-    assert run(guests.intrudes(fd), **where).reason is None
+    assert run(guests.tries_to_create(fd), **where).reason is None
     assert list((tmp_path / "in").iterdir()) == list((tmp_path / "attic").iterdir()) == []
 
 
@@ -193,7 +193,7 @@ def test_progress_arrives_while_the_guest_runs(run: RunGuest) -> None:
         stopper.stop()
 
     outcome = run(
-        guests.say('plain\n{"done": 0.5}\n', then=guests.SLEEP),
+        guests.prints('plain\n{"done": 0.5}\n', then=guests.SLEEP),
         stopper=stopper,
         on_progress=on_progress,
         wall_s=60,
@@ -209,13 +209,13 @@ def test_progress_arrives_while_the_guest_runs(run: RunGuest) -> None:
 def test_lines_that_are_not_valid_json_objects_are_not_progress(run: RunGuest, line: str) -> None:
     """GUEST-023."""
     heard: list[dict[str, Any]] = []
-    assert run(guests.say(line + "\n"), on_progress=heard.append).reason is None
+    assert run(guests.prints(line + "\n"), on_progress=heard.append).reason is None
     assert heard == []
 
 
 def test_output_chunks_are_passed_to_the_callback(run: RunGuest) -> None:
     chunks: list[tuple[str, bytes]] = []
-    run(guests.say("seen", fd=2), on_output=lambda stream, chunk: chunks.append((stream, chunk)))
+    run(guests.prints("seen", fd=2), on_output=lambda stream, chunk: chunks.append((stream, chunk)))
     assert chunks == [("stderr", b"seen")]
 
 
@@ -245,7 +245,7 @@ run_guest(run, ModuleCache(folder), on_output=lambda *_: print("begun", flush=Tr
 
 def test_the_guest_dies_with_its_parent(tmp_path: Path) -> None:
     """Killing the proplet with ``kill -9`` leaves no guest behind (GUEST-030)."""
-    (tmp_path / "guest.wasm").write_bytes(guests.say("x", then="(loop (br 0))"))
+    (tmp_path / "guest.wasm").write_bytes(guests.prints("x", then="(loop (br 0))"))
     parent = subprocess.Popen(
         [sys.executable, "-c", _PARENT, tmp_path], stdout=subprocess.PIPE, text=True
     )
@@ -275,7 +275,7 @@ def test_externally_killed_worker_is_reported_as_an_internal_error(run: RunGuest
         (worker,) = workers(os.getpid()) - others
         os.kill(worker, signal.SIGKILL)
 
-    outcome = run(guests.say("x", then=guests.SLEEP), on_output=kill, wall_s=60)
+    outcome = run(guests.prints("x", then=guests.SLEEP), on_output=kill, wall_s=60)
     assert outcome.reason is FailureReason.INTERNAL
     assert "-9" in outcome.message
 
@@ -289,7 +289,7 @@ def test_worker_has_the_maximum_oom_score(run: RunGuest) -> None:
         scores.append(Path(f"/proc/{worker}/oom_score_adj").read_text().strip())
         stopper.stop()
 
-    assert run(guests.say("x", then=guests.SLEEP), on_output=look, stopper=stopper).stopped
+    assert run(guests.prints("x", then=guests.SLEEP), on_output=look, stopper=stopper).stopped
     assert scores == ["1000"]
 
 
@@ -311,7 +311,7 @@ def test_worker_has_the_maximum_oom_score(run: RunGuest) -> None:
         ),
         (
             "panic: no time\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:9 +0x3\n",
-            guests.leave(2),
+            guests.exits(2),
             "panic: no time",
         ),
         ("Assertion failed: n > 0 (a.c: main: 3)\n", "unreachable", "n > 0 (a.c: main: 3)"),
@@ -320,5 +320,5 @@ def test_worker_has_the_maximum_oom_score(run: RunGuest) -> None:
 )
 def test_a_panic_is_in_the_message(run: RunGuest, stderr: str, then: str, cause: str) -> None:
     """The hint and stack trace after the panic are omitted (GUEST-037)."""
-    assert cause in run(guests.say(stderr, fd=2, then=then)).message.splitlines()[0]
+    assert cause in run(guests.prints(stderr, fd=2, then=then)).message.splitlines()[0]
     assert find_error_line(stderr).endswith(cause)

@@ -57,8 +57,8 @@ def test_stdout_or_stderr_flood_fails_with_stdout_limit(
     "guest",
     [
         guests.fills_out(),
-        guests.fills_out(then=guests.leave(9)),
-        guests.fills_out(then=guests.leave(0)),
+        guests.fills_out(then=guests.exits(9)),
+        guests.fills_out(then=guests.exits(0)),
         guests.fills_out(then="unreachable"),
         guests.fills_out(then=guests.SLEEP),
     ],
@@ -77,21 +77,21 @@ def test_full_output_folder_fails_with_output_limit_however_the_guest_exits(
 @pytest.mark.parametrize("more", [0, 1])
 def test_output_limits_are_exact_to_the_byte(run: RunGuest, where: str, more: int) -> None:
     """TASK-040."""
-    printed = run(guests.amounts(where, 16, more), out_mb=1, stdout_mb=1, wall_s=30)
+    printed = run(guests.writes_blocks(where, 16, more), out_mb=1, stdout_mb=1, wall_s=30)
     over = FailureReason.STDOUT_LIMIT if where == "stdout" else FailureReason.OUTPUT_LIMIT
     assert printed.reason is (over if more else None)
 
 
 def test_deleted_open_files_count_toward_the_output_limit(run: RunGuest) -> None:
     """GUEST-031."""
-    outcome = run(guests.hoards(40, then=guests.SLEEP), out_mb=1, wall_s=30)
+    outcome = run(guests.holds_deleted_files(40, then=guests.SLEEP), out_mb=1, wall_s=30)
     assert outcome.reason is FailureReason.OUTPUT_LIMIT
     assert "more than 1 MiB" in outcome.message
 
 
 def test_open_files_are_limited(run: RunGuest) -> None:
     """A guest can have at most 1,000 open files (GUEST-032)."""
-    assert run(guests.hoards(1100, then=""), out_mb=1024, wall_s=60).exit_code == 43
+    assert run(guests.holds_deleted_files(1100, then=""), out_mb=1024, wall_s=60).exit_code == 43
 
 
 def test_deeply_nested_output_fails_the_guest_and_is_cleaned_up(

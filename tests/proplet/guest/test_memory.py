@@ -21,7 +21,7 @@ def room(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> boo
     return roomy
 
 
-@pytest.mark.parametrize("then", ["unreachable", guests.leave(1)], ids=["traps", "exits"])
+@pytest.mark.parametrize("then", ["unreachable", guests.exits(1)], ids=["traps", "exits"])
 def test_failure_after_denied_growth_is_reported_as_memory_limit(run: RunGuest, then: str) -> None:
     """TASK-040."""
     outcome = run(guests.grows(1000, then), memory_mb=4)
@@ -43,7 +43,7 @@ def test_growth_within_the_limit_gives_zeroed_writable_pages(run: RunGuest) -> N
 
 
 def test_denied_growth_alone_does_not_fail_the_guest(run: RunGuest) -> None:
-    assert run(guests.grows(1000, guests.leave(0)), memory_mb=4).reason is None
+    assert run(guests.grows(1000, guests.exits(0)), memory_mb=4).reason is None
 
 
 def test_trap_after_granted_growth_is_not_reported_as_memory_limit(run: RunGuest) -> None:

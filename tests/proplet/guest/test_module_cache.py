@@ -223,15 +223,15 @@ def test_least_recently_used_modules_are_evicted_but_never_the_newest(
     places = []
     for number in range(3):
         path = tmp_path / f"{number}.wasm"
-        path.write_bytes(guests.build(guests.leave(number)))
+        path.write_bytes(guests.build(guests.exits(number)))
         places.append(own.get_or_compile(path))
         os.utime(places[-1], (number, number))
     os.utime(places[0])
-    path.write_bytes(guests.build(guests.leave(7)))
+    path.write_bytes(guests.build(guests.exits(7)))
     size = places[0].stat().st_size
     ModuleCache(own.folder, max_bytes=size * 2 + 100).get_or_compile(path)
     assert [place.exists() for place in places] == [True, False, False]
-    path.write_bytes(guests.build(guests.leave(8)))
+    path.write_bytes(guests.build(guests.exits(8)))
     last = small.get_or_compile(path)
     assert list(small.modules.iterdir()) == [last]
 

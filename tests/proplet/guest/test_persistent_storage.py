@@ -8,7 +8,7 @@ from roost.proplet.guest.persistent_storage import MAX_UNUSED_S, PersistentStora
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests
-from tests.proplet.adapters.test_executor import Bench, bench  # noqa: F401 - a fixture
+from tests.proplet.adapters.test_executor import ExecutorHarness, executor_harness  # noqa: F401 - a fixture
 from tests.proplet.conftest import RunGuest
 
 DAY_S = 86400.0
@@ -133,11 +133,15 @@ def test_checkout_does_not_follow_symlinks(device: Device, tmp_path: Path) -> No
         assert (lent.folder / "link").is_symlink()
 
 
-def test_guest_files_in_keep_folder_persist_between_tasks(bench: Bench) -> None:  # noqa: F811
+def test_guest_files_in_keep_folder_persist_between_tasks(
+    executor_harness: ExecutorHarness,  # noqa: F811
+) -> None:
     """GUEST-060."""
     guest = guests.counts_in_keep(5)
-    assert [bench.outcome(bench.order(guest)).exit_code for _ in range(3)] == [0, 0, 0]
-    assert bench.stdout == "xx"
+    assert [
+        executor_harness.outcome(executor_harness.run_effect(guest)).exit_code for _ in range(3)
+    ] == [0, 0, 0]
+    assert executor_harness.stdout == "xx"
 
 
 def test_full_keep_folder_fails_with_output_limit(run: RunGuest, tmp_path: Path) -> None:

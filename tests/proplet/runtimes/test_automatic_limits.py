@@ -41,8 +41,8 @@ def test_automatic_output_limit_is_the_free_disk_space(
 ) -> None:
     """The error names the fix for the limit that applied (PROG-025)."""
     monkeypatch.setattr(runtime, "disk_available_mb", lambda _folder: disk_mb)
-    run = programs.order(tmp_path, limits={"out_mb": 1, "auto": auto})
-    outcome = programs.find(tmp_path, WRITE_3_MB).run(run, Stopper(), None)
+    run = programs.run_request(tmp_path, limits={"out_mb": 1, "auto": auto})
+    outcome = programs.allowed_program(tmp_path, WRITE_3_MB).run(run, Stopper(), None)
     assert outcome.reason is (None if fix is None else FailureReason.OUTPUT_LIMIT)
     assert (fix or "") in outcome.message
 
@@ -60,7 +60,7 @@ def test_memory_limit_is_the_owner_setting_or_derived_from_device_memory(
 ) -> None:
     """A stored 4096 is the owner's, since no release wrote its default to the file (PROG-024)."""
     monkeypatch.setattr(limits, "total_memory_mb", lambda: device_mb)
-    program = programs.find(tmp_path, WRITE_3_MB, memory_mb=owner_mb)
+    program = programs.allowed_program(tmp_path, WRITE_3_MB, memory_mb=owner_mb)
     assert limits.memory_limit_mb(program.entry) == expected
     assert program.programs.memory_limits() == ((("x", owner_mb),) if owner_mb else ())
 
@@ -69,11 +69,11 @@ def test_memory_limit_is_the_owner_setting_or_derived_from_device_memory(
 def test_a_cached_input_is_shared_but_cannot_be_changed(tmp_path: Path) -> None:
     """The program reads the cache's own file, which keeps its owner and content (PROG-026)."""
     script = 'cd "$ROOST_IN"; chmod u+w x; echo changed > x; stat -c %i x; cat x'
-    run, cached = programs.order(tmp_path), tmp_path / "cached"
+    run, cached = programs.run_request(tmp_path), tmp_path / "cached"
     (run.inputs / "x").chmod(0o600)
     cached.hardlink_to(run.inputs / "x")
     before = cached.stat()
-    programs.find(tmp_path, ["/bin/sh", "-c", script]).run(run, Stopper(), None)
+    programs.allowed_program(tmp_path, ["/bin/sh", "-c", script]).run(run, Stopper(), None)
     assert run.stdout.read_text().split() == [str(before.st_ino), "content"]
     assert cached.stat().st_uid == before.st_uid
     assert not cached.stat().st_mode & stat.S_IWUSR

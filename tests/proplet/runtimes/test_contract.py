@@ -17,12 +17,12 @@ from roost.protocol.task.report import FailureReason
 from tests.proplet import guests, programs
 
 BEHAVIOURS = {
-    "prints": (guests.say('{"n": 1}\n'), """echo '{"n": 1}'"""),
-    "fails": (guests.say("oops", 2, guests.leave(3)), "printf oops >&2; exit 3"),
+    "prints": (guests.prints('{"n": 1}\n'), """echo '{"n": 1}'"""),
+    "fails": (guests.prints("oops", 2, guests.exits(3)), "printf oops >&2; exit 3"),
     "writes": (guests.writes("made", "it"), 'printf it > "$ROOST_OUT/made"'),
     "reads its input": (guests.copies(4, "x"), 'cat "$ROOST_IN/x"'),
     "reads its mount": (guests.copies(5, "y"), 'cat "$ROOST_DATA/attic/y"'),
-    "sleeps": (guests.say("{}\n", then=guests.SLEEP), "echo {}; sleep 3600"),
+    "sleeps": (guests.prints("{}\n", then=guests.SLEEP), "echo {}; sleep 3600"),
     "floods": (guests.floods(1), "yes"),
     "fills its outputs": (guests.fills_out(), 'yes > "$ROOST_OUT/big"'),
     "hoards": (
@@ -51,7 +51,7 @@ class Runtime:
         self, behaviour: str, stopper: Stopper | None = None, on_progress: Any = None, **order: Any
     ) -> GuestOutcome:
         """Run it."""
-        wanted = programs.order(self.folder, **order)
+        wanted = programs.run_request(self.folder, **order)
         return self.make(behaviour).run(wanted, stopper or Stopper(), on_progress)
 
     @property
@@ -73,7 +73,7 @@ def runtime(request: pytest.FixtureRequest, tmp_path: Path, modules: ModuleCache
 
     def program(behaviour: str) -> RunnableImage:
         command = ["/bin/sh", "-c", BEHAVIOURS[behaviour][1]]
-        return programs.find(tmp_path, command, memory_mb=20)
+        return programs.allowed_program(tmp_path, command, memory_mb=20)
 
     return Runtime(tmp_path, guest if request.param == "wasm" else program)
 

@@ -9,7 +9,7 @@ from roost.proplet.runtimes.program import gpu, runtime
 from roost.site.device.allowed_programs import read_programs
 from structlog.testing import CapturingLogger
 
-from tests.proplet.programs import PYTHON, find, order, sandboxed
+from tests.proplet.programs import PYTHON, allowed_program, run_request, sandboxed
 from tests.support.cli import roost
 
 __all__ = ["roost"]
@@ -28,8 +28,10 @@ def test_a_gpu_program_inherits_the_owners_selection(
     tmp_path, monkeypatch, name, value, fields, expected
 ):
     monkeypatch.setenv(name, value)
-    program = find(tmp_path, [*PYTHON, f"import os; print(os.getenv({name!r}))"], **fields)
-    program.run(order(tmp_path), Stopper(), None)
+    program = allowed_program(
+        tmp_path, [*PYTHON, f"import os; print(os.getenv({name!r}))"], **fields
+    )
+    program.run(run_request(tmp_path), Stopper(), None)
     assert (tmp_path / "stdout").read_text() == f"{expected}\n"
 
 
@@ -43,7 +45,9 @@ def test_a_missing_cuda_module_is_logged_with_its_fix(tmp_path, monkeypatch, pre
         monkeypatch.setattr(gpu, name, tmp_path if name in present else tmp_path / "absent")
     logs = CapturingLogger()
     monkeypatch.setattr(runtime, "get_logger", lambda: logs)
-    find(tmp_path, [*PYTHON, "pass"], devices=["gpu"]).run(order(tmp_path), Stopper(), None)
+    allowed_program(tmp_path, [*PYTHON, "pass"], devices=["gpu"]).run(
+        run_request(tmp_path), Stopper(), None
+    )
     assert ("nvidia-modprobe -u -c=0" in str(logs.calls)) == is_reported
 
 

@@ -44,7 +44,7 @@ def train(tmp_path, modules, data, cache):
 
     def run(model, *, auto=True, on_progress=None, **changes):
         limits, mounts = {"memory_mb": 24, "auto": auto}, {"train": data}
-        request = programs.order(
+        request = programs.run_request(
             tmp_path, env=IDS, mounts=mounts, limits=limits, checkpoint=tmp_path / "checkpoint"
         )
         (request.inputs / "model").write_bytes(encode_model(model))

@@ -11,9 +11,9 @@ from roost.proplet.runtimes.program.runtime import Program
 
 from tests.proplet.programs import runtime
 
-from .test_programs import bare, either, python, run
+from .test_programs import no_sandbox, python, run, sandbox_mode
 
-__all__ = ["bare", "either"]  # fixtures
+__all__ = ["no_sandbox", "sandbox_mode"]  # fixtures
 
 _SAVES = """
 from pathlib import Path
@@ -49,7 +49,7 @@ def said(program: Program, folder: Path) -> list[str]:
     return (folder / "stdout").read_text().split()
 
 
-@pytest.mark.usefixtures("laid", "either")
+@pytest.mark.usefixtures("laid", "sandbox_mode")
 def test_each_device_writes_to_its_own_overlay(tmp_path: Path) -> None:
     """PROG-036."""
     tmp_path.chmod(0o755)

@@ -11,7 +11,7 @@ from roost.protocol.task.proplet_requests import StopReason
 from tests.proplet.programs import PYTHON, allow, entry
 from tests.proplet.test_system import WAIT_S, Operator, Process, operator, running
 
-from .test_programs import alive
+from .test_programs import find_processes
 
 __all__ = ["operator", "running"]  # fixtures
 pytestmark = pytest.mark.system
@@ -67,9 +67,9 @@ control.recv(1)
     operator.stop("t:1", StopReason.RECORDED)
     operator.start("t:2", image="program:runs")
     operator.report("t:2", "progress")
-    processes = [os.pidfd_open(int(pid)) for mark in marks for pid in alive(mark)]
+    processes = [os.pidfd_open(int(pid)) for mark in marks for pid in find_processes(mark)]
     assert len(processes) >= len(marks)
-    running.end(signal.SIGKILL)
+    running.stop(signal.SIGKILL)
     for process in processes:
         ended, _, _ = select.select([process], [], [], WAIT_S)
         assert ended == [process]

@@ -25,24 +25,32 @@ from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unav
 from roost.proplet.runtimes.program.workspace import Workspace
 from roost.protocol.task.report import FailureReason
 
-from tests.proplet.programs import PYTHON, allow, entry, find, order, runtime, sandboxed
+from tests.proplet.programs import (
+    PYTHON,
+    allow,
+    allowed_program,
+    entry,
+    run_request,
+    runtime,
+    sandboxed,
+)
 from tests.support.child_processes import children
 
 
 @pytest.fixture
-def bare(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let this device have no bubblewrap."""
     monkeypatch.setattr(runtime_module, "find_bubblewrap", lambda: None)
 
 
 def run(program: Program, folder: Path, heard: Any = None, **more: Any) -> GuestOutcome:
     """Run an attempt."""
-    return program.run(order(folder, **more), Stopper(), heard)
+    return program.run(run_request(folder, **more), Stopper(), heard)
 
 
 def python(folder: Path, code: str, **more: Any) -> Program:
     """Allow a piece of Python."""
-    return find(folder, [*PYTHON, code], **more)
+    return allowed_program(folder, [*PYTHON, code], **more)
 
 
 def test_nothing_is_allowed_by_default(tmp_path: Path) -> None:
@@ -60,7 +68,7 @@ import json, os, sys
 print(json.dumps([sys.argv[1:], os.getcwd(), sorted(os.environ), os.environ["KEPT"]]))
 print(open(os.environ["ROOST_TASK"]).read())
 """
-    program = find(tmp_path, [*PYTHON, code, "own"], env={"KEPT": "owner's"})
+    program = allowed_program(tmp_path, [*PYTHON, code, "own"], env={"KEPT": "owner's"})
     outcome = run(program, tmp_path, args=("--evil",), env={"KEPT": "theirs", "LD_PRELOAD": "x"})
     assert outcome.reason is None, outcome
     seen, told = map(json.loads, (tmp_path / "stdout").read_text().splitlines())
@@ -100,15 +108,15 @@ def test_fatal_signal_is_named_in_the_message(tmp_path: Path) -> None:
 
 
 @pytest.fixture(params=["bubblewrap", "bare"])
-def either(request: pytest.FixtureRequest) -> None:
+def sandbox_mode(request: pytest.FixtureRequest) -> None:
     """Run a test with a sandbox and without one."""
     if request.param == "bare":
-        request.getfixturevalue("bare")
+        request.getfixturevalue("no_sandbox")
     elif find_bubblewrap() is None:
         pytest.skip("bubblewrap does not work here")
 
 
-def alive(mark: str) -> list[str]:
+def find_processes(mark: str) -> list[str]:
     """Return the processes with a word among their arguments."""
     found = []
     for folder in Path("/proc").iterdir():
@@ -121,7 +129,7 @@ def alive(mark: str) -> list[str]:
     return found
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 @pytest.mark.parametrize(
     ("ends", "reason"),
     [("pass", None), ("print('x' * 2**21); time.sleep(3600)", FailureReason.STDOUT_LIMIT)],
@@ -142,11 +150,11 @@ print("{{}}", flush=True)
     program = python(tmp_path, code, user=_me())
     outcome = run(program, tmp_path, heard.append, limits={"stdout_mb": 1})
     assert (heard, outcome.reason) == ([{}], reason), outcome
-    assert alive(mark) == []
+    assert find_processes(mark) == []
     assert [path.name for path in (tmp_path / "state/programs").iterdir()] == ["homes"]
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_killed_supervisor_fails_the_task_and_terminates_the_program(tmp_path: Path) -> None:
     """PROG-021."""
     mark = f"keeper-{os.getpid()}-{tmp_path.name}"
@@ -166,7 +174,7 @@ time.sleep(3600)
     outcome = run(python(tmp_path, code, user=_me()), tmp_path, kill)
     assert outcome.reason is FailureReason.INTERNAL
     assert outcome.message == "its supervisor process was killed"
-    for process in alive(mark):  # it was killed, and may still be ending
+    for process in find_processes(mark):  # it was killed, and may still be ending
         with suppress(ProcessLookupError):
             handle = os.pidfd_open(int(process))
             assert select.select([handle], [], [], 60.0)[0], "it goes on"
@@ -178,7 +186,7 @@ def _me() -> str | None:
     return "root" if os.geteuid() == 0 else None
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_memory_limit_applies_to_the_sum_of_all_processes(tmp_path: Path) -> None:
     """PROG-022."""
     code = """
@@ -270,8 +278,8 @@ _DEVICES = [path for path in ("/dev/fuse", "/dev/kmsg", "/dev/loop-control") if 
 def test_device_files_are_visible_only_if_allowed(tmp_path: Path) -> None:
     """PROG-035."""
     command = ["/bin/sh", "-c", f"test -e {_DEVICES[0]}"]
-    assert run(find(tmp_path, command), tmp_path).exit_code == 1
-    assert run(find(tmp_path, command, devices=_DEVICES[:1]), tmp_path).exit_code == 0
+    assert run(allowed_program(tmp_path, command), tmp_path).exit_code == 1
+    assert run(allowed_program(tmp_path, command, devices=_DEVICES[:1]), tmp_path).exit_code == 0
 
 
 @sandboxed
@@ -282,14 +290,16 @@ test -d /var/lib || exit 4
 touch /new 2> /dev/null && exit 5
 ls /proc/1 /dev/null /bin/sh > /dev/null
 """
-    program = find(tmp_path, ["/bin/sh", "-c", script], read=["/", "/not/there"])
+    program = allowed_program(tmp_path, ["/bin/sh", "-c", script], read=["/", "/not/there"])
     outcome = run(program, tmp_path)
     assert outcome.reason is None, outcome
 
 
 def test_home_folder_is_separate_per_mount_set(tmp_path: Path) -> None:
     """PROG-034."""
-    program = find(tmp_path, ["/bin/sh", "-c", 'echo >> "$HOME/seen"; wc -l < "$HOME/seen"'])
+    program = allowed_program(
+        tmp_path, ["/bin/sh", "-c", 'echo >> "$HOME/seen"; wc -l < "$HOME/seen"']
+    )
     (tmp_path / "attic").mkdir()
     counts = []
     for mounts in ({}, {"attic": tmp_path / "attic"}, {}, {"attic": tmp_path / "attic"}):
@@ -327,7 +337,7 @@ echo 'No permissions' >&2; exit 1
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives programs users of their own")
-@pytest.mark.usefixtures("bare")
+@pytest.mark.usefixtures("no_sandbox")
 def test_inaccessible_parent_folder_is_reported_without_a_sandbox(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -470,7 +480,10 @@ def test_example_shell_script_from_the_guide_runs(tmp_path: Path) -> None:
     (tmp_path / "work").mkdir()
     (tmp_path / "work/count.sh").write_text(script.replace("/text", "/x"))
     heard: list[object] = []
-    assert run(find(tmp_path, ["/bin/sh", "count.sh"]), tmp_path, heard.append).reason is None
+    assert (
+        run(allowed_program(tmp_path, ["/bin/sh", "count.sh"]), tmp_path, heard.append).reason
+        is None
+    )
     assert heard == [{"step": 1}]
     assert (tmp_path / "out/lines").read_text().strip() == "0"
 
@@ -493,18 +506,20 @@ def test_allowlist_watcher_posts_each_change_once(tmp_path: Path) -> None:
 def shell(folder: Path, script: str) -> str:
     """Run a shell script as a program, and return what it printed."""
     user = "root" if os.geteuid() == 0 and runtime_module.find_bubblewrap() is None else None
-    outcome = run(find(folder, ["/bin/sh", "-c", script], user=user), folder, wall_s=20.0)
+    outcome = run(
+        allowed_program(folder, ["/bin/sh", "-c", script], user=user), folder, wall_s=20.0
+    )
     assert (outcome.reason, outcome.stderr_tail) == (None, "")
     return (folder / "stdout").read_text()
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_a_pipeline_ends_when_its_reader_does(tmp_path: Path) -> None:
     """SIGPIPE ends the writer silently (PROG-014)."""
     assert shell(tmp_path, "yes | head -1") == "y\n"
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_no_signal_is_ignored(tmp_path: Path) -> None:
     """This includes signals that the proplet itself ignores, as under nohup (PROG-014)."""
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -515,7 +530,7 @@ def test_no_signal_is_ignored(tmp_path: Path) -> None:
     assert int(ignored, 16) % 2**31 == 0
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_home_and_other_env_paths_contain_no_spaces(tmp_path: Path) -> None:
     paths = shell(tmp_path, "mkdir $HOME/cache && cd $HOME/cache && env")
     assert " " not in paths

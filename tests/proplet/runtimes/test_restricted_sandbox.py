@@ -9,7 +9,7 @@ import pytest
 from roost.proplet.runtimes.program.run_as_user import resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
 
-from tests.proplet.programs import PREFIXES, PYTHON, entry, find, sandboxed
+from tests.proplet.programs import PREFIXES, PYTHON, allowed_program, entry, sandboxed
 
 from .test_programs import run
 
@@ -78,7 +78,9 @@ def test_program_is_sandboxed_when_bubblewrap_cannot_switch_users(
     places["SECRET"] = tmp_path / "state/x"
     code = "".join(f"{name} = {str(path)!r}\n" for name, path in places.items()) + LOOKS
     read = {"read": ["/", *PREFIXES]} if whole else {}
-    program = find(tmp_path, [*PYTHON, code], user=user, write=[str(tmp_path / "open")], **read)
+    program = allowed_program(
+        tmp_path, [*PYTHON, code], user=user, write=[str(tmp_path / "open")], **read
+    )
     outcome = run(program, tmp_path, mounts={"attic": tmp_path / "attic"})
     assert outcome.reason is None, outcome
     seen = json.loads((tmp_path / "stdout").read_text())
@@ -99,7 +101,7 @@ def test_sandbox_works_with_bubblewrap_that_lacks_the_size_option(
     code = "if '--size' in words: sys.exit('bwrap: Unknown option --size')"
     stand_in(tmp_path, monkeypatch, code)
     assert find_bubblewrap() is not None, sandbox_unavailable_reason()
-    program = find(tmp_path, [*PYTHON, "import os; os.listdir('/dev/shm')"], user=None)
+    program = allowed_program(tmp_path, [*PYTHON, "import os; os.listdir('/dev/shm')"], user=None)
     assert run(program, tmp_path).reason is None
 
 
@@ -133,8 +135,8 @@ def test_resolv_conf_symlink_target_is_visible_with_network_access(
         "roost.proplet.runtimes.program.sandbox_mounts._RESOLVER", str(tmp_path / "resolv.conf")
     )
     command = ["/bin/cat", str(tmp_path / "mnt/servers")]
-    assert run(find(tmp_path, command), tmp_path).exit_code == 1
-    assert run(find(tmp_path, command, network=True), tmp_path).exit_code == 0
+    assert run(allowed_program(tmp_path, command), tmp_path).exit_code == 1
+    assert run(allowed_program(tmp_path, command, network=True), tmp_path).exit_code == 0
 
 
 @root

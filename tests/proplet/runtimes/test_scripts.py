@@ -14,7 +14,7 @@ from roost.proplet.runtimes.program.config import InvalidProgramsFileError, pars
 from roost.proplet.settings import PropletSettings
 from roost.site.signing.site_signatures import sign_content
 
-from tests.proplet.programs import allow, entry, order, runtime
+from tests.proplet.programs import allow, entry, run_request, runtime
 
 SITE = ec.generate_private_key(ec.SECP256R1())
 TRUSTED = TrustedKey(Path("ca.pem"), SITE.public_key())
@@ -27,7 +27,7 @@ def run(
     allow(folder, script=entry(folder, ["/bin/sh"], script=True))
     programs = runtime(folder)
     object.__setattr__(programs, "site_keys", lambda: site)
-    task = order(folder, **more)
+    task = run_request(folder, **more)
     (task.inputs / "script").write_text(script)
     if signer is not None:
         (task.inputs / "script.sig").write_text(sign_content(signer, script.encode()))
@@ -64,7 +64,7 @@ def test_unsigned_script_runs_on_a_site_without_a_ca(tmp_path: Path) -> None:
 def test_task_without_a_script_is_refused_with_a_usage_hint(tmp_path: Path) -> None:
     allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
     with pytest.raises(ImageRefusedError, match="roost task run FILE"):
-        runtime(tmp_path).find("program:script", 1.0).run(order(tmp_path), Stopper(), None)
+        runtime(tmp_path).find("program:script", 1.0).run(run_request(tmp_path), Stopper(), None)
 
 
 def test_script_and_stay_options_cannot_be_combined(tmp_path: Path) -> None:

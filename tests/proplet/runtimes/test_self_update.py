@@ -29,7 +29,7 @@ from roost.updater.launch import LAUNCHED
 from roost.updater.record import PendingReleaseSwitch, UpdateFailure, UpdateRecord
 from roost.updater.release_store import INSTALLED, ReleaseStore
 
-from tests.proplet.programs import order
+from tests.proplet.programs import run_request
 from tests.support.memory_broker import MemoryTransport
 
 KIND = "python-3.11 x86_64"
@@ -71,7 +71,7 @@ class Board:
 
     def order(self, release: Release | None, signer: Any = None, **env: str) -> RunRequest:
         """The task's attempt with its files."""
-        run = order(self.folder, env=env)
+        run = run_request(self.folder, env=env)
         if release is not None:
             text = release.encode()
             (run.inputs / "release.json").write_bytes(text)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.proplet.programs import find
+from tests.proplet.programs import allowed_program
 
-from .test_programs import bare, either, run
+from .test_programs import no_sandbox, run, sandbox_mode
 
-__all__ = ["bare", "either"]
+__all__ = ["no_sandbox", "sandbox_mode"]
 
 
 def script(folder: Path, content: str) -> Path:
@@ -25,10 +25,12 @@ def script(folder: Path, content: str) -> Path:
 def message(folder: Path, *command: str) -> str:
     """What is said of a program that failed."""
     folder.chmod(0o755)
-    return run(find(folder, [*command], user=pwd.getpwuid(os.getuid()).pw_name), folder).message
+    return run(
+        allowed_program(folder, [*command], user=pwd.getpwuid(os.getuid()).pw_name), folder
+    ).message
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 @pytest.mark.parametrize("shell", [[], ["/bin/sh"]])
 @pytest.mark.parametrize("first", ["#!/bin/sh", "#!/bin/sh -e", "#!/usr/bin/env sh", "# backup"])
 def test_windows_line_endings_are_reported_with_the_fix(
@@ -41,7 +43,7 @@ def test_windows_line_endings_are_reported_with_the_fix(
     assert f"`sed -i 's/\\r$//' {file}`" in said
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 @pytest.mark.parametrize("first", ["#!/opt/gone/lua -x", "#!/usr/bin/env lua-9", "#! /opt/lua"])
 def test_missing_interpreter_is_named_in_the_error(tmp_path: Path, first: str) -> None:
     """Regression: the script itself was reported as missing."""
@@ -50,7 +52,7 @@ def test_missing_interpreter_is_named_in_the_error(tmp_path: Path, first: str) -
     assert f"shebang line names {name}, which is missing" in said
 
 
-@pytest.mark.usefixtures("either")
+@pytest.mark.usefixtures("sandbox_mode")
 def test_unrelated_script_failure_gets_no_shebang_hint(tmp_path: Path) -> None:
     file = script(tmp_path, "#!/bin/sh\ncat /gone/a\n")
     assert "the script" not in message(tmp_path, str(file))

@@ -13,7 +13,7 @@ from roost.proplet.runtimes.program.warm_pool import ProgramWorker, WarmPool
 from roost.proplet.runtimes.program.workspace import Workspace
 from roost.protocol.task.report import FailureReason
 
-from tests.proplet.programs import PYTHON, entry, find, order
+from tests.proplet.programs import PYTHON, allowed_program, entry, run_request
 from tests.support.platforms import linux_only
 
 DEADLINE_S = 60.0
@@ -30,13 +30,13 @@ def next_task():
 
 def run(program: Program, folder: Path, **more: Any) -> GuestOutcome:
     """Run an attempt."""
-    return program.run(order(folder, **more), Stopper(), None)
+    return program.run(run_request(folder, **more), Stopper(), None)
 
 
 def staying(folder: Path, code: str) -> Program:
     """Allow a piece of Python that stays loaded."""
     user = "root" if os.geteuid() == 0 else None
-    return find(folder, [*PYTHON, BEGIN + code], stay=True, user=user)
+    return allowed_program(folder, [*PYTHON, BEGIN + code], stay=True, user=user)
 
 
 @linux_only

@@ -8,7 +8,7 @@ from roost.protocol.round.refusals import BAD_UPDATE
 from roost.protocol.round.update import Update, parse_update
 from roost.wire.refusal import RejectedError
 
-from .test_tensorfile import raw
+from .test_tensorfile import raw_safetensors
 
 SAID = {"differences": "true", "scale.w": "0.5", "shape.w": "2,100"}
 
@@ -16,7 +16,7 @@ SAID = {"differences": "true", "scale.w": "0.5", "shape.w": "2,100"}
 def update(rows: bytes, said: dict[str, str], **tensor: Any) -> bytes:
     """Return an update with one tensor."""
     entry = {"dtype": "I8", "shape": [len(rows) // 2, 2], "data_offsets": [0, len(rows)]}
-    file = raw({"__metadata__": said, "w": {**entry, **tensor}}, rows)
+    file = raw_safetensors({"__metadata__": said, "w": {**entry, **tensor}}, rows)
     header = {"round_id": "r", "base_model_uri": "fl/models/m_v0", "num_samples": 1}
     packed: bytes = msgpack.packb({**header, "metrics": {}, "update": file})
     return packed
@@ -37,7 +37,7 @@ def test_tensor_named_like_shape_metadata_is_parsed_as_dense() -> None:
     said = {"differences": "true", "scale.shape.w": "1"}
     entry = {"dtype": "I8", "shape": [1], "data_offsets": [0, 1]}
     header = {"round_id": "r", "base_model_uri": "fl/models/m_v0", "num_samples": 1}
-    file = raw({"__metadata__": said, "shape.w": entry}, b"\x01")
+    file = raw_safetensors({"__metadata__": said, "shape.w": entry}, b"\x01")
     found = parse_update(msgpack.packb({**header, "metrics": {}, "update": file}))
     assert found.shapes == (("shape.w", (1,)),)
 

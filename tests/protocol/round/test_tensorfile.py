@@ -44,7 +44,7 @@ NAMES = st.text(LETTERS, min_size=1, max_size=8)
 TENSORS = st.dictionaries(NAMES, ARRAYS, min_size=1, max_size=5)
 
 
-def raw(header: Any, data: bytes = b"") -> bytes:
+def raw_safetensors(header: Any, data: bytes = b"") -> bytes:
     """Return a file with this header, however wrong."""
     text = header if isinstance(header, bytes) else json.dumps(header).encode()
     return len(text).to_bytes(8, "little") + text + data
@@ -103,37 +103,44 @@ def test_big_endian_and_strided_arrays_have_the_digest_of_their_values() -> None
         (b"\x02\0\0", "3 bytes"),
         ((MAX_HEADER_BYTES + 1).to_bytes(8, "little") + b"{}", "header length"),
         ((99).to_bytes(8, "little") + b"{}", "header length 99"),
-        (raw(b"{"), "not JSON"),
-        (raw(b"\xff\xfe"), "not a JSON object"),
-        (raw(b"\xef\xbb\xbf{}"), "not a JSON object"),
-        (raw(b'{"a":' * 500 + b"1" + b"}" * 500), "deeper"),
-        (raw([]), "not a JSON object"),
-        (raw({}), "tensors, got 0"),
+        (raw_safetensors(b"{"), "not JSON"),
+        (raw_safetensors(b"\xff\xfe"), "not a JSON object"),
+        (raw_safetensors(b"\xef\xbb\xbf{}"), "not a JSON object"),
+        (raw_safetensors(b'{"a":' * 500 + b"1" + b"}" * 500), "deeper"),
+        (raw_safetensors([]), "not a JSON object"),
+        (raw_safetensors({}), "tensors, got 0"),
         pytest.param(
-            raw({str(n): entry(0, 0, [0]) for n in range(MAX_TENSORS + 1)}),
+            raw_safetensors({str(n): entry(0, 0, [0]) for n in range(MAX_TENSORS + 1)}),
             "tensors, got",
             id="too many tensors",
         ),
-        pytest.param(raw({"w": [[]] * MAX_JSON_PARTS}), "lists, objects or", id="too many lists"),
-        (raw({"__metadata__": [], "w": entry(0, 4)}, b"1234"), "metadata"),
-        (raw({"__metadata__": {"a": 1}, "w": entry(0, 4)}, b"1234"), "metadata"),
-        (raw({"w": {}}), "lacks"),
-        (raw({"w": 3}), "lacks"),
-        (raw({"w": {**entry(0, 4), "data_offsets": [0]}}), "lacks"),
-        (raw({"w": entry(0, 4, dtype="I32")}, b"1234"), "not BF16, F16, F32, F64"),
-        (raw({"w": entry(0, 4, dtype=["F32"])}, b"1234"), "not BF16, F16, F32, F64"),
-        (raw({"w": {**entry(0, 4), "shape": 1}}, b"1234"), "invalid shape"),
-        (raw({"w": entry(0, 4, [True])}, b"1234"), "invalid shape"),
-        (raw({"w": entry(0, 4, [-1])}, b"1234"), "integers, got -1"),
-        (raw({"w": entry(0, 4, [1.0])}, b"1234"), "non-negative integers"),
-        (raw({"w": entry(-4, 0)}), "integers, got -4"),
-        (raw(json.dumps({"w": entry(0, 4)}).replace("[0, 4]", "[-0, 4]").encode(), b"1234"), "-0"),
-        (raw({"w": entry(0, 4, [2])}, b"1234"), "byte length"),
-        (raw({"w": entry(4, 0)}), "byte length"),
-        (raw({"w": entry(4, 8)}, b"12345678"), "does not start where"),
-        (raw({"a": entry(0, 4), "b": entry(0, 4)}, b"1234"), "does not start where"),
-        (raw({"w": entry(0, 4)}, b"12345"), "tensors end"),
-        (raw({"w": entry(0, 4)}, b""), "tensors end"),
+        pytest.param(
+            raw_safetensors({"w": [[]] * MAX_JSON_PARTS}), "lists, objects or", id="too many lists"
+        ),
+        (raw_safetensors({"__metadata__": [], "w": entry(0, 4)}, b"1234"), "metadata"),
+        (raw_safetensors({"__metadata__": {"a": 1}, "w": entry(0, 4)}, b"1234"), "metadata"),
+        (raw_safetensors({"w": {}}), "lacks"),
+        (raw_safetensors({"w": 3}), "lacks"),
+        (raw_safetensors({"w": {**entry(0, 4), "data_offsets": [0]}}), "lacks"),
+        (raw_safetensors({"w": entry(0, 4, dtype="I32")}, b"1234"), "not BF16, F16, F32, F64"),
+        (raw_safetensors({"w": entry(0, 4, dtype=["F32"])}, b"1234"), "not BF16, F16, F32, F64"),
+        (raw_safetensors({"w": {**entry(0, 4), "shape": 1}}, b"1234"), "invalid shape"),
+        (raw_safetensors({"w": entry(0, 4, [True])}, b"1234"), "invalid shape"),
+        (raw_safetensors({"w": entry(0, 4, [-1])}, b"1234"), "integers, got -1"),
+        (raw_safetensors({"w": entry(0, 4, [1.0])}, b"1234"), "non-negative integers"),
+        (raw_safetensors({"w": entry(-4, 0)}), "integers, got -4"),
+        (
+            raw_safetensors(
+                json.dumps({"w": entry(0, 4)}).replace("[0, 4]", "[-0, 4]").encode(), b"1234"
+            ),
+            "-0",
+        ),
+        (raw_safetensors({"w": entry(0, 4, [2])}, b"1234"), "byte length"),
+        (raw_safetensors({"w": entry(4, 0)}), "byte length"),
+        (raw_safetensors({"w": entry(4, 8)}, b"12345678"), "does not start where"),
+        (raw_safetensors({"a": entry(0, 4), "b": entry(0, 4)}, b"1234"), "does not start where"),
+        (raw_safetensors({"w": entry(0, 4)}, b"12345"), "tensors end"),
+        (raw_safetensors({"w": entry(0, 4)}, b""), "tensors end"),
     ],
 )
 def test_invalid_file_is_rejected_with_the_reason(content: bytes, says: str) -> None:
@@ -203,16 +210,16 @@ def test_block_ranges_cover_each_index_once(size: int, step: int) -> None:
 def test_i8_is_dequantized_and_requires_a_valid_scale() -> None:
     """UPDATE-012."""
     header = {"__metadata__": {"scale.a": "0.5"}, "a": entry(0, 2, shape=[2], dtype="I8")}
-    made = widen_to_f32(raw(header, b"\xff\x03"))
+    made = widen_to_f32(raw_safetensors(header, b"\xff\x03"))
     assert view(made, read_layout(made).entries[0]).tolist() == [-0.5, 1.5]
     for said in ({}, {"scale.a": "0"}, {"scale.a": "wide"}, {"scale.a": "1e38"}):
         with pytest.raises(RejectedError, match=r"scale\.a"):
-            widen_to_f32(raw({**header, "__metadata__": said}, b"\xff\x03"))
+            widen_to_f32(raw_safetensors({**header, "__metadata__": said}, b"\xff\x03"))
 
 
 def test_bf16_is_widened_and_other_tensors_are_unchanged() -> None:
     header = {"a": entry(0, 2, dtype="BF16"), "b": entry(2, 6)}
-    content = raw(header, np.float32(1.5).tobytes()[2:] + np.float32(0.1).tobytes())
+    content = raw_safetensors(header, np.float32(1.5).tobytes()[2:] + np.float32(0.1).tobytes())
     made = widen_to_f32(content)
     layout = read_layout(made)
     found = {each.name: view(made, each).tolist() for each in layout.entries}

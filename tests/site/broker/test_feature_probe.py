@@ -29,10 +29,10 @@ pytestmark = pytest.mark.system
 MakeBroker = Callable[..., Mosquitto]
 LACKS = {
     limited_brokers.drop_retain_flags: NO_RETAINED,
-    limited_brokers.keep_from_wildcards: NO_WILDCARDS,
+    limited_brokers.skip_retained_for_wildcards: NO_WILDCARDS,
     limited_brokers.drop_content_types: NO_PROPERTIES,
-    limited_brokers.leave_politely: NO_WILLS,
-    limited_brokers.forget_expiry: NO_EXPIRY,
+    limited_brokers.suppress_last_will: NO_WILLS,
+    limited_brokers.drop_expiry: NO_EXPIRY,
 }
 
 
@@ -47,7 +47,7 @@ def lacking(
     request: pytest.FixtureRequest, make_broker: MakeBroker
 ) -> Iterator[tuple[str, MissingBrokerFeature]]:
     """The URL of a broker without one feature, and that feature."""
-    with limited_brokers.altered(make_broker().port, request.param) as url:
+    with limited_brokers.altered_broker(make_broker().port, request.param) as url:
         yield url, LACKS[request.param]
 
 
@@ -61,7 +61,9 @@ def test_probe_reports_exactly_the_missing_feature(
 
 def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, roost: Roost) -> None:
     """Regression: lists were empty on RabbitMQ while doctor reported no problem (BROKER-060)."""
-    with limited_brokers.altered(make_broker().port, limited_brokers.keep_from_wildcards) as url:
+    with limited_brokers.altered_broker(
+        make_broker().port, limited_brokers.skip_retained_for_wildcards
+    ) as url:
         told = roost("doctor", "--json", "--broker", url)
         refused = roost("up", "--broker", url)
     found = {each["found"]: each["level"] for each in told.json}
@@ -76,7 +78,7 @@ def test_doctor_fails_but_up_starts_on_a_broker_that_loses_data(make_broker, roo
     def alter(first, body):
         return limited_brokers.impose_expiry(*limited_brokers.split_at_dots(first, body))
 
-    with limited_brokers.altered(make_broker().port, alter) as url:
+    with limited_brokers.altered_broker(make_broker().port, alter) as url:
         doctor = roost("doctor", "--json", "--broker", url)
         dots, expiry = check_external_broker(url, tmp_path, [])
     assert dots == NO_DOTS

@@ -83,7 +83,7 @@ def test_dropped_retained_messages_are_not_reported_as_a_wildcard_cap(
         return limited_brokers.drop_retain_flags(first, body) if is_dropped else (first, body)
 
     with (
-        limited_brokers.altered(make_broker().port, drop_some) as url,
+        limited_brokers.altered_broker(make_broker().port, drop_some) as url,
         BrokerConnection.connect(url) as connection,
     ):
         (finding,) = limit_probe.probe_wildcard_cap(connection)

@@ -13,7 +13,7 @@ from tests.conftest import mosquitto_path
 from tests.support.cli import roost  # noqa: F401 - a fixture
 
 from .deployment import ROWS, Deployment, running_site
-from .webdriver import DEADLINE_S, SMALL, Browser, missing, running
+from .webdriver import DEADLINE_S, SMALL, Browser, missing_requirement, running
 
 BROWSERS = ("chromium", "webkit")
 PICTURES = "ROOST_TEST_PICTURES"
@@ -65,8 +65,8 @@ class Phone:
     """A browser that is a phone.
 
     Attributes:
-        browser: What shows the page.
-        site: What it belongs to.
+        browser: The browser that shows the page.
+        site: The site that the phone belongs to.
         device: Its id.
         secret: Its password, which the page keeps.
     """
@@ -174,20 +174,20 @@ class Phone:
             self.browser.click("power")
         self.browser.await_phase("waiting")
 
-    def hold_end(self) -> None:
-        """Let the next guest not end before `let_end`, however slow this test or fast the guest.
+    def hold_guest(self) -> None:
+        """Keep the next guest from finishing until `release_guest` is called.
 
         It works as always; the page alone does not hear that it is done. One that is stopped
         meanwhile is gone, and those that follow end as they like.
         """
         self.browser.run(_HOLD_END)
 
-    def let_end(self) -> None:
-        """Let the guest that is held end, now or when it is done."""
+    def release_guest(self) -> None:
+        """Allow the held guest to finish."""
         self.browser.run("letGuestEnd()")
 
-    def tell(self, **reading: Any) -> None:
-        """Say how the phone is, as an automation on it would."""
+    def report_status(self, **reading: Any) -> None:
+        """Report the phone's status, as an automation on it would."""
         reply = httpx.post(
             f"{self.site.bridge.url}/status", json=reading, auth=(self.device, self.secret),
             verify=self.site.trust, timeout=DEADLINE_S,
@@ -209,7 +209,7 @@ def browser(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Browser]:
     """Run a browser with a new profile."""
-    lacking = missing(request.param)
+    lacking = missing_requirement(request.param)
     if lacking is not None:
         pytest.skip(f"SKIPPED LOUDLY: no {request.param}: {lacking}")
     with running(request.param, tmp_path_factory.mktemp(request.param)) as made:
@@ -228,7 +228,7 @@ def phone(site: Deployment, browser: Browser) -> Phone:
 @pytest.fixture
 def chromium(tmp_path: Path) -> Iterator[Browser]:
     """Run Chromium as a small iPhone, with a new profile for each test."""
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path / "chromium", SMALL) as made:
         yield made

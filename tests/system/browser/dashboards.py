@@ -11,7 +11,7 @@ import pytest
 from tests.support.ports import free_port
 
 from .deployment import running_service
-from .webdriver import DEADLINE_S, SMALL, Browser, missing, running
+from .webdriver import DEADLINE_S, SMALL, Browser, missing_requirement, running
 
 SAID: Final = "document.querySelector(args[0])?.innerText.includes(args[1])"
 FITS: Final = "return document.documentElement.scrollWidth <= innerWidth"
@@ -24,7 +24,7 @@ _HAS_FIELD: Final = """
 @contextmanager
 def chromium(folder: Path) -> Iterator[Browser]:
     """Run a browser with a small window."""
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", folder / "browser", SMALL) as browser:
         yield browser
@@ -43,7 +43,7 @@ def serving(folder: Path, broker: str, port: int) -> Iterator[str]:
 
 
 @contextmanager
-def shown(folder: Path, broker: str) -> Iterator[tuple[Browser, str]]:
+def open_dashboard(folder: Path, broker: str) -> Iterator[tuple[Browser, str]]:
     """Run a dashboard, and show its page in a small window; yield that and the page's address."""
     with chromium(folder) as browser, serving(folder, broker, free_port()) as address:
         browser.open(address)

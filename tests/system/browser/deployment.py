@@ -68,7 +68,7 @@ class Deployment:
             topics.CARD.template, lambda said: said["status"] == "online"
         )
 
-    def end_bridge(self) -> None:
+    def kill_bridge(self) -> None:
         """Kill whichever bridge runs now."""
         self.bridge.process.kill()
         self.bridge.process.wait(DEADLINE_S)
@@ -96,7 +96,7 @@ class Deployment:
         self.operator.wait(topics.PHONES.template, said)
 
     def start_round(self, round_id: str, participants: list[str], **more: Any) -> None:
-        """Order a round in which everyone is wanted."""
+        """Start a round that requires every participant."""
         order = {
             "round_id": round_id, "model_uri": "fl/models/global_model_v0", "timeout_s": 600,
             "task_wasm_image": f"file:{guest_path()}", "participants": participants,
@@ -161,7 +161,7 @@ def running_site(folder: Path) -> Iterator[Deployment]:
         operator.publish("fl/models/publish", json.dumps(MODEL).encode())
         operator.wait("fl/models/index", lambda said: said.get("models"))
         site.start_bridge()
-        stack.callback(site.end_bridge)
+        stack.callback(site.kill_bridge)
         yield site
 
 

@@ -9,7 +9,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client_wasm import guest_path
 from roost.tables import import_table
 
-from .dashboards import FITS, SAID, fill, shown, visit
+from .dashboards import FITS, SAID, fill, open_dashboard, visit
 from .deployment import LINUX, Deployment, running_service
 from .webdriver import Browser
 
@@ -31,7 +31,7 @@ def window(site: Deployment) -> Iterator[tuple[Browser, str]]:
     """Show the page, and say where it is; the broker has the guest, as in a real Roost."""
     with BrokerConnection.connect(site.broker.url) as wire:
         wire.upload_blob(guest_path())
-    with shown(site.folder, site.broker.url) as found:
+    with open_dashboard(site.folder, site.broker.url) as found:
         yield found
 
 

@@ -7,7 +7,7 @@ from PIL import Image
 
 from tests.support.media_models import image_model, series_model, text_model
 
-from .dashboards import FITS, SAID, fill, shown, visit
+from .dashboards import FITS, SAID, fill, open_dashboard, visit
 from .deployment import Deployment
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
@@ -22,7 +22,7 @@ def test_image_text_and_series_models_each_have_an_inference_form(
     for name, model in models.items():
         site.publish_model(name, model)
     Image.new("RGB", (4000, 3000), "blue").save(tmp_path / "sky.jpg")
-    with shown(tmp_path, site.broker.url) as (page, _):
+    with open_dashboard(tmp_path, site.broker.url) as (page, _):
 
         def expect(name: str, text: str) -> None:
             page.when(SAID, ANSWER, text)

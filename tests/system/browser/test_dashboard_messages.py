@@ -20,20 +20,20 @@ from roost.protocol.round.notices import Notice
 
 from tests.conftest import Mosquitto, mosquitto_path
 from tests.dashboard.messages import (
-    ended,
     experiment,
+    experiment_with_results,
     failure,
-    launched,
+    open_round_state,
     presence,
-    recorded,
-    running,
+    retained_message,
+    round_outcome,
+    round_task,
     task,
     telemetry,
-    told,
 )
 from tests.ios_bridge.conftest import Operator
 
-from .dashboards import FITS, SAID, fill, shown, visit
+from .dashboards import FITS, SAID, fill, open_dashboard, visit
 from .webdriver import Browser
 
 pytestmark = pytest.mark.system
@@ -70,7 +70,7 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Browser, Op
         stack.callback(broker.kill)
         operator = Operator(broker.url)
         stack.callback(operator.session.stop)
-        yield stack.enter_context(shown(broker.folder, broker.url))[0], operator
+        yield stack.enter_context(open_dashboard(broker.folder, broker.url))[0], operator
 
 
 def tell(operator: Operator, *messages: ReceivedMessage) -> None:
@@ -87,7 +87,7 @@ def index() -> ReceivedMessage:
         form=EVIL, publish_id=LONG, parent=0, metrics={EVIL: 1.0}, evaluation={EVIL: 1.0},
         architecture=EVIL,
     )  # fmt: skip
-    return told(
+    return retained_message(
         learning.MODEL_INDEX, ModelIndex(models={EVIL: ModelLine(latest=1, versions=(version,))})
     )
 
@@ -101,9 +101,9 @@ def trial(name: str, rate: float, accuracy: float) -> list[ReceivedMessage]:
     )  # fmt: skip
     measured = {"accuracy": accuracy, "num_samples": 100}
     return [
-        ended(f"{name}:0001", model_topic=made),
-        ended(f"{name}:0001.evaluation", base_model=made, base_evaluation=measured),
-        told(learning.EXPERIMENT_STATE, state, experiment_id=name),
+        round_outcome(f"{name}:0001", model_topic=made),
+        round_outcome(f"{name}:0001.evaluation", base_model=made, base_evaluation=measured),
+        retained_message(learning.EXPERIMENT_STATE, state, experiment_id=name),
     ]
 
 
@@ -116,11 +116,13 @@ def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -
         presence(LONG, labels={LONG: EVIL}, mounts=(LONG,), programs=(LONG,)),
         telemetry(LONG, trouble=EVIL, thermal=EVIL),
         experiment(BUILT_IN),
-        running(
+        open_round_state(
             f"{BUILT_IN}:0002", missing=(EVIL,), offline=(EVIL,), message=EVIL, reserve=reserve
         ),
-        ended(f"{BUILT_IN}:0001", metrics={EVIL: 1.0, "accuracy": 0.5}, model_topic=f"m/{EVIL}_v1"),
-        ended(LONG, "failed", message=EVIL, reason=EVIL, verdicts={EVIL: EVIL, LONG: EVIL}),
+        round_outcome(
+            f"{BUILT_IN}:0001", metrics={EVIL: 1.0, "accuracy": 0.5}, model_topic=f"m/{EVIL}_v1"
+        ),
+        round_outcome(LONG, "failed", message=EVIL, reason=EVIL, verdicts={EVIL: EVIL, LONG: EVIL}),
         task(BUILT_IN, "failed", message=EVIL, stderr_tail=EVIL, reason=EVIL),
         index(),
     )
@@ -164,7 +166,7 @@ def test_wait_reason_is_shown_on_round_device_and_attention_panels(
     tell(
         operator,
         presence("bert", "asleep"),
-        running("alone", 1, missing=("bert",)),
+        open_round_state("alone", 1, missing=("bert",)),
         task("alone:bert", "dispatched", proplet="bert"),
     )
     for address, place in (
@@ -202,8 +204,12 @@ def test_record_is_shown_and_its_failure_stays_until_dismissed(
 ) -> None:
     page, operator = both
     failures, notices = (failure("lab", text=EVIL),), (Notice.of("script", "constant seed"),)
-    tell(operator, *recorded("e", device_failures=failures, notices=notices), *recorded("f"))
-    tell(operator, launched("e:0001", "lab", "failed", stderr_tail="Traceback"))
+    tell(
+        operator,
+        *experiment_with_results("e", device_failures=failures, notices=notices),
+        *experiment_with_results("f"),
+    )
+    tell(operator, round_task("e:0001", "lab", "failed", stderr_tail="Traceback"))
     visit(page, "experiments/e")
     page.when(SAID, ".notices", "Warning: constant seed")
     page.when(SAID, "#baselines", "0.625\t0.875\tworse")
@@ -259,7 +265,7 @@ def test_completed_round_shows_its_warning_beside_the_model_version(
 ) -> None:
     page, operator = both
     said = "this round taught the model nothing"
-    tell(operator, ended("idle", message=said, model_topic="fl/models/m_v1"))
+    tell(operator, round_outcome("idle", message=said, model_topic="fl/models/m_v1"))
     visit(page, "rounds")
     fill(page, round="idl")
     page.when("document.querySelectorAll('tbody tr').length === 1")

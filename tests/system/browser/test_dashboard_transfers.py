@@ -13,7 +13,7 @@ from tests.dashboard.test_model_serving import rollout
 from tests.dashboard.test_transfers import DOWNLOAD, DOWNLOADING, UPLOADING, round_with_transfers
 from tests.ios_bridge.conftest import Operator
 
-from .dashboards import FITS, SAID, shown, visit
+from .dashboards import FITS, SAID, open_dashboard, visit
 
 pytestmark = pytest.mark.system
 
@@ -28,7 +28,7 @@ def test_a_round_shows_bytes_rate_and_time_left(broker: Mosquitto, tmp_path: Pat
 
     try:
         publish(*round_with_transfers())
-        with shown(tmp_path, broker.url) as (page, _):
+        with open_dashboard(tmp_path, broker.url) as (page, _):
             visit(page, "rounds/r")
             page.when(SAID, ".lanes", DOWNLOADING)
             page.when(SAID, ".lanes", UPLOADING)
@@ -44,7 +44,7 @@ def test_a_model_shows_the_version_of_each_device(broker: Mosquitto, tmp_path: P
     with BrokerConnection.connect(broker.url) as connection:
         for message in rollout():
             connection.publish(message.topic, message.payload, retain=True)
-    with shown(tmp_path, broker.url) as (page, _):
+    with open_dashboard(tmp_path, broker.url) as (page, _):
         visit(page, "models/m")
         page.when(SAID, "#serving", "Version 2 · promoted manually: <b>2</b>")
         page.when(SAID, "#serving", "Version 1 offline · not the production version")

@@ -7,7 +7,13 @@ from pathlib import Path
 import pytest
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
+from tests.support.enrolled_devices import (
+    await_online,
+    command,
+    json_result,
+    supervised_proplet,
+    up,
+)
 from tests.support.ports import free_port
 from tests.support.uv import find_uv
 
@@ -51,9 +57,9 @@ def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
         with up(*at, "--proplets", 1, *options, *listen), chromium(folder) as browser:
             with command("program", "allow", "clock", *at, "--", "/bin/sh", "-c", SCRIPT) as allow:
                 assert allow.wait(60) == 0
-            invitation = answer("proplet", "invite", "--name", "attic", *at)["line"]
-            answer("proplet", "join", invitation, "--dir", folder / "attic")
-            with kept_up(folder / "attic" / "proplet.env"):
+            invitation = json_result("proplet", "invite", "--name", "attic", *at)["line"]
+            json_result("proplet", "join", invitation, "--dir", folder / "attic")
+            with supervised_proplet(folder / "attic" / "proplet.env"):
                 await_online("attic", *at)
                 browser.open(f"http://127.0.0.1:{port}/")
                 yield browser

@@ -67,7 +67,7 @@ def run_round(phone, name, version, action="start"):
         **({"measure_on": "all"} if action == "evaluate" else {}),
     }  # fmt: skip
     site.operator.publish(f"fl/rounds/{action}", json.dumps(request).encode())
-    received = site.operator.hear_until(f"fl/rounds/{round_id}/complete")
+    received = site.operator.collect_until(f"fl/rounds/{round_id}/complete")
     outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
     assert len({received[f"fl/rounds/{round_id}/updates/{device}"][0] for device in devices}) == 1
@@ -112,14 +112,14 @@ def test_deleting_data_deletes_its_features(phone):
     assert [file["name"] for file in stored(phone, "derived")[0]["files"]] == ["features"]
     shutil.rmtree(mount(phone))
 
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round(f"{name}-1", [phone.device], model_uri=f"fl/models/{name}_v1")
     report = f"proplets/{phone.device}/tasks/{name}-1:{phone.device}/report"
     site.operator.wait(report, lambda fields: fields["status"] == "running")
     phone.browser.click("item-delete")
     phone.await_text("data-text", "5 photos")
     assert stored(phone, "derived") == []
-    phone.let_end()
+    phone.release_guest()
     site.operator.wait(f"fl/rounds/{name}-1/complete")
     assert stored(phone, "derived") == []
     eventually(lambda: not list(derived.iterdir()))

@@ -65,19 +65,19 @@ def test_phone_paused_mid_round_produces_the_same_update_as_a_proplet(phone: Pho
     site, device = phone.site, phone.device
     phone.plug_in()
     round_id = f"r-{device}"
-    phone.hold_end()
+    phone.hold_guest()
     task = f"proplets/{device}/tasks/{round_id}:{device}"
     site.start_round(round_id, [*LINUX, device])
     order = site.operator.wait(f"{task}/start")
     report = f"{task}/report"
     site.operator.wait(report, lambda said: said["status"] == "running")
     assert 0 < int(phone.browser.when(f"Number({PROGRESS}) > 0 && {PROGRESS}")) <= PERCENT
-    phone.tell(battery=15)
+    phone.report_status(battery=15)
     phone.browser.await_phase("resting")
     rested = site.operator.wait(report, lambda said: "paused" in said.get("progress", {}))
     assert rested["progress"] == {"paused": "low_battery"}
     assert "%" in phone.browser.text("status-detail") or "battery" in phone.browser.text("status")
-    phone.tell(battery=80)
+    phone.report_status(battery=80)
     site.operator.wait(report, lambda said: said["status"] == "running")
     update = site.operator.wait_bytes(f"fl/rounds/{round_id}/updates/{device}")
     outcome = site.operator.wait(f"fl/rounds/{round_id}/complete")
@@ -92,14 +92,14 @@ def test_controls_stay_in_place_when_the_status_changes(phone: Phone) -> None:
     """Regression: the last round's summary moved Pause under a tap meant for the charger switch."""
     site, browser, round_id = phone.site, phone.browser, f"layout-{phone.device}"
     phone.plug_in()
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round(round_id, [phone.device])
     browser.await_phase("working")
     positions = browser.run(_CONTROL_POSITIONS)
-    phone.let_end()
+    phone.release_guest()
     site.operator.wait(f"fl/rounds/{round_id}/complete")
     for battery, phase in ((80, "waiting"), (15, "standby"), (80, "waiting")):
-        phone.tell(battery=battery)
+        phone.report_status(battery=battery)
         browser.await_phase(phase)
         assert browser.run(_CONTROL_POSITIONS) == positions, phase
         assert browser.text("last-round").startswith("Last round: ")
@@ -115,7 +115,7 @@ def test_graph_model_update_is_byte_identical_to_wasmtime(phone: Phone) -> None:
     devices = [LINUX[0], device]
     round_id, uri = f"r-{name}", f"fl/models/{name}_v0"
     site.start_round(round_id, devices, model_uri=uri, hyperparams=hyperparams)
-    received = site.operator.hear_until(f"fl/rounds/{round_id}/complete")
+    received = site.operator.collect_until(f"fl/rounds/{round_id}/complete")
     outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
     wasmtime, browser = (received[f"fl/rounds/{round_id}/updates/{name}"][0] for name in devices)
@@ -166,11 +166,11 @@ def test_update_finished_during_a_bridge_outage_is_submitted_afterwards(phone: P
     site, device = phone.site, phone.device
     phone.plug_in()
     round_id = f"again-{device}"
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round(round_id, [device])
     phone.browser.await_phase("working")
-    site.bridge.end(signal.SIGKILL)
-    phone.let_end()
+    site.bridge.stop(signal.SIGKILL)
+    phone.release_guest()
     phone.browser.await_phase("sending")
     site.start_bridge()
     outcome = site.operator.wait(f"fl/rounds/{round_id}/complete")

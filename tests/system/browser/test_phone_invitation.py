@@ -24,8 +24,8 @@ from tests.support.media_models import image_model, series_model, text_model
 
 from .conftest import Phone
 from .deployment import Deployment
-from .test_phone_screenshots import look, show
-from .webdriver import SMALL, Browser, missing, running
+from .test_phone_screenshots import capture_screenshots, emulate_screen
+from .webdriver import SMALL, Browser, missing_requirement, running
 
 pytestmark = pytest.mark.system
 Roost = Callable[..., CommandResult]
@@ -89,7 +89,7 @@ def test_page_shows_only_the_invited_task_and_receives_the_final_model(
     assert_fits(2, "standby")
     phone.plug_in()
     assert "Add your data" in chromium.text("status-detail")
-    assert not re.search("Demo|Dataset name|What leaves", chromium.story())
+    assert not re.search("Demo|Dataset name|What leaves", chromium.describe_page())
     photo = tmp_path / "leaf.jpg"
     Image.new("RGB", (300, 300), "olive").save(photo)
     phone.choose_files("photo-files", [photo])
@@ -104,13 +104,13 @@ def test_page_shows_only_the_invited_task_and_receives_the_final_model(
     chromium.open(site.bridge.url)
     chromium.click("start")
     phone.plug_in()
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round(
         "last", ["anna"], model_uri="fl/models/leaves_v0", hyperparams={"dataset": "leaves"}
     )
     phone.await_text("status-detail", "Epoch")
     assert_fits(2, "working")
-    phone.let_end()
+    phone.release_guest()
     phone.await_text("trial-text", "version 1 of “leaves”")
     phone.choose_files("trial-photo", [photo])
     phone.await_text("trial-answer", "rust, ")
@@ -119,7 +119,7 @@ def test_page_shows_only_the_invited_task_and_receives_the_final_model(
     chromium.open(site.invite("another"))
     phone.await_text("problem", "leave first")
     phone.open_notices()
-    assert "Garden club" in chromium.story()
+    assert "Garden club" in chromium.describe_page()
     chromium.click("leave")
     chromium.click("leave-yes")
     phone.await_text("status-detail", "All local data was deleted")
@@ -164,7 +164,7 @@ def app_port(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iter
     handler = functools.partial(SimpleHTTPRequestHandler, directory=app)
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        site.end_bridge()
+        site.kill_bridge()
         site.settings["ROOST_PHONE_ORIGINS"] = f"http://localhost:{server.server_port}"
         site.start_bridge()
         yield server.server_port
@@ -182,7 +182,7 @@ def test_packed_example_trains_and_predicts_in_webkit_without_simd(
     site: Deployment, roost: Roost, app_port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PHONE-065."""
-    if (lacking := missing("webkit")) is not None:
+    if (lacking := missing_requirement("webkit")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no webkit: {lacking}")
     publish_sentiment_model(site, "mood")
     invite = roost(
@@ -264,11 +264,11 @@ def test_each_kind_of_task_fits_small_and_large_screens(
     result = roost("phone", "invite", kind, *options, "--broker", site.broker.url, "--json")
     chromium.open(result.json[0]["link"])
     chromium.await_phase("invited")
-    look(chromium, pictures, f"{kind}-invited")
+    capture_screenshots(chromium, pictures, f"{kind}-invited")
     phone = Phone(chromium, site, kind)
     phone.accept()
     phone.plug_in()
     phone.await_text("trial-text", "version 0")
-    look(chromium, pictures, f"{kind}-task")
-    show(chromium, SMALL, "light")
+    capture_screenshots(chromium, pictures, f"{kind}-task")
+    emulate_screen(chromium, SMALL, "light")
     assert chromium.run("return document.documentElement.scrollHeight") <= 2 * SMALL.height

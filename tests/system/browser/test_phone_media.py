@@ -18,8 +18,8 @@ from tests.support.pretrained import VECTORS
 
 from .conftest import Phone
 from .deployment import LINUX, Deployment
-from .test_phone_screenshots import look
-from .webdriver import SMALL, missing, running
+from .test_phone_screenshots import capture_screenshots
+from .webdriver import SMALL, missing_requirement, running
 
 pytestmark = pytest.mark.system
 
@@ -58,7 +58,7 @@ def phone(
     """Return a paired phone: Chromium's Android emulation, or WebKit."""
     android = request.param == "android"
     name = "chromium" if android else "webkit"
-    if (lacking := missing(name)) is not None:
+    if (lacking := missing_requirement(name)) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no {name}: {lacking}")
     with running(name, tmp_path_factory.mktemp(name), SMALL, android=android) as browser:
         made = Phone(browser, site, request.param)
@@ -82,7 +82,7 @@ def assert_trains_like_proplet(phone: Phone, round_id: str, model: str) -> None:
     site, devices = phone.site, [LINUX[0], phone.device]
     hyperparams = {"epochs": 2, "batch_size": 2, "lr": 0.01, "seed": 1}
     site.start_round(round_id, devices, model_uri=f"fl/models/{model}_v0", hyperparams=hyperparams)
-    received = site.operator.hear_until(f"fl/rounds/{round_id}/complete")
+    received = site.operator.collect_until(f"fl/rounds/{round_id}/complete")
     outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
     python, page = (received[f"fl/rounds/{round_id}/updates/{name}"][0] for name in devices)
@@ -256,7 +256,7 @@ def test_recorded_storage_restores_data_model_and_history(phone: Phone) -> None:
 def test_controls_are_labeled_and_fit_small_and_large_screens(
     site: Deployment, tmp_path: Path, pictures: Path
 ) -> None:
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path / "browser", SMALL, android=True) as browser:
         phone = Phone(browser, site, "pictures")
@@ -269,9 +269,9 @@ def test_controls_are_labeled_and_fit_small_and_large_screens(
         phone.await_text("privacy-text", "differential privacy")
         phone.choose_files("trial-photo", [photo])
         phone.await_text("trial-answer", "green, ")
-        look(browser, pictures, "photos")
+        capture_screenshots(browser, pictures, "photos")
         phone.add_text(TEXT * 5)
         phone.add_text("Good morning", "greeting")
-        look(browser, pictures, "text")
+        capture_screenshots(browser, pictures, "text")
         phone.load_series(site.csv)
-        look(browser, pictures, "series")
+        capture_screenshots(browser, pictures, "series")

@@ -10,7 +10,7 @@ from roost.sums import PROGRAM
 from .conftest import Phone
 from .deployment import LINUX, Deployment
 from .test_phone_media import assert_trains_like_proplet
-from .webdriver import Browser, missing, running
+from .webdriver import Browser, missing_requirement, running
 
 pytestmark = pytest.mark.system
 
@@ -40,7 +40,7 @@ def test_engine_without_simd_matches_a_proplet_and_completes_a_secure_round(
     site: Deployment, tmp_path: Path
 ) -> None:
     """PHONE-065."""
-    if (lacking := missing("webkit")) is not None:
+    if (lacking := missing_requirement("webkit")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no webkit: {lacking}")
     with running("webkit", tmp_path, simd=False) as browser:
         phone = Phone(browser, site, "iphone-7")
@@ -53,7 +53,7 @@ def test_engine_without_simd_matches_a_proplet_and_completes_a_secure_round(
         assert_trains_like_proplet(phone, "scalar", "global_model")
         site.start_round("masked", [*LINUX, phone.device], update_type="sum")
         topic = "fl/rounds/masked/complete"
-        outcome = json.loads(site.operator.hear_until(topic)[topic][0])
+        outcome = json.loads(site.operator.collect_until(topic)[topic][0])
         assert outcome["outcome"] == "completed", outcome
 
 

@@ -14,7 +14,7 @@ from tests.support.ports import free_port
 
 from .conftest import Phone
 from .deployment import Deployment
-from .webdriver import missing, running
+from .webdriver import missing_requirement, running
 
 pytestmark = pytest.mark.system
 DEVICE = "iphone-plain"
@@ -66,7 +66,7 @@ def plain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
         made.bridge.card["url"] = made.bridge.url.replace("127.0.0.1", HOST)
         yield made
     finally:
-        made.end_bridge()
+        made.kill_bridge()
         operator.session.stop()
         broker.kill()
 
@@ -74,7 +74,7 @@ def plain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
 @pytest.fixture(scope="module")
 def phone(plain: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Phone]:
     """Return a phone that is paired and awake; nobody knows its battery."""
-    lacking = missing("chromium")
+    lacking = missing_requirement("chromium")
     if lacking is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path_factory.mktemp("chromium"), host=HOST) as browser:

@@ -8,7 +8,7 @@ from roost.ios_bridge.invitation import format_fingerprint
 
 from .conftest import Phone
 from .deployment import Deployment
-from .webdriver import LARGE, SMALL, Browser, Screen, missing, running
+from .webdriver import LARGE, SMALL, Browser, Screen, missing_requirement, running
 
 pytestmark = pytest.mark.system
 SCHEMES = ("light", "dark")
@@ -33,15 +33,15 @@ return [...document.querySelectorAll("button, input, select, canvas")]
 @pytest.fixture(scope="module")
 def phone(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Phone]:
     """Return Chromium as a phone that is not paired yet."""
-    lacking = missing("chromium")
+    lacking = missing_requirement("chromium")
     if lacking is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path_factory.mktemp("chromium")) as browser:
         yield Phone(browser, site, "iphone-pictures")
 
 
-def show(browser: Browser, screen: Screen, scheme: str) -> None:
-    """Become another phone, by day or by night."""
+def emulate_screen(browser: Browser, screen: Screen, scheme: str) -> None:
+    """Switch to another phone's screen, in light or dark mode."""
     browser.devtools(
         "Emulation.setDeviceMetricsOverride",
         width=screen.width, height=screen.height, deviceScaleFactor=screen.ratio, mobile=True,
@@ -59,17 +59,17 @@ def keeps_off_the_edges(browser: Browser) -> None:
     browser.devtools("Emulation.setSafeAreaInsetsOverride", insets={})
 
 
-def look(browser: Browser, pictures: Path, what: str) -> None:
-    """Take a picture in every look; nothing may be cut off, or be without a name for VoiceOver."""
+def capture_screenshots(browser: Browser, pictures: Path, what: str) -> None:
+    """Take a screenshot in every appearance, and check for clipping and missing VoiceOver names."""
     colours = set()
     for screen in (SMALL, LARGE):
         for scheme in SCHEMES:
-            show(browser, screen, scheme)
+            emulate_screen(browser, screen, scheme)
             colours.add(browser.run(_BACKGROUND))
             scrolled, width = browser.run(_WIDTHS)
             assert scrolled <= width, f"{what} is wider than the {screen.name} screen"
             assert browser.run(_CUT_OFF) == [], f"{what}: a card cuts off what is in it"
-            show(browser, screen_of(screen, browser.run(_HEIGHT)), scheme)
+            emulate_screen(browser, screen_of(screen, browser.run(_HEIGHT)), scheme)
             browser.screenshot(pictures / f"{what}-{screen.name}-{scheme}.png")
     assert len(colours) == len(SCHEMES), f"{what} is the same by day and by night"
     assert browser.run(_UNNAMED) == []
@@ -85,29 +85,29 @@ def test_invited_waiting_drawing_and_removed_screens_render(phone: Phone, pictur
     browser = phone.browser
     browser.open(phone.site.invite(phone.device))
     browser.await_phase("invited")
-    look(browser, pictures, "invited")
+    capture_screenshots(browser, pictures, "invited")
     keeps_off_the_edges(browser)
     phone.open_notices()
     assert "Add to Home Screen now" in browser.text("home-text")
     phone.accept()
     browser.click("power")
     browser.await_phase("waiting")
-    look(browser, pictures, "waiting")
+    capture_screenshots(browser, pictures, "waiting")
     browser.click("shortcut-show")
-    look(browser, pictures, "shortcut")
+    capture_screenshots(browser, pictures, "shortcut")
     browser.click("shortcut-show")
     browser.click("data-draw")
-    show(browser, LARGE, "light")
+    emulate_screen(browser, LARGE, "light")
     browser.draw("pad", [(-60, -60), (60, -60), (0, 80)])
-    look(browser, pictures, "drawing")
-    show(browser, LARGE, "light")
+    capture_screenshots(browser, pictures, "drawing")
+    emulate_screen(browser, LARGE, "light")
     browser.click("digit-7")
     browser.when(f"{_INK} === 0")
-    show(browser, LARGE, "dark")
+    emulate_screen(browser, LARGE, "dark")
     browser.when(f"{_INK} === 255")  # black on black would be gone, at sunset
     phone.site.operator.publish(f"phones/{phone.device}/revoke", b"")
     browser.await_phase("removed")
-    look(browser, pictures, "removed")
+    capture_screenshots(browser, pictures, "removed")
 
 
 def test_certificate_trust_page_shows_the_fingerprint_and_fits_the_screen(
@@ -121,8 +121,8 @@ def test_certificate_trust_page_shows_the_fingerprint_and_fits_the_screen(
     )
     for screen in (SMALL, LARGE):
         for scheme in SCHEMES:
-            show(browser, screen, scheme)
+            emulate_screen(browser, screen, scheme)
             scrolled, width = browser.run(_WIDTHS)
             assert scrolled <= width
-            show(browser, screen_of(screen, browser.run(_HEIGHT)), scheme)
+            emulate_screen(browser, screen_of(screen, browser.run(_HEIGHT)), scheme)
             browser.screenshot(pictures / f"trust-{screen.name}-{scheme}.png")

@@ -49,7 +49,7 @@ def add_up(
     )  # fmt: skip
     site.operator.publish("tasks/launch", request)
     meanwhile()
-    said = site.operator.hear_until(topic)
+    said = site.operator.collect_until(topic)
     return said[topic][0], said
 
 
@@ -57,15 +57,15 @@ def test_reloaded_page_resubmits_the_same_masked_input(phone: Phone) -> None:
     """The bridge is killed before the upload completes (SUM-015)."""
     site, browser = phone.site, phone.browser
     phone.plug_in()
-    phone.hold_end()
+    phone.hold_guest()
 
     def vanish() -> None:
         browser.await_phase("working")
         # The reloaded page is not charging, so it gets only a task that is known to be running.
         report = f"proplets/{phone.device}/tasks/again-{phone.device}:{phone.device}/report"
         site.operator.wait(report, lambda message: message["status"] == "running")
-        site.bridge.end(signal.SIGKILL)
-        phone.let_end()
+        site.bridge.stop(signal.SIGKILL)
+        phone.release_guest()
         browser.await_phase("sending")
         site.start_bridge()
         browser.open(site.bridge.url)
@@ -83,7 +83,7 @@ def test_secure_aggregation_round_publishes_no_plain_phone_update(phone: Phone) 
     round_id = f"masked-{device}"
     site.start_round(round_id, [*LINUX, device], update_type="sum")
     end = f"fl/rounds/{round_id}/complete"
-    said = site.operator.hear_until(end)
+    said = site.operator.collect_until(end)
     outcome = json.loads(said[end][0])
     assert outcome["outcome"] == "completed", outcome
     assert f"fl/rounds/{round_id}/updates/{device}" not in said

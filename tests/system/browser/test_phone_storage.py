@@ -7,7 +7,7 @@ import pytest
 
 from .conftest import Phone
 from .deployment import Deployment
-from .webdriver import BLANK, missing, running
+from .webdriver import BLANK, missing_requirement, running
 
 pytestmark = pytest.mark.system
 DEVICE = "iphone-that-leaves"
@@ -16,7 +16,7 @@ DEVICE = "iphone-that-leaves"
 @pytest.fixture(scope="module")
 def phone(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Phone]:
     """Return a phone that is paired and on its charger."""
-    lacking = missing("webkit")
+    lacking = missing_requirement("webkit")
     if lacking is not None:
         pytest.skip(f"SKIPPED LOUDLY: no webkit: {lacking}")
     with running("webkit", tmp_path_factory.mktemp("webkit")) as browser:
@@ -31,11 +31,11 @@ def phone(site: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 def test_unsent_update_is_sent_after_reopening_without_retraining(phone: Phone) -> None:
     """PHONE-017, PHONE-019."""
     site, browser = phone.site, phone.browser
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round("unsent", [DEVICE])
     browser.await_phase("working")
-    site.bridge.end(signal.SIGKILL)
-    phone.let_end()
+    site.bridge.stop(signal.SIGKILL)
+    phone.release_guest()
     browser.await_phase("sending")
     browser.open(BLANK)
     site.start_bridge()

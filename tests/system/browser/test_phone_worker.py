@@ -58,7 +58,7 @@ def test_page_reports_a_crash_and_refuses_the_task_after_the_second(phone: Phone
     """PHONE-096. A crash is a reload during which the page can store nothing."""
     site, browser, round_id = phone.site, phone.browser, f"crash-{phone.device}"
     phone.use_csv()
-    phone.hold_end()
+    phone.hold_guest()
     site.start_round(round_id, [phone.device])
     for is_crash in (False, True, True):
         browser.await_phase("working")
@@ -66,10 +66,10 @@ def test_page_reports_a_crash_and_refuses_the_task_after_the_second(phone: Phone
             browser.run("Storage.prototype.setItem = () => {}")
         browser.open(site.bridge.url)
         browser.await_phase("ready")
-        assert ("ran out of memory" in browser.story()) == is_crash
-        phone.hold_end()
+        assert ("ran out of memory" in browser.describe_page()) == is_crash
+        phone.hold_guest()
         browser.click("start")
-        phone.tell(on_power=True)
+        phone.report_status(on_power=True)
     outcome = site.operator.wait(f"fl/rounds/{round_id}/complete")
     assert "ended the page twice" in outcome["verdicts"][phone.device]
 
@@ -89,7 +89,7 @@ def test_large_model_states_its_memory_and_predicts_offline_after_a_reload(
     invited.await_text("trial-text", "version 0")
     chromium.open(site.bridge.url)
     invited.await_text("trial-text", "version 0")
-    site.end_bridge()
+    site.kill_bridge()
     try:
         Image.new("RGB", (4, 4)).save(photo := tmp_path / "photo.png")
         invited.choose_files("trial-photo", [photo])

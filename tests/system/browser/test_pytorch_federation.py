@@ -20,7 +20,7 @@ from tests.support.ports import free_port
 from tests.system.docs.test_privacy_budgets import Owner
 
 from .conftest import Phone
-from .webdriver import Browser, missing, running
+from .webdriver import Browser, missing_requirement, running
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
 
@@ -61,7 +61,7 @@ def join_with_table(browser: Browser, link: str, x: np.ndarray, y: np.ndarray) -
 def test_a_mixed_fleet_matches_pytorch_alone(tmp_path, monkeypatch):
     """GUEST-080, GUEST-087, GUEST-088."""
     torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
 
     user, state = Owner(tmp_path), StateDir.at(tmp_path / ".roost")
@@ -82,10 +82,10 @@ def test_a_mixed_fleet_matches_pytorch_alone(tmp_path, monkeypatch):
     options = ("--proplets", 2, "--phones", "--port", free_port(), "--dashboard-port", "off")
     with up(state, *options), running("chromium", tmp_path / "browser") as browser:
         monkeypatch.delenv("PYTHONPATH")  # Only the operator and the script can import PyTorch.
-        user.does("roost model init --torch net.py:Net --example x.npy --loss cross_entropy")
-        link = json.loads(user.does("roost phone invite phone --json"))["link"]
+        user.run("roost model init --torch net.py:Net --example x.npy --loss cross_entropy")
+        link = json.loads(user.run("roost phone invite phone --json"))["link"]
         join_with_table(browser, link, parts[2].x, parts[2].y)
-        user.does(f"""
+        user.run(f"""
             roost program allow cnn --proplet proplet-2 --mount train --stay -- \\
                 "$(which python)" -m roost.train "$PWD/train.py"
             roost experiment start --id mixed --model global_model --program cnn \\

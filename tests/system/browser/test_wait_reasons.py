@@ -36,7 +36,7 @@ from tests.proplet.test_noexec import IN_A_SPACE
 from . import deployment as sites
 from .conftest import Phone
 from .deployment import LINUX, Deployment
-from .webdriver import missing, running
+from .webdriver import missing_requirement, running
 
 pytestmark = pytest.mark.system
 PHONE = "bert"
@@ -140,20 +140,20 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
 def test_round_reports_charger_heat_battery_and_sleep_as_wait_reasons(
     fleet: Fleet, tmp_path: Path
 ) -> None:
-    if (lacking := missing("chromium")) is not None:
+    if (lacking := missing_requirement("chromium")) is not None:
         pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
     with running("chromium", tmp_path) as browser:
         phone, round_id = Phone(browser, fleet.site, PHONE), f"with-{PHONE}"
         phone.pair()
         phone.use_csv()
         fleet.waits_for(PHONE, "is waiting for its charger")
-        phone.tell(thermal="serious")
+        phone.report_status(thermal="serious")
         assert "cooled" in fleet.says(round_id, PHONE, "is paused because it is too warm").cure
-        phone.tell(thermal="nominal", battery=10)
+        phone.report_status(thermal="nominal", battery=10)
         assert "25%" in fleet.says(round_id, PHONE, "is paused because its battery is low").cure
         browser.click("pause")
         assert "tap Start" in fleet.says(round_id, PHONE, "is asleep").cure
-        phone.tell(battery=80)
+        phone.report_status(battery=80)
         browser.click("start")
         outcome = fleet.site.operator.wait(f"fl/rounds/{round_id}/complete")
         assert outcome["verdicts"] == {PHONE: "accepted"}

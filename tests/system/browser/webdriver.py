@@ -73,11 +73,11 @@ LARGE: Final = Screen("large", 440, 956, 3)
 """iPhone 16 Pro Max."""
 
 
-class BrowserProblem(AssertionError):  # noqa: N818 - a test fails by it
-    """What a browser answered instead of doing what it was asked."""
+class BrowserError(AssertionError):
+    """An error response from the browser."""
 
 
-class PortTaken(BrowserProblem):
+class PortTakenError(BrowserError):
     """The port that a driver chose belongs to another process."""
 
 
@@ -105,7 +105,7 @@ class Browser:
         reply = self.http.request(method, f"{self.session}{path}", json=content)
         value = reply.json()["value"]
         if reply.is_error:
-            raise BrowserProblem(f"{self.name}: {path}: {value['error']}: {value['message']}")
+            raise BrowserError(f"{self.name}: {path}: {value['error']}: {value['message']}")
         return value
 
     def open(self, url: str) -> None:
@@ -125,12 +125,14 @@ class Browser:
         try:
             script = _WHEN.replace("EXPRESSION", expression)
             return self.call("POST", "/execute/async", {"script": script, "args": [args]})
-        except (BrowserProblem, httpx.TimeoutException) as problem:
-            raise BrowserProblem(f"not true: {expression} {args}\n{self.story()}") from problem
+        except (BrowserError, httpx.TimeoutException) as problem:
+            raise BrowserError(
+                f"not true: {expression} {args}\n{self.describe_page()}"
+            ) from problem
 
     @contextlib.contextmanager
     def new_tab(self, kind: str = "tab") -> Iterator[None]:
-        """Be in a tab of its own while the block runs, then back in the first one.
+        """Switch to a new tab for the duration of a block.
 
         Args:
             kind: A ``tab`` hides the first one; a ``window`` stands beside it.
@@ -196,13 +198,13 @@ class Browser:
         found: str = self.when(f"args.includes({phase}) && {phase}", *phases)
         return found
 
-    def story(self) -> str:
+    def describe_page(self) -> str:
         """Return what the page shows now, for a test that fails."""
         script = "const m = document.querySelector('main');"
         script += "return [location.href, m?.dataset.phase, m?.innerText];"
         try:
             where, phase, text = self.run(script)
-        except (BrowserProblem, httpx.HTTPError) as problem:
+        except (BrowserError, httpx.HTTPError) as problem:
             return f"nothing: {problem!r}"
         return f"{where}\nphase {phase}\n{text}"
 
@@ -216,8 +218,8 @@ class Browser:
         return self.call("POST", "/goog/cdp/execute", {"cmd": command, "params": params})
 
 
-def missing(name: str) -> str | None:
-    """Return what lacks on this machine to run a browser, in words, or None."""
+def missing_requirement(name: str) -> str | None:
+    """Return the requirement that this machine lacks to run a browser, or None."""
     wanted = {
         "chromium": {"chromium": "chromium", "chromedriver": "chromium-driver"},
         "webkit": {"WebKitWebDriver": "webkit2gtk-driver", "Xvfb": "xvfb"},
@@ -278,7 +280,7 @@ def running(
 
 
 def _close(browser: Browser) -> None:
-    with contextlib.suppress(BrowserProblem, httpx.HTTPError):
+    with contextlib.suppress(BrowserError, httpx.HTTPError):
         browser.call("DELETE", "")
 
 
@@ -348,7 +350,7 @@ def _started(
     Chromium's takes a port that is free for IPv6, and ends if IPv4 has it in use.
     """
     for _ in range(4):
-        with contextlib.suppress(PortTaken):
+        with contextlib.suppress(PortTakenError):
             return stack.enter_context(_driver(argv, log, environment))
     return stack.enter_context(_driver(argv, log, environment))
 
@@ -367,7 +369,7 @@ def _driver(argv: list[str], log: Path, environment: dict[str, str]) -> Iterator
                 yield f"http://127.0.0.1:{port}"
                 return
         said = log.read_text()
-        kind = PortTaken if "Address already in use" in said else BrowserProblem
+        kind = PortTakenError if "Address already in use" in said else BrowserError
         raise kind(f"{argv[0]} does not answer: {said}")
 
 

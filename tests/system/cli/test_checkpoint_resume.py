@@ -12,7 +12,7 @@ import pytest
 from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 
-from tests.support.cli import Roost, RunningRoost, kill_outright, up
+from tests.support.cli import Roost, RunningRoost, kill_and_wait, up
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -92,10 +92,10 @@ def test_guest_resumes_to_the_same_model_after_guest_and_proplet_kills(
     assert roost(*start, "--id", "killed").code == 0
     proplet = site.ready["pids"]["proplet-1"]
     saved = awaited(lambda: next(site.state.root.rglob("checkpoint-*/training"), None))
-    kill_outright(awaited(lambda: holder(proplet, saved.parent)))
+    kill_and_wait(awaited(lambda: holder(proplet, saved.parent)))
     before = saved.read_bytes()
     awaited(lambda: saved.read_bytes() != before)
-    kill_outright(proplet)
+    kill_and_wait(proplet)
     digest, resumed = made(roost, site, "killed")
     assert resumed
     assert roost(*start, "--id", "calm").code == 0
@@ -118,5 +118,5 @@ def test_script_resumes_to_the_same_model_after_script_and_proplet_kills(
     again = ("--id", "killed", "--model", "fl/models/steps_v0")
     assert roost(*start, json.dumps({**settings, "killed": 1}), *again).code == 0
     awaited(lambda: next(site.state.root.rglob("was-in-4"), None))
-    kill_outright(site.ready["pids"]["proplet-1"])
+    kill_and_wait(site.ready["pids"]["proplet-1"])
     assert made(roost, site, "killed") == (digest, True)

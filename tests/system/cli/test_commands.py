@@ -23,7 +23,7 @@ from roost.protocol.task.topics import PRESENCE
 from roost.site.broker_folder import BrokerFolder
 from roost.site.workload_folders import find_workload_folders
 
-from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_outright, start
+from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_and_wait, start
 from tests.support.ports import free_port
 from tests.support.success_messages import breaks
 
@@ -416,7 +416,7 @@ def test_killed_proplet_restarts_with_a_new_boot_id(running: RunningRoost) -> No
         assert received is not None
         before = json.loads(received.payload)["boot_id"]
         wire.subscribe(topic)
-        kill_outright(running.ready["pids"]["proplet-2"])
+        kill_and_wait(running.ready["pids"]["proplet-2"])
         wire.await_message(
             lambda r: (
                 json.loads(r.payload)["boot_id"] != before

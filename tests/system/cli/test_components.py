@@ -11,7 +11,7 @@ import pytest
 
 from tests.proplet import components
 from tests.support.enrolled_devices import up
-from tests.support.fault_injection import await_true
+from tests.support.fault_injection import wait_until
 from tests.support.ports import free_port
 from tests.support.releases import export_release
 from tests.upgrade.test_neighbours import await_online, roost, running
@@ -56,7 +56,7 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
 
     def run(task_id: str, **fields: object) -> dict[str, Any]:
         launch(task_id, **fields)
-        await_true(lambda: state(task_id)["state"] in ("succeeded", "failed"), task_id)
+        wait_until(lambda: state(task_id)["state"] in ("succeeded", "failed"), task_id)
         return state(task_id)
 
     with (
@@ -80,5 +80,5 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
         # The manager cannot read a device's file, and learns its format from the refusal.
         assert roost(today, "proplet", "drain", "proplet-1", *at).returncode == 0
         launch("file", image=f"file:{app}")
-        await_true(lambda: "WebAssembly component" in state("file").get("message", ""), "refusal")
+        wait_until(lambda: "WebAssembly component" in state("file").get("message", ""), "refusal")
         assert state("file")["state"] == "queued"

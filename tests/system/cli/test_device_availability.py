@@ -21,7 +21,7 @@ from roost.client.requests.readiness_rule import (
 from roost.client.state import watch
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentState, RoundComplete
 
-from tests.support.cli import Roost, RunningRoost, kill_outright
+from tests.support.cli import Roost, RunningRoost, kill_and_wait
 
 PAGE = Path(__file__).parents[3] / "docs/guides/training/client-sampling.md"
 GUEST = "blob:operator/guest"
@@ -151,7 +151,7 @@ def test_experiment_waits_for_a_drained_device_across_a_coordinator_crash(
     changes = client.experiments("w").watch()
     wanted = "waiting with 1 of 2 devices ready; drained: proplet-2"
     assert any(each.message == wanted for each in changes)
-    kill_outright(running.ready["pids"]["coordinator"])
+    kill_and_wait(running.ready["pids"]["coordinator"])
     assert roost("proplet", "drain", "proplet-2", "--undo", *running.at).code == 0
     *rest, end = changes
     assert isinstance(end, ExperimentState)

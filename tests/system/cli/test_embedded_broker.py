@@ -25,7 +25,7 @@ from roost.site.state_dir import StateDir, lock_holder_pid
 from roost.supervisor.local_roost import BRIDGE
 from roost.supervisor.startup_hints import example_round_request
 
-from tests.support.cli import Roost, kill_outright, start, up
+from tests.support.cli import Roost, kill_and_wait, start, up
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -125,7 +125,7 @@ def test_round_from_plain_mosquitto_pub_survives_a_killed_coordinator(site: Site
         publish = ["mosquitto_pub", *broker, "-t", "fl/rounds/start", "-m", json.dumps(request)]
         subprocess.run(publish, check=True, timeout=TIMEOUT_S)
         site.await_round("plain", updates=2)
-        kill_outright(site.pid("coordinator"))
+        kill_and_wait(site.pid("coordinator"))
     subscribe = ["mosquitto_sub", *broker, "-t", "fl/rounds/plain/complete", "-C", "1"]
     outcome = json.loads(subprocess.check_output(subscribe, timeout=TIMEOUT_S))
     assert outcome["verdicts"] == dict.fromkeys(PROPLETS, "accepted")
@@ -199,5 +199,5 @@ def test_round_completes_after_the_broker_is_killed(site: Site, roost: Roost) ->
     with site.suspended("proplet-3"):
         site.start_round(roost, "broker", "--detach")
         site.await_round("broker", updates=2)
-        kill_outright(site.ready["pids"]["broker"])
+        kill_and_wait(site.ready["pids"]["broker"])
     site.await_round("broker", state="completed", updates=3)

@@ -36,7 +36,7 @@ from roost.supervisor.background import running_roost
 from roost.supervisor.upstream_link import UpstreamLink
 
 from tests.support.cli import Roost as Run
-from tests.support.cli import RunningRoost, kill_outright
+from tests.support.cli import RunningRoost, kill_and_wait
 from tests.support.hypothesis_settings import examples
 from tests.support.model_versions import version
 from tests.support.ports import free_port
@@ -224,7 +224,7 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
         above.rounds.start("r-site-2", program="site", model="global_model", hyperparams=slow)
         while not any(each.round_id == "above:r-site-2:1" for each in here.rounds()):
             pass
-        kill_outright(site.process.pid)
+        kill_and_wait(site.process.pid)
 
     with running_roost(state) as site:  # it knows where it takes part
         site.ready(state)

@@ -6,7 +6,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.platform_commands import DEADLINE_S, going_on, said_on
+from tests.support.platform_commands import DEADLINE_S, run_on, running_on
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
@@ -24,7 +24,7 @@ open("best.txt", "w").close()
 
 def test_demo_trains_with_the_embedded_broker(tmp_path: Path) -> None:
     how = ("--rounds", 3, "--proplets", 2, "--port", free_port(), "--broker", "embedded")
-    ended = said_on("darwin", "demo", *how, "--json", cwd=tmp_path)
+    ended = run_on("darwin", "demo", *how, "--json", cwd=tmp_path)
     last = json.loads(ended.stdout.splitlines()[-1])
     assert last.get("model") == "fl/models/global_model_v3", ended
     assert last["accuracy"] > 0.8
@@ -32,7 +32,7 @@ def test_demo_trains_with_the_embedded_broker(tmp_path: Path) -> None:
 
 def test_try_runs_a_script_and_warns_about_the_shared_folder(tmp_path: Path) -> None:
     (tmp_path / "ones.py").write_text(SCRIPT)
-    ended = said_on("darwin", "try", "ones.py", "--devices", 2, "--rounds", 2, cwd=tmp_path)
+    ended = run_on("darwin", "try", "ones.py", "--devices", 2, "--rounds", 2, cwd=tmp_path)
     assert ended.returncode == 0, ended
     assert "round  2 of 2   2 of 2 updates" in ended.stdout
     assert "all devices wrote the same files" in ended.stderr
@@ -40,9 +40,9 @@ def test_try_runs_a_script_and_warns_about_the_shared_folder(tmp_path: Path) -> 
 
 def test_child_processes_exit_when_the_supervisor_is_killed(tmp_path: Path) -> None:
     how = ("--proplets", 1, "--port", free_port(), "--dashboard-port", "off")
-    with going_on("darwin", "up", *how, cwd=tmp_path) as mac:
-        mac.says(lambda said: said.get("event") == "ready")
-        second = said_on("darwin", "up", *how, "--state", "other", cwd=tmp_path)
+    with running_on("darwin", "up", *how, cwd=tmp_path) as mac:
+        mac.await_line(lambda said: said.get("event") == "ready")
+        second = run_on("darwin", "up", *how, "--state", "other", cwd=tmp_path)
         assert f"(pid {mac.process.pid})" in second.stderr, second
         others = psutil.Process(mac.process.pid).children(recursive=True)
         mac.process.kill()

@@ -13,8 +13,8 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.state_dir import StateDir
 
-from tests.support.cli import kill_outright, start, up
-from tests.support.enrolled_devices import kept_up, proplet
+from tests.support.cli import kill_and_wait, start, up
+from tests.support.enrolled_devices import proplet, supervised_proplet
 from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
 
@@ -90,7 +90,7 @@ def test_readings_are_collected_and_a_model_serves_them(site):
         reading = {"temperature": SECRET + n % 9 if n else -999, "state": ("ok", "worn")[n % 2]}
         site.local.publish("pumps/labeled", json.dumps(reading).encode())
         if n == 200:
-            kill_outright(sidecar.pid)
+            kill_and_wait(sidecar.pid)
     eventually(lambda: site.status()["stored"] >= 400)
     assert [site.status()[key] for key in ("stored", "pending", "rejected")] == [400, 0, 1]
     assert "-999" in site.run("data", "collect", "--dataset", "pumps", *DEVICE, "--rejected").out
@@ -204,7 +204,7 @@ def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_brok
                 run("model", "serve", "pumps", "--on", "pi", "--monitor", 0, *at)
                 process.kill()
         send_labeled()
-        with kept_up(device / "proplet.env"):
+        with supervised_proplet(device / "proplet.env"):
             eventually(probe)
             assert ask(-1) == "fl/models/pumps_v1"
             eventually(lambda: "200 stored, 0 pending" in run(*collect).out)

@@ -24,7 +24,7 @@ from roost.site.phone_invitations import wait_for_bridge
 from roost.site.state_dir import StateDir
 from roost.supervisor.background import running_roost
 
-from tests.support.fault_injection import await_true, pid_of
+from tests.support.fault_injection import pid_of, wait_until
 from tests.support.ports import free_port, wait_open
 
 DEADLINE_S = 60.0
@@ -232,7 +232,7 @@ def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
         assert (listed["phone"], listed["presence"]) == ("iphone-1", "invited")
         assert pair(found["url"], found["token"]).device == "iphone-1"
         # Its password comes at once; the list that everybody sees is published after it.
-        await_true(
+        wait_until(
             lambda: roost("phone", "list", *at, "--json").json[0]["presence"] == "asleep",
             "the list does not say that it is paired",
         )

@@ -10,8 +10,8 @@ import pytest
 import roost.chassis
 from roost.site.state_dir import StateDir
 
-from tests.support.cli import GREETER, kill_outright, up, wasm
-from tests.support.fault_injection import await_true, pid_of
+from tests.support.cli import GREETER, kill_and_wait, up, wasm
+from tests.support.fault_injection import pid_of, wait_until
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
@@ -57,8 +57,8 @@ def test_killed_service_restarts_alone_with_the_code_on_disk(site, tmp_path):
     marker = tmp_path / "loaded"
     with (site["chassis"] / "service.py").open("a") as source:
         source.write(f"open({str(marker)!r}, 'w').close()\n")
-    kill_outright(site["pids"]["manager"])
-    await_true(marker.exists, "the restarted manager uses the supervisor's modules")
+    kill_and_wait(site["pids"]["manager"])
+    wait_until(marker.exists, "the restarted manager uses the supervisor's modules")
     assert pid_of(site["pid"], "coordinator") == site["pids"]["coordinator"]
     manager = psutil.Process(pid_of(site["pid"], "manager"))
-    await_true(lambda: manager.name() == "manager", "the restarted manager has no name")
+    wait_until(lambda: manager.name() == "manager", "the restarted manager has no name")

@@ -15,7 +15,14 @@ from roost.site.mosquitto import find_mosquitto
 from safetensors.numpy import load_file
 
 from tests.support.cli import Roost
-from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
+from tests.support.enrolled_devices import (
+    DEADLINE_S,
+    await_online,
+    command,
+    json_result,
+    proplet,
+    up,
+)
 from tests.support.package_index import serve_index, write_files
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
@@ -63,8 +70,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
             up(*at, "--proplets", 0, "--port", free_port(), *listen, "--workloads", WORKLOADS)
         )
         for name in DEVICES:
-            invitation = answer("proplet", "invite", "--name", name, *at)["line"]
-            answer("proplet", "join", invitation, "--dir", root / name)
+            invitation = json_result("proplet", "invite", "--name", name, *at)["line"]
+            json_result("proplet", "join", invitation, "--dir", root / name)
             write_files(root / name, {"data/scans/1.txt": ""})
             with (root / name / "proplet.env").open("a") as settings:
                 settings.write(f"ROOST_PACKAGE_INDEX={index.url}\n")

@@ -16,8 +16,8 @@ from roost.protocol.round.messages import RoundState
 from roost.protocol.round.topics import ROUND_STATE
 from roost.site.state_dir import StateDir
 
-from tests.proplet.programs import able_user
-from tests.support.cli import Roost, kill_outright, start
+from tests.proplet.programs import user_for_entry
+from tests.support.cli import Roost, kill_and_wait, start
 from tests.support.platforms import SANDBOX_CONSENT
 from tests.support.ports import free_port
 
@@ -50,7 +50,7 @@ class Site:
         return [
             *self.at,
             *SANDBOX_CONSENT,
-            *(f"--{name}={value}" for name, value in able_user().items()),
+            *(f"--{name}={value}" for name, value in user_for_entry().items()),
         ]
 
     def pid(self, word: str) -> int:
@@ -194,7 +194,7 @@ def test_a_killed_coordinator_finishes_its_round(site: Site, roost: Roost) -> No
         with BrokerConnection.connect(instance.broker) as wire:
             wire.subscribe(ROUND_STATE.format(round_id="killed"))
             wire.await_message(lambda m: RoundState.decode(m.payload).updates == 1, 60, "no update")
-        kill_outright(site.pid("roost.coordinator"))
+        kill_and_wait(site.pid("roost.coordinator"))
     finally:
         os.kill(held, signal.SIGCONT)
     ended = roost("round", "watch", "killed", *site.at)

@@ -18,7 +18,7 @@ from roost.client import RoostError, WaitTimeoutError, connect, submissions
 from roost.client.projects.packing import Project
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import answer, await_online, command, proplet
+from tests.support.enrolled_devices import await_online, command, json_result, proplet
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
 from tests.support.releases import install_release
@@ -255,7 +255,7 @@ def test_analyst_submits_and_a_released_client_watches(site, run, approve, tmp_p
     run("user add ada --role analyst")
     lines = (site.root / "state/broker/people/ada.env").read_text().splitlines()
     ada = os.environ | dict(line.split("=", 1) for line in lines if line.startswith("ROOST_"))
-    answer(*f"{write_project('own')} --id own --on north --rounds 1 --detach".split(), env=ada)
+    json_result(*f"{write_project('own')} --id own --on north --rounds 1 --detach".split(), env=ada)
     site.await_devices("own", north="pending")
     (tmp_path / "release").mkdir()
     released = [install_release(tmp_path / "release", "800f087e"), "-m", "roost.cli", "experiment"]

@@ -21,7 +21,7 @@ from tests.support.cli import (
     SLEEPER,
     Roost,
     RunningRoost,
-    kill_outright,
+    kill_and_wait,
     up,
     wasm,
 )
@@ -144,7 +144,7 @@ def test_killed_broker_restarts_and_retained_state_is_republished(
         init = ["model", "init", "--arch", "mlp", "--layers", "64,16,10"]
         assert roost(*init, *at).code == 0
         image = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *at)
-        kill_outright(ready["pids"]["broker"])
+        kill_and_wait(ready["pids"]["broker"])
         instance = state.read_instance()
         assert instance is not None
         assert wait_open("127.0.0.1", instance.port, 60)

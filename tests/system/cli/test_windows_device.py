@@ -29,8 +29,8 @@ from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost
-from tests.support.enrolled_devices import answer
-from tests.support.platform_commands import DEADLINE_S, Talking, going_on, said_on
+from tests.support.enrolled_devices import json_result
+from tests.support.platform_commands import DEADLINE_S, BackgroundCommand, run_on, running_on
 from tests.support.platform_emulation import LAPTOP
 from tests.support.ports import free_port
 
@@ -69,7 +69,7 @@ class House:
     roost: Client
     desk: Path
     line: str
-    pc: Talking
+    pc: BackgroundCommand
 
     @property
     def data(self) -> Path:
@@ -107,16 +107,16 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     at = ("--state", state.root)
     listen = ("--listen", f"0.0.0.0:{free_port(others=2)}", "--host", "127.0.0.1")
     how = ("--proplets", 2, "--port", free_port(), "--dashboard-port", "off", *listen)
-    with going_on("darwin", "up", *at, *how, cwd=state.root.parent) as mac:
-        assert not mac.says(lambda said: said.get("event") == "ready")["missing"]
-        invited = said_on("darwin", "proplet", "invite", "--name", "pc", "--json", *at)
+    with running_on("darwin", "up", *at, *how, cwd=state.root.parent) as mac:
+        assert not mac.await_line(lambda said: said.get("event") == "ready")["missing"]
+        invited = run_on("darwin", "proplet", "invite", "--name", "pc", "--json", *at)
         line = json.loads(invited.stdout)["line"]
         words = (line, "--dir", "roost", "--no-sandbox", "--set", "keepalive_s=5")
         command = ("--", sys.executable, "turtle_count.py")
         windows = {LAPTOP: str(desk / "laptop.json"), "PYTHONIOENCODING": "cp1252"}
-        with going_on("win32", "work", *words, *command, cwd=desk, **windows) as pc:
-            pc.notes("runs with your permissions")
-            pc.notes("pc is waiting for tasks at mqtts://127.0.0.1")
+        with running_on("win32", "work", *words, *command, cwd=desk, **windows) as pc:
+            pc.await_note("runs with your permissions")
+            pc.await_note("pc is waiting for tasks at mqtts://127.0.0.1")
             made = House(state, connect(state=state.root), desk, line, pc)
             made.await_program("turtle_count")
             yield made
@@ -130,7 +130,7 @@ def test_command_runs_with_task_ids_that_are_invalid_windows_file_names(
     """The command does not inherit the device's password."""
     ended = house.run("program:turtle_count", task_id)
     assert (ended.state, ended.stdout_tail) == (TaskStatus.SUCCEEDED, "żółw 亀 []"), ended
-    assert house.pc.says(lambda said: said.get("task_id") == task_id)["state"] == "done"
+    assert house.pc.await_line(lambda said: said.get("task_id") == task_id)["state"] == "done"
 
 
 @site_test
@@ -145,7 +145,7 @@ def test_cancel_terminates_the_command_and_its_children(house: House) -> None:
 @site_test
 def test_device_on_battery_pauses_until_plugged_in(house: House) -> None:
     house.laptop(battery=80, plugged=False)
-    house.pc.notes("paused until it is plugged in")
+    house.pc.await_note("paused until it is plugged in")
     late = house.run("program:turtle_count", deadline_s=3)
     task = house.roost.tasks.launch("program:turtle_count", proplet="pc")
     house.laptop(battery=80, plugged=True)
@@ -164,7 +164,7 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
         ("data", "allow", *rule, "--file", house.data / "mounts.toml"),
         ("program", "allow", "script", *script),
     ):
-        done = said_on("win32", *words, cwd=house.desk)
+        done = run_on("win32", *words, cwd=house.desk)
         assert done.returncode == 0, done.stderr
     house.await_program("script")
     fields = {"image": "program:turtle_count", "args": ["count"], "mounts": ["ward"]}
@@ -176,9 +176,9 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
     assert "only in a secure sum" in (alone.message or ""), alone
     assert "no sandbox on this device isolates" in (house.run("program:script").message or "")
     at = ("--state", house.state.root)
-    said_on("darwin", "program", "allow", "turtle_count", "--no-sandbox", *at, "--", "echo", 1)
+    run_on("darwin", "program", "allow", "turtle_count", "--no-sandbox", *at, "--", "echo", 1)
     add = ("program:turtle_count", "--all", "--sum-of", 3, "--mount", "ward?", "--json", *at)
-    added = said_on("linux", "task", "run", *add, "--", "count")
+    added = run_on("linux", "task", "run", *add, "--", "count")
     assert json.loads(added.stdout.splitlines()[-1]).get("sum") == [42.0], added
     assert (house.data / "ward/count").exists(), "the link to it was taken for a folder"
 
@@ -188,7 +188,7 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
 def test_device_suspended_mid_round_joins_the_next_round(house: House) -> None:
     """The broker drops the connection, and the device's clock advances by an hour."""
     init = ("model", "init", "--arch", "mlp", "--layers", "64,16,10", "--state", house.state.root)
-    assert said_on("linux", *init).returncode == 0
+    assert run_on("linux", *init).returncode == 0
     rounds, everyone = house.roost.rounds, ["proplet-1", "pc"]
     slow = {"hyperparams": {"epochs": 1000}, "timeout_s": 40, "on_timeout": "aggregate"}
     rounds.start("closed", participants=everyone, min_updates=1, **slow)
@@ -212,7 +212,9 @@ def test_async_client_verifies_tls_by_site_name_and_viewer_cannot_launch(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The certificate does not list the address that the client uses."""
-    added = answer("broker", "user", "add", "eve", "--role", "viewer", "--state", house.state.root)
+    added = json_result(
+        "broker", "user", "add", "eve", "--role", "viewer", "--state", house.state.root
+    )
     for line in Path(added["settings"]).read_text().splitlines():
         name, _, value = line.partition("=")
         monkeypatch.setenv(name, "".join(shlex.split(value)))
@@ -230,7 +232,7 @@ def test_async_client_verifies_tls_by_site_name_and_viewer_cannot_launch(
 
 @site_test
 def test_second_work_with_the_same_invitation_leaves_the_first_intact(house: House) -> None:
-    again = said_on("win32", "work", house.line, "--dir", "roost", cwd=house.desk)
+    again = run_on("win32", "work", house.line, "--dir", "roost", cwd=house.desk)
     assert f"(pid {house.pc.process.pid})" in again.stderr
     assert "turtle_count" in (house.desk / "roost/work.toml").read_text("utf-8")
 
@@ -240,15 +242,15 @@ def test_new_invitation_reenrolls_only_a_revoked_device(house: House, tmp_path: 
     at = ("--state", house.state.root)
 
     def invited() -> str:
-        return str(answer("proplet", "invite", "--name", "laptop", *at)["line"])
+        return str(json_result("proplet", "invite", "--name", "laptop", *at)["line"])
 
     enroll(DeviceFolder(tmp_path), InvitationUrl.parse(invited()))
-    answer("proplet", "revoke", "laptop", *at)
+    json_result("proplet", "revoke", "laptop", *at)
     line = f"'{invited()}'"  # cmd.exe hands single quotes on
     for news in ("enrolling again", "already enrolled"):
-        with going_on("win32", "work", line, "--dir", tmp_path, cwd=tmp_path) as laptop:
-            laptop.notes(news)
-            laptop.notes("laptop is waiting for tasks")
+        with running_on("win32", "work", line, "--dir", tmp_path, cwd=tmp_path) as laptop:
+            laptop.await_note(news)
+            laptop.await_note("laptop is waiting for tasks")
 
 
 def test_rerun_without_broker_option_uses_the_saved_broker(
@@ -267,7 +269,7 @@ def test_missing_sandbox_requires_the_no_sandbox_flag(
     words: tuple[str, ...], tmp_path: Path
 ) -> None:
     where = ("--dir", "roost") if words[0] == "work" else ("--file", "programs.toml")
-    ended = said_on("darwin", *words, *where, "--", "true", cwd=tmp_path)
+    ended = run_on("darwin", *words, *where, "--", "true", cwd=tmp_path)
     assert ended.returncode == 2
     assert "all your files" in ended.stderr
     assert "--no-sandbox" in ended.stderr

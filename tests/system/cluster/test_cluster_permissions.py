@@ -19,7 +19,7 @@ from tests.support.cluster_site import declare, login_endpoint, nodes_of
 from tests.support.loopback_site import eventually
 from tests.support.rmqtt import NODES, node_host
 from tests.support.secured_broker import DEADLINE_S, NOT_AUTHORIZED, Client, SecuredBroker
-from tests.system.security.test_attacks import FORBIDDEN, PRIVATE, kept_for
+from tests.system.security.test_attacks import FORBIDDEN, PRIVATE, persistent_session
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -108,7 +108,7 @@ def test_people_have_the_permissions_of_their_roles(site: _Site, login: Login) -
 def test_no_user_takes_over_a_session_even_after_a_restart(site: _Site, login: Login) -> None:
     """BROKER-152."""
     device, command = login("p2"), login("ana", client_id="roost-0123abcd")
-    login("ana", client_id="copy", properties=kept_for(600), clean=False).close()
+    login("ana", client_id="copy", properties=persistent_session(600), clean=False).close()
     for _ in range(2):
         for client_id in ("p2", "manager", "roost-0123abcd", "copy"):
             assert not login("p1", client_id=client_id).accepted
@@ -183,5 +183,5 @@ def test_rmqtt_publishes_a_last_will_that_the_acl_forbids(login: Login, witness:
     """A defect of RMQTT. If this test fails, remove the warning from the guide and the command."""
     device = login("p1", will="forbidden/will")
     assert device.publish("forbidden/will") == NOT_AUTHORIZED
-    device.vanish()
+    device.drop_connection()
     eventually(lambda: witness.subscribe("forbidden/will") and not witness.inbox.empty())

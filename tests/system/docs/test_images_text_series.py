@@ -48,13 +48,13 @@ def test_every_example_runs(tmp_path):
     write_inputs(tmp_path)
     user = Owner(tmp_path)
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 1, "--port", free_port()):
-        printed = user.does(SHELL["images"])
+        printed = user.run(SHELL["images"])
         assert re.search(r"new/IMG_0042.JPG,(cat|dog),", printed), printed
-        printed = user.does(SHELL["text"])
+        printed = user.run(SHELL["text"])
         assert "certainty\nto be or not to," in printed, printed
-        printed = user.does(SHELL["series"])
+        printed = user.run(SHELL["series"])
         forecast = re.search(r"2026-03-17 14:00:00\+00:00,6,(.+)", printed)
         assert forecast, printed
         assert 45 < float(forecast[1]) < 55
-        code, printed = user.types(SCRIPT, (sys.executable,))
+        code, printed = user.try_run(SCRIPT, (sys.executable,))
         assert (code, "{'cat': 4, 'dog': 4}" in printed) == (0, True), printed

@@ -22,7 +22,7 @@ from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.pretrained import require
 from tests.system.browser.conftest import Phone
-from tests.system.browser.webdriver import missing, running
+from tests.system.browser.webdriver import missing_requirement, running
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
@@ -108,8 +108,8 @@ def enter_samples(phone, kind, samples):
 )
 def test_accuracy_is_within_two_points_of_pytorch(kind, source, tmp_path, monkeypatch):
     if (
-        lacking := missing("chromium")
-        or missing("webkit")
+        lacking := missing_requirement("chromium")
+        or missing_requirement("webkit")
         or (not VISION.is_dir() and "make vision")
     ):
         pytest.skip(f"SKIPPED LOUDLY: run `{lacking}`")

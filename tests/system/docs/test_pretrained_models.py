@@ -55,18 +55,18 @@ def assert_predicts(printed, expected, least):
 
 
 def assert_serves(user):
-    lines = user.does(SHELL["serve"]).splitlines()
+    lines = user.run(SHELL["serve"]).splitlines()
     assert json.loads(lines[0])["prediction"]["class"] == lines[-1] == "card"
 
 
 def test_a_tiny_text_model_learns_with_its_default_settings(user):
     """DATASET-070."""
     save_text_model(user.home / "sentence-transformers/all-MiniLM-L6-v2")
-    assert_predicts(user.does(SHELL["text"]), "card", 0.7)
+    assert_predicts(user.run(SHELL["text"]), "card", 0.7)
     assert_serves(user)
     lines = """'{"text": 5}' '{"text": " "}' '{"image": "x"}' """
     lines += f"'{json.dumps({'text': '[PAD]' + ' a' * 63})}'"
-    printed = user.does(f"printf '%s\\n' {lines} | roost model answer intents")
+    printed = user.run(f"printf '%s\\n' {lines} | roost model answer intents")
     assert re.search(r"invalid `text`.*\n.*is empty.*\n.*takes `text`", printed), printed
     assert re.search(r"first 64 tokens.*padding token '\[PAD]' was removed", printed), printed
 
@@ -74,7 +74,7 @@ def test_a_tiny_text_model_learns_with_its_default_settings(user):
 @pytest.mark.thorough
 def test_minilm_learns(user):
     require("transformers")
-    assert_predicts(user.does(SHELL["text"]), "card", 0.9)
+    assert_predicts(user.run(SHELL["text"]), "card", 0.9)
     assert_serves(user)
 
 
@@ -83,4 +83,4 @@ def test_resnet_learns(user):
     packages = ROOT / f".venv/vision/lib/python3.{sys.version_info.minor}/site-packages"
     if not packages.is_dir():
         pytest.skip("SKIPPED LOUDLY: `make vision` installs timm")
-    assert_predicts(user.does(f"PYTHONPATH='{packages}' " + SHELL["images"]), "ripe", 0.9)
+    assert_predicts(user.run(f"PYTHONPATH='{packages}' " + SHELL["images"]), "ripe", 0.9)

@@ -17,7 +17,7 @@ from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.site.state_dir import StateDir, lock_holder_pid
 from roost.train.weights.model_files import write_model
 
-from tests.support.cli import kill_outright, up
+from tests.support.cli import kill_and_wait, up
 from tests.support.ports import free_port
 from tests.train.test_dp_sgd import printed_script
 
@@ -32,17 +32,17 @@ DEADLINE_S = 300
 
 @dataclass
 class Owner:
-    """Somebody at a machine with one proplet."""
+    """A device owner on a machine with one proplet."""
 
     home: Path
 
     @property
     def state(self) -> Path:
-        """The proplet's."""
+        """The proplet's state folder."""
         return self.home / ".roost/proplets/proplet-1/state"
 
-    def types(self, code: str, shell: tuple[str, ...] = ("bash", "-e")) -> tuple[int, str]:
-        """Return how it ended, and what it printed."""
+    def try_run(self, code: str, shell: tuple[str, ...] = ("bash", "-e")) -> tuple[int, str]:
+        """Run a command, and return its exit code and output."""
         if os.geteuid() == 0:  # nobody else may read pytest's folders
             code = re.sub(r"program allow \w+", r"\g<0> --user root", code)
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
@@ -52,9 +52,9 @@ class Owner:
         )  # fmt: skip
         return ended.returncode, ended.stdout
 
-    def does(self, code: str) -> str:
-        """Return what something printed that went well."""
-        ended, printed = self.types(code)
+    def run(self, code: str) -> str:
+        """Run a command that must succeed, and return its output."""
+        ended, printed = self.try_run(code)
         assert ended == 0, printed
         return printed
 
@@ -62,7 +62,7 @@ class Owner:
         """Kill the proplet outright; `roost up` starts another."""
         pid = lock_holder_pid(self.state)
         assert pid is not None
-        kill_outright(pid)
+        kill_and_wait(pid)
 
 
 def until(is_so: Callable[[], object]) -> None:
@@ -78,7 +78,7 @@ def owner(tmp_path: Path) -> Owner:
     """Return one who has saved the page's program, and set the budget."""
     (tmp_path / "count.py").write_text(COUNT)
     found = Owner(tmp_path)
-    found.does(f"roost data digits --proplets 1\n{SHELL['budget']}{SHELL['budget for rounds']}")
+    found.run(f"roost data digits --proplets 1\n{SHELL['budget']}{SHELL['budget for rounds']}")
     return found
 
 
@@ -92,30 +92,30 @@ def site(owner: Owner) -> Iterator[None]:
 @pytest.mark.usefixtures("site")
 def test_spent_budget_survives_a_kill_and_blocks_the_third_task(owner: Owner) -> None:
     """BUDGET-012, BUDGET-023."""
-    owner.does(SHELL["spend"])
+    owner.run(SHELL["spend"])
     owner.kill()
-    owner.does(SHELL["spend"])
-    code, printed = owner.types(SHELL["spend"])
+    owner.run(SHELL["spend"])
+    code, printed = owner.try_run(SHELL["spend"])
     assert (code, REFUSAL in printed) == (1, True), printed
     task = re.compile(r"t-[\w-]+")
     assert (
-        task.sub("", owner.does(SHELL["spent"].strip() + " --mount patients"))
+        task.sub("", owner.run(SHELL["spent"].strip() + " --mount patients"))
         == task.sub("", SPENT) + "\n"
     )
-    assert re.fullmatch(r"2\.48\d+ False\n", owner.types(LEFT, (sys.executable,))[1])
-    assert "patients: epsilon 2.49 of 3 is spent" in owner.does("roost proplet list")
+    assert re.fullmatch(r"2\.48\d+ False\n", owner.try_run(LEFT, (sys.executable,))[1])
+    assert "patients: epsilon 2.49 of 3 is spent" in owner.run("roost proplet list")
 
 
 @pytest.mark.usefixtures("site")
 def test_round_that_exceeds_the_cumulative_budget_is_rejected(owner: Owner) -> None:
     """BUDGET-012."""
-    owner.does("roost model init --arch mlp --layers 64,10")
+    owner.run("roost model init --arch mlp --layers 64,10")
     noise = {"noise": 2.905, "rate": 1, "steps": 1, "clip": 1, "count_noise": 1000,
              "input": "private_model", "delta": 1e-5}  # fmt: skip
     order = f"--hyperparams '{json.dumps({'dp_sgd': noise})}'"
-    assert "requires differential privacy; add --epsilon" in owner.types("roost round start")[1]
-    owner.does(f"roost round start {order}")
-    code, printed = owner.types(f"roost experiment start --fresh --rounds 5 {order}")
+    assert "requires differential privacy; add --epsilon" in owner.try_run("roost round start")[1]
+    owner.run(f"roost round start {order}")
+    code, printed = owner.try_run(f"roost experiment start --fresh --rounds 5 {order}")
     assert (code, "2 of 5 rounds" in printed) == (1, True), printed
     assert "2.64 is spent, and this task would make it 3.1." in printed
 
@@ -128,17 +128,17 @@ def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
     (owner.home / "train.py").write_text(printed_script())
     zeros = {"0.weight": np.zeros((2, 20), np.float32), "0.bias": np.zeros(2, np.float32)}
     write_model(owner.home / "first", zeros)
-    owner.does(
+    owner.run(
         "roost program allow own --stay -- python -m roost.train train.py\n"
         "roost data allow --proplet proplet-1 --mount train --image program:own\n"
         "roost model push first --name own"
     )
-    until(lambda: "own" in owner.does("roost proplet list"))
+    until(lambda: "own" in owner.run("roost proplet list"))
     start = "roost experiment start --program own --rounds 2"
-    assert "requires differential privacy; add --epsilon" in owner.types(start)[1]
-    assert "2 of 2 rounds, epsilon 2\n" in owner.does(f"{start} --epsilon 2")
-    assert json.loads(owner.does("roost data budget --mount train --json"))["spent"] == 2
-    assert "The largest epsilon that fits is" in owner.types(f"{start} --epsilon 3 --fresh")[1]
+    assert "requires differential privacy; add --epsilon" in owner.try_run(start)[1]
+    assert "2 of 2 rounds, epsilon 2\n" in owner.run(f"{start} --epsilon 2")
+    assert json.loads(owner.run("roost data budget --mount train --json"))["spent"] == 2
+    assert "The largest epsilon that fits is" in owner.try_run(f"{start} --epsilon 3 --fresh")[1]
 
 
 @pytest.mark.thorough
@@ -148,7 +148,7 @@ def test_killed_runs_are_charged_until_the_budget_stops_retries(owner: Owner) ->
     reads = "    os.system('printf x >> ~/reads; sleep 600')\n"
     (owner.home / "count.py").write_text(COUNT + reads)
     ended: list[tuple[int, str]] = []
-    order = threading.Thread(target=lambda: ended.append(owner.types(SHELL["spend"])))
+    order = threading.Thread(target=lambda: ended.append(owner.try_run(SHELL["spend"])))
     order.start()
 
     def read() -> int:

@@ -28,18 +28,18 @@ def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
     (tmp_path / "net.py").write_text(NET)
     (tmp_path / "train.py").write_text(SCRIPT)
     user = Owner(tmp_path)
-    user.does("roost data digits --proplets 2")
+    user.run("roost data digits --proplets 2")
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 2, "--port", free_port()):
-        assert "published fl/models/cnn_v0" in user.does(SHELL["convert"])
-        printed = user.does(SHELL["train"])
+        assert "published fl/models/cnn_v0" in user.run(SHELL["convert"])
+        printed = user.run(SHELL["train"])
         assert float(re.findall(r"best version: .*? accuracy ([\d.]+)", printed)[0]) > 0.8, printed
-        printed = user.does(SHELL["mixed"] + "roost task list")
+        printed = user.run(SHELL["mixed"] + "roost task list")
         assert re.search(r"program:cnn +succeeded +proplet-1", printed), printed
         assert "cnn_v6 from 2 updates" in printed
-        classes = json.loads(user.does(SHELL["load"]).splitlines()[-1])
-        printed = user.does(SHELL["predict"])
+        classes = json.loads(user.run(SHELL["load"]).splitlines()[-1])
+        printed = user.run(SHELL["predict"])
         assert list(map(int, re.findall(r'"class": ?(\d)', printed))) == classes, printed
-        code, printed = user.types("roost experiment start --model cnn --epsilon 3")
+        code, printed = user.try_run("roost experiment start --model cnn --epsilon 3")
         assert (code, "batch normalization" in printed) == (2, True), printed
 
 
@@ -49,15 +49,15 @@ def test_a_module_from_python_keeps_its_frozen_layer(tmp_path):
     frozen = torch.nn.Linear(64, 16).requires_grad_(requires_grad=False)
     module = torch.nn.Sequential(frozen, torch.nn.Tanh(), torch.nn.Linear(16, 10))
     user, state = Owner(tmp_path), StateDir.at(tmp_path / ".roost")
-    user.does("roost data digits --proplets 3")
+    user.run("roost data digits --proplets 3")
     with up(state, "--proplets", 3, "--port", free_port()):
         models = connect(state=state.root).models
         version = models.init_from_torch(module, torch.rand(4, 64), loss="cross_entropy", name="m")
         assert (version.topic, version.architecture) == ("fl/models/m_v0", "graph")
         for index, options in enumerate(("--strategy fedadam", "--update-type sum"), start=1):
             before = models.pull(name="m")
-            user.does(f"roost round start --id r{index} --model m {options}")
-            user.does(f"roost round verify r{index}")
+            user.run(f"roost round start --id r{index} --model m {options}")
+            user.run(f"roost round verify r{index}")
             after = models.pull(name="m")
             np.testing.assert_array_equal(after["0.weight"], frozen.weight)
             assert (after["2.weight"] != before["2.weight"]).any()

@@ -12,7 +12,7 @@ import pytest
 from roost.site.state_dir import StateDir
 from safetensors.numpy import load_file
 
-from tests.dashboard.tables import fruit
+from tests.dashboard.tables import fruit_table
 from tests.support.cli import Roost, up
 from tests.support.ports import free_port
 
@@ -40,7 +40,7 @@ def test_documented_curl_examples_work(roost: Roost, state: StateDir) -> None:
     if shutil.which("curl") is None:
         pytest.skip("SKIPPED LOUDLY: curl is not installed")
     (block,) = BLOCK.findall((ROOT / "docs/reference/rest-api.md").read_text())
-    Path("fruit.csv").write_bytes(fruit(400))
+    Path("fruit.csv").write_bytes(fruit_table(400))
     shutil.copy(ROOT / "examples/word-count/word-count.wasm", ".")
     with up(state, "--proplets", 2, "--port", free_port(), "--dashboard-port", 0) as ready:
         api = f"{ready['dashboard']}/api/v1"

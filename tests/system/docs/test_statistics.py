@@ -28,7 +28,7 @@ from roost.sums.fixed_point import encode_text_numbers
 from roost.tables import import_table
 
 from scripts.stats_driver import run_query
-from tests.support.cli import kill_outright
+from tests.support.cli import kill_and_wait
 from tests.support.enrolled_devices import DEADLINE_S, up
 from tests.support.ports import free_port
 
@@ -267,7 +267,7 @@ def test_device_lost_during_a_fit_is_named_in_the_error(study, monkeypatch):
 
     def kill_before_a_step(step):
         if step == "secure sum 4: glm":
-            kill_outright(lock_holder_pid(study.home / "west/state"))
+            kill_and_wait(lock_holder_pid(study.home / "west/state"))
 
     with pytest.raises(CohortChangedError, match="west went offline during the analysis"):
         study.roost.stats.glm(DATA, "died ~ age", family="binomial", progress=kill_before_a_step)

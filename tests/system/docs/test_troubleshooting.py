@@ -22,15 +22,15 @@ from roost.protocol.task.topics import PRESENCE, STATE
 from roost.site.mosquitto import find_mosquitto
 
 from tests.support.broker_failures import LOOKING
-from tests.support.cli import SLEEPER, Roost, kill_outright, start, wasm
+from tests.support.cli import SLEEPER, Roost, kill_and_wait, start, wasm
 from tests.support.fault_injection import (
     BOTH,
     DEADLINE_S,
-    Place,
-    await_true,
+    FaultSite,
     limit_files,
-    open_place,
     run_round,
+    running_fault_site,
+    wait_until,
 )
 from tests.support.ports import free_port, wait_open
 
@@ -46,7 +46,7 @@ LIFTED = 1 << 40
 class Case:
     """What a scenario has to work with."""
 
-    place: Place
+    place: FaultSite
     roost: Roost
     tmp: Path
 
@@ -77,9 +77,9 @@ def has(text: str, words: str) -> bool:
 
 
 @pytest.fixture(scope="module")
-def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
+def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FaultSite]:
     """A running Roost, which every scenario leaves running."""
-    with open_place(tmp_path_factory.mktemp("trouble")) as opened:
+    with running_fault_site(tmp_path_factory.mktemp("trouble")) as opened:
         yield opened
 
 
@@ -87,7 +87,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
 @pytest.mark.system
 @pytest.mark.parametrize("words", [each for each in rows() if each not in LOOKING])
 def test_fault_prints_the_documented_message_and_next_round_completes(
-    words: str, place: Place, roost: Roost, tmp_path: Path
+    words: str, place: FaultSite, roost: Roost, tmp_path: Path
 ) -> None:
     said = SCENARIOS[words](Case(place, roost, tmp_path))
     assert has(said, words), said
@@ -125,7 +125,7 @@ def _(case: Case) -> str:
 
 @says("no service answered about round")
 def _(case: Case) -> str:
-    with case.place.away("roost.coordinator"):
+    with case.place.paused("roost.coordinator"):
         said = run_round(case.place, case.roost, "--id", "r-nobody", "--timeout", 2)
     watched = case.roost("round", "watch", "r-nobody", "--timeout", DEADLINE_S, *case.place.at)
     assert "completed" in watched.out, watched
@@ -167,7 +167,7 @@ def _(case: Case) -> str:
         answers[0] = case.roost("round", "list", *case.place.at).err
         return "refusal" in answers[0]
 
-    await_true(look, "nothing is told of it")
+    wait_until(look, "nothing is told of it")
     return answers[0]
 
 
@@ -177,7 +177,7 @@ def _(case: Case) -> str:
     pid = case.place.pid("roost.coordinator")
     os.kill(pid, signal.SIGSTOP)
     shutil.rmtree(case.place.state.root / "coordinator")
-    kill_outright(pid)
+    kill_and_wait(pid)
     said = run_round(case.place, case.roost)
     adopted = case.roost("model", "adopt", *case.place.at)
     assert "rounds can start from it now" in adopted.out, adopted
@@ -240,7 +240,7 @@ def _(case: Case) -> str:
 def _(case: Case) -> str:
     with board(case, "board-gone"):
         pass
-    await_true(lambda: status(case, "board-gone") == "offline", "board-gone is not offline")
+    wait_until(lambda: status(case, "board-gone") == "offline", "board-gone is not offline")
     who = ["--participants", "proplet-1,board-gone"]
     said = run_round(case.place, case.roost, *who, "--time", 3)
     assert "offline: board-gone" in said
@@ -307,35 +307,35 @@ def _(case: Case) -> str:
 
 @says("restarting it in")
 def _(case: Case) -> str:
-    since = len(case.place.said())
+    since = len(case.place.read_output())
     case.place.kill("roost.coordinator")
-    return case.place.await_said(lambda text: "restarting it" in text, since)
+    return case.place.await_output(lambda text: "restarting it" in text, since)
 
 
 @says("broker.disconnected … connection lost")
 def _(case: Case) -> str:
     if find_mosquitto() is None:
         pytest.skip("SKIPPED LOUDLY: mosquitto is not installed; the embedded broker forgets all")
-    since = len(case.place.said())
+    since = len(case.place.read_output())
     args = ["--id", "r-broker", "--hyperparams", LONG, *BOTH, *case.place.at]
     with start("round", "start", *args) as watching:
-        case.place.await_said(lambda text: "task.accepted" in text, since)
+        case.place.await_output(lambda text: "task.accepted" in text, since)
         case.place.kill("mosquitto")
         assert watching.stdout is not None
         told = watching.stdout.read()
     assert "completed" in told, told
-    return case.place.said()[since:]
+    return case.place.read_output()[since:]
 
 
 @says("no task was launched for it; is the manager running?")
 def _(case: Case) -> str:
-    with case.place.away("roost.manager"):
+    with case.place.paused("roost.manager"):
         return run_round(case.place, case.roost, "--time", 2)
 
 
 @says("waiting for the model server to list the model")
 def _(case: Case) -> str:
-    with case.place.away("roost.model_server"):
+    with case.place.paused("roost.model_server"):
         args = ["--id", "r-publish", "--detach", *BOTH, *case.place.at]
         assert case.roost("round", "start", *args).code == 0
         said = shown(case, "r-publish", "waiting for the model server")
@@ -371,24 +371,24 @@ def _(case: Case) -> str:
 def _(case: Case) -> str:
     log = case.tmp / "second.log"
     folder = case.place.state.service("coordinator")
-    with case.place.beside("coordinator", log, state_dir=folder) as second:
+    with case.place.extra_service("coordinator", log, state_dir=folder) as second:
         assert second.wait(DEADLINE_S) == 2
     return log.read_text()
 
 
 @says("another process connected with this client id")
 def _(case: Case) -> str:
-    since, log = len(case.place.said()), case.tmp / "second.log"
-    with case.place.beside("coordinator", log, state_dir=case.tmp / "other"):
-        return case.place.await_said(lambda text: "another process connected" in text, since, log)
+    since, log = len(case.place.read_output()), case.tmp / "second.log"
+    with case.place.extra_service("coordinator", log, state_dir=case.tmp / "other"):
+        return case.place.await_output(lambda text: "another process connected" in text, since, log)
 
 
 @says("which is not in this state directory")
 def _(case: Case) -> str:
     log = case.tmp / "other.log"
-    with case.place.away("roost.model_server"):
+    with case.place.paused("roost.model_server"):
         # The real one comes back after the other one has ended, and tells everything again.
-        with case.place.beside("model_server", log, state_dir=case.tmp / "other") as second:
+        with case.place.extra_service("model_server", log, state_dir=case.tmp / "other") as second:
             assert second.wait(DEADLINE_S) == 1
         return log.read_text()
 
@@ -398,7 +398,7 @@ def _(case: Case) -> str:
     folder, log = case.tmp / "damaged", case.tmp / "damaged.log"
     folder.mkdir()
     (folder / "state.sqlite").write_bytes(b"this is no database" * 100)
-    with case.place.beside("coordinator", log, state_dir=folder) as second:
+    with case.place.extra_service("coordinator", log, state_dir=folder) as second:
         assert second.wait(DEADLINE_S) == 2
     return log.read_text()
 
@@ -409,7 +409,7 @@ def _(case: Case) -> str:
     folder.mkdir()
     with closing(sqlite3.connect(folder / "state.sqlite")) as database:
         database.execute("PRAGMA user_version=99")
-    with case.place.beside("coordinator", log, state_dir=folder) as second:
+    with case.place.extra_service("coordinator", log, state_dir=folder) as second:
         assert second.wait(DEADLINE_S) == 2
     return log.read_text()
 
@@ -505,7 +505,7 @@ def shown(case: Case, round_id: str, words: str) -> str:
         answers[0] = case.roost("round", "show", round_id, *case.place.at).out
         return words in answers[0]
 
-    await_true(look, lambda: f"{words!r} is not shown, but: {answers[0]}")
+    wait_until(look, lambda: f"{words!r} is not shown, but: {answers[0]}")
     return answers[0]
 
 
@@ -522,6 +522,6 @@ def board(
     """Run a proplet by hand, by default with proplet-1's digits, and wait until it is online."""
     data = data or case.place.state.proplet("proplet-1") / "data"
     settings = {"proplet_id": name, "state_dir": case.tmp / name, "data_dir": data, **more}
-    with case.place.beside("proplet", case.tmp / f"{name}.log", **settings) as process:
-        await_true(lambda: status(case, name) == "online", f"{name} is not online")
+    with case.place.extra_service("proplet", case.tmp / f"{name}.log", **settings) as process:
+        wait_until(lambda: status(case, name) == "online", f"{name} is not online")
         yield process

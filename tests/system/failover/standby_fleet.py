@@ -18,7 +18,7 @@ from tests.support.forks import Fork
 from tests.support.network_namespaces import Host, Network
 from tests.system.faults.fleet import Fleet
 from tests.system.faults.leftovers import entities
-from tests.system.faults.processes import DEADLINE_S, Life, service, ticks
+from tests.system.faults.processes import DEADLINE_S, ManagedProcess, service, ticks
 
 from .storage import Storage
 
@@ -54,7 +54,7 @@ class Hosts:
         return cls(third, devices, servers)
 
 
-class ReplacedService(Life):
+class ReplacedService(ManagedProcess):
     """A service whose every process begins as a standby on the other server, in an empty folder.
 
     The standby is paused until `start`, so that a test can first inspect what the leader left.
@@ -90,7 +90,7 @@ class ReplacedService(Life):
         try:
             next(None for _ in ticks() if self._count(event) > count)
         except AssertionError:
-            raise AssertionError(f"no {event}\n{self.said()}") from None
+            raise AssertionError(f"no {event}\n{self.log_tail()}") from None
 
     def _promote(self) -> Fork:
         number = len(self.pids)

@@ -26,7 +26,7 @@ from tests.support.haproxy import CONFIG, read_backends
 from tests.support.ports import free_port, wait_open
 from tests.support.programs import require_program
 from tests.support.secured_broker import NOT_AUTHORIZED, NOW, Client, SecuredBroker, make_site
-from tests.system.faults.processes import DEADLINE_S, Life, ticks
+from tests.system.faults.processes import DEADLINE_S, ManagedProcess, ticks
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -56,7 +56,9 @@ class Pair:
         self.operator = self._session("operator", self.site.operator_url)
         self.operator.subscribe(PRESENCE, self._receive)
 
-    def _start(self, name: str, argv: list[object], env: dict[str, str] | None = None) -> Life:
+    def _start(
+        self, name: str, argv: list[object], env: dict[str, str] | None = None
+    ) -> ManagedProcess:
         log = self._root / f"{name}.log"
 
         def begin() -> subprocess.Popen[bytes]:
@@ -67,19 +69,19 @@ class Pair:
             self._stack.callback(_kill_group, process)
             return process
 
-        life = Life(name, begin, log)
+        life = ManagedProcess(name, begin, log)
         life.start()
         return life
 
-    def _broker(self, name: str) -> Life:
+    def _broker(self, name: str) -> ManagedProcess:
         program, address = find_mosquitto(), ADDRESSES[name]
         copy = BrokerFolder(shutil.copytree(self.folder.paths.root, self._root / name))
         copy.setup(replace(self.site, listen=address), NOW, detect_release(program))
         life = self._start(name, [program, "-c", copy.paths.config])
-        assert wait_open(address, self.site.people_port, DEADLINE_S), life.said()
+        assert wait_open(address, self.site.people_port, DEADLINE_S), life.log_tail()
         return life
 
-    def _start_proxy(self) -> Life:
+    def _start_proxy(self) -> ManagedProcess:
         user = pwd.getpwuid(os.getuid()).pw_name
         if user not in {group.gr_name for group in grp.getgrall()}:
             pytest.skip(f"SKIPPED LOUDLY: HAProxy needs a group named {user}")
@@ -113,7 +115,7 @@ class Pair:
         try:
             next(None for _ in ticks() if condition())
         except AssertionError as error:
-            raise AssertionError(f"{error}\n{self.proxy.said()}") from None
+            raise AssertionError(f"{error}\n{self.proxy.log_tail()}") from None
 
     def connections(self) -> dict[str, int]:
         """Return the number of connections of each broker that has any."""
@@ -154,7 +156,7 @@ class Pair:
         finally:
             client.close()
 
-    def signal(self, life: Life, number: signal.Signals) -> None:
+    def signal(self, life: ManagedProcess, number: signal.Signals) -> None:
         """Send a signal to a broker or to the proxy."""
         os.kill(life.pids[-1], number)
 
@@ -208,7 +210,7 @@ def test_fleet_shares_one_broker_through_a_crash_proxy_reload_and_restart(pair: 
     pair.until(lambda: pair.device.generation > generation)
     pair.check_new_client_joins(pair.await_united())
 
-    assert pair.proxy.end() in (0, 128 + signal.SIGTERM)
+    assert pair.proxy.stop() in (0, 128 + signal.SIGTERM)
     pair.proxy.start()
     pair.check_new_client_joins(pair.await_united())
 

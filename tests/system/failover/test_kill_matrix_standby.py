@@ -10,7 +10,7 @@ import pytest
 from tests.support.network_namespaces import virtual_network
 from tests.support.programs import require_program
 from tests.system.faults.test_kill_matrix import *  # noqa: F403 - run all of its tests here
-from tests.system.faults.test_kill_matrix import Scenes
+from tests.system.faults.test_kill_matrix import FleetPool
 
 from .standby_fleet import Hosts, StandbyFleet
 from .storage import Storage
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra, pytest.ma
 
 
 @pytest.fixture(scope="module")
-def scenes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenes]:
+def scenes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FleetPool]:
     """Yield the fleets that the tests of this module share."""
     for program in ("mosquitto", "weed"):
         require_program(program)
@@ -29,6 +29,6 @@ def scenes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenes]:
         hosts = Hosts.connect(network)
         storage = Storage(hosts.third, root / "s3", stack)
         stack.enter_context(hosts.third.entered())
-        made = Scenes(root, partial(StandbyFleet, hosts, storage))
+        made = FleetPool(root, partial(StandbyFleet, hosts, storage))
         stack.callback(made.close)
         yield made

@@ -1,10 +1,10 @@
-"""The matrix: who is killed, at which instant of a round."""
+"""The kill matrix: the process that is killed, and the failpoint of a round that triggers it."""
 
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from .failpoint import SELF, Order
+from .failpoint import SELF, KillRequest
 from .processes import PROPLETS
 
 STARTS: Final = "fl/rounds/start"
@@ -12,8 +12,8 @@ UPDATES: Final = "fml/updates"
 PUBLISH: Final = "fl/models/publish"
 INDEX: Final = "fl/models/index"
 SUCCEEDED: Final = '"succeeded"'
-GUEST_RUNNING: Final = Order("guest running")
-UPDATE_ACCEPTED: Final = Order("after commit", "took", UPDATES)
+GUEST_RUNNING: Final = KillRequest("guest running")
+UPDATE_ACCEPTED: Final = KillRequest("after commit", "took", UPDATES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,18 +23,18 @@ class Case:
     Attributes:
         name: Says when, for people; also the id of the round and the name of its model.
         at: The service in which the instant comes.
-        order: The instant; ``{round}`` in its texts is the round's id.
-        size: Of the model; a large one travels as blobs.
+        order: The kill request; ``{round}`` in its texts is the round's id.
+        size: The model's size; a large model is sent as blobs.
     """
 
     name: str
     at: str
-    order: Order
+    order: KillRequest
     size: str = "small"
 
     @property
     def victim(self) -> str:
-        """Who is killed."""
+        """The process that is killed."""
         return self.at if self.order.victim == SELF else self.order.victim
 
 
@@ -49,9 +49,9 @@ def kill(
     nth: int = 1,
     size: str = "small",
 ) -> Case:
-    """Return a case in which a service is killed at an instant of its own."""
+    """Return a case in which a service is killed at one of its own failpoints."""
     what = what.replace("{me}", at)
-    return Case(f"{at}-{name}", at, Order(instant, kind, what, contains, nth), size)
+    return Case(f"{at}-{name}", at, KillRequest(instant, kind, what, contains, nth), size)
 
 
 manager: Final = partial(kill, "manager")
@@ -134,14 +134,14 @@ INSTANTS: Final = (
 )
 
 
-def meanwhile(case: Case, victim: str) -> Case:
+def with_victim(case: Case, victim: str) -> Case:
     """Return the case in which another process is killed at the same instant."""
     name = case.name.replace(case.at, f"{victim}-while", 1)
     return replace(case, name=name, order=replace(case.order, victim=victim))
 
 
 OF_OTHERS: Final = tuple(
-    meanwhile(case, victim)
+    with_victim(case, victim)
     for number, case in enumerate(INSTANTS)
     for victim in ("manager", "model-server", "coordinator", PROPLETS[number % len(PROPLETS)])
     if victim != case.at
@@ -159,5 +159,5 @@ OF_BROKER: Final = (
     broker("model-published", "puback", "publish", PUBLISH, at="coordinator"),
     broker("index-told", "puback", "publish", INDEX, "{round}_v1", at="model-server"),
     broker("outcome-told", "puback", "publish", "fl/rounds/{round}/complete", at="coordinator"),
-    *(meanwhile(case, "broker") for case in INSTANTS),
+    *(with_victim(case, "broker") for case in INSTANTS),
 )

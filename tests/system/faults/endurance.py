@@ -24,9 +24,9 @@ from roost.protocol.task.topics import LAUNCH, STATE
 from roost.site.state_dir import StateDir
 
 from benchmarks.__main__ import machine
-from tests.proplet.guests import say
+from tests.proplet.guests import prints
 from tests.support.cli import up
-from tests.support.enrolled_devices import DEADLINE_S, answer
+from tests.support.enrolled_devices import DEADLINE_S, json_result
 from tests.support.ports import free_port
 
 from .resource_growth import Sample, find_problems, format_table, take_sample
@@ -86,11 +86,11 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
     at = ("--state", state.root)
     (project := folder / "project").mkdir()
     (project / "train.py").write_text(SCRIPT)
-    (folder / "hello.wasm").write_bytes(say("hello"))
+    (folder / "hello.wasm").write_bytes(prints("hello"))
     with up(state, "--port", port, "--dashboard-port", free_port()) as site:
-        answer("data", "digits", *at)
-        answer("model", "init", "--arch", "mlp", "--layers", "64,10", *at)
-        image = answer("image", "push", folder / "hello.wasm", *at)["image"]
+        json_result("data", "digits", *at)
+        json_result("model", "init", "--arch", "mlp", "--layers", "64,10", *at)
+        image = json_result("image", "push", folder / "hello.wasm", *at)["image"]
         allow = ("program", "allow", "script", "--stay", *at)
         subprocess.run(
             [sys.executable, "-m", "roost.cli", *allow, "--", sys.executable, "-m", "roost.train",
@@ -102,7 +102,7 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
             run_minimal_tasks(port, image, cycle)
             save_broker_store(pids["broker"])
             for options in (("--update-type", "sum"), ("--program", "script")):
-                answer("experiment", "start", *rounds, *options, *at)
+                json_result("experiment", "start", *rounds, *options, *at)
             yield take_sample(cycle * CYCLE_TASKS, state.root, {**pids, "roost up": site["pid"]})
 
 

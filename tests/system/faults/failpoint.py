@@ -1,10 +1,10 @@
-"""Runs one service until an order to kill is fulfilled.
+"""Runs one service with failpoints at which a requested kill occurs.
 
 The service is the product's own, unchanged; its methods are wrapped from outside before it begins.
-Without an order in ``FOLDER/NAME.order`` nothing happens. An order names an instant, what must
+Without a request in ``FOLDER/NAME.order`` nothing happens. A request names an instant, what must
 be there at it, and how often: then what was in flight is written to ``FOLDER/NAME.fired``, the
-order is taken away, and this process, or another one whose pid is in ``FOLDER/{its name}.pid``,
-gets SIGKILL. So the next life of the process runs unharmed until it gets an order of its own.
+request is deleted, and this process, or another one whose pid is in ``FOLDER/{its name}.pid``,
+gets SIGKILL. The restarted process therefore runs normally until it gets a new request.
 """
 
 import json
@@ -41,17 +41,17 @@ WINDOW_BYTES: Final = 131_072
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
-    """When to kill whom.
+class KillRequest:
+    """A request to kill a process at a failpoint.
 
     Attributes:
         instant: Where in the code.
-        kind: What must be there: ``took`` or ``publish`` a topic, ``effect`` or ``file`` a name.
+        kind: The subject's kind: ``took`` or ``publish`` a topic, ``effect`` or ``file`` a name.
         name: Its topic filter or name.
         contains: Bytes of its payload, as text.
         nth: At which time.
         victim: ``self``, or the name of another process.
-        signal: What it gets.
+        signal: The signal to send.
     """
 
     instant: str
@@ -64,15 +64,15 @@ class Order:
 
 
 @dataclass(frozen=True, slots=True)
-class Thing:
-    """What is there at an instant: a message that came, one that goes, an effect, a file."""
+class Subject:
+    """The subject of a failpoint: an incoming or outgoing message, an effect or a file."""
 
     kind: str
     name: str
     payload: bytes = b""
 
-    def suits(self, order: Order) -> bool:
-        """Tell whether this is what an order waits for."""
+    def matches(self, order: KillRequest) -> bool:
+        """Return whether a kill request waits for this subject."""
         if order.kind and self.kind != order.kind:
             return False
         if order.contains.encode() not in self.payload:
@@ -81,32 +81,32 @@ class Thing:
 
 
 class Failpoints:
-    """Looks for an order at each instant, and fulfils it."""
+    """The failpoints of a process, each of which checks for a kill request."""
 
     def __init__(self, folder: Path, name: str) -> None:
-        """Use the orders of one service."""
+        """Use the kill requests of one service."""
         self._folder, self._name = folder, name
         self._order = folder / f"{name}.order"
         self._lock = threading.Lock()
         self._counted: tuple[int, int] = (0, 0)
 
-    def reach(self, instant: str, things: Iterable[Thing], **in_flight: Any) -> None:
-        """Fulfil the order if this is its instant.
+    def reach(self, instant: str, things: Iterable[Subject], **in_flight: Any) -> None:
+        """Perform the requested kill if this is its failpoint.
 
         Args:
             instant: Where in the code.
-            things: What is there.
-            in_flight: What is lost with the process, for the test to look at.
+            things: The failpoint's subjects.
+            in_flight: The work lost with the process, for the test to inspect.
         """
         if not self._order.exists():
             return
         with self._lock:
             try:
-                order = Order(**json.loads(self._order.read_text()))
+                order = KillRequest(**json.loads(self._order.read_text()))
                 number = self._order.stat().st_ino
             except FileNotFoundError:
                 return
-            found = [thing for thing in things if thing.suits(order)]
+            found = [thing for thing in things if thing.matches(order)]
             if order.instant != instant or not found:
                 return
             known, count = self._counted
@@ -117,7 +117,7 @@ class Failpoints:
                 self._counted = (0, 0)
                 self._fulfil(order, found[order.nth - before - 1], in_flight)
 
-    def _fulfil(self, order: Order, found: Thing, in_flight: dict[str, Any]) -> None:
+    def _fulfil(self, order: KillRequest, found: Subject, in_flight: dict[str, Any]) -> None:
         pid = os.getpid()
         if order.victim != SELF:
             pid = int((self._folder / f"{order.victim}.pid").read_text())
@@ -145,16 +145,16 @@ def wrap(owner: Any, name: str, around: Callable[..., Any]) -> None:
     setattr(owner, name, wrapped)
 
 
-def thing_of(effect: Any) -> Thing:
-    """Return what an effect is to an order."""
+def subject_of(effect: Any) -> Subject:
+    """Return the failpoint subject for an effect."""
     if isinstance(effect, Publish):
-        return Thing("publish", effect.topic, effect.payload)
-    return Thing("effect", type(effect).__name__)
+        return Subject("publish", effect.topic, effect.payload)
+    return Subject("effect", type(effect).__name__)
 
 
 def watch_runner(points: Failpoints) -> None:
-    """Instants of a batch."""
-    taken: list[Thing] = []  # into the present batch; there is one runner, on one thread
+    """Add the failpoints of a batch."""
+    taken: list[Subject] = []  # into the present batch; there is one runner, on one thread
 
     def process(original: Any, self: Any, items: Any, **how: Any) -> Any:
         taken.clear()
@@ -163,18 +163,20 @@ def watch_runner(points: Failpoints) -> None:
     def take(original: Any, self: Any, item: Any, batch: Any) -> None:
         match item:
             case QueuedMessage(received, _):
-                taken.append(Thing("took", received.topic, received.payload))
+                taken.append(Subject("took", received.topic, received.payload))
             case InternalEvent(event) if hasattr(event, "topic"):
-                taken.append(Thing("took", event.topic, event.payload))
+                taken.append(Subject("took", event.topic, event.payload))
             case InternalEvent(event):
-                taken.append(Thing("event", type(event).__name__))
+                taken.append(Subject("event", type(event).__name__))
             case _:
-                taken.extend(Thing("event", type(e).__name__) for e in getattr(item, "events", ()))
+                taken.extend(
+                    Subject("event", type(e).__name__) for e in getattr(item, "events", ())
+                )
         original(self, item, batch)
 
     def commit(original: Any, self: Any, batch: Any) -> Any:
-        things = [*taken, *map(thing_of, batch.effects)]
-        undone = [thing_of(effect).name for effect in batch.effects]
+        things = [*taken, *map(subject_of, batch.effects)]
+        undone = [subject_of(effect).name for effect in batch.effects]
         # The manager acknowledges an order by an effect of its own.
         unacknowledged = len(batch.tokens) + undone.count("Acknowledge")
         lost = {"unacknowledged": unacknowledged, "undone": undone}
@@ -184,7 +186,7 @@ def watch_runner(points: Failpoints) -> None:
         return entries
 
     def perform(original: Any, self: Any, entries: Any) -> None:
-        things = [thing_of(effect) for _, effect in entries]
+        things = [subject_of(effect) for _, effect in entries]
         points.reach("before perform", things, undone=[thing.name for thing in things])
         original(self, entries)
 
@@ -194,7 +196,7 @@ def watch_runner(points: Failpoints) -> None:
 
 
 def watch_effects(points: Failpoints) -> None:
-    """Instants of a service's own effects."""
+    """Add the failpoints of a service's own effects."""
 
     def init(original: Any, self: Any, performers: Any, *rest: Any) -> None:
         original(self, {kind: around(each) for kind, each in performers.items()}, *rest)
@@ -202,9 +204,9 @@ def watch_effects(points: Failpoints) -> None:
     def around(performer: Any) -> Any:
         def performed(effect: Any) -> Any:
             lost = {"undone": [type(effect).__name__], "ahead": getattr(effect, "ahead", False)}
-            points.reach("before effect", [thing_of(effect)], **lost)
+            points.reach("before effect", [subject_of(effect)], **lost)
             events = performer(effect)
-            points.reach("after effect", [thing_of(effect)], **lost)
+            points.reach("after effect", [subject_of(effect)], **lost)
             return events
 
         return performed
@@ -213,17 +215,17 @@ def watch_effects(points: Failpoints) -> None:
 
 
 def watch_session(points: Failpoints) -> None:
-    """Instants of one message: it came, it goes, the broker has it."""
+    """Add the failpoints of a message: received, sent and acknowledged."""
 
     def came(original: Any, self: Any, message: Any) -> None:
-        thing = Thing("took", message.topic, bytes(message.payload))
+        thing = Subject("took", message.topic, bytes(message.payload))
         points.reach("message", [thing], unacknowledged=1)
         original(self, message)
 
     def publish(original: Any, self: Any, message: Any, done: Any = None) -> None:
-        things = [thing_of(message)]
+        things = [subject_of(message)]
         if message.retain and not message.payload:
-            things.append(Thing("clear", message.topic))
+            things.append(Subject("clear", message.topic))
         points.reach("publish", things, undone=[message.topic])
 
         def answered(problem: str | None) -> None:
@@ -243,7 +245,7 @@ def watch_transfers(points: Failpoints, log: Path) -> None:
 
     def came(original: Any, self: Any, message: Any) -> None:
         if (ids := BLOB_PIECE.match(message.topic)) is not None:
-            points.reach("piece", [Thing("blob", ids["owner"])], unacknowledged=1)
+            points.reach("piece", [Subject("blob", ids["owner"])], unacknowledged=1)
             with log.open("a") as file:
                 size = len(message.payload) - PIECE_HEADER.size
                 file.write(f"{ids['owner']} {ids['sha256']} {size}\n")
@@ -251,7 +253,7 @@ def watch_transfers(points: Failpoints, log: Path) -> None:
 
     def write_verified(original: Any, manifest: Any, *rest: Any) -> None:
         original(manifest, *rest)
-        points.reach("downloaded", [Thing("blob", manifest.owner)], undone=[manifest.name])
+        points.reach("downloaded", [Subject("blob", manifest.owner)], undone=[manifest.name])
 
     wrap(Session, "dispatch_message", came)
     wrap(fetcher, "write_verified", write_verified)
@@ -277,15 +279,15 @@ def lower_limits() -> None:
 
 
 def watch_manager(points: Failpoints) -> None:
-    """Instants of a forward."""
+    """Add the failpoints of a forward."""
 
     def take(original: Any, self: Any, received: Any, token: Any) -> None:
-        thing = Thing("took", received.topic, received.payload)
+        thing = Subject("took", received.topic, received.payload)
         points.reach("before forward", [thing], unacknowledged=1)
         original(self, received, token)
 
     def sent(original: Any, self: Any, delivery: Any, problem: Any) -> None:
-        points.reach("after forward", [Thing("took", delivery.topic)], unacknowledged=1)
+        points.reach("after forward", [Subject("took", delivery.topic)], unacknowledged=1)
         original(self, delivery, problem)
 
     wrap(Forwarder, "_take", take)
@@ -293,22 +295,22 @@ def watch_manager(points: Failpoints) -> None:
 
 
 def watch_model_server(points: Failpoints) -> None:
-    """The instant at which a model is in its place and nobody knows."""
+    """Add the failpoint at which a model is stored but not yet announced."""
 
     def release(original: Any, self: Any, version: Any) -> None:
         original(self, version)
-        points.reach("stored", [Thing("file", version.topic)], undone=[version.topic])
+        points.reach("stored", [Subject("file", version.topic)], undone=[version.topic])
 
     wrap(ModelFiles, "release", release)
 
 
 def watch_proplet(points: Failpoints) -> None:
-    """The instant at which a guest has begun."""
+    """Add the failpoint at which a guest has started."""
 
     def hear(original: Any, self: Any, news: dict[str, Any]) -> None:
         original(self, news)
         if news["news"] == "ready":
-            points.reach("guest running", [Thing("guest", "")], worker=self.worker)
+            points.reach("guest running", [Subject("guest", "")], worker=self.worker)
 
     wrap(_Supervision, "_on_status", hear)
 

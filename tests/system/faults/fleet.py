@@ -29,7 +29,7 @@ from roost.protocol.task import topics as task_topics
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
-from .failpoint import Order
+from .failpoint import KillRequest
 from .processes import (
     DEADLINE_S,
     LOOPBACK,
@@ -37,7 +37,7 @@ from .processes import (
     PROPLETS,
     SERVICES,
     Broker,
-    Life,
+    ManagedProcess,
     service,
     ticks,
 )
@@ -49,7 +49,7 @@ _FOUND = TypeVar("_FOUND")
 
 
 class Operator:
-    """A client that starts rounds and hears everything; it owns the guest's image."""
+    """A client that starts rounds, receives all messages and publishes the guest's image."""
 
     def __init__(self, url: str, folder: Path) -> None:
         self.folder = folder
@@ -62,7 +62,7 @@ class Operator:
         )
         self.fetcher = RetainedFetcher(self.session)
         for topic_filter in ("fl/#", "tasks/#", "proplets/#", "workloads/#"):
-            self.session.subscribe(topic_filter, self.hear)
+            self.session.subscribe(topic_filter, self.record)
         self.session.on_connected = self._offer_image
 
     def start(self) -> None:
@@ -70,8 +70,8 @@ class Operator:
         self.session.start()
         assert self.session.wait_connected(DEADLINE_S)
 
-    def hear(self, received: ReceivedMessage, token: AckToken) -> None:
-        """Note what was said last on a topic."""
+    def record(self, received: ReceivedMessage, token: AckToken) -> None:
+        """Record the latest message of a topic."""
         self.session.ack(token)
         with self._lock:
             self.heard[received.topic] = received
@@ -82,13 +82,13 @@ class Operator:
             self.session.publish(message)
 
     def last(self, topic: str) -> bytes | None:
-        """Return what was said last on a topic."""
+        """Return the latest message of a topic."""
         with self._lock:
             found = self.heard.get(topic)
         return found.payload if found else None
 
     def forget(self, topic: str) -> None:
-        """Wait for news of a topic."""
+        """Discard a topic's latest message, in order to wait for a new one."""
         with self._lock:
             self.heard.pop(topic, None)
 
@@ -114,7 +114,7 @@ class Operator:
             self._offered = None
 
     def index(self) -> ModelIndex:
-        """Return the index as it was told last."""
+        """Return the latest index."""
         found = self.last(topics.MODEL_INDEX.format())
         return ModelIndex.decode(found) if found else ModelIndex()
 
@@ -124,7 +124,7 @@ class Operator:
         return [each.version for each in line.versions] if line else []
 
     def outcome(self, round_id: str) -> RoundComplete | None:
-        """Return the outcome of a round, if it was told."""
+        """Return the outcome of a round, if it was published."""
         found = self.last(topics.ROUND_COMPLETE.format(round_id=round_id))
         return RoundComplete.decode(found) if found else None
 
@@ -135,7 +135,7 @@ class Operator:
         return parse_model(path.read_bytes())
 
     def presence(self, proplet: str) -> Presence | None:
-        """Return what a proplet says of itself."""
+        """Return a proplet's presence."""
         found = self.last(task_topics.PRESENCE.format(proplet_id=proplet))
         return Presence.decode(found) if found else None
 
@@ -162,17 +162,17 @@ class Fleet:
 
     def start(self) -> None:
         """Start everything, and wait until it is there."""
-        self.revive()
+        self.restart_stopped()
         self.operator.start()
         self.until(self.ready, "every service is there")
 
     @property
-    def lives(self) -> list[Life]:
+    def processes(self) -> list[ManagedProcess]:
         """All processes."""
         return [self.broker, *self.services.values()]
 
     def ready(self) -> bool:
-        """Tell whether every service has told its state."""
+        """Return whether every service has published its state."""
         said = self.operator.last
         told = (task_topics.WORKLOADS_STATE, topics.MODEL_INDEX, topics.COORDINATOR_STATE)
         cards = [self.operator.presence(name) for name in PROPLETS]
@@ -187,28 +187,28 @@ class Fleet:
         deadline_s: float = DEADLINE_S,
         poll_s: float = POLL_S,
     ) -> _FOUND:
-        """Wait until something is found, and nobody dies meanwhile."""
+        """Wait for a result, and fail if a process exits meanwhile."""
         try:
-            for _ in ticks(deadline_s, self.lives, poll_s):
+            for _ in ticks(deadline_s, self.processes, poll_s):
                 found = look()
                 if found:
                     return found
         except AssertionError as error:
-            raise AssertionError(f"waiting until {what}: {error}\n{self.story()}") from None
+            raise AssertionError(f"waiting until {what}: {error}\n{self.log_tails()}") from None
         raise AssertionError(what)
 
     def state(self, name: str) -> Path:
         """Return the state folder of a service."""
         return self.folder / name / "state"
 
-    def revive(self) -> None:
-        """Start all that do not run, the broker first."""
-        for life in self.lives:
+    def restart_stopped(self) -> None:
+        """Start all stopped processes, the broker first."""
+        for life in self.processes:
             if life.process is None or life.process.poll() is not None:
                 life.start()
 
-    def arm(self, name: str, order: Order) -> None:
-        """Give a service the order to kill itself, or the broker."""
+    def arm(self, name: str, order: KillRequest) -> None:
+        """Request that a service kill itself or the broker at a failpoint."""
         for suffix in ("fired", "order"):
             (self.folder / f"{name}.{suffix}").unlink(missing_ok=True)
         part = self.folder / f"{name}.order.part"
@@ -216,51 +216,53 @@ class Fleet:
         part.replace(self.folder / f"{name}.order")
 
     def await_kills(self, victims: Mapping[str, str]) -> list[dict[str, Any]]:
-        """Wait until services have fulfilled their orders and the victims are gone.
+        """Wait until the requested kills have occurred and the processes have exited.
 
         Args:
-            victims: Who is killed, by the service that has the order.
+            victims: The process to be killed, by the service that has the request.
 
         Returns:
             What the services wrote down of each kill.
         """
         found = self.await_fired(victims)
         for victim in victims.values():
-            self.life(victim).bury()
+            self.process_named(victim).reap()
         return found
 
     def await_fired(self, victims: Mapping[str, str]) -> list[dict[str, Any]]:
-        """Wait until services have fulfilled their orders; see ``await_kills``."""
+        """Wait until the armed failpoints have fired; see ``await_kills``."""
         fired = [self.folder / f"{name}.fired" for name in victims]
-        others = [life for life in self.lives if life.name not in victims.values()]
+        others = [life for life in self.processes if life.name not in victims.values()]
         try:
             for _ in ticks(DEADLINE_S, others):
                 if all(path.exists() for path in fired):
                     break
         except AssertionError as error:
             who = ", ".join(victims)
-            raise AssertionError(f"{who} did not come to kill: {error}\n{self.story()}") from None
+            raise AssertionError(
+                f"{who} did not come to kill: {error}\n{self.log_tails()}"
+            ) from None
         return [json.loads(path.read_text()) for path in fired]
 
-    def life(self, name: str) -> Life:
+    def process_named(self, name: str) -> ManagedProcess:
         """Return a process by name."""
         return self.broker if name == self.broker.name else self.services[name]
 
-    def story(self) -> str:
+    def log_tails(self) -> str:
         """Return the end of all logs."""
-        return "\n".join(life.said() for life in self.lives)
+        return "\n".join(life.log_tail() for life in self.processes)
 
     def stop(self) -> None:
-        """End all in good order, the broker last."""
-        codes = {name: life.end() for name, life in self.services.items()}
+        """Stop all processes cleanly, the broker last."""
+        codes = {name: life.stop() for name, life in self.services.items()}
         self.operator.session.stop()
-        self.broker.end()
-        assert set(codes.values()) == {0}, f"{codes}\n{self.story()}"
+        self.broker.stop()
+        assert set(codes.values()) == {0}, f"{codes}\n{self.log_tails()}"
 
     def abandon(self) -> None:
-        """End all at once."""
+        """Kill all processes."""
         self.operator.session.stop()
-        for life in self.lives:
+        for life in self.processes:
             if life.process is not None:
                 life.process.kill()
                 life.process.wait(DEADLINE_S)

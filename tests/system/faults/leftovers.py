@@ -1,4 +1,4 @@
-"""What must not be left once a round has ended, and what must be there still."""
+"""Checks for leftover and missing state after a round."""
 
 import json
 import random
@@ -182,9 +182,9 @@ def _proplet(state: Path, deadlines_passed: bool) -> Iterator[str]:
 
 
 def _workers(fleet: Fleet) -> Iterator[str]:
-    """Yield the guests' processes, whichever life of a proplet began them.
+    """Yield the guests' processes, including those of a proplet's earlier processes.
 
-    What starts them has their command line. Of a proplet that lives it may be there.
+    Their fork server has the same command line, and is allowed while its proplet runs.
     """
     living = {child for name in PROPLETS for child in children(fleet.services[name].pids[-1])}
     for folder in Path("/proc").glob("[0-9]*"):

@@ -1,4 +1,4 @@
-"""The real processes of a fleet: mosquitto, the services, and their lives after each kill."""
+"""The restartable processes of a fleet: Mosquitto and the services."""
 
 import os
 import signal
@@ -26,17 +26,17 @@ SERVICES = ("manager", "model-server", "coordinator", *PROPLETS)
 
 
 class DiedError(AssertionError):
-    """A process ended that nobody had killed."""
+    """A process exited unexpectedly."""
 
 
 @dataclass
-class Life:
-    """One process of a service, and those it had before.
+class ManagedProcess:
+    """A service's process, which can be killed and restarted.
 
     Attributes:
         name: The service.
         begin: Starts a process of it.
-        log: Where it says what.
+        log: The log file.
         pids: All processes it ever was.
         process: The present one, None after a kill.
     """
@@ -48,26 +48,26 @@ class Life:
     process: "Fork | subprocess.Popen[bytes] | None" = None
 
     def start(self) -> None:
-        """Begin another life; failpoints find its pid in a file."""
+        """Start a new process, and write its pid to a file for the failpoints."""
         self.process = self.begin()
         self.pids.append(self.process.pid)
         self.log.with_name(f"{self.name}.pid").write_text(str(self.process.pid))
 
     def kill(self) -> None:
-        """End it as ``kill -9`` does."""
+        """Kill the process with SIGKILL."""
         assert self.process is not None
         self.process.kill()
-        self.bury()
+        self.reap()
 
-    def bury(self) -> None:
-        """Wait until it is gone, as it was killed."""
+    def reap(self) -> None:
+        """Wait until the killed process has exited."""
         assert self.process is not None
         code = self.process.wait(DEADLINE_S)
-        assert code == -signal.SIGKILL, f"{self.name} ended with {code}\n{self.said()}"
+        assert code == -signal.SIGKILL, f"{self.name} ended with {code}\n{self.log_tail()}"
         self.process = None
 
-    def end(self) -> int:
-        """Let it end in good order and return its exit code."""
+    def stop(self) -> int:
+        """Stop the process cleanly and return its exit code."""
         if self.process is None:
             return 0
         self.process.terminate()
@@ -76,14 +76,14 @@ class Life:
         finally:
             self.process.kill()
 
-    def said(self, lines: int = 40) -> str:
-        """Return the end of what it logged."""
+    def log_tail(self, lines: int = 40) -> str:
+        """Return the end of the log."""
         text = self.log.read_text(errors="replace").splitlines()[-lines:]
         return "\n".join([f"--- {self.name}", *text])
 
 
-class Broker(Life):
-    """A real mosquitto with the configuration of `roost up`, or without its memory."""
+class Broker(ManagedProcess):
+    """A real Mosquitto with the configuration of `roost up`, optionally without persistence."""
 
     def __init__(self, folder: Path, *, persistence: bool, address: str = LOOPBACK) -> None:
         program = find_mosquitto()
@@ -106,13 +106,13 @@ class Broker(Life):
 
     @property
     def url(self) -> str:
-        """Where it listens."""
+        """The broker's URL."""
         return f"mqtt://{self.address}:{self.port}"
 
     def start(self) -> None:
         """Begin, and wait until it listens."""
         super().start()
-        assert wait_open(self.address, self.port, DEADLINE_S), self.said()
+        assert wait_open(self.address, self.port, DEADLINE_S), self.log_tail()
 
     def has_saved(self, topic: str) -> bool:
         """Return whether a topic is in the saved store, which the broker restores after a kill."""
@@ -120,7 +120,7 @@ class Broker(Life):
         return store.exists() and topic.encode() in store.read_bytes()
 
     def save(self) -> None:
-        """Let it write its memory down now: what comes later is lost with a kill."""
+        """Make the broker save its store now. A kill loses all later messages."""
         assert self.process is not None
         store = self.folder / "store" / "mosquitto.db"
         store.unlink(missing_ok=True)
@@ -131,12 +131,12 @@ class Broker(Life):
 
 
 def ticks(
-    deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = (), poll_s: float = POLL_S
+    deadline_s: float = DEADLINE_S, watched: "Sequence[ManagedProcess]" = (), poll_s: float = POLL_S
 ) -> Iterator[None]:
     """Yield now and again until the deadline; a watched process that ends is an error.
 
     Raises:
-        DiedError: naming it, with what it said.
+        DiedError: If a watched process exits; the message includes its log.
         AssertionError: the deadline passed.
     """
     end, pause = time.monotonic() + deadline_s, threading.Event()
@@ -145,11 +145,13 @@ def ticks(
         pause.wait(poll_s)
         for life in watched:
             if life.process is not None and life.process.poll() is not None:
-                raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.said()}")
+                raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.log_tail()}")
     raise AssertionError(f"it did not happen within {deadline_s:g} s")
 
 
-def service(name: str, url: str, folder: Path, netns: Path | None = None, **settings: Any) -> Life:
+def service(
+    name: str, url: str, folder: Path, netns: Path | None = None, **settings: Any
+) -> ManagedProcess:
     """Return a service that is not started yet, below a launcher that can kill it at an instant."""
     home = folder / name
     (home / "state").mkdir(parents=True, exist_ok=True)
@@ -165,4 +167,4 @@ def service(name: str, url: str, folder: Path, netns: Path | None = None, **sett
     if is_proplet:
         env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(home / "data"), "ROOST_SLOTS": "2"}
     run, log = partial(serve, module, folder, name), folder / f"{name}.log"
-    return Life(name, lambda: Fork(run, os.environ | env, log, netns), log)
+    return ManagedProcess(name, lambda: Fork(run, os.environ | env, log, netns), log)

@@ -1,4 +1,4 @@
-"""Rounds of a fleet in which everyone has to take part, and what must come of them."""
+"""Rounds that require every device of a fleet, and checks of their results."""
 
 from typing import Final
 
@@ -58,7 +58,7 @@ def await_outcome(fleet: Fleet, round_id: str, deadline_s: float = DEADLINE_S) -
     )
 
 
-def await_rest(
+def await_cleanup(
     fleet: Fleet, deadline_s: float = DEADLINE_S, *, deadlines_passed: bool = False
 ) -> None:
     """Wait until nothing is left behind."""
@@ -79,7 +79,7 @@ def await_rest(
 
 
 def check_round(fleet: Fleet, outcome: RoundComplete, wanted: RoundComplete) -> None:
-    """Hold a round with kills against one without: same updates, one version, the same tensors."""
+    """Compare a round with kills to one without: same updates, one version, same tensors."""
     assert outcome.outcome is RoundStatus.COMPLETED, outcome
     assert outcome.verdicts == dict.fromkeys(PROPLETS, "accepted")
     same = ("updates", "samples", "metrics", "model_digest")
@@ -87,13 +87,15 @@ def check_round(fleet: Fleet, outcome: RoundComplete, wanted: RoundComplete) -> 
     assert outcome.model_topic is not None
     assert digest(fleet.operator.model(outcome.model_topic).tensors) == wanted.model_digest
     # A broker that came back with an older index tells that one first.
-    made = fleet.until(lambda: line_of(fleet, outcome), f"{outcome.model_topic} is the latest")
+    made = fleet.until(
+        lambda: model_versions(fleet, outcome), f"{outcome.model_topic} is the latest"
+    )
     assert [each.version for each in made] == list(range(len(made)))
     assert [each.publish_id for each in made].count(outcome.round_id) == 1
     assert made[-1].digest == wanted.model_digest
 
 
-def line_of(fleet: Fleet, outcome: RoundComplete) -> tuple[ModelVersion, ...]:
+def model_versions(fleet: Fleet, outcome: RoundComplete) -> tuple[ModelVersion, ...]:
     """Return the versions of a round's model once its own is the latest, else none."""
     ids = topics.MODEL.match(outcome.model_topic or "")
     line = fleet.operator.index().models.get(ids["name"]) if ids else None

@@ -1,4 +1,4 @@
-"""Private sums of real processes: who is killed at which instant, and what must come of it."""
+"""Secure sums with real processes: the kill cases and checks of their results."""
 
 import shutil
 import struct
@@ -37,38 +37,38 @@ _SOON_S: Final = 5.0
 _OF_SUM: Final = "tasks/sums/{round}/"
 
 
-def at(
+def kill_at(
     who: str, name: str, instant: str, kind: str, what: str, *, nth: int = 1, size: str = "small"
 ) -> Case:
     """Return a case in which a process is killed at an instant of a sum."""
     return kill(who, name, instant, kind, _OF_SUM + what, nth=nth, size=size)
 
 
-ASKED_TO_SIGN: Final = at("proplet-3", "asked-to-sign", "message", "took", "agree/{me}")
-ASKED_TO_OPEN: Final = at("proplet-1", "asked-to-open", "message", "took", "open/{me}")
+ASKED_TO_SIGN: Final = kill_at("proplet-3", "asked-to-sign", "message", "took", "agree/{me}")
+ASKED_TO_OPEN: Final = kill_at("proplet-1", "asked-to-open", "message", "took", "open/{me}")
 OF_SUMS: Final = (
-    at(SERVER, "order-uncommitted", "before commit", "took", "order"),
-    at(SERVER, "order-unacked", "after commit", "took", "order"),
-    at(SERVER, "part-uncommitted", "before commit", "took", "parts/+", nth=2),
-    at(SERVER, "part-unacked", "after commit", "took", "parts/+", nth=3),
-    at(SERVER, "closed", "after commit", "publish", "agree/+"),
-    at(SERVER, "opening", "after commit", "took", "opened/+"),
+    kill_at(SERVER, "order-uncommitted", "before commit", "took", "order"),
+    kill_at(SERVER, "order-unacked", "after commit", "took", "order"),
+    kill_at(SERVER, "part-uncommitted", "before commit", "took", "parts/+", nth=2),
+    kill_at(SERVER, "part-unacked", "after commit", "took", "parts/+", nth=3),
+    kill_at(SERVER, "closed", "after commit", "publish", "agree/+"),
+    kill_at(SERVER, "opening", "after commit", "took", "opened/+"),
     kill(SERVER, "adding", "before effect", "effect", "Add"),
     kill(SERVER, "added", "after effect", "effect", "Add"),
-    at("proplet-1", "masked", "publish", "publish", "parts/{me}"),
-    at("proplet-2", "handed-in", "puback", "publish", "parts/{me}"),
+    kill_at("proplet-1", "masked", "publish", "publish", "parts/{me}"),
+    kill_at("proplet-2", "handed-in", "puback", "publish", "parts/{me}"),
     ASKED_TO_SIGN,
-    at("proplet-4", "signed", "publish", "publish", "agreed/{me}"),
+    kill_at("proplet-4", "signed", "publish", "publish", "agreed/{me}"),
     ASKED_TO_OPEN,
-    at("proplet-2", "opened", "publish", "publish", "opened/{me}"),
+    kill_at("proplet-2", "opened", "publish", "publish", "opened/{me}"),
     kill(SERVER, "fetching-part", "message", "took", "blobs/proplet-2/+/2", size=LARGE),
-    at(SERVER, "part-unfetched", "after commit", "took", "parts/+", nth=2, size=LARGE),
+    kill_at(SERVER, "part-unfetched", "after commit", "took", "parts/+", nth=2, size=LARGE),
     kill(SERVER, "offering-total", "publish", "publish", f"blobs/{SERVER}/+/2", size=LARGE),
     kill("proplet-3", "offering-part", "publish", "publish", "blobs/{me}/+/2", size=LARGE),
 )
 
 
-GONE: Final = at("proplet-4", "gone", "publish", "publish", "parts/{me}")
+GONE: Final = kill_at("proplet-4", "gone", "publish", "publish", "parts/{me}")
 
 
 def broker(case: Case) -> Case:
@@ -78,27 +78,27 @@ def broker(case: Case) -> Case:
 
 
 OF_BROKER: Final = (
-    broker(at("manager", "ordered", "puback", "publish", "order")),
-    broker(at(SERVER, "planned", "puback", "publish", "plan")),
-    broker(at("proplet-3", "handed-in", "puback", "publish", "parts/{me}")),
-    broker(at(SERVER, "closed", "puback", "publish", "agree/+")),
-    broker(at(SERVER, "opening", "puback", "publish", "open/+")),
+    broker(kill_at("manager", "ordered", "puback", "publish", "order")),
+    broker(kill_at(SERVER, "planned", "puback", "publish", "plan")),
+    broker(kill_at("proplet-3", "handed-in", "puback", "publish", "parts/{me}")),
+    broker(kill_at(SERVER, "closed", "puback", "publish", "agree/+")),
+    broker(kill_at(SERVER, "opening", "puback", "publish", "open/+")),
     broker(kill(SERVER, "added", "puback", "publish", "totals/{round}")),
     broker(kill("proplet-4", "offering-part", "puback", "publish", "blobs/{me}/+/2", size=LARGE)),
     broker(kill(SERVER, "offering-total", "puback", "publish", "totals/{round}", size=LARGE)),
 )
 
 
-class Listener(Operator):
-    """An operator who notes all that is said of sums whose parts travel by themselves."""
+class RecordingOperator(Operator):
+    """An operator that records all messages of sums whose inputs are sent inline."""
 
     def __init__(self, url: str, folder: Path) -> None:
         self.said: list[tuple[str, bytes]] = []
         super().__init__(url, folder)
 
-    def hear(self, received: ReceivedMessage, token: AckToken) -> None:
-        """Note it."""
-        super().hear(received, token)
+    def record(self, received: ReceivedMessage, token: AckToken) -> None:
+        """Record a message."""
+        super().record(received, token)
         if received.topic.startswith("tasks/sums/"):
             self.said.append((received.topic, received.payload))
 
@@ -119,8 +119,8 @@ class SummingFleet(Fleet):
             (folder / name / "work" / "many").write_bytes(struct.pack("<f", number) * COUNT)
             many = entry(folder / name, [str(cat), "many"])
             allow(data, warm=warm, many=many)
-        self.operator: Listener = Listener(self.broker.url, folder)
-        self.operator.session.subscribe("totals/#", self.operator.hear)
+        self.operator: RecordingOperator = RecordingOperator(self.broker.url, folder)
+        self.operator.session.subscribe("totals/#", self.operator.record)
 
     def ready(self) -> bool:
         """Return whether the manager has subscribed, and every device has its keys and program."""
@@ -133,7 +133,7 @@ class SummingFleet(Fleet):
             for card in cards
         )
 
-    def begin(self, name: str, size: str = "small", within_s: float = WITHIN_S) -> None:
+    def start_sum(self, name: str, size: str = "small", within_s: float = WITHIN_S) -> None:
         """Launch a sum of what the devices print."""
         is_large = size == LARGE
         wanted = PrivateSum(at_least=3, limit=1024.0 if is_large else None)
@@ -146,7 +146,7 @@ class SummingFleet(Fleet):
         )
         self.operator.send(Publish(topics.LAUNCH.format(), task.encode()))
 
-    def end(self, name: str) -> SumState:
+    def await_sum(self, name: str) -> SumState:
         """Wait for the end of a sum and return it."""
 
         def look() -> SumState | None:
@@ -176,16 +176,16 @@ class SummingFleet(Fleet):
         return round(float(number))
 
     def observe(self, friend: str, but: Container[str]) -> Observer:
-        """Return who has heard everything, and has the keys of a device; not of some sums."""
+        """Return an observer with all messages, except some sums', and one device's keys."""
         found = Observer(friend, SumKeys(self.state(friend) / "sums"))
         said = [each for each in self.operator.said if each[0].split("/")[2] not in but]
         for topic, payload in sorted(said, key=lambda each: not topics.SUM_PLAN.match(each[0])):
             if payload:
-                found.hear(topic, payload)
+                found.record(topic, payload)
         return found
 
-    def left(self) -> list[str]:
-        """Name what the sum server has that belongs to no sum, or is undone."""
+    def leftovers(self) -> list[str]:
+        """List the sum server's orphaned state and unfinished work."""
         state = self.state(SERVER)
         known = {part["file"] for part in entities(state, "part").values()}
         parts = [path.name for path in (state / "parts").iterdir() if path.name not in known]

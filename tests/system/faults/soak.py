@@ -28,7 +28,7 @@ from benchmarks.__main__ import machine
 
 from .fleet import Fleet
 from .processes import SERVICES
-from .rounds import await_outcome, await_rest, check_round, publish_base, start
+from .rounds import await_cleanup, await_outcome, check_round, publish_base, start
 
 RESULTS: Final = Path(__file__).parents[3] / "benchmarks" / "soak.md"
 MODEL: Final = "soak"
@@ -41,15 +41,15 @@ SAVES: Final = 0.3
 
 
 @dataclass
-class Story:
-    """What happened in the rounds of one fleet.
+class SoakRecord:
+    """The record of one fleet's rounds.
 
     Attributes:
-        outcomes: Of the rounds, in their order.
+        outcomes: The rounds' outcomes, in order.
         seconds: From the start of each to its outcome.
-        kills: How often who was killed.
+        kills: The number of kills by process.
         in_flight: How many kills came before their round's outcome.
-        saves: How often the broker wrote its memory down.
+        saves: The number of times that the broker saved its store.
         again: How often a start had to be sent again.
         problems: Why this is no success.
     """
@@ -66,28 +66,28 @@ class Story:
 class Soak:
     """The rounds of one fleet."""
 
-    def __init__(self, fleet: Fleet, rng: random.Random, story: Story) -> None:
+    def __init__(self, fleet: Fleet, rng: random.Random, story: SoakRecord) -> None:
         self.fleet, self.rng, self.story = fleet, rng, story
 
     def run(self, rounds: int, kills: int, wanted: Sequence[RoundComplete] = ()) -> None:
-        """Play all rounds.
+        """Run all rounds.
 
         Args:
-            rounds: How many.
-            kills: How many in all, spread evenly.
+            rounds: The number of rounds.
+            kills: The total number of kills, spread evenly.
             wanted: The outcomes of the same rounds without kills.
         """
         publish_base(self.fleet, MODEL, SIZE)
         for number in range(rounds):
             share = kills * (number + 1) // rounds - kills * number // rounds
-            outcome = self.play(number, share)
+            outcome = self.run_round(number, share)
             self.story.outcomes.append(outcome)
             if wanted:
                 check_round(self.fleet, outcome, wanted[number])
-        await_rest(self.fleet)
+        await_cleanup(self.fleet)
 
-    def play(self, number: int, kills: int) -> RoundComplete:
-        """Play one round, and kill in it."""
+    def run_round(self, number: int, kills: int) -> RoundComplete:
+        """Run one round with kills."""
         round_id = f"{MODEL}-{number + 1:02d}"
         begin = time.monotonic()
         self.send_start(number, round_id)
@@ -103,13 +103,13 @@ class Soak:
         return outcome
 
     def send_start(self, number: int, round_id: str) -> None:
-        """Order the round; the same order again does nothing."""
+        """Request the round. Repeating the request has no effect."""
         model_uri = topics.MODEL.format(name=MODEL, version=number)
         start(self.fleet, round_id, model_uri, SIZE, epochs=EPOCHS, timeout_s=TIMEOUT_S)
 
     def kill_one(self, round_id: str) -> str:
-        """Kill somebody, start it again, and return its name."""
-        life = self.fleet.life(self.rng.choice(("broker", *SERVICES)))
+        """Kill a random process, restart it, and return its name."""
+        life = self.fleet.process_named(self.rng.choice(("broker", *SERVICES)))
         if life is self.fleet.broker and self.rng.random() < SAVES:
             self.fleet.broker.save()
             self.story.saves += 1
@@ -144,8 +144,10 @@ def pause(seconds: float) -> None:
     threading.Event().wait(seconds)
 
 
-def tell(story: Story, rounds: int, kills: int, wanted: Sequence[RoundComplete]) -> str:
-    """Return the table of what happened."""
+def format_table(
+    story: SoakRecord, rounds: int, kills: int, wanted: Sequence[RoundComplete]
+) -> str:
+    """Return the table of results."""
     pairs = zip(story.outcomes, wanted, strict=False)
     same = sum(ours.model_digest == theirs.model_digest for ours, theirs in pairs)
     by_whom = ", ".join(f"{name} {count}" for name, count in sorted(story.kills.items()))
@@ -171,8 +173,8 @@ def main() -> int:
     print(f"seed {args.seed}: {args.kills} kills across {args.rounds} rounds", flush=True)
     rng = random.Random(args.seed)
     with tempfile.TemporaryDirectory(prefix="roost-soak-") as folder:
-        calm = soak(Path(folder) / "calm", rng, Story(), args.rounds, 0)
-        story = Story(problems=list(calm.problems))
+        calm = soak(Path(folder) / "calm", rng, SoakRecord(), args.rounds, 0)
+        story = SoakRecord(problems=list(calm.problems))
         if not story.problems:
             home = Path(folder) / "killed"
             story = soak(home, rng, story, args.rounds, args.kills, calm.outcomes)
@@ -198,19 +200,19 @@ def options() -> argparse.Namespace:
 def soak(
     folder: Path,
     rng: random.Random,
-    story: Story,
+    story: SoakRecord,
     rounds: int,
     kills: int,
     wanted: Sequence[RoundComplete] = (),
-) -> Story:
-    """Play the rounds on a fleet of their own; what goes wrong becomes part of the story."""
+) -> SoakRecord:
+    """Run the rounds on a new fleet, and record any failure."""
     fleet = Fleet(folder, persistence=True)
     try:
         fleet.start()
         Soak(fleet, rng, story).run(rounds, kills, wanted)
         if kills:
             print("waiting for the deadlines of the tasks", flush=True)
-            await_rest(fleet, TIMEOUT_S + 60.0, deadlines_passed=True)
+            await_cleanup(fleet, TIMEOUT_S + 60.0, deadlines_passed=True)
         fleet.stop()
     except AssertionError as error:
         story.problems.append("; ".join(str(error).partition("\n---")[0].splitlines()))
@@ -220,7 +222,7 @@ def soak(
     return story
 
 
-def report(args: argparse.Namespace, calm: Story, story: Story, *, good: bool) -> str:
+def report(args: argparse.Namespace, calm: SoakRecord, story: SoakRecord, *, good: bool) -> str:
     """Return the page."""
     verdict = "the kills did not change any model" if good else "**a check failed; see the table**"
     command = f'make soak ARGS="--seed {args.seed} --rounds {args.rounds} --kills {args.kills}"'
@@ -233,19 +235,19 @@ def report(args: argparse.Namespace, calm: Story, story: Story, *, good: bool) -
         f"Machine: {machine()}.\n",
         f"Result: {verdict}.",
         "",
-        tell(story, args.rounds, args.kills, calm.outcomes),
+        format_table(story, args.rounds, args.kills, calm.outcomes),
         f"| median round, without and with kills | {median(calm)} and {median(story)} |",
     ]
     return "\n".join(lines) + "\n"
 
 
-def median(story: Story) -> str:
+def median(story: SoakRecord) -> str:
     """Return the median of the rounds' seconds."""
     return f"{statistics.median(story.seconds or [0.0]):.1f} s"
 
 
 def drop(_logger: Any, _method: str, _event: Any) -> Any:
-    """Say nothing."""
+    """Discard a message."""
     raise structlog.DropEvent
 
 

@@ -23,8 +23,8 @@ from tests.proplet.programs import allow, entry
 from tests.support.releases import export_release
 
 from .cases import Case, kill
-from .processes import DEADLINE_S, Life
-from .secure_sums import SERVER, SUMMING, WITHIN_S, SummingFleet, at
+from .processes import DEADLINE_S, ManagedProcess
+from .secure_sums import SERVER, SUMMING, WITHIN_S, SummingFleet, kill_at
 
 pytestmark = [
     pytest.mark.system,
@@ -41,11 +41,11 @@ THRESHOLDS: Final = SumThresholds(
     min_count=5, ranges=(CellRange(rule=CellRule.WITHHOLD, start=0, cells=3),)
 )
 KILLS: Final = (
-    at(SERVER, "part-unacked", "after commit", "took", "parts/+", nth=3),
+    kill_at(SERVER, "part-unacked", "after commit", "took", "parts/+", nth=3),
     kill(SERVER, "adding", "before effect", "effect", "Add"),
     kill(SERVER, "publishing", "publish", "publish", "totals/{round}"),
     kill(SERVER, "added", "after effect", "effect", "Add"),
-    at(PARTNERS[0], "masked", "publish", "publish", "parts/{me}"),
+    kill_at(PARTNERS[0], "masked", "publish", "publish", "parts/{me}"),
 )
 
 
@@ -61,7 +61,7 @@ class PartneredFleet(SummingFleet):
             allow(data, warm=entry(folder / name, [str(shutil.which("echo")), COUNTS]))
         self.services[RELEASED_DEVICE] = self.released(RELEASED_DEVICE, "roost.proplet")
 
-    def released(self, name: str, module: str) -> Life:
+    def released(self, name: str, module: str) -> ManagedProcess:
         """Return a service as the last release runs it."""
         current = self.services[name]
         env = os.environ | {
@@ -139,8 +139,8 @@ def test_partners_and_thresholds_survive_a_kill(fleet: PartneredFleet, case: Cas
     if case.victim == SERVER:
         files = [fleet.services[SERVER].log, *filter(Path.is_file, fleet.state(SERVER).rglob("*"))]
         assert not [file for file in files if RAW_TOTAL.split()[1] in file.read_bytes()]
-    fleet.life(case.victim).start()
-    ended = fleet.end(case.name)
+    fleet.process_named(case.victim).start()
+    ended = fleet.await_sum(case.name)
     assert (ended.state, ended.missing, ended.min_count) == (SumStatus.ADDED, (), 5), ended
     assert fleet.published(case.name) == PUBLISHED_TOTAL
     fleet.until(lambda: not any((fleet.state(SERVER) / "parts").iterdir()), "inputs are deleted")
@@ -148,18 +148,18 @@ def test_partners_and_thresholds_survive_a_kill(fleet: PartneredFleet, case: Cas
 
 def test_a_partner_that_dies_after_the_plan_fails_the_sum(fleet: PartneredFleet) -> None:
     """The three other devices would have been enough (SUM-073)."""
-    case = at(PARTNERS[1], "lost", "publish", "publish", "parts/{me}")
+    case = kill_at(PARTNERS[1], "lost", "publish", "publish", "parts/{me}")
     fleet.arm_case(case)
     fleet.launch(case.name, None, within_s=8.0)
     fleet.await_kills({case.at: case.victim})
-    ended = fleet.end(case.name)
-    fleet.revive()
+    ended = fleet.await_sum(case.name)
+    fleet.restart_stopped()
     assert (ended.reason, fleet.operator.last(f"totals/{case.name}")) == ("partner_missing", None)
 
 
 def test_previous_release_sum_server_rejects_partners_and_thresholds(fleet: PartneredFleet) -> None:
     """Sums without either feature still work (SUM-065, SUM-073)."""
-    fleet.services[SERVER].end()
+    fleet.services[SERVER].stop()
     shutil.rmtree(fleet.state(SERVER))
     fleet.state(SERVER).mkdir()
     server = fleet.services[SERVER] = fleet.released(SERVER, "roost.sum_server")
@@ -194,5 +194,5 @@ def test_previous_release_proplet_exits_on_a_policy_it_cannot_enforce(
     )
     device.start()
     assert device.process.wait(DEADLINE_S) == 2
-    assert "mounts.toml:5" in device.said()
-    assert "mounts.toml:6" in device.said()
+    assert "mounts.toml:5" in device.log_tail()
+    assert "mounts.toml:6" in device.log_tail()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from .failpoint import Failpoints, Order, Thing
+from .failpoint import Failpoints, KillRequest, Subject
 
 
 def test_hit_count_resets_for_a_new_failpoint_file_with_the_same_inode(
@@ -18,12 +18,12 @@ def test_hit_count_resets_for_a_new_failpoint_file_with_the_same_inode(
     monkeypatch.setattr(os, "kill", lambda pid, _signal: killed.append(pid))
     (tmp_path / "broker.pid").write_text("7")
     kept, order = tmp_path / "kept", tmp_path / "manager.order"
-    kept.write_text(json.dumps(asdict(Order("puback", nth=2, victim="broker"))))
+    kept.write_text(json.dumps(asdict(KillRequest("puback", nth=2, victim="broker"))))
     points = Failpoints(tmp_path, "manager")
     for number in (1, 2):
         order.hardlink_to(kept)
-        points.reach("puback", [Thing("publish", "a")])
+        points.reach("puback", [Subject("publish", "a")])
         assert len(killed) == number - 1
-        points.reach("puback", [Thing("publish", "a")])
+        points.reach("puback", [Subject("publish", "a")])
         assert killed == [7] * number
         assert not order.exists()

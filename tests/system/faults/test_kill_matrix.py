@@ -16,11 +16,11 @@ from roost.site.mosquitto import find_mosquitto
 from roost.wire.blob import BLOB_MANIFEST
 
 from .cases import GUEST_RUNNING, OF_BROKER, OF_OTHERS, OF_SERVICES, UPDATE_ACCEPTED, Case
-from .failpoint import SELF, Order
+from .failpoint import SELF, KillRequest
 from .fleet import SIZES, Fleet
 from .leftovers import retained, unfinished
 from .processes import DEADLINE_S, PROPLETS
-from .rounds import TIMEOUTS_S, await_outcome, await_rest, check_round, publish_base, start
+from .rounds import TIMEOUTS_S, await_cleanup, await_outcome, check_round, publish_base, start
 
 pytestmark = [
     pytest.mark.system,
@@ -50,10 +50,10 @@ class Scene:
         for size in SIZES:
             self.begin(f"undisturbed-{size}", size, {})
             self.undisturbed[size] = await_outcome(fleet, f"undisturbed-{size}")
-        await_rest(fleet)
+        await_cleanup(fleet)
         self.at_rest = True
 
-    def begin(self, name: str, size: str, orders: Mapping[str, Order]) -> None:
+    def begin(self, name: str, size: str, orders: Mapping[str, KillRequest]) -> None:
         """Publish a model and start its round; the orders to kill are given between the two.
 
         Args:
@@ -81,7 +81,7 @@ class Scene:
         self.begin(case.name, case.size, {case.at: case.order})
         (evidence,) = fleet.await_kills({case.at: case.victim})
         undone = unfinished(fleet.state(case.at)) if case.victim == case.at else []
-        fleet.life(case.victim).start()
+        fleet.process_named(case.victim).start()
         check_in_flight(evidence, undone)
         self.end(case.name, case.size)
 
@@ -89,12 +89,12 @@ class Scene:
         """Hold a round against the undisturbed one, and look for what is left behind."""
         outcome = await_outcome(self.fleet, name, TIMEOUTS_S[size] + DEADLINE_S)
         check_round(self.fleet, outcome, self.undisturbed[size])
-        await_rest(self.fleet)
+        await_cleanup(self.fleet)
         self.at_rest = True
 
 
-class Scenes:
-    """The scenes of this module, each set up when it is first used, or when a case failed in it."""
+class FleetPool:
+    """This module's fleets, each started on first use and again after a failed case."""
 
     def __init__(self, folder: Path, make_fleet: Callable[..., Fleet] = Fleet) -> None:
         self._folder, self._make_fleet = folder, make_fleet
@@ -120,9 +120,9 @@ class Scenes:
 
 
 @pytest.fixture(scope="module")
-def scenes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scenes]:
+def scenes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FleetPool]:
     """The fleets that the tests of this module share."""
-    made = Scenes(tmp_path_factory.mktemp("fleets"))
+    made = FleetPool(tmp_path_factory.mktemp("fleets"))
     yield made
     made.close()
 
@@ -143,35 +143,35 @@ def check_in_flight(evidence: dict[str, Any], undone: list[str]) -> None:
 
 
 @pytest.mark.parametrize("case", OF_SERVICES, ids=lambda case: case.name)
-def test_round_completes_after_a_service_is_killed(scenes: Scenes, case: Case) -> None:
+def test_round_completes_after_a_service_is_killed(scenes: FleetPool, case: Case) -> None:
     """TASK-080, TASK-036, MODEL-031, MODEL-033."""
     scenes[LIVES].play(case)
 
 
 @pytest.mark.parametrize("case", OF_OTHERS, ids=lambda case: case.name)
-def test_round_completes_after_a_peer_is_killed_mid_exchange(scenes: Scenes, case: Case) -> None:
+def test_round_completes_after_a_peer_is_killed_mid_exchange(scenes: FleetPool, case: Case) -> None:
     scenes[LIVES].play(case)
 
 
 @pytest.mark.parametrize("broker", BROKEN)
 def test_round_completes_after_all_processes_and_the_broker_are_killed(
-    scenes: Scenes, broker: str
+    scenes: FleetPool, broker: str
 ) -> None:
     scene, name = scenes[broker], "power-cut"
     scene.begin(name, "large", {"coordinator": UPDATE_ACCEPTED})
     (evidence,) = scene.fleet.await_kills({"coordinator": "coordinator"})
-    for life in scene.fleet.lives:
+    for life in scene.fleet.processes:
         if life.process is not None:
             life.kill()
     check_in_flight(evidence, unfinished(scene.fleet.state("coordinator")))
-    scene.fleet.revive()
+    scene.fleet.restart_stopped()
     scene.end(name, "large")
 
 
 @pytest.mark.parametrize("broker", BROKEN)
 @pytest.mark.parametrize("case", OF_BROKER, ids=lambda case: case.name)
 def test_round_completes_after_the_broker_is_killed(
-    scenes: Scenes, broker: str, case: Case
+    scenes: FleetPool, broker: str, case: Case
 ) -> None:
     """Messages that the broker acknowledged and lost are resent and counted once.
 
@@ -180,16 +180,16 @@ def test_round_completes_after_the_broker_is_killed(
     scenes[broker].play(case)
 
 
-def test_round_completes_after_all_proplets_are_killed_while_training(scenes: Scenes) -> None:
+def test_round_completes_after_all_proplets_are_killed_while_training(scenes: FleetPool) -> None:
     scene, name = scenes[LIVES], "all-proplets"
     scene.begin(name, "small", dict.fromkeys(PROPLETS, GUEST_RUNNING))
     for evidence in scene.fleet.await_kills({each: each for each in PROPLETS}):
         check_in_flight(evidence, unfinished(scene.fleet.state(evidence["name"])))
-    scene.fleet.revive()
+    scene.fleet.restart_stopped()
     scene.end(name, "small")
 
 
-def test_update_blobs_are_cleared_when_the_next_round_ends(scenes: Scenes) -> None:
+def test_update_blobs_are_cleared_when_the_next_round_ends(scenes: FleetPool) -> None:
     """ROUND-073."""
     fleet, name = scenes[LIVES].fleet, "in-a-row"
 
@@ -214,9 +214,9 @@ def test_update_blobs_are_cleared_when_the_next_round_ends(scenes: Scenes) -> No
 
 @pytest.mark.parametrize("broker", [LIVES, *BROKEN])
 def test_no_tasks_remain_after_all_deadlines_and_shutdown_is_clean(
-    scenes: Scenes, broker: str
+    scenes: FleetPool, broker: str
 ) -> None:
     scene = scenes[broker]
     scene.at_rest = False  # A later test needs a new fleet, because this one is stopped.
-    await_rest(scene.fleet, max(TIMEOUTS_S.values()) + DEADLINE_S, deadlines_passed=True)
+    await_cleanup(scene.fleet, max(TIMEOUTS_S.values()) + DEADLINE_S, deadlines_passed=True)
     scene.fleet.stop()

@@ -55,7 +55,7 @@ class Devices:
             (self._data(who) / "step").write_text(str(step))
         for life in (broker, *services):
             life.start()
-            stack.callback(life.end)
+            stack.callback(life.stop)
         self.coordinator = services[2]
         self.client = stack.enter_context(Client(broker.port, "sees-everything"))
         self.client.subscribe("#")

@@ -25,7 +25,7 @@ from tests.support.seaweedfs import SECRET_KEY, s3_bucket, shared_server
 from tests.support.tcp_gate import TcpGate
 
 from .cases import UPDATES
-from .failpoint import Order
+from .failpoint import KillRequest
 from .fleet import Fleet
 from .leftovers import entities
 from .processes import DEADLINE_S, service
@@ -40,11 +40,11 @@ pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is missing"),
 ]
 THOROUGH = pytest.mark.thorough
-SECOND_UPDATE = Order("after commit", "took", UPDATES, nth=2)
-SECOND_DOWNLOAD = Order("after commit", "event", "UpdateArrived", nth=2)
-AFTER_AVERAGE = Order("after effect", "effect", "Average")
-AGGREGATED = Order("after commit", "event", "AggregationSucceeded")
-BEFORE_RELEASE = Order("before effect", "effect", "Release")
+SECOND_UPDATE = KillRequest("after commit", "took", UPDATES, nth=2)
+SECOND_DOWNLOAD = KillRequest("after commit", "event", "UpdateArrived", nth=2)
+AFTER_AVERAGE = KillRequest("after effect", "effect", "Average")
+AGGREGATED = KillRequest("after commit", "event", "AggregationSucceeded")
+BEFORE_RELEASE = KillRequest("before effect", "effect", "Release")
 
 
 def delete_cache(fleet, name):
@@ -124,7 +124,7 @@ def case(name, who, order, size="small", marks=()):
         case("averaged", "coordinator", AGGREGATED, marks=THOROUGH),
         case("submitted", "model-server", BEFORE_RELEASE),
         case("large-submitted", "model-server", BEFORE_RELEASE, "large", THOROUGH),
-        case("renamed", "model-server", Order("stored"), marks=THOROUGH),
+        case("renamed", "model-server", KillRequest("stored"), marks=THOROUGH),
         case("averaging", "coordinator", AFTER_AVERAGE, marks=THOROUGH),
         case("large-accepted", "coordinator", SECOND_DOWNLOAD, "large", THOROUGH),
         case("large-averaged", "coordinator", AGGREGATED, "large", THOROUGH),
@@ -138,7 +138,7 @@ def test_a_round_survives_the_loss_of_the_cache(site, name, who, order, size):
     round_id = site.start_round(name, size, 1)
     fleet.await_kills({who: who})
     delete_cache(fleet, who)
-    fleet.life(who).start()
+    fleet.process_named(who).start()
     check_round(fleet, await_outcome(fleet, round_id), expected)
     assert fleet.operator.model(topics.MODEL.format(name=name, version=0)).tensors
 
@@ -169,7 +169,7 @@ def test_a_round_survives_the_deletion_of_a_running_services_cache(site):
     fleet.arm("coordinator", replace(SECOND_UPDATE, signal=signal.SIGSTOP))
     round_id = site.start_round("live", "small", 1)
     fleet.await_fired({"coordinator": "coordinator"})
-    coordinator = fleet.life("coordinator")
+    coordinator = fleet.process_named("coordinator")
     status = Path(f"/proc/{coordinator.process.pid}/status")
     fleet.until(lambda: "T (stopped)" in status.read_text(), "the coordinator is suspended")
     delete_cache(fleet, "coordinator")
@@ -186,7 +186,9 @@ def test_a_round_waits_for_the_store(site):
     site.gate.close()
     try:
         round_id = site.start_round("outage", "small", 1)
-        fleet.until(lambda: "state.unwritable" in fleet.life("coordinator").said(), "it waits")
+        fleet.until(
+            lambda: "state.unwritable" in fleet.process_named("coordinator").log_tail(), "it waits"
+        )
         assert f"the object store s3://roost/{site.bucket.prefix} at" in site.health()
         assert fleet.operator.outcome(round_id) is None
     finally:
@@ -207,7 +209,7 @@ def test_a_damaged_update_fails_its_round_without_blaming_the_device(site):
     index = entities(fleet.state("coordinator"), FILE)
     entry = next(entry for name, entry in index.items() if name.startswith(f"spool/{round_id}/"))
     site.bucket.write(entry["key"], bytes(entry["size"]))
-    fleet.life("coordinator").start()
+    fleet.process_named("coordinator").start()
     outcome = await_outcome(fleet, round_id)
     assert outcome.outcome is RoundStatus.FAILED
     assert set(outcome.verdicts.values()) == {"accepted"}
@@ -220,9 +222,9 @@ def test_deleting_a_model_frees_the_bucket_although_its_files_are_not_cached(sit
     fleet = site.fleet
     site.prepare("doomed", "small")
     for name in ("coordinator", "model-server"):
-        fleet.life(name).kill()
+        fleet.process_named(name).kill()
         delete_cache(fleet, name)
-        fleet.life(name).start()
+        fleet.process_named(name).start()
     request = ModelRequest(action="delete", name="doomed", request_id="delete-doomed")
     fleet.operator.send(Publish(topics.MODEL_PUBLISH.format(), request.encode()))
 
@@ -262,16 +264,16 @@ def test_secure_sums_survive_the_loss_of_the_cache(tmp_path):
     try:
         fleet.start()
         for name, size in (("small", "small"), ("large", LARGE)):
-            fleet.arm(SERVER, Order("before effect", "effect", "Add"))
-            fleet.begin(name, size)
+            fleet.arm(SERVER, KillRequest("before effect", "effect", "Add"))
+            fleet.start_sum(name, size)
             fleet.await_kills({SERVER: SERVER})
             delete_cache(fleet, SERVER)
-            fleet.life(SERVER).start()
-            fleet.end(name)
+            fleet.process_named(SERVER).start()
+            fleet.await_sum(name)
             assert fleet.total(name) == sum(SUMMING.values())
-        fleet.life(SERVER).kill()
+        fleet.process_named(SERVER).kill()
         delete_cache(fleet, SERVER)
-        fleet.life(SERVER).start()
+        fleet.process_named(SERVER).start()
         fleet.operator.forget("totals/small")
         assert fleet.total("small") == sum(SUMMING.values())  # It is sent again on request.
         fleet.until(lambda: is_bucket_exact(fleet, bucket, SERVER), "no orphan is left")

@@ -7,7 +7,7 @@ from roost.site.mosquitto import find_mosquitto
 from .fleet import Fleet
 from .leftovers import retained
 from .processes import PROPLETS
-from .rounds import TIMEOUTS_S, await_outcome, await_rest, publish_base, start
+from .rounds import TIMEOUTS_S, await_cleanup, await_outcome, publish_base, start
 
 pytestmark = [
     pytest.mark.system,
@@ -20,7 +20,7 @@ pytestmark = [
 def run_round(fleet, number):
     start(fleet, f"r-{number}", topics.MODEL.format(name="m", version=number), "large")
     await_outcome(fleet, f"r-{number}")
-    await_rest(fleet)
+    await_cleanup(fleet)
 
 
 def output_topics(fleet):
@@ -43,7 +43,7 @@ def test_restored_outputs_expire_at_their_deadline(tmp_path):
         fleet.broker.kill()
         fleet.broker.start()
 
-        await_rest(fleet)
+        await_cleanup(fleet)
         assert output_topics(fleet) == saved
         deadline_s = 2 * TIMEOUTS_S["large"]
         fleet.until(lambda: not output_topics(fleet), "the outputs expire", deadline_s, poll_s=2.0)

@@ -12,8 +12,8 @@ from roost.protocol.round.messages import RoundComplete, RoundStart, RoundStatus
 from roost.site.mosquitto import find_mosquitto
 from roost.wire.blob import BLOB_CHUNK
 
-from .cases import Case, kill, meanwhile
-from .failpoint import WINDOW_BYTES, Order
+from .cases import Case, kill, with_victim
+from .failpoint import WINDOW_BYTES, KillRequest
 from .fleet import OPERATOR, Fleet, base_model
 from .leftovers import retained
 from .processes import PROPLETS, service
@@ -42,12 +42,12 @@ LATE_PIECE = 200
 PART_PIECE = kill(SERVER, "part-piece", "piece", "blob", "proplet-1", nth=LATE_PIECE)
 TOTAL_PIECE = kill("coordinator", "total-piece", "piece", "blob", SERVER, nth=LATE_PIECE)
 DURING_TRANSFER = (
-    meanwhile(TOTAL_PIECE, SERVER),
+    with_victim(TOTAL_PIECE, SERVER),
     *(
         pytest.param(case, marks=pytest.mark.thorough)
         for case in (
             PART_PIECE,
-            meanwhile(PART_PIECE, "proplet-1"),
+            with_victim(PART_PIECE, "proplet-1"),
             broker(PART_PIECE),
             TOTAL_PIECE,
         )
@@ -56,7 +56,7 @@ DURING_TRANSFER = (
 
 
 def start(fleet: Fleet, name: str, size: str = "small") -> None:
-    """Let three devices learn from a new model that is always the same."""
+    """Start training a new, deterministic model on three devices."""
     publish_base(fleet, name, size)
     order = RoundStart(
         round_id=name,
@@ -101,7 +101,7 @@ def test_round_produces_an_identical_model_after_a_kill(
     fleet.arm(case.at, replace(case.order, name=case.order.name.replace("{round}", case.name)))
     start(fleet, case.name)
     fleet.await_kills({case.at: case.victim})
-    fleet.life(case.victim).start()
+    fleet.process_named(case.victim).start()
     done = await_outcome(fleet, case.name, WITHIN_S)
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed.model_digest
@@ -124,7 +124,7 @@ def test_large_transfer_resumes_after_a_kill(
     fleet.arm(case.at, case.order)
     start(fleet, case.name, "large")
     fleet.await_kills({case.at: case.victim})
-    fleet.life(case.victim).start()
+    fleet.process_named(case.victim).start()
     done = await_outcome(fleet, case.name)
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed_large.model_digest
@@ -141,11 +141,11 @@ def test_total_lost_by_manager_and_broker_is_requested_again(
     fleet: Fleet, undisturbed: RoundComplete
 ) -> None:
     """SUM-051."""
-    fleet.arm("manager", Order("before forward", "took", "fl/rounds/lost/total"))
+    fleet.arm("manager", KillRequest("before forward", "took", "fl/rounds/lost/total"))
     start(fleet, "lost")
     fleet.await_kills({"manager": "manager"})
     fleet.broker.kill()
-    fleet.revive()
+    fleet.restart_stopped()
     done = await_outcome(fleet, "lost", WITHIN_S)
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed.model_digest

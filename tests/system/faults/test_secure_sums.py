@@ -55,11 +55,11 @@ def test_sum_counts_every_device_once_after_a_kill(fleet: SummingFleet, case: Ca
     """SUM-015, SUM-050."""
     order = replace(case.order, name=case.order.name.replace("{round}", case.name))
     fleet.arm(case.at, order)
-    fleet.begin(case.name, case.size)
+    fleet.start_sum(case.name, case.size)
     fleet.await_kills({case.at: case.victim})
     fleet.operator.forget(MANAGER_SAYS)
-    fleet.life(case.victim).start()
-    ended = fleet.end(case.name)
+    fleet.process_named(case.victim).start()
+    ended = fleet.await_sum(case.name)
     assert (ended.state, ended.missing) == (SumStatus.ADDED, ()), ended
     assert fleet.total(case.name) == sum(SUMMING.values())
     if case.victim in ("manager", fleet.broker.name):
@@ -70,17 +70,17 @@ def lose(fleet: SummingFleet, name: str, within_s: float) -> None:
     """Begin a sum, and kill the last device before it hands in."""
     order = replace(GONE.order, name=GONE.order.name.replace("{round}", name))
     fleet.arm(GONE.at, order)
-    fleet.begin(name, within_s=within_s)
+    fleet.start_sum(name, within_s=within_s)
     fleet.await_kills({GONE.at: GONE.at})
 
 
 def test_sum_completes_without_a_lost_device_and_reports_it_missing(fleet: SummingFleet) -> None:
     """SUM-014."""
     lose(fleet, "gone", within_s=8.0)
-    ended = fleet.end("gone")
+    ended = fleet.await_sum("gone")
     assert (ended.state, ended.missing) == (SumStatus.ADDED, (GONE.at,)), ended
     assert fleet.total("gone") == sum(SUMMING.values()) - SUMMING[GONE.at]
-    fleet.revive()
+    fleet.restart_stopped()
 
 
 @pytest.mark.parametrize("step", [ASKED_TO_SIGN, ASKED_TO_OPEN], ids=["sign", "open"])
@@ -91,10 +91,10 @@ def test_sum_includes_a_device_that_freezes_after_sending_its_input(
     name = f"frozen-{step.name}"
     what = step.order.name.replace("{round}", name)
     fleet.arm(step.at, replace(step.order, name=what, signal=signal.SIGSTOP))
-    fleet.begin(name)
+    fleet.start_sum(name)
     fleet.await_fired({step.at: step.at})
     try:
-        ended = fleet.end(name)
+        ended = fleet.await_sum(name)
         assert (ended.state, ended.missing) == (SumStatus.ADDED, ()), ended
         assert fleet.total(name) == sum(SUMMING.values())
     finally:
@@ -105,11 +105,11 @@ def test_sum_started_while_the_server_is_down_completes(fleet: SummingFleet) -> 
     """SUM-050."""
     server = fleet.services[SERVER]
     server.kill()
-    fleet.begin("away")
+    fleet.start_sum("away")
     task = topics.STATE.format(task_id=f"away:{GONE.at}")
     fleet.until(lambda: b'"running"' in (fleet.operator.last(task) or b""), "programs run")
     server.start()
-    assert fleet.end("away").missing == ()
+    assert fleet.await_sum("away").missing == ()
     assert fleet.total("away") == sum(SUMMING.values())
 
 
@@ -118,9 +118,9 @@ def test_cancelled_sum_ends_without_waiting_for_a_lost_device(fleet: SummingFlee
     lose(fleet, "cancelled", within_s=600.0)
     cancel = CancelTask(reason="it is summer").encode()
     fleet.operator.send(Publish(topics.CANCEL.format(task_id="cancelled"), cancel))
-    ended = fleet.end("cancelled")
+    ended = fleet.await_sum("cancelled")
     assert (ended.reason, ended.message) == ("cancelled", "it is summer")
-    fleet.revive()
+    fleet.restart_stopped()
 
 
 def test_eavesdropper_with_keys_of_one_device_learns_only_totals(fleet: SummingFleet) -> None:
@@ -132,5 +132,5 @@ def test_eavesdropper_with_keys_of_one_device_learns_only_totals(fleet: SummingF
 
 def test_no_inputs_or_pending_work_remain_and_shutdown_is_clean(fleet: SummingFleet) -> None:
     fleet.until(fleet.ready, "all are there again")
-    fleet.until(lambda: not fleet.left(), "nothing is left")
+    fleet.until(lambda: not fleet.leftovers(), "nothing is left")
     fleet.stop()

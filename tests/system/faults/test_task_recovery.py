@@ -94,7 +94,7 @@ class House:
         self.client.__exit__()
         for process in (self.manager, *self.proplets.values()):
             process.close()
-        self.broker.end()
+        self.broker.stop()
 
     def launch(self, task_id: str, wasm: bytes, **more: Any) -> Any:
         """Launch a task, wait until it runs, and return its state."""
@@ -136,7 +136,7 @@ def house(tmp_path: Path) -> Iterator[House]:
 def test_manager_with_lost_state_stops_unknown_tasks(house: House) -> None:
     """TASK-084."""
     house.launch("runs", guests.SLEEPS, proplet="p1")
-    house.launch("ends", guests.say('{"n": 1}\n', then=guests.SLEEP), proplet="p2")
+    house.launch("ends", guests.prints('{"n": 1}\n', then=guests.SLEEP), proplet="p2")
     report = "proplets/p2/tasks/ends/report"
     house.client.wait(report, lambda m: m.json["status"] == "progress")
     house.manager.kill()

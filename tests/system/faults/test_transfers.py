@@ -22,11 +22,11 @@ from roost.wire.blob import BLOB_CHUNK
 from benchmarks.large.shaped_link import ShapedLink
 
 from .cases import Case
-from .failpoint import SELF, WINDOW_BYTES, Order
+from .failpoint import SELF, WINDOW_BYTES, KillRequest
 from .fleet import Fleet, base_model
 from .leftovers import retained
 from .processes import PROPLETS, service
-from .rounds import await_outcome, await_rest, check_round, publish_base, start
+from .rounds import await_cleanup, await_outcome, check_round, publish_base, start
 
 pytestmark = [
     pytest.mark.system,
@@ -48,7 +48,7 @@ TRANSFERS: Final = {
 """The owner and the reader of each transfer."""
 
 
-def kill(name: str, at: str, order: Order, victim: str) -> Any:
+def kill(name: str, at: str, order: KillRequest, victim: str) -> Any:
     """Return the parameter that kills a process at an instant of the service `at`."""
     # The case also names a model, which has at most 32 characters between underscores.
     case = Case(f"{name}_{victim}", at, replace(order, victim=SELF if victim == at else victim))
@@ -56,22 +56,36 @@ def kill(name: str, at: str, order: Order, victim: str) -> Any:
 
 
 DURING_TRANSFER: Final = [
-    kill(f"{name}-{instant}", reader, Order(instant, "blob", owner, nth=nth), victim)
+    kill(f"{name}-{instant}", reader, KillRequest(instant, "blob", owner, nth=nth), victim)
     for name, (owner, reader) in TRANSFERS.items()
     for instant, nth in (("piece", LATE_PIECE), ("downloaded", 1))
     for victim in (reader, owner, BROKER)
 ]
 BEFORE_COMMIT: Final = [
-    kill("stored-model", COORDINATOR, Order("after effect", "effect", "FetchModel"), COORDINATOR),
-    kill("stored-update", COORDINATOR, Order("after effect", "effect", "FetchUpdate"), COORDINATOR),
+    kill(
+        "stored-model",
+        COORDINATOR,
+        KillRequest("after effect", "effect", "FetchModel"),
+        COORDINATOR,
+    ),
+    kill(
+        "stored-update",
+        COORDINATOR,
+        KillRequest("after effect", "effect", "FetchUpdate"),
+        COORDINATOR,
+    ),
 ]
 AROUND_SUBMISSION: Final = [
-    kill("offered-version", SERVER, Order("after commit", "effect", "FetchSubmission"), SERVER),
-    kill("stored-version", SERVER, Order("after effect", "effect", "FetchSubmission"), SERVER),
+    kill(
+        "offered-version", SERVER, KillRequest("after commit", "effect", "FetchSubmission"), SERVER
+    ),
+    kill(
+        "stored-version", SERVER, KillRequest("after effect", "effect", "FetchSubmission"), SERVER
+    ),
 ]
 """The first leaves a download in the outbox and its request unacknowledged."""
 WHILE_CLEARING: Final = [
-    kill(f"clearing-{name}", owner, Order("puback", "clear", f"blobs/{owner}/+/1"), victim)
+    kill(f"clearing-{name}", owner, KillRequest("puback", "clear", f"blobs/{owner}/+/1"), victim)
     for name, owner in (("version", SERVER), ("update", DEVICE))
     for victim in (owner, COORDINATOR, BROKER)
 ]
@@ -84,7 +98,7 @@ class Rounds:
         self.fleet = fleet
         self.begin("undisturbed")
         self.undisturbed = await_outcome(fleet, "undisturbed")
-        await_rest(fleet)
+        await_cleanup(fleet)
 
     def begin(self, name: str, case: Case | None = None, timeout_s: float | None = None) -> None:
         """Start a round on a new model."""
@@ -97,12 +111,12 @@ class Rounds:
     def restart_victim(self, case: Case) -> None:
         """Wait for a case's kill, and start the process again."""
         self.fleet.await_kills({case.at: case.victim})
-        self.fleet.life(case.victim).start()
+        self.fleet.process_named(case.victim).start()
 
     def finish(self, name: str) -> dict[tuple[str, str, str], int]:
         """Check a round's tensors and leftovers; return the bytes by reader, owner and digest."""
         check_round(self.fleet, await_outcome(self.fleet, name), self.undisturbed)
-        await_rest(self.fleet)
+        await_cleanup(self.fleet)
         received = Counter[tuple[str, str, str]]()
         for log in self.fleet.folder.glob("*.pieces"):
             for owner, digest, size in map(str.split, log.read_text().splitlines()):

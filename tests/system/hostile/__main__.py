@@ -39,15 +39,15 @@ def slope(samples: Sequence[tuple[int, float]]) -> float:
     return sum((x - mean_x) * (y - mean_y) for x, y in samples) / spread * 100_000
 
 
-def warm(samples: Sequence[tuple[int, float]]) -> Sequence[tuple[int, float]]:
-    """Return the samples after everything that is kept in bounded number is there."""
+def after_warmup(samples: Sequence[tuple[int, float]]) -> Sequence[tuple[int, float]]:
+    """Return the samples taken after all bounded caches have filled."""
     return samples[int(len(samples) * _WARM) :]
 
 
 def drive(
     folder: Path, messages: int, seed: int, say: Callable[[str], None] = lambda _text: None
 ) -> list[tuple[int, float]]:
-    """Send so many messages; return messages and resident memory after each round.
+    """Send a number of messages, and return the count and resident memory after each round.
 
     Raises:
         AssertionError: a service did what it must not.
@@ -64,7 +64,7 @@ def _drive(storm: Storm, messages: int, say: Callable[[str], None]) -> list[tupl
     sent, began = 0, time.monotonic()
     while sent < messages:
         storm.round()
-        storm.check_troubles()
+        storm.assert_no_errors()
         before, sent = sent, storm.story.sent.total()
         samples.append((sent, resident_mb()))
         if before * _SHOWN // messages != sent * _SHOWN // messages:
@@ -95,7 +95,7 @@ def main() -> int:
         except AssertionError as error:
             print(f"FOUND with seed {options.seed}: {error}", file=sys.stderr)
             return 1
-    growth = slope(warm(samples))
+    growth = slope(after_warmup(samples))
     print(f"memory grows by {growth:.2f} MB in 100,000 messages, {MAX_GROWTH_MB} are allowed")
     return int(growth > MAX_GROWTH_MB)
 

@@ -37,7 +37,7 @@ def is_available() -> bool:
 
 
 def run(name: str, seconds: int, keep: Path | None = None) -> tuple[int, str]:
-    """Fuzz one target in a process of its own.
+    """Fuzz one target in a separate process.
 
     Args:
         name: The target.
@@ -45,7 +45,7 @@ def run(name: str, seconds: int, keep: Path | None = None) -> tuple[int, str]:
         keep: Where new inputs are kept; None: nowhere.
 
     Returns:
-        How many inputs were tried, and what was said.
+        The number of inputs tried, and the fuzzer's output.
 
     Raises:
         AssertionError: there is a finding; the message holds it.

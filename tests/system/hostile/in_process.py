@@ -1,6 +1,6 @@
 """All four services in this process, over a broker in memory: real decoders, cores, runners, files.
 
-Time is virtual and effects are carried out at once, on this thread. Guests do not run.
+Time is virtual and effects are performed immediately, on this thread. Guests do not run.
 """
 
 import random
@@ -45,11 +45,11 @@ Judge = Callable[[str, ReceivedMessage, Any], None]
 """Hears which service made what of a message: an event, None, or what it raised."""
 
 
-class Now:
-    """Lanes that carry a job out at once."""
+class InlineLanes:
+    """Lanes that run each job immediately."""
 
     def submit(self, _lane: str, job: Job) -> None:
-        """Carry it out."""
+        """Run the job."""
         job()
 
     def close(self) -> None:
@@ -57,7 +57,7 @@ class Now:
 
 
 @dataclass
-class Hosted:
+class HostedService:
     """One service."""
 
     name: str
@@ -65,8 +65,8 @@ class Hosted:
     store: Store
     metrics: Metrics
 
-    def troubles(self) -> list[str]:
-        """Return what should never happen: a decoder or a core that raised, an effect given up."""
+    def errors(self) -> list[str]:
+        """Return the exceptions of the decoder and the core, and the abandoned effects."""
         found = [f"{error}: {event[:300]}" for _, event, error in self.store.dead_letters()]
         if self.metrics.messages.labels("failed")._value.get():
             found.append("a decoder raised")
@@ -99,7 +99,7 @@ class InProcessCluster:
         self.services = {name: self._host(name) for name in NAMES}
         self.settle()
 
-    def _host(self, name: str) -> Hosted:
+    def _host(self, name: str) -> HostedService:
         state = self._folder / name
         state.mkdir(parents=True)
         session, metrics = self.broker.session(), Metrics()
@@ -127,7 +127,7 @@ class InProcessCluster:
                 lambda: self.now,
                 metrics,
                 pause=lambda _seconds: None,
-                executor=Now(),
+                executor=InlineLanes(),
                 before_commit=wiring.before_commit,
             )
         )
@@ -139,7 +139,7 @@ class InProcessCluster:
                 )
         runner[0].begin()
         session.start()
-        return Hosted(name, runner[0], store, metrics)
+        return HostedService(name, runner[0], store, metrics)
 
     def _judged(
         self, name: str, wiring: ServiceComponents
@@ -156,7 +156,7 @@ class InProcessCluster:
         return decode
 
     def send(self, *messages: Publish, seconds: float = 0.001) -> None:
-        """Let messages come, and everything that follows from them."""
+        """Deliver messages, and process everything that they cause."""
         for message in messages:
             self.broker.route(message)
         self.now += seconds
@@ -199,7 +199,7 @@ def _proplet(state: Path, context: ServiceContext) -> ServiceComponents:
 
 
 def _refuse(effect: Execute) -> Iterable[Any]:
-    """Play a guest that ends at once."""
+    """Simulate a guest that exits immediately."""
     outcome = AttemptOutcome(FailureReason.IMAGE_UNAVAILABLE, "no guests here")
     return [GuestEnded(effect.until, effect.task_id, effect.attempt, outcome)]
 

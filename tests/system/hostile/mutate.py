@@ -51,7 +51,7 @@ def write(value: Any) -> str:
 
 
 class Mutator:
-    """Changes payloads by chance, the same for the same seed."""
+    """A seeded random mutator of payloads."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -155,7 +155,7 @@ class Mutator:
         return bytes(msgpack.packb(value))
 
     def tensors(self, file: bytes) -> bytes:
-        """Return a safetensors file that lies, mostly in its header."""
+        """Return a corrupt safetensors file, mostly with a wrong header."""
         length = int.from_bytes(file[:8], "little")
         try:
             header = json.loads(file[8 : 8 + length])

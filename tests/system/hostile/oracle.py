@@ -1,4 +1,4 @@
-"""What is acceptable, judged by other means than the code under test.
+"""Validity checks that are independent of the code under test.
 
 Messages by their published schemas and the standard library; tensors by the reference library of
 safetensors and by NumPy. None means: the rules leave it open.
@@ -15,7 +15,7 @@ import numpy as np
 import safetensors
 from safetensors.numpy import load
 
-from .schema import fits, schema
+from .schema import conforms, schema
 
 MAX_JSON: Final = 4 * 1024 * 1024
 MAX_TENSOR_JSON: Final = 32 * 1024 * 1024
@@ -25,13 +25,13 @@ FIELDS: Final = ("dtype", "shape", "data_offsets")
 NON_CHARACTERS: Final = frozenset({*range(0xFDD0, 0xFDF0)})
 
 
-class Open(Exception):  # noqa: N818 - names an outcome
-    """The rules leave it open."""
+class Unspecified(Exception):  # noqa: N818 - names an outcome
+    """The specification allows either result."""
 
 
 def _number(text: str) -> int:
     if len(text) > LONG_NUMBER:
-        raise Open
+        raise Unspecified
     return int(text)
 
 
@@ -82,12 +82,12 @@ def _object(payload: bytes) -> dict[str, Any]:
 
 
 def message(name: str, payload: bytes) -> bool | None:
-    """Tell whether a payload is a message of this name."""
+    """Return whether a payload is a valid message of this name."""
     if len(payload) > MAX_JSON:
         return False
     try:
         value = _object(payload)
-    except Open:
+    except Unspecified:
         return None
     except ValueError:
         return False
@@ -96,13 +96,13 @@ def message(name: str, payload: bytes) -> bool | None:
     described = schema(name)
     known = {field: each for field, each in value.items() if field in described["properties"]}
     newest = 2 if name == "Manifest" else 1
-    if not fits(known, described, described) or known.get("v", 1) > newest:
+    if not conforms(known, described, described) or known.get("v", 1) > newest:
         return False
     return _beyond_schema(name, known)
 
 
 def _beyond_schema(name: str, value: Mapping[str, Any]) -> bool:
-    """Judge what JSON Schema cannot say: one source for each input, topics that can be sent."""
+    """Check what JSON Schema cannot express: one source per input, and valid topics."""
     task = value.get("task", {}) if name == "StartTask" else value
     if name in ("StartTask", "TaskRequest"):
         images = task["image"].split(" ")
@@ -191,14 +191,14 @@ def update(payload: bytes, round_id: str, base_uri: str, base: Mapping[str, Any]
     """Return the weight and arrays of an update that counts for a round, False, or None.
 
     Args:
-        payload: What came.
+        payload: The received payload.
         round_id: Of the round.
         base_uri: Its base model's topic.
         base: The base model's arrays.
     """
     try:
         said = content(payload)
-    except Open:
+    except Unspecified:
         return None
     except ValueError:
         # A valid update after a line break may count, if what precedes it passes for a log.
@@ -219,7 +219,7 @@ def update(payload: bytes, round_id: str, base_uri: str, base: Mapping[str, Any]
 def _is_parsable(payload: bytes) -> bool:
     try:
         content(payload)
-    except Open:
+    except Unspecified:
         return True
     except ValueError:
         return False

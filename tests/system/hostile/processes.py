@@ -1,4 +1,4 @@
-"""A real service process whose disk can be full, and a client that plays everyone else."""
+"""A real service process whose disk can fill up, and a client that simulates its peers."""
 
 import os
 import queue
@@ -25,7 +25,7 @@ _NO_ROOM = 1
 
 
 class Service:
-    """One service as a process of its own; its log comes through a pipe, which has no size."""
+    """One service in a separate process. It logs to a pipe, which no file size limit affects."""
 
     def __init__(self, name: str, url: str, state: Path, **environment: str) -> None:
         """Prepare it; ``start`` starts it."""
@@ -44,7 +44,7 @@ class Service:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End it in good order."""
+        """Stop the process cleanly."""
         self.process.terminate()
         assert self.process.wait(DEADLINE_S) == 0
 
@@ -91,7 +91,7 @@ class Service:
 
 
 class Client:
-    """Sends orders and hears everything."""
+    """A client that sends requests and receives all messages."""
 
     def __init__(self, url: str) -> None:
         """Connect."""
@@ -113,8 +113,8 @@ class Client:
         """Publish and wait for the acknowledgement."""
         publish_all(self.session, [Publish(topic, payload, **more)], DEADLINE_S)  # type: ignore[arg-type]
 
-    def heard(self, topic: str, wanted: Callable[[ReceivedMessage], bool] = bool) -> bool:
-        """Tell whether a wanted message came on a topic so far."""
+    def has_received(self, topic: str, wanted: Callable[[ReceivedMessage], bool] = bool) -> bool:
+        """Return whether a matching message has arrived on a topic."""
         with self._news:
             return any(matches(topic, each.topic) and wanted(each) for each in self._heard)
 
@@ -131,10 +131,10 @@ class Client:
                 patience_s,
             )
 
-    def insist(
+    def send_until_answered(
         self, order: tuple[str, bytes], answer: str, wanted: Callable[[ReceivedMessage], bool]
     ) -> None:
-        """Give an order until it is answered: a service is connected before it subscribes."""
+        """Repeat a request until it is answered, since a service connects before it subscribes."""
         end = time.monotonic() + DEADLINE_S
         while time.monotonic() < end:
             self.send(*order)

@@ -21,12 +21,12 @@ def schema(name: str) -> Any:
     return json.loads((SCHEMAS / f"{name}.json").read_text(encoding="utf-8"))
 
 
-def fits(value: Any, rule: Any, root: Any) -> bool:
-    """Tell whether a value is what a schema describes; numbers must be finite."""
+def conforms(value: Any, rule: Any, root: Any) -> bool:
+    """Return whether a value conforms to a schema. Numbers must be finite."""
     if "$ref" in rule:
-        return fits(value, root["$defs"][rule["$ref"].rpartition("/")[2]], root)
+        return conforms(value, root["$defs"][rule["$ref"].rpartition("/")[2]], root)
     if "anyOf" in rule:
-        return any(fits(value, each, root) for each in rule["anyOf"])
+        return any(conforms(value, each, root) for each in rule["anyOf"])
     if "enum" in rule and value not in rule["enum"]:
         return False
     return _typed(value, rule.get("type")) and _bounded(value, rule, root)
@@ -63,7 +63,7 @@ def _bounded(value: Any, rule: Any, root: Any) -> bool:
         return size and re.search(pattern, value) is not None
     if isinstance(value, list):
         within = len(value) <= rule.get("maxItems", math.inf)
-        return within and all(fits(each, rule.get("items", {}), root) for each in value)
+        return within and all(conforms(each, rule.get("items", {}), root) for each in value)
     if isinstance(value, dict):
         return _object(value, rule, root)
     if isinstance(value, int | float) and not isinstance(value, bool):
@@ -84,10 +84,10 @@ def _object(value: dict[str, Any], rule: Any, root: Any) -> bool:
         return False
     names = {"type": "string", **rule.get("propertyNames", {})}
     return all(
-        fits(name, names, root) and _member(name, each, rule, root)
+        conforms(name, names, root) and _member(name, each, rule, root)
         for name, each in value.items()
         if name not in properties
-    ) and all(fits(value[name], properties[name], root) for name in properties if name in value)
+    ) and all(conforms(value[name], properties[name], root) for name in properties if name in value)
 
 
 def _member(name: str, value: Any, rule: Any, root: Any) -> bool:
@@ -95,10 +95,11 @@ def _member(name: str, value: Any, rule: Any, root: Any) -> bool:
     patterns = rule.get("patternProperties", {})
     if patterns:
         return all(
-            re.search(pattern.replace("$", r"\Z"), name) is not None and fits(value, inner, root)
+            re.search(pattern.replace("$", r"\Z"), name) is not None
+            and conforms(value, inner, root)
             for pattern, inner in patterns.items()
         )
     more = rule.get("additionalProperties")
     if more is None:
         return True  # a field that nobody knows, which is ignored
-    return fits(value, {} if more is True else more, root) if more else False
+    return conforms(value, {} if more is True else more, root) if more else False

@@ -6,7 +6,7 @@ from typing import Any
 BASE = "fl/models/global_model_v0"
 
 
-def raw(header: Any, data: bytes = b"") -> bytes:
+def raw_safetensors(header: Any, data: bytes = b"") -> bytes:
     """Return a safetensors file with this header, however wrong."""
     text = header if isinstance(header, bytes) else json.dumps(header).encode()
     return len(text).to_bytes(8, "little") + text + data

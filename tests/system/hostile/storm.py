@@ -59,8 +59,8 @@ SOURCE: Final = "source-topic"
 
 
 @dataclass
-class Story:
-    """What happened, for the end's report."""
+class StormStats:
+    """The counts for the final report."""
 
     sent: Counter[str] = field(default_factory=Counter)
     judged: Counter[str] = field(default_factory=Counter)
@@ -75,7 +75,7 @@ class Storm:
         """Start the services, a model, and the participants."""
         self._rng = random.Random(seed)
         self._mutator = Mutator(self._rng)
-        self.story = Story()
+        self.story = StormStats()
         self.house = InProcessCluster(folder, seed, self._judge)
         self._round_id = ""
         self._counted: dict[str, tuple[int, Mapping[str, Any]]] = {}
@@ -109,7 +109,7 @@ class Storm:
     # -- rounds --------------------------------------------------------------------------------
 
     def round(self, size: int = STORM) -> None:
-        """Live through one round: its start, the storm, what was still missing, its outcome."""
+        """Run one round: its start, the hostile messages, the missing updates and its outcome."""
         self._round_id = f"round-{self.story.rounds}"
         self._counted = {}
         self.story.rounds += 1
@@ -166,9 +166,9 @@ class Storm:
         for name, array in expected.items():
             np.testing.assert_allclose(found[name], array, rtol=1e-6)
 
-    def check_troubles(self) -> None:
-        """Make sure that nothing raised, was set aside or given up."""
-        troubles = [each for hosted in self.house.services.values() for each in hosted.troubles()]
+    def assert_no_errors(self) -> None:
+        """Assert that nothing raised an exception, was dead-lettered or was abandoned."""
+        troubles = [each for hosted in self.house.services.values() for each in hosted.errors()]
         found = [*self.story.wrong, *troubles]
         assert not found, "\n".join(found[:10])
 

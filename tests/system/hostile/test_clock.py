@@ -193,17 +193,17 @@ def test_rounds_finish_despite_clock_jumps(steps: list[tuple[str, float, str]]) 
             case "jump":
                 rounds.now = max(0.0, rounds.now + seconds)
             case "wait":
-                rounds.pass_time(abs(seconds) / 100)
+                rounds.advance_time(abs(seconds) / 100)
             case "update":
-                rounds.arrive(who)
+                rounds.send_update(who)
             case "restart":
                 rounds.disconnect()
                 rounds.connect()
                 rounds.index()
             case _:
                 rounds.task(who, TaskStatus.RUNNING)
-        RoundState.decode(rounds.told("fl/rounds/r/state")[-1])
-    rounds.pass_time(2 * HOUR * (len(steps) + 1) + 600)
+        RoundState.decode(rounds.published_on("fl/rounds/r/state")[-1])
+    rounds.advance_time(2 * HOUR * (len(steps) + 1) + 600)
     assert rounds.round().status.final
-    outcome = RoundComplete.decode(rounds.told("fl/rounds/r/complete")[-1])
+    outcome = RoundComplete.decode(rounds.published_on("fl/rounds/r/complete")[-1])
     assert 0 <= outcome.duration_s <= 604_800

@@ -26,7 +26,7 @@ from tests.support.hypothesis_settings import examples
 
 from . import oracle, samples
 from .mutate import Mutator
-from .shapes import BASE, raw
+from .shapes import BASE, raw_safetensors
 
 SOON_S = 20.0
 CHANCE = st.randoms(use_true_random=False)
@@ -85,8 +85,8 @@ def test_oracle_and_decoder_agree_on_the_limits_of_an_image_list(lengths, is_val
 def test_oracle_rejects_unknown_tensor_fields() -> None:
     """The reference library ignores unknown fields, which caused rare false mismatches."""
     header = b'{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]%s}}'
-    assert oracle.tensors(raw(header % b"", bytes(4))) is not None
-    assert oracle.tensors(raw(header % b',"x":0', bytes(4))) is None
+    assert oracle.tensors(raw_safetensors(header % b"", bytes(4))) is not None
+    assert oracle.tensors(raw_safetensors(header % b',"x":0', bytes(4))) is None
 
 
 @given(chance=CHANCE)
@@ -160,7 +160,7 @@ def test_accepted_launch_messages_round_trip(chance: random.Random) -> None:
     assert read_object(again) == found
     try:
         value = oracle.parse(payload)
-    except oracle.Open:
+    except oracle.Unspecified:
         return
     assert isinstance(value, dict)
     assert oracle._depth(value) <= MAX_DEPTH

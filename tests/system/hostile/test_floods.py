@@ -13,7 +13,7 @@ from roost.protocol.round.messages import RoundStatus
 from roost.protocol.task.state import TaskStatus
 
 from tests.conftest import Mosquitto
-from tests.coordinator.system_harness import SystemHarness, opened, start, update
+from tests.coordinator.system_harness import SystemHarness, running_harness, start, update
 
 from .processes import DEADLINE_S, Client, Service
 
@@ -68,8 +68,8 @@ def test_round_completes_with_bounded_memory_in_a_flood_of_invalid_messages(
     broker: Mosquitto, flood: Flood, tmp_path: Path
 ) -> None:
     """WIRE-066."""
-    with opened(broker.url, tmp_path, "model_server", "coordinator") as stage:
-        stage.present(*TRIO)
+    with running_harness(broker.url, tmp_path, "model_server", "coordinator") as stage:
+        stage.announce_online(*TRIO)
         stage.send("fl/models/publish", MODEL)
         stage.index(lambda index: "global_model" in index.models)
         order = start("r", TRIO, 3, timeout_s=600.0)  # a busy machine needs long for the flood
@@ -108,7 +108,9 @@ def test_task_launches_with_bounded_memory_in_a_flood_of_invalid_messages(
     environment = {"ROOST_WORKLOADS": str(tmp_path / "workloads")}
     with Service("manager", broker.url, tmp_path / "state", **environment) as service:
         launch = ("tasks/launch", b'{"task_id":"%s","image":"blob:x/y"}')
-        client.insist((launch[0], launch[1] % b"first"), "tasks/first/state", lambda _: True)
+        client.send_until_answered(
+            (launch[0], launch[1] % b"first"), "tasks/first/state", lambda _: True
+        )
         before = resident_mb(service.process.pid)
         report = json.dumps({"attempt": 1, "boot_id": "b", "status": "succeeded"}).encode()
         flood.send(
@@ -119,7 +121,9 @@ def test_task_launches_with_bounded_memory_in_a_flood_of_invalid_messages(
             ("proplets/nobody/presence", b'{"proplet_id":"somebody"}'),
             ("proplets/nobody/telemetry", b'{"load":1e999}'),
         )
-        client.insist((launch[0], launch[1] % b"second"), "tasks/second/state", lambda _: True)
+        client.send_until_answered(
+            (launch[0], launch[1] % b"second"), "tasks/second/state", lambda _: True
+        )
         assert resident_mb(service.process.pid) - before < MAX_GROWTH_MB
     client.close()
 

@@ -92,13 +92,13 @@ def test_full_disk_pauses_a_service_without_losing_requests(
         return lambda received: case.wanted(n, received)
 
     with Service(name, broker.url, tmp_path / "state", **environment) as service:
-        client.insist(case.order(1), case.answer(1), answered(1))
+        client.send_until_answered(case.order(1), case.answer(1), answered(1))
         assert (service.state / "clock.json").exists(), "its deadlines are on a steady clock"
         service.fill_disk()
         client.send(*case.order(2))
         said = service.log("state.unwritable")
         assert str(service.state) in said
-        assert not client.heard(case.answer(2), answered(2))
+        assert not client.has_received(case.answer(2), answered(2))
         if name == "proplet":
             # The only way that is left to say it: it needs no disk.
             assert client.wait("proplets/p/telemetry", _tells("cannot write to"))
@@ -109,7 +109,7 @@ def test_full_disk_pauses_a_service_without_losing_requests(
         client.send(*case.order(3))
         service.log("state.unwritable")
         service.kill()
-        assert not client.heard(case.answer(3), answered(3))
+        assert not client.has_received(case.answer(3), answered(3))
         service.start()
         assert client.wait(case.answer(3), answered(3))
 

@@ -12,10 +12,10 @@ from roost.protocol.round.tensorfile import check_file
 from roost.wire.refusal import RejectedError
 
 from . import samples
-from .shapes import entry, raw, update_map
+from .shapes import entry, raw_safetensors, update_map
 
 NAN = b"\0\0\xc0\x7f"
-FILE = raw({"a": entry(0, 4), "w": entry(4, 8)}, bytes(4) + NAN)
+FILE = raw_safetensors({"a": entry(0, 4), "w": entry(4, 8)}, bytes(4) + NAN)
 
 
 def test_rejection_propagates_out_of_a_memory_map(tmp_path: Path) -> None:

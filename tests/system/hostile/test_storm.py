@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import structlog
 
-from .__main__ import drive, slope, warm
+from .__main__ import after_warmup, drive, slope
 
 MESSAGES = 8_000
 MAX_GROWTH_MB = 12.0
@@ -39,4 +39,4 @@ def test_slope_detects_a_memory_leak_and_ignores_warmup() -> None:
     """A leak of 10 bytes per message is 1 MB per 100,000 messages."""
     leak = [(n, 70 + n * 10 / 1_000_000) for n in range(0, 100_000, 1000)]
     assert slope(leak) == pytest.approx(1.0)
-    assert slope(warm([(0, 0.0)] * 30 + leak[30:])) == pytest.approx(1.0)
+    assert slope(after_warmup([(0, 0.0)] * 30 + leak[30:])) == pytest.approx(1.0)

@@ -17,7 +17,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.json import read_object
 from roost.wire.refusal import RejectedError
 
-from .shapes import entry, raw, update_map
+from .shapes import entry, raw_safetensors, update_map
 
 HALF = "\ud800"
 SOON_S = 20.0
@@ -35,7 +35,7 @@ def refusal(payload: bytes) -> str:
 @pytest.mark.parametrize("name", ["", "a\0b", HALF, "n" * (MAX_NAME + 1)])
 def test_invalid_tensor_names_are_rejected(name: str) -> None:
     """A NUL in a name could give two models the same digest (MODEL-012)."""
-    assert refusal(raw({name: entry(0, 4)}, bytes(4))) == "bad_model"
+    assert refusal(raw_safetensors({name: entry(0, 4)}, bytes(4))) == "bad_model"
     for update in ({name: [1.0]}, {"w": [1.0], name: 2.0}):
         with pytest.raises(RejectedError, match="bad_update"):
             parse_update(json.dumps(update_map(update=update)).encode())
@@ -66,7 +66,7 @@ def test_nul_in_a_tensor_name_would_cause_a_digest_collision() -> None:
 )
 def test_ambiguous_header_is_rejected(header: bytes) -> None:
     """Covers non-UTF-8 encodings, duplicate names and invalid numbers (MODEL-012)."""
-    assert refusal(raw(header, bytes(4))) == "bad_model"
+    assert refusal(raw_safetensors(header, bytes(4))) == "bad_model"
 
 
 @pytest.mark.parametrize(
@@ -82,12 +82,12 @@ def test_ambiguous_header_is_rejected(header: bytes) -> None:
 )
 def test_oversized_shapes_are_rejected_before_computing_their_size(shape: list[int]) -> None:
     """Regression: huge shapes took minutes, and 70 dimensions broke NumPy (MODEL-013)."""
-    assert refusal(raw({"a": entry(0, 4, shape)}, bytes(4))) == "bad_model"
+    assert refusal(raw_safetensors({"a": entry(0, 4, shape)}, bytes(4))) == "bad_model"
 
 
 def test_maximum_number_of_dimensions_is_accepted() -> None:
     """JSON and safetensors have the same limit (MODEL-013)."""
-    file = raw({"a": entry(0, 4, [1] * MAX_DIMENSIONS)}, bytes(4))
+    file = raw_safetensors({"a": entry(0, 4, [1] * MAX_DIMENSIONS)}, bytes(4))
     assert read_layout(file).entries[0].shape == (1,) * MAX_DIMENSIONS
     assert parse_model(file).tensors["a"].ndim == MAX_DIMENSIONS
 
@@ -98,7 +98,7 @@ def test_maximum_number_of_dimensions_is_accepted() -> None:
 def test_unserializable_safetensors_metadata_is_rejected(metadata: Any) -> None:
     """Otherwise every aggregation of the model would fail (MODEL-014)."""
     header = {"__metadata__": metadata, "a": entry(0, 4)}
-    assert refusal(raw(header, bytes(4))) == "bad_model"
+    assert refusal(raw_safetensors(header, bytes(4))) == "bad_model"
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_deeply_nested_dtype_is_rejected(depth: int) -> None:
     """WIRE-064."""
     deep = b"[" * depth + b"]" * depth
     header = b'{"a":{"dtype":%s,"shape":[1],"data_offsets":[0,4]}}' % deep
-    assert refusal(raw(header, bytes(4))) == "bad_model"
+    assert refusal(raw_safetensors(header, bytes(4))) == "bad_model"
 
 
 def test_huge_declared_messagepack_lengths_are_rejected() -> None:
@@ -194,7 +194,7 @@ def test_rejection_detail_is_truncated() -> None:
     WIRE-060.
     """
     with pytest.raises(RejectedError) as caught:
-        read_layout(raw({"n" * 4_000_000: {}}))
+        read_layout(raw_safetensors({"n" * 4_000_000: {}}))
     assert len(str(caught.value)) < 2000
     for text in (HALF * 5000, "ä" * 5000):
         detail = RejectedError(caught.value.refusal, text).detail
@@ -225,7 +225,9 @@ def test_update_values_beyond_float32_range_are_rejected(number: str) -> None:
     for place in ("0.5", "7"):
         with pytest.raises(RejectedError, match="not_finite"):
             parse_update(said.replace(place, number).encode())
-    wide = raw({"a": entry(0, 16, [2], "F64")}, np.array([1, float(number)], "<f8").tobytes())
+    wide = raw_safetensors(
+        {"a": entry(0, 16, [2], "F64")}, np.array([1, float(number)], "<f8").tobytes()
+    )
     with pytest.raises(RejectedError, match="not_finite"):
         parse_update(msgpack.packb(update_map(update=wide)))
     parse_model(wide)

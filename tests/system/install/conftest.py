@@ -1,4 +1,4 @@
-"""What is installed: a wheel of all of Roost."""
+"""Fixtures that build Roost's wheel."""
 
 import shutil
 import tempfile
@@ -11,8 +11,8 @@ from tests.support.uv import ROOT, uv
 
 
 @pytest.fixture(scope="module")
-def place() -> Iterator[Path]:
-    """A folder that other users may enter; those of pytest are closed to them."""
+def public_dir() -> Iterator[Path]:
+    """Return a folder that other users can enter, unlike pytest's folders."""
     folder = Path(tempfile.mkdtemp(prefix="roost-install-"))
     folder.chmod(0o755)
     yield folder
@@ -20,8 +20,8 @@ def place() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def wheel(place: Path) -> Path:
+def wheel(public_dir: Path) -> Path:
     """The wheel, built from the repository's root."""
-    uv(["build", "--wheel", "--out-dir", place, ROOT])
-    [built] = place.glob("roost-*.whl")
+    uv(["build", "--wheel", "--out-dir", public_dir, ROOT])
+    [built] = public_dir.glob("roost-*.whl")
     return built

@@ -16,7 +16,7 @@ from roost.chassis.version import roost_version
 from roost.cli.app import cli
 from roost.site.mosquitto import find_mosquitto
 
-from tests.proplet.guests import say
+from tests.proplet.guests import prints
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial, matches
 from tests.support.uv import ROOT, uv
@@ -65,17 +65,17 @@ print("failed:", failed)
 
 
 @pytest.fixture(scope="module")
-def server(place: Path, wheel: Path) -> User:
+def server(public_dir: Path, wheel: Path) -> User:
     """Somebody who installed `roost`."""
-    return User.install(wheel, place / "server")
+    return User.install(wheel, public_dir / "server")
 
 
 @pytest.fixture(scope="module")
-def owner(place: Path) -> User:
+def owner(public_dir: Path) -> User:
     """The owner of a device, who installed `roost-board`."""
-    uv(["build", "--wheel", "--out-dir", place, ROOT / "deploy/board"])
-    [built] = place.glob("roost_board-*.whl")
-    return User.install(built, place / "board")
+    uv(["build", "--wheel", "--out-dir", public_dir, ROOT / "deploy/board"])
+    [built] = public_dir.glob("roost_board-*.whl")
+    return User.install(built, public_dir / "board")
 
 
 @dataclass(frozen=True)
@@ -279,7 +279,7 @@ def test_propeller_demo_runs_with_a_user_binding_and_json_logs(server):
         "round_id": "r-0001", "base_model_uri": "fl/models/global_model_v0", "num_samples": 512,
         "metrics": {"loss": 0.73}, "update": {"w": [0.12, -0.05, 1.01], "b": 0.33},
     }  # fmt: skip
-    (user.home / "fl-client.wasm").write_bytes(say(json.dumps(update)))
+    (user.home / "fl-client.wasm").write_bytes(prints(json.dumps(update)))
     port = free_port()
     with user.running(f"roost up --port {port}", READY):
         with Tutorial(Page("coming-from-propeller.md"), user, {"1883": str(port)}) as tutorial:

@@ -148,10 +148,10 @@ def assert_preserved(before: Any, after: Any, path: str = "") -> None:
 
 
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
-def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(place):
+def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir):
     """Round 2 spans the site's upgrade, and round 3 the device's."""
-    repository = Repository(place / "upgrade.git")
-    site, device = new_user(place / "site", "uv"), new_user(place / "device")
+    repository = Repository(public_dir / "upgrade.git")
+    site, device = new_user(public_dir / "site", "uv"), new_user(public_dir / "device")
     repository.pip(site, INSTALLATION, "roost")
     repository.pip(device, "docs/getting-started/add-a-device.md", "roost-board")
     assert site.run("roost --version") == device.run("roost --version") == "roost, version 0.2.0\n"
@@ -202,8 +202,8 @@ def assert_policies_apply(site: User, device: User, spent_before: float) -> None
     assert "completed, 1 of 1 rounds" in site.run(f"{start} 1")
 
 
-def test_demo_runs_after_installation_from_a_local_git_url(place):
-    repository, user = Repository(place / "demo.git"), new_user(place / "demo")
+def test_demo_runs_after_installation_from_a_local_git_url(public_dir):
+    repository, user = Repository(public_dir / "demo.git"), new_user(public_dir / "demo")
     version = repository.publish_working_tree()
     repository.pip(user, INSTALLATION, "roost")
     output = user.run(f"roost --version; roost examples; roost demo --port {free_port()}")

@@ -1,5 +1,12 @@
 """Fixtures for a broker with TLS and users."""
 
-from tests.support.secured_broker import connect, folder, secured, serve, shared, witness
+from tests.support.secured_broker import (
+    admin_client,
+    connect,
+    folder,
+    secured_broker,
+    serve,
+    shared_broker,
+)
 
-__all__ = ["connect", "folder", "secured", "serve", "shared", "witness"]
+__all__ = ["admin_client", "connect", "folder", "secured_broker", "serve", "shared_broker"]

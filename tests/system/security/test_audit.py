@@ -48,12 +48,12 @@ SENDERS = ("analyst/ada", "administrator/ada", "administrator/cleo", "operator/o
 
 
 def test_acl_allows_requests_only_under_the_senders_name(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """Revoking a user closes their open connection (AUDIT-003, AUDIT-010, AUDIT-014)."""
     for name, role in (("ada", Role.ANALYST), ("cleo", Role.ADMINISTRATOR), ("vera", Role.VIEWER)):
-        secured.add(name, role)
-    secured.add("p1")
+        secured_broker.add(name, role)
+    secured_broker.add("p1")
     attributed = {who: {f"tasks/by/{who}/{topic}" for topic in REQUESTS} for who in SENDERS}
     forged = ("tasks/t/state", "tasks/by/analyst/ada/proplets/p1/presence", "fml/updates")
     probes = {*REQUESTS, *ADMINISTRATION, *forged}.union(*attributed.values())
@@ -66,12 +66,14 @@ def test_acl_allows_requests_only_under_the_senders_name(
     }
     clients = {}
     for name, topics in expected.items():
-        clients[name] = connect(secured, name, port=secured.site.people_port if topics else None)
+        clients[name] = connect(
+            secured_broker, name, port=secured_broker.site.people_port if topics else None
+        )
         allowed = {topic for topic in probes if clients[name].publish(topic) != NOT_AUTHORIZED}
         assert allowed == topics, name
-    secured.folder.remove_user("ada")
+    secured_broker.folder.remove_user("ada")
     clients["ada"].ended.get(timeout=DEADLINE_S)
-    assert not connect(secured, "ada", port=secured.site.people_port).accepted
+    assert not connect(secured_broker, "ada", port=secured_broker.site.people_port).accepted
 
 
 @contextmanager
@@ -137,23 +139,29 @@ def api_as(broker: SecuredBroker, user: str, port: int) -> httpx.Client:
 
 @pytest.mark.slow
 def test_audit_trail_attributes_requests_and_survives_a_restore(
-    tmp_path: Path, secured: SecuredBroker, connect: Connect, roost: Roost
+    tmp_path: Path, secured_broker: SecuredBroker, connect: Connect, roost: Roost
 ) -> None:
     """AUDIT-001, AUDIT-005, AUDIT-020, AUDIT-022."""
-    run, state, dashboard_port = partial(run_as, roost, secured), StateDir.at(tmp_path), free_port()
+    run, state, dashboard_port = (
+        partial(run_as, roost, secured_broker),
+        StateDir.at(tmp_path),
+        free_port(),
+    )
     (data := state.proplet("p1") / "data" / "train").mkdir(parents=True)
     np.save(data / "x.npy", np.array([[0.0, 1.0], [1.0, 0.0]], np.float32))
     np.save(data / "y.npy", np.array([0, 1], np.int64))
     for name in ("ada", "bob"):
         run(None, "user", "add", name, "--role", "analyst")
-        log_in(secured.settings_of("people", name))
+        log_in(secured_broker.settings_of("people", name))
     assert [row["user"] for row in run(None, "user", "list")] == ["ada", "bob", "operator"]
-    observer = connect(secured, None, port=secured.site.loopback_port)
+    observer = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     observer.subscribe("fl/rounds/start", "proplets/p1/tasks/+/start")
-    script = connect(secured, None, port=secured.site.loopback_port, client_id="script")
+    script = connect(
+        secured_broker, None, port=secured_broker.site.loopback_port, client_id="script"
+    )
     script.subscribe("tasks/t/cancel")
     services = ("manager", "coordinator", "model-server", "dashboard")
-    with run_services(state, secured, services, ["p1"], dashboard_port):
+    with run_services(state, secured_broker, services, ["p1"], dashboard_port):
         run("ada", "model", "init", "--arch", "mlp", "--layers", "2,2")
         run("ada", "model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,3600,10")
         image = f"file:{guest_path()}"
@@ -167,7 +175,7 @@ def test_audit_trail_attributes_requests_and_survives_a_restore(
 
         assert wait_open("127.0.0.1", dashboard_port, DEADLINE_S)
         task = {"task_id": "t", "image": image, "proplet": "offline"}
-        with api_as(secured, "bob", dashboard_port) as api:
+        with api_as(secured_broker, "bob", dashboard_port) as api:
             binary = {"Content-Type": "application/octet-stream"}
             upload = api.post("/programs", content=guest_path().read_bytes(), headers=binary)
             assert (upload.status_code, api.post("/tasks", json=task).status_code) == (201, 201)
@@ -210,16 +218,20 @@ def test_audit_trail_attributes_requests_and_survives_a_restore(
 
 @pytest.mark.slow
 def test_analysis_is_audited_as_one_entry_with_its_queries(
-    tmp_path: Path, secured: SecuredBroker, roost: Roost
+    tmp_path: Path, secured_broker: SecuredBroker, roost: Roost
 ) -> None:
     """The device's egress log also names the analyst (AUDIT-010, AUDIT-025)."""
-    run, state, proplets = partial(run_as, roost, secured), StateDir.at(tmp_path), ("a", "b", "c")
+    run, state, proplets = (
+        partial(run_as, roost, secured_broker),
+        StateDir.at(tmp_path),
+        ("a", "b", "c"),
+    )
     (tmp_path / "t.csv").write_text("age\n" + "".join(f"{20 + n}\n" for n in range(30)))
     for name in proplets:
         folder = state.proplet(name) / "data"
         run(None, "data", "import", "t.csv", "--data", folder, "--mount", "heart")
     run(None, "user", "add", "ada", "--role", "analyst")
-    with run_services(state, secured, ("manager", "sum-server"), proplets):
+    with run_services(state, secured_broker, ("manager", "sum-server"), proplets):
         run("ada", "stats", "describe", "--data", "heart")
     _, line = roost("audit", "--user", "ada", "--state", tmp_path).out.splitlines()
     expected = ("ada", "stats/start (+", "heart", "a, b, c", "describe")
@@ -229,16 +241,16 @@ def test_analysis_is_audited_as_one_entry_with_its_queries(
 
 
 def test_model_uploaded_by_rest_is_audited_under_the_callers_name(
-    tmp_path: Path, secured: SecuredBroker, roost: Roost
+    tmp_path: Path, secured_broker: SecuredBroker, roost: Roost
 ) -> None:
     """The model is too large for one message, so the dashboard serves it from its disk."""
-    run_as(roost, secured, None, "user", "add", "ada", "--role", "analyst")
+    run_as(roost, secured_broker, None, "user", "add", "ada", "--role", "analyst")
     tensors, port = {"w": np.ones(1_000_000, np.float32)}, free_port()
     with run_services(
-        StateDir.at(tmp_path), secured, ("manager", "model-server", "dashboard"), (), port
+        StateDir.at(tmp_path), secured_broker, ("manager", "model-server", "dashboard"), (), port
     ):
         assert wait_open("127.0.0.1", port, DEADLINE_S)
-        with api_as(secured, "ada", port) as api:
+        with api_as(secured_broker, "ada", port) as api:
             content = encode_model(Model(ModelFormat.SAFETENSORS, tensors))
             response = api.put("/models/own", content=content)
     assert (response.status_code, response.json().get("digest")) == (201, digest(tensors)), (

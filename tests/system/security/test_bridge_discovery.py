@@ -30,18 +30,18 @@ TOKEN = "T" * 22
 
 
 def test_phones_connect_through_a_broker_discovered_by_mdns(
-    shared: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
+    shared_broker: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
     """PHONE-056."""
     port, log = free_port(), tmp_path / "log"
     environment = {
-        **os.environ, **shared.settings_of("services", "ios-bridge"),
-        "ROOST_BROKER": "mqtts://127.0.0.1:1", "ROOST_SITE": shared.site.name,
+        **os.environ, **shared_broker.settings_of("services", "ios-bridge"),
+        "ROOST_BROKER": "mqtts://127.0.0.1:1", "ROOST_SITE": shared_broker.site.name,
         "ROOST_MDNS": "127.0.0.1", "ROOST_PHONE_PORT": str(port),
-        "ROOST_CA_FILE": str(shared.authority),
+        "ROOST_CA_FILE": str(shared_broker.authority),
         "ROOST_STATE_DIR": str(tmp_path / "bridge"),
     }  # fmt: skip
-    people = replace(build_advertisement(shared.folder), port=shared.site.people_port)
+    people = replace(build_advertisement(shared_broker.folder), port=shared_broker.site.people_port)
     advertiser = Advertiser(lambda: people, "127.0.0.1")
     advertiser.start()
     with log.open("wb") as out:
@@ -50,7 +50,7 @@ def test_phones_connect_through_a_broker_discovered_by_mdns(
         )
     try:
         await_connected(log, bridge)
-        operator = connect(shared, "operator")
+        operator = connect(shared_broker, "operator")
         operator.subscribe("phones/bridge", "phones/state")
         operator.until("phones/bridge")  # sent after its subscriptions: now it hears invitations
         operator.publish("phones/invite", build_invite(TOKEN, "anna", 60).encode())

@@ -51,53 +51,53 @@ def enter(broker: SecuredBroker, connect: Connect, user: str, **more: object) ->
 
 
 def test_bridge_can_publish_on_behalf_of_phones(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """The bridge may use any proplet name that no enrolled device has (BROKER-012)."""
-    bridge = enter(shared, connect, BRIDGE)
+    bridge = enter(shared_broker, connect, BRIDGE)
     assert {bridge.publish(topic) for topic in FOR_A_PHONE} == {0}
-    assert witness.until(FOR_A_PHONE[-1]) == FOR_A_PHONE[:-1]
+    assert admin_client.until(FOR_A_PHONE[-1]) == FOR_A_PHONE[:-1]
 
 
 def test_bridge_cannot_publish_as_a_device_or_send_requests(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-012."""
-    bridge = enter(shared, connect, BRIDGE)
+    bridge = enter(shared_broker, connect, BRIDGE)
     forbidden = [*FOR_A_DEVICE, *ORDERS]
     assert {topic: bridge.publish(topic) for topic in forbidden} == dict.fromkeys(
         forbidden, NOT_AUTHORIZED
     )
     assert bridge.publish("phones/state") == 0
-    assert witness.until("phones/state") == []
+    assert admin_client.until("phones/state") == []
 
 
 def test_bridge_reads_only_topics_needed_for_phones(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-012."""
-    bridge = enter(shared, connect, BRIDGE)
+    bridge = enter(shared_broker, connect, BRIDGE)
     bridge.subscribe("#")
     for topic in (
         "proplets/p1/tasks/t1/start", f"blobs/p1/{SHA}/0", "fl/rounds/r1/updates/p1",
         "fml/updates", "tasks/launch", "ios/phone-1/down/order",
     ):  # fmt: skip
-        witness.publish(topic)
+        admin_client.publish(topic)
     wanted = [
         *NEWS, "phones/invite", "phones/phone-1/revoke", "proplets/phone-1/tasks/t1/start",
         "proplets/phone-1/tasks/t1/stop", "proplets/phone-1/tasks/t1/resend",
         f"blobs/operator/{SHA}/0", "fl/models/global_model_v3",
     ]  # fmt: skip
     for topic in wanted:
-        witness.publish(topic)
+        admin_client.publish(topic)
     assert bridge.until(wanted[-1]) == wanted[:-1]
 
 
 def test_phones_can_only_publish_events_and_read_requests(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-013."""
-    phone = enter(shared, connect, PHONES, client_id="ios:phone-1")
+    phone = enter(shared_broker, connect, PHONES, client_id="ios:phone-1")
     forbidden = [
         each for each in (*FOR_A_PHONE, *FOR_A_DEVICE, *ORDERS) if each not in NEWS
     ]  # fmt: skip
@@ -105,69 +105,71 @@ def test_phones_can_only_publish_events_and_read_requests(
         forbidden, NOT_AUTHORIZED
     )
     assert {phone.publish(topic) for topic in NEWS} == {0}
-    assert witness.until(NEWS[-1]) == NEWS[:-1]
+    assert admin_client.until(NEWS[-1]) == NEWS[:-1]
     phone.subscribe("#", "$SYS/#")
     for topic in (*NEWS, "phones/invite", "phones/state", "proplets/p1/presence", "fml/updates"):
-        witness.publish(topic)
-    witness.publish("ios/phone-1/down/order")
+        admin_client.publish(topic)
+    admin_client.publish("ios/phone-1/down/order")
     assert phone.until("ios/phone-1/down/order") == []
 
 
-def test_phones_connect_concurrently_with_one_user(shared: SecuredBroker, connect: Connect) -> None:
+def test_phones_connect_concurrently_with_one_user(
+    shared_broker: SecuredBroker, connect: Connect
+) -> None:
     """BROKER-003."""
-    first = enter(shared, connect, PHONES, client_id="ios:phone-1")
-    second = enter(shared, connect, PHONES, client_id="ios:phone-2")
+    first = enter(shared_broker, connect, PHONES, client_id="ios:phone-1")
+    second = enter(shared_broker, connect, PHONES, client_id="ios:phone-2")
     assert {each.publish("ios/x/up/state") < NOT_AUTHORIZED for each in (first, second)} == {True}
     assert first.ended.empty()
 
 
 @pytest.mark.parametrize("user", ["p1", "eye", "coordinator", "manager", "manager-fwd"])
 def test_other_users_cannot_access_phone_or_bridge_topics(
-    shared: SecuredBroker, connect: Connect, witness: Client, user: str
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client, user: str
 ) -> None:
     """BROKER-013."""
-    other = connect(shared, user)
+    other = connect(shared_broker, user)
     forbidden = [*PRIVATE, "phones/state", "phones/bridge", f"ios/{user}/up/state"]
     assert {other.publish(topic) for topic in forbidden} == {NOT_AUTHORIZED}
     other.subscribe("ios/#", "phones/#", f"replies/{user}/launch", "fl/coordinator/state")
     other.subscribe("services/#", "fml/updates")
     for topic in PRIVATE:
-        witness.publish(topic)
+        admin_client.publish(topic)
     end = {"manager": "services/manager/log-level", "manager-fwd": "fl/rounds/r/updates/p"}
     if user == "manager-fwd":
         other.subscribe("fl/rounds/+/updates/+")
     last = end.get(user, "fl/coordinator/state")
-    witness.publish(last)
+    admin_client.publish(last)
     assert other.until(last) == []
 
 
 def test_operators_can_invite_and_revoke_but_not_impersonate_phones(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-004."""
-    operator = connect(shared, "operator")
+    operator = connect(shared_broker, "operator")
     assert {operator.publish(topic) for topic in PRIVATE[-2:]} == {0}
     forbidden = [*PRIVATE[:-2], "phones/state", "phones/bridge"]
     assert {operator.publish(topic) for topic in forbidden} == {NOT_AUTHORIZED}
-    assert witness.until(PRIVATE[-1]) == [PRIVATE[-2]]
-    for reader in (operator, connect(shared, "eye"), connect(shared, "p1")):
+    assert admin_client.until(PRIVATE[-1]) == [PRIVATE[-2]]
+    for reader in (operator, connect(shared_broker, "eye"), connect(shared_broker, "p1")):
         reader.subscribe("phones/state")
-        witness.publish("phones/state")
+        admin_client.publish("phones/state")
         assert reader.until("phones/state") == []
 
 
 def test_owntracks_user_can_only_publish_its_own_reports(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-017."""
-    secured.add("anna", Role.SENSOR)
-    bridge, app = enter(secured, connect, BRIDGE), connect(secured, "anna")
+    secured_broker.add("anna", Role.SENSOR)
+    bridge, app = enter(secured_broker, connect, BRIDGE), connect(secured_broker, "anna")
     bridge.subscribe("#")
     forbidden = ["owntracks/bob/phone-1", "ios/phone-1/up/state", "proplets/anna/presence"]
     assert {app.publish(topic) for topic in forbidden} == {NOT_AUTHORIZED}
     app.subscribe("#")
     assert app.publish("owntracks/anna/phone-1") == 0
-    connect(secured, "operator").publish("phones/invite")
+    connect(secured_broker, "operator").publish("phones/invite")
     assert bridge.until("phones/invite") == ["owntracks/anna/phone-1"]
     assert app.publish("owntracks/anna/phone-2") == 0
     assert app.inbox.empty()
@@ -175,24 +177,24 @@ def test_owntracks_user_can_only_publish_its_own_reports(
 
 @pytest.mark.parametrize("user", [BRIDGE, PHONES])
 def test_bridge_and_phones_need_a_password_and_cannot_use_the_device_port(
-    shared: SecuredBroker, connect: Connect, user: str
+    shared_broker: SecuredBroker, connect: Connect, user: str
 ) -> None:
     """BROKER-001, BROKER-003."""
-    site = shared.site
-    assert enter(shared, connect, user).accepted
-    assert connect(shared, user, port=site.loopback_port).accepted
-    assert not connect(shared, user, port=site.port).accepted
+    site = shared_broker.site
+    assert enter(shared_broker, connect, user).accepted
+    assert connect(shared_broker, user, port=site.loopback_port).accepted
+    assert not connect(shared_broker, user, port=site.port).accepted
     for port in (site.people_port, site.loopback_port):
-        assert not connect(shared, user, port=port, password="guess").accepted
+        assert not connect(shared_broker, user, port=port, password="guess").accepted
 
 
 def test_bridge_loses_access_to_a_name_when_a_device_enrolls(
-    secured: SecuredBroker, connect: Connect
+    secured_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-012."""
-    bridge = enter(secured, connect, BRIDGE)
+    bridge = enter(secured_broker, connect, BRIDGE)
     assert bridge.publish("proplets/late/presence") < NOT_AUTHORIZED
-    secured.add("late")
+    secured_broker.add("late")
     assert bridge.publish("proplets/late/presence") == NOT_AUTHORIZED
     assert bridge.publish("proplets/later/presence") < NOT_AUTHORIZED
     assert bridge.ended.empty()

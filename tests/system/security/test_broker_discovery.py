@@ -26,7 +26,7 @@ from roost.chassis.settings import BrokerSettings
 from roost.cli import app
 from roost.site.mdns import build_advertisement
 
-from tests.support.secured_broker import DEADLINE_S, SecuredBroker, Serve, make_site, running
+from tests.support.secured_broker import DEADLINE_S, SecuredBroker, Serve, make_site, running_broker
 
 pytestmark = pytest.mark.system
 
@@ -70,40 +70,40 @@ def told(monkeypatch: pytest.MonkeyPatch) -> Callable[..., queue.SimpleQueue[str
     return tell
 
 
-def test_moved_broker_is_discovered_by_site_name(shared: SecuredBroker) -> None:
+def test_moved_broker_is_discovered_by_site_name(shared_broker: SecuredBroker) -> None:
     """Uses real multicast; the certificate is verified against the site name (BROKER-032)."""
-    moved = settings(shared, DEAD, site=shared.site.name)
-    advertiser = Advertiser(lambda: build_advertisement(shared.folder), "127.0.0.1")
+    moved = settings(shared_broker, DEAD, site=shared_broker.site.name)
+    advertiser = Advertiser(lambda: build_advertisement(shared_broker.folder), "127.0.0.1")
     advertiser.start()
     try:
         with connecting(moved) as session:
             assert session.wait_connected(DEADLINE_S * 3)
-            assert session.peer == ("127.0.0.1", shared.site.port)
+            assert session.peer == ("127.0.0.1", shared_broker.site.port)
     finally:
         advertiser.stop()
 
 
 def test_auto_discovers_the_broker_and_verifies_its_address(
-    shared: SecuredBroker, told: Callable[..., queue.SimpleQueue[str]]
+    shared_broker: SecuredBroker, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
     """Without a site name, the certificate must match the discovered address (BROKER-031)."""
-    said = told(build_advertisement(shared.folder))
-    with connecting(settings(shared, "auto")) as session:
+    said = told(build_advertisement(shared_broker.folder))
+    with connecting(settings(shared_broker, "auto")) as session:
         assert session.wait_connected(DEADLINE_S)
     assert said.empty()
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")  # paho's, of failed handshakes
 def test_broker_with_the_same_name_but_another_ca_is_distrusted(
-    shared: SecuredBroker, tmp_path: Any, told: Callable[..., queue.SimpleQueue[str]]
+    shared_broker: SecuredBroker, tmp_path: Any, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
     """BROKER-030."""
     root = tmp_path / "stranger"
     root.mkdir()
-    with running(root, make_site(root, name=shared.site.name)) as stranger:
-        claimed = replace(build_advertisement(shared.folder), port=stranger.site.port)
-        said = told(claimed, build_advertisement(shared.folder))
-        with connecting(settings(shared, "auto", site=shared.site.name)) as session:
+    with running_broker(root, make_site(root, name=shared_broker.site.name)) as stranger:
+        claimed = replace(build_advertisement(shared_broker.folder), port=stranger.site.port)
+        said = told(claimed, build_advertisement(shared_broker.folder))
+        with connecting(settings(shared_broker, "auto", site=shared_broker.site.name)) as session:
             assert said.get(timeout=DEADLINE_S) == "broker.distrusted"
             assert session.wait_connected(DEADLINE_S)
 
@@ -113,7 +113,7 @@ def test_certificate_for_another_site_from_the_same_ca_is_distrusted(
     tmp_path: Any, told: Callable[..., queue.SimpleQueue[str]]
 ) -> None:
     """BROKER-032."""
-    with running(tmp_path, make_site(tmp_path, name="hub")) as broker:
+    with running_broker(tmp_path, make_site(tmp_path, name="hub")) as broker:
         broker.add("p1")
         said = told(build_advertisement(broker.folder))
         with connecting(settings(broker, DEAD, site="barn")) as session:
@@ -126,16 +126,16 @@ def test_certificate_for_another_site_from_the_same_ca_is_distrusted(
 
 
 def test_broker_show_and_doctor_list_discovered_brokers(
-    shared: SecuredBroker, capfd: pytest.CaptureFixture[str]
+    shared_broker: SecuredBroker, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """BROKER-033."""
-    advertiser = Advertiser(lambda: build_advertisement(shared.folder), "127.0.0.1")
+    advertiser = Advertiser(lambda: build_advertisement(shared_broker.folder), "127.0.0.1")
     advertiser.start()
     try:
         # Others on this machine may say under its host name that it has more addresses.
-        at = rf"[0-9., ]*\b127\.0\.0\.1\b[0-9., ]* port {shared.site.port}\b"
-        wanted = re.compile(rf"{shared.site.name} \(broker\) at {at}")
-        show = ["broker", "show", "--folder", str(shared.folder.paths.root)]
+        at = rf"[0-9., ]*\b127\.0\.0\.1\b[0-9., ]* port {shared_broker.site.port}\b"
+        wanted = re.compile(rf"{shared_broker.site.name} \(broker\) at {at}")
+        show = ["broker", "show", "--folder", str(shared_broker.folder.paths.root)]
         for command in (show, ["doctor", "--broker", DEAD]):
             # It looks for a moment: where the machine is busy, the answer may come too late.
             ends, said = time.monotonic() + DEADLINE_S, ""
@@ -148,19 +148,24 @@ def test_broker_show_and_doctor_list_discovered_brokers(
 
 
 def test_moved_broker_is_reached_at_a_stored_address_without_mdns(
-    shared: SecuredBroker, serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    shared_broker: SecuredBroker, serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """BROKER-036."""
-    site = replace(shared.site, hosts=("127.0.0.1", "localhost"))
-    shared.folder.paths.site.write_text(site.dump())
-    serve(shared.folder)
+    site = replace(shared_broker.site, hosts=("127.0.0.1", "localhost"))
+    shared_broker.folder.paths.site.write_text(site.dump())
+    serve(shared_broker.folder)
     file = tmp_path / "ca.pem"
-    file.write_bytes(shared.authority.read_bytes())
-    before = settings(shared, shared.site.url, site=shared.site.name, join_port=site.join_port)
+    file.write_bytes(shared_broker.authority.read_bytes())
+    before = settings(
+        shared_broker,
+        shared_broker.site.url,
+        site=shared_broker.site.name,
+        join_port=site.join_port,
+    )
     before = before.model_copy(update={"ca_file": file})
-    peer = ("127.0.0.1", shared.site.port)
+    peer = ("127.0.0.1", shared_broker.site.port)
     CAWatcher(before, lambda: peer, random.Random(1)).poll()
-    assert known_addresses(before) == [peer, ("localhost", shared.site.port)]
+    assert known_addresses(before) == [peer, ("localhost", shared_broker.site.port)]
     monkeypatch.setattr(
         client, "BrokerLocator", functools.partial(BrokerLocator, look=lambda _where: [])
     )

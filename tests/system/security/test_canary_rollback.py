@@ -9,7 +9,13 @@ import pytest
 from roost.proplet.runtimes.program import runtime
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
+from tests.support.enrolled_devices import (
+    await_online,
+    command,
+    json_result,
+    supervised_proplet,
+    up,
+)
 from tests.support.ports import free_port
 from tests.support.uv import find_uv
 
@@ -31,18 +37,18 @@ class Site:
         self.options = ["--proplets", 1, "--port", free_port(), *listen]
         self.server = stack.enter_context(ExitStack())
         self.server.enter_context(up(*self.at, *self.options))
-        line = answer("proplet", "invite", "--name", "attic", *self.at)["line"]
-        answer("proplet", "join", line, "--dir", folder / "board")
+        line = json_result("proplet", "invite", "--name", "attic", *self.at)["line"]
+        json_result("proplet", "join", line, "--dir", folder / "board")
         (folder / "board/data").mkdir(exist_ok=True)
         (folder / "board/data/programs.toml").write_text(
             '[program.nap]\ncommand = ["/bin/sleep", "999"]\nfolder = "/usr"\n'
         )
-        stack.enter_context(kept_up(folder / "board" / "proplet.env"))
+        stack.enter_context(supervised_proplet(folder / "board" / "proplet.env"))
         await_online("attic", *self.at)
 
     def start_service(self):
         """Keep `nap` running on the device."""
-        answer("task", "run", "program:nap", "--on", "attic", "--restart", "always", *self.at)
+        json_result("task", "run", "program:nap", "--on", "attic", "--restart", "always", *self.at)
 
     def update(self, old="", new=""):
         """Roll out this Roost, with one replacement in its runtime of programs."""
@@ -87,7 +93,7 @@ def test_a_restore_does_not_change_the_release(site):
     """RELEASE-012. Both releases pass the check of the running service."""
     site.start_service()
     assert site.update()[0] == 0
-    answer("backup", site.folder / "backup", *site.at)
+    json_result("backup", site.folder / "backup", *site.at)
     assert site.update('"""The runtime', '"""The  runtime')[0] == 0
     newer = releases(*site.at)["attic"]
     site.server.close()

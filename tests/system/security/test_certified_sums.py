@@ -8,7 +8,14 @@ from pathlib import Path
 import pytest
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
+from tests.support.enrolled_devices import (
+    DEADLINE_S,
+    await_online,
+    command,
+    json_result,
+    proplet,
+    up,
+)
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 
@@ -23,14 +30,14 @@ def test_device_with_uncertified_keys_is_named_and_rejected(tmp_path: Path) -> N
     board = tmp_path / "attic"
     add = ["task", "run", "program:one", "--all", "--sum-of", 3, *at]
     with up(*at, "--proplets", 2, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = answer("proplet", "invite", "--name", "attic", *at)["line"]
-        answer("proplet", "join", line, "--dir", board)
+        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
+        json_result("proplet", "join", line, "--dir", board)
         for where in (at, ["--file", board / "data/programs.toml"]):
             with command("program", "allow", "one", *where, "--", "echo", "1") as allowing:
                 assert allowing.wait(DEADLINE_S) == 0
         with proplet(board / "proplet.env"):
             await_online("attic", *at)
-            told = answer(*add)
+            told = json_result(*add)
             assert (told["sum"], told["vouched"]) == ([3.0], True)
             with command(*add, "--out", "numbers=building/warm") as forbidden:
                 assert "use a topic below outputs/sum-server/" in "".join(

@@ -27,9 +27,16 @@ from roost.site.state_dir import StateDir
 from roost.site.users import Role
 from roost.supervisor.upstream_link import UpstreamLink
 
-from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, command, proplet, up
+from tests.support.enrolled_devices import (
+    DEADLINE_S,
+    await_online,
+    command,
+    json_result,
+    proplet,
+    up,
+)
 from tests.support.ports import free_port, wait_open
-from tests.support.secured_broker import NOW, WORKLOADS, Serve, invited, make_site
+from tests.support.secured_broker import NOW, WORKLOADS, Serve, invitation_url, make_site
 
 Roost = Callable[..., tuple[int, str, str]]
 
@@ -153,7 +160,7 @@ def test_join_resumes_with_a_used_invitation_once_the_broker_is_reachable(
 
     monkeypatch.setattr("roost.site.device_enrollment.log_in", log_in)
     serve(folder)
-    join = ("proplet", "join", str(invited(folder, "attic")), "--dir", "board")
+    join = ("proplet", "join", str(invitation_url(folder, "attic")), "--dir", "board")
     assert roost(*join)[0] == 3
     code, out, err = roost(*join)
     assert (code, err) == (0, "")
@@ -166,7 +173,7 @@ def test_printed_run_command_works_with_spaces_in_the_path(
 ) -> None:
     monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
     serve(folder)
-    line = str(invited(folder, "attic"))
+    line = str(invitation_url(folder, "attic"))
     _, out, _ = roost("proplet", "join", line, "--dir", "my board")
     told = next(each for each in out.splitlines() if each.startswith("Run it:"))
     shown = told.removeprefix("Run it:").replace(
@@ -183,7 +190,7 @@ def test_site_enrolls_upstream_with_only_the_site_program(
     monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
     serve(folder)
     upstream = UpstreamLink(StateDir(tmp_path / "north"))
-    upstream.configure(str(invited(folder, "north")), None)
+    upstream.configure(str(invitation_url(folder, "north")), None)
     found = upstream.program("mqtt://127.0.0.1:1")
     assert found is not None
     settings = dict(found[0].env)
@@ -247,15 +254,15 @@ def test_device_enrolls_trains_and_is_revoked(tmp_path: Path) -> None:
         np.save(data / "y.npy", np.array([0, 1], np.int64))
     listen = ["--listen", f"127.0.0.1:{port}"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = answer("proplet", "invite", "--name", "attic", *at)["line"]
-        joined = answer("proplet", "join", line, "--dir", tmp_path / "board")
+        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
+        joined = json_result("proplet", "join", line, "--dir", tmp_path / "board")
         assert joined["proplet"] == "attic"
         with proplet(tmp_path / "board" / "proplet.env") as board:
-            answer("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
+            json_result("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
             await_online("attic", *at)
-            told = answer("round", "start", "--participants", "proplet-1,attic", "-k", 2, *at)
+            told = json_result("round", "start", "--participants", "proplet-1,attic", "-k", 2, *at)
             assert told["outcome"] == "completed", told
-            assert answer("proplet", "revoke", "attic", *at)["outcome"] == "disconnected"
+            assert json_result("proplet", "revoke", "attic", *at)["outcome"] == "disconnected"
             assert board.wait(DEADLINE_S) == 1
         listed = command("proplet", "list", "--json", *at)
         out, _ = listed.communicate(timeout=DEADLINE_S)

@@ -9,7 +9,13 @@ from pathlib import Path
 import pytest
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
+from tests.support.enrolled_devices import (
+    await_online,
+    command,
+    json_result,
+    supervised_proplet,
+    up,
+)
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 from tests.support.uv import find_uv
@@ -38,12 +44,12 @@ def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
     at, port = ["--state", tmp_path / "state"], free_port(others=2)
     listen = ["--listen", f"127.0.0.1:{port}", "--host", "127.0.0.1"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = answer("proplet", "invite", "--name", "attic", *at)["line"]
-        answer("proplet", "join", line, "--dir", tmp_path / "board")
-        with kept_up(tmp_path / "board" / "proplet.env") as log:
+        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
+        json_result("proplet", "join", line, "--dir", tmp_path / "board")
+        with supervised_proplet(tmp_path / "board" / "proplet.env") as log:
             await_online("attic", *at)
             before = releases(*at)["attic"]
-            answer("broker", "renew", "--authority", *at)
+            json_result("broker", "renew", "--authority", *at)
             with command("proplet", "update", "attic", *at) as updating:
                 said, _ = updating.communicate(timeout=300)
             assert updating.returncode == 0, said + log.read_text()

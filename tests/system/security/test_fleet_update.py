@@ -14,7 +14,13 @@ import pytest
 from roost.chassis.version import roost_version
 from roost.site.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
+from tests.support.enrolled_devices import (
+    await_online,
+    command,
+    json_result,
+    supervised_proplet,
+    up,
+)
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 from tests.support.uv import find_uv
@@ -54,18 +60,18 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
             up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS)
         )
         for name in BOARDS:
-            line = answer("proplet", "invite", "--name", name, *at)["line"]
-            answer("proplet", "join", line, "--dir", tmp_path / name)
+            line = json_result("proplet", "invite", "--name", name, *at)["line"]
+            json_result("proplet", "join", line, "--dir", tmp_path / name)
             learn(tmp_path / name)
         plugs = {name: ExitStack() for name in BOARDS}
         for name, plug in plugs.items():
             stack.push(plug)
-            plug.enter_context(kept_up(tmp_path / name / "proplet.env"))
+            plug.enter_context(supervised_proplet(tmp_path / name / "proplet.env"))
         for name in BOARDS:
             await_online(name, *at)
         everywhere = ["--id", "beat", "--all", "--restart", "always", "--health-interval", 5]
-        answer("task", "run", "program:beat", *everywhere, *at)
-        answer("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
+        json_result("task", "run", "program:beat", *everywhere, *at)
+        json_result("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
         rounds = stack.enter_context(
             command(
                 "experiment",
@@ -88,7 +94,7 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
         new = found["board-1"]
         assert new != roost_version()
         assert {found[name] for name in BOARDS if name != "board-7"} == {new}, said
-        plugs["board-7"].enter_context(kept_up(tmp_path / "board-7" / "proplet.env"))
+        plugs["board-7"].enter_context(supervised_proplet(tmp_path / "board-7" / "proplet.env"))
         await_release("board-7", new, *at)
         broken = tmp_path / "broken/roost/proplet/adapters/update_trial.py"
         broken.parent.mkdir(parents=True)

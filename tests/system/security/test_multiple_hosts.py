@@ -74,7 +74,7 @@ class Host:
         self.address = address
         self.run("ip", "address", "add", f"{address}/24", "dev", device)
 
-    def plug(self, hub: Host, *, plugged: bool) -> None:
+    def set_link(self, hub: Host, *, plugged: bool) -> None:
         """Pull the cable, or put it back."""
         hub.run("ip", "link", "set", self.outside, "up" if plugged else "down")
 
@@ -191,13 +191,13 @@ def test_round_survives_a_link_outage_and_an_address_change(
         presence = stack.enter_context(watching(hub, "proplets/attic/presence"))
         state = stack.enter_context(watching(hub, "fl/rounds/far/state"))
         assert next(presence)["status"] == "online"
-        attic.plug(hub, plugged=False)
+        attic.set_link(hub, plugged=False)
         hub.roost("round", "start", "--id", "far", "--participants", ",".join(BOARDS), "-k", 2,
                   "--time", DEADLINE_S, "--detach", *at)  # fmt: skip
         assert any(told["updates"] == 1 for told in state)
         assert any(told["status"] == "offline" for told in presence)
         attic.move(ELSEWHERE)
-        attic.plug(hub, plugged=True)
+        attic.set_link(hub, plugged=True)
         assert any(told["status"] == "online" for told in presence)
         told = hub.roost("round", "watch", "far", "--timeout", DEADLINE_S, *at)
         assert (told["outcome"], told["updates"]) == ("completed", 2), told

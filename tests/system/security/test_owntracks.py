@@ -33,12 +33,12 @@ def phones_said(operator: Client, wanted: Callable[[Any], bool]) -> None:
 
 
 def test_owntracks_battery_report_reaches_the_bridge(
-    secured: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
+    secured_broker: SecuredBroker, connect: Callable[..., Client], tmp_path: Path
 ) -> None:
     """PHONE-026, BROKER-017."""
     port, log = free_port(), tmp_path / "log"
     environment = {
-        **os.environ, **secured.settings_of("services", "ios-bridge"),
+        **os.environ, **secured_broker.settings_of("services", "ios-bridge"),
         "ROOST_OWNTRACKS": "true", "ROOST_PHONE_PORT": str(port),
         "ROOST_STATE_DIR": str(tmp_path / "bridge"),
     }  # fmt: skip
@@ -48,15 +48,15 @@ def test_owntracks_battery_report_reaches_the_bridge(
         )
     try:
         await_connected(log, bridge)
-        operator = connect(secured, "operator")
+        operator = connect(secured_broker, "operator")
         operator.subscribe("phones/bridge", "phones/state")
         operator.until("phones/bridge")
         operator.publish("phones/invite", build_invite(TOKEN, "iphone-1", 60).encode())
         phones_said(operator, lambda said: said["invites"])
         pair = f"http://127.0.0.1:{port}/pair"
         assert httpx.post(pair, json={"token": TOKEN}, timeout=DEADLINE_S).is_success
-        secured.add("anna", Role.SENSOR)
-        app = connect(secured, "anna")
+        secured_broker.add("anna", Role.SENSOR)
+        app = connect(secured_broker, "anna")
         for power, why in ((2, "charging"), (1, "good_battery")):
             report = {"_type": "location", "batt": 80, "bs": power}
             app.publish("owntracks/anna/iphone-1", json.dumps(report).encode(), retain=True)

@@ -17,7 +17,13 @@ from roost.wire.redaction import HIDDEN
 from wasmtime import wat2wasm
 
 from tests.support.ports import free_port, wait_open
-from tests.support.secured_broker import DEADLINE_S, Client, SecuredBroker, make_site, running
+from tests.support.secured_broker import (
+    DEADLINE_S,
+    Client,
+    SecuredBroker,
+    make_site,
+    running_broker,
+)
 
 from .test_audit import api_as, run_services
 
@@ -111,7 +117,7 @@ def read_messages(client: Client) -> list[tuple[str, bytes]]:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     root, port = tmp_path_factory.mktemp("printed"), free_port()
     with ExitStack() as stack:
-        broker = stack.enter_context(running(root, make_site(root)))
+        broker = stack.enter_context(running_broker(root, make_site(root)))
         clients = {}
         for name, role in ROLES.items():
             broker.add(name, role)

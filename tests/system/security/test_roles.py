@@ -22,23 +22,23 @@ SHA = "a" * 64
 
 @pytest.mark.parametrize("user", ["eye", "p1"])
 def test_operators_can_send_requests_but_viewers_and_devices_cannot(
-    shared: SecuredBroker, connect: Connect, witness: Client, user: str
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client, user: str
 ) -> None:
     """BROKER-004."""
     orders = ["proplets/p2/drain", "fl/rounds/start", "tasks/launch", "words/count",
               "fl/models/publish"]  # fmt: skip
-    stranger = connect(shared, user)
+    stranger = connect(shared_broker, user)
     assert {stranger.publish(topic) for topic in orders} == {NOT_AUTHORIZED}
-    operator = connect(shared, "operator")
+    operator = connect(shared_broker, "operator")
     assert {operator.publish(topic) for topic in orders} == {0}
-    assert witness.until(orders[-1]) == orders[:-1]
+    assert admin_client.until(orders[-1]) == orders[:-1]
 
 
 def test_operator_cannot_publish_as_a_service_or_device(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-004."""
-    operator = connect(shared, "operator")
+    operator = connect(shared_broker, "operator")
     forbidden = [
         "proplets/p1/presence", "proplets/p1/tasks/t1/report", "proplets/p1/tasks/t1/start",
         "fl/rounds/r1/updates/p1", "fml/updates", "tasks/t1/state", "workloads/state",
@@ -49,19 +49,19 @@ def test_operator_cannot_publish_as_a_service_or_device(
         forbidden, NOT_AUTHORIZED
     )
     assert operator.publish("tasks/launch") == 0
-    assert witness.until("tasks/launch") == []
+    assert admin_client.until("tasks/launch") == []
 
 
 def test_viewer_reads_states_but_not_updates(
-    shared: SecuredBroker, connect: Connect, witness: Client
+    shared_broker: SecuredBroker, connect: Connect, admin_client: Client
 ) -> None:
     """BROKER-004."""
-    viewer = connect(shared, "eye")
+    viewer = connect(shared_broker, "eye")
     viewer.subscribe("#")
     for topic in PRIVATE:
-        witness.publish(topic)
-    witness.publish("fl/rounds/r1/state")
-    witness.publish("fl/rounds/r1/state/redacted")
+        admin_client.publish(topic)
+    admin_client.publish("fl/rounds/r1/state")
+    admin_client.publish("fl/rounds/r1/state/redacted")
     assert viewer.until("fl/rounds/r1/state/redacted") == []
     assert viewer.publish("proplets/eye/presence") == NOT_AUTHORIZED
     assert viewer.publish(f"blobs/eye/{SHA}/0") == NOT_AUTHORIZED
@@ -73,37 +73,37 @@ def test_viewer_reads_states_but_not_updates(
     [("p1", "wrong"), ("coordinator", "p1's"), ("nobody", "x"), (None, None), ("operator", "x")],
 )
 def test_wrong_or_missing_credentials_are_rejected(
-    shared: SecuredBroker, connect: Connect, user: str | None, password: str | None
+    shared_broker: SecuredBroker, connect: Connect, user: str | None, password: str | None
 ) -> None:
     """BROKER-001."""
-    said = shared.passwords["p1"] if password == "p1's" else password
-    for port in (shared.site.port, shared.site.people_port):
-        assert not connect(shared, user, password=said, port=port).accepted
+    said = shared_broker.passwords["p1"] if password == "p1's" else password
+    for port in (shared_broker.site.port, shared_broker.site.people_port):
+        assert not connect(shared_broker, user, password=said, port=port).accepted
 
 
 def test_loopback_allows_anonymous_clients_but_rejects_a_wrong_password(
-    shared: SecuredBroker, connect: Connect
+    shared_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-001."""
-    port = shared.site.loopback_port
-    assert connect(shared, None, port=port).accepted
-    assert connect(shared, "coordinator", port=port).accepted
-    assert not connect(shared, "coordinator", port=port, password="guess").accepted
+    port = shared_broker.site.loopback_port
+    assert connect(shared_broker, None, port=port).accepted
+    assert connect(shared_broker, "coordinator", port=port).accepted
+    assert not connect(shared_broker, "coordinator", port=port, password="guess").accepted
 
 
 def test_operator_can_probe_broker_features_and_viewer_gets_a_role_error(
-    shared: SecuredBroker, monkeypatch: pytest.MonkeyPatch
+    shared_broker: SecuredBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """BROKER-060."""
-    for name, value in shared.settings_of("people", "operator").items():
+    for name, value in shared_broker.settings_of("people", "operator").items():
         monkeypatch.setenv(name, value)
     assert find_missing_features(broker_settings(), lists_many=True) == []
-    monkeypatch.setenv("ROOST_BROKER", shared.site.url)
+    monkeypatch.setenv("ROOST_BROKER", shared_broker.site.url)
     monkeypatch.setenv("ROOST_USERNAME", "eye")
-    monkeypatch.setenv("ROOST_PASSWORD", shared.passwords["eye"])
+    monkeypatch.setenv("ROOST_PASSWORD", shared_broker.passwords["eye"])
     with pytest.raises(RoostError, match="Only operators can send requests"):
         find_missing_features(broker_settings())
-    with BrokerConnection.connect(shared.site.url) as connection:
+    with BrokerConnection.connect(shared_broker.site.url) as connection:
         for topic in ("stats/start", "stats/score"):
             with pytest.raises(RoostError, match="Statistics need the analyst role"):
                 connection.publish(topic, b"{}")
@@ -111,12 +111,14 @@ def test_operator_can_probe_broker_features_and_viewer_gets_a_role_error(
 
 @pytest.mark.parametrize("role", [Role.VIEWER, Role.ANALYST])
 def test_every_role_may_retain_its_marker(
-    shared: SecuredBroker, role: Role, monkeypatch: pytest.MonkeyPatch
+    shared_broker: SecuredBroker, role: Role, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The reply topic's permissions suffice, so listings do not wait for a timeout (WIRE-025)."""
-    name = shared.add(f"listing-{role.value}", role)
-    url = shared.site.url if role is Role.VIEWER else shared.site.operator_url
-    for variable, value in shared.folder.environment(name, shared.passwords[name], url).items():
+    name = shared_broker.add(f"listing-{role.value}", role)
+    url = shared_broker.site.url if role is Role.VIEWER else shared_broker.site.operator_url
+    for variable, value in shared_broker.folder.environment(
+        name, shared_broker.passwords[name], url
+    ).items():
         monkeypatch.setenv(variable, value)
     with BrokerConnection.connect_as(broker_settings()) as connection:
         connection.collect("proplets/+/presence")

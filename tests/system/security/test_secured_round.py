@@ -22,7 +22,7 @@ from tests.support.secured_broker import (
     SecuredBroker,
     await_connected,
     make_site,
-    running,
+    running_broker,
 )
 
 DEADLINE_S = 120.0
@@ -36,7 +36,9 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[SecuredBroker]:
     """A broker without a loopback listener: everyone needs TLS and a password."""
-    with running(tmp_path, make_site(tmp_path, loopback_port=None, prefix=PREFIX)) as secured:
+    with running_broker(
+        tmp_path, make_site(tmp_path, loopback_port=None, prefix=PREFIX)
+    ) as secured:
         for name in PROPLETS:
             secured.add(name)
         yield secured

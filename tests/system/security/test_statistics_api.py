@@ -20,17 +20,26 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 def test_an_analyst_describes_guarded_data_under_their_own_name(
-    tmp_path: Path, secured: SecuredBroker, connect: Connect, roost: Roost
+    tmp_path: Path, secured_broker: SecuredBroker, connect: Connect, roost: Roost
 ) -> None:
     """API-060."""
-    run, state, proplets = partial(run_as, roost, secured), StateDir.at(tmp_path), ("a", "b", "c")
+    run, state, proplets = (
+        partial(run_as, roost, secured_broker),
+        StateDir.at(tmp_path),
+        ("a", "b", "c"),
+    )
     (tmp_path / "t.csv").write_text("age\n" + "".join(f"{20 + n}\n" for n in range(30)))
     for name in proplets:
         folder = state.proplet(name) / "data"
         run(None, "data", "import", "t.csv", "--data", folder, "--mount", "heart")
     run(None, "user", "add", "ada", "--role", "analyst")
-    port, observer = free_port(), connect(secured, None, port=secured.site.loopback_port)
-    with run_services(state, secured, ("manager", "sum-server", "dashboard"), proplets, port):
+    port, observer = (
+        free_port(),
+        connect(secured_broker, None, port=secured_broker.site.loopback_port),
+    )
+    with run_services(
+        state, secured_broker, ("manager", "sum-server", "dashboard"), proplets, port
+    ):
         partners = ",".join(row["partner"] for row in run(None, "data", "fingerprint"))
         for name in proplets:
             run(None, "stats", "allow", "--data", "heart", "--proplet", name, "--partner", partners)
@@ -41,7 +50,7 @@ def test_an_analyst_describes_guarded_data_under_their_own_name(
             if json.loads(message.payload).get("policies"):
                 guarded.add(message.topic)
         assert wait_open("127.0.0.1", port, DEADLINE_S)
-        token = secured.settings_of("people", "ada")["ROOST_PASSWORD"]
+        token = secured_broker.settings_of("people", "ada")["ROOST_PASSWORD"]
         # Without `roost up`, the dashboard publishes the guest itself.
         response = httpx.post(
             f"http://127.0.0.1:{port}/api/v1/statistics/describe",

@@ -51,9 +51,11 @@ class Log:
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")  # paho's, of failed handshakes
-def test_service_logs_an_untrusted_broker_once(shared: SecuredBroker, stranger: Path) -> None:
+def test_service_logs_an_untrusted_broker_once(
+    shared_broker: SecuredBroker, stranger: Path
+) -> None:
     """Without the error, the broker would appear to be permanently offline (BROKER-001)."""
-    settings = BrokerSettings(broker=shared.site.url, ca_file=stranger)
+    settings = BrokerSettings(broker=shared_broker.site.url, ca_file=stranger)
     session = Session(settings, "p1", rng=random.Random(1))
     session._client.reconnect_delay_set(0.01, 0.01)  # type: ignore[arg-type] # fractions work
     log = Log()
@@ -72,8 +74,10 @@ def test_service_logs_an_untrusted_broker_once(shared: SecuredBroker, stranger: 
 
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
-def test_service_reloads_the_ca_file_on_reconnect(shared: SecuredBroker, stranger: Path) -> None:
-    settings = BrokerSettings(broker=shared.site.url, ca_file=stranger)
+def test_service_reloads_the_ca_file_on_reconnect(
+    shared_broker: SecuredBroker, stranger: Path
+) -> None:
+    settings = BrokerSettings(broker=shared_broker.site.url, ca_file=stranger)
     session = Session(settings, "p1", rng=random.Random(1))
     session._client.reconnect_delay_set(0.01, 0.01)  # type: ignore[arg-type] # fractions work
     log, answered = Log(), threading.Event()
@@ -84,7 +88,7 @@ def test_service_reloads_the_ca_file_on_reconnect(shared: SecuredBroker, strange
         assert log.errors.get(timeout=DEADLINE_S)[0] == "broker.distrusted"
         stranger.unlink()
         assert "No such file" in log.errors.get(timeout=DEADLINE_S)[1]["why"]
-        stranger.write_bytes(shared.authority.read_bytes())
+        stranger.write_bytes(shared_broker.authority.read_bytes())
         assert answered.wait(DEADLINE_S)
     finally:
         session.stop()
@@ -92,40 +96,40 @@ def test_service_reloads_the_ca_file_on_reconnect(shared: SecuredBroker, strange
 
 
 def test_command_reports_a_wrong_or_missing_ca_file(
-    shared: SecuredBroker, stranger: Path, monkeypatch: pytest.MonkeyPatch
+    shared_broker: SecuredBroker, stranger: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """BROKER-001."""
     monkeypatch.setenv("ROOST_CA_FILE", str(stranger))
     with (
         pytest.raises(NoBroker, match="signed by the CA"),
-        BrokerConnection.connect(shared.site.operator_url),
+        BrokerConnection.connect(shared_broker.site.operator_url),
     ):
         pass
     monkeypatch.setenv("ROOST_CA_FILE", str(stranger.with_name("nowhere")))
     with (
         pytest.raises(UsageError, match="ROOST_CA_FILE"),
-        BrokerConnection.connect(shared.site.operator_url),
+        BrokerConnection.connect(shared_broker.site.operator_url),
     ):
         pass
 
 
 def test_diagnosis_distinguishes_untrusted_ca_from_a_non_tls_port(
-    shared: SecuredBroker, stranger: Path
+    shared_broker: SecuredBroker, stranger: Path
 ) -> None:
     def why(url: str, ca_file: Path | None) -> str:
         return diagnose_tls_failure(BrokerSettings(broker=url, ca_file=ca_file)) or "nothing"
 
-    site = shared.site
+    site = shared_broker.site
     assert "signed by the CA" in why(site.url, stranger)
     assert "Set ROOST_CA_FILE" in why(site.url, None)
     assert "TLS handshake" in why(f"mqtts://127.0.0.1:{site.loopback_port}", stranger)
-    assert why(site.url, shared.authority) == "nothing"
+    assert why(site.url, shared_broker.authority) == "nothing"
     assert why("mqtts://127.0.0.1:1", stranger) == "nothing"
     assert why("mqtt://127.0.0.1:1", None) == "nothing"
 
 
-def test_plain_url_to_a_tls_port_suggests_mqtts(shared: SecuredBroker) -> None:
-    secured, plain = shared.site.url, f"mqtt://127.0.0.1:{shared.site.loopback_port}"
+def test_plain_url_to_a_tls_port_suggests_mqtts(shared_broker: SecuredBroker) -> None:
+    secured, plain = shared_broker.site.url, f"mqtt://127.0.0.1:{shared_broker.site.loopback_port}"
     forgotten = BrokerSettings(broker=secured.replace("mqtts://", "mqtt://"))
     assert f"use mqtts://{forgotten.host}:{forgotten.port}" in diagnose_no_response(forgotten)
     for url in (secured, plain):

@@ -28,11 +28,13 @@ def settings(broker: SecuredBroker, user: str) -> BrokerSettings:
     )
 
 
-def test_viewer_can_list_but_not_send_requests(shared: SecuredBroker, connect: Connect) -> None:
+def test_viewer_can_list_but_not_send_requests(
+    shared_broker: SecuredBroker, connect: Connect
+) -> None:
     """BROKER-004."""
-    device = connect(shared, "p1")
+    device = connect(shared_broker, "p1")
     device.publish("proplets/p1/presence", b"here", retain=True)
-    with BrokerConnection.connect_as(settings(shared, "eye")) as wire:
+    with BrokerConnection.connect_as(settings(shared_broker, "eye")) as wire:
         found = wire.collect("proplets/+/presence", "fl/rounds/+/state")
         assert [each.topic for each in found] == ["proplets/p1/presence"]
         with pytest.raises(RoostError, match="Not authorized: eye may not publish fl/rounds/start"):
@@ -40,26 +42,28 @@ def test_viewer_can_list_but_not_send_requests(shared: SecuredBroker, connect: C
     device.publish("proplets/p1/presence", b"", retain=True)
 
 
-def test_listing_with_device_credentials_names_the_required_roles(shared: SecuredBroker) -> None:
+def test_listing_with_device_credentials_names_the_required_roles(
+    shared_broker: SecuredBroker,
+) -> None:
     """BROKER-004."""
     with (
-        BrokerConnection.connect_as(settings(shared, "p1")) as wire,
+        BrokerConnection.connect_as(settings(shared_broker, "p1")) as wire,
         pytest.raises(RoostError, match="only operators and viewers can list"),
     ):
         wire.collect("proplets/+/presence")
 
 
 def test_concurrent_listings_by_the_same_operator_are_complete(
-    shared: SecuredBroker, connect: Connect
+    shared_broker: SecuredBroker, connect: Connect
 ) -> None:
     """BROKER-003."""
-    manager = connect(shared, "manager")
+    manager = connect(shared_broker, "manager")
     states = [f"tasks/t{number}/state" for number in range(50)]
     for topic in states:
         manager.publish(topic, b"running", retain=True)
 
     def listed(_number: int) -> int:
-        with BrokerConnection.connect_as(settings(shared, "operator")) as wire:
+        with BrokerConnection.connect_as(settings(shared_broker, "operator")) as wire:
             return len(wire.collect("tasks/+/state"))
 
     with ThreadPoolExecutor(6) as pool:

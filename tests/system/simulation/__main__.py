@@ -1,4 +1,4 @@
-"""``python -m tests.system.simulation``: replay one seed with its story, or run many."""
+"""``python -m tests.system.simulation``: replay one seed with its trace, or run many."""
 
 import argparse
 import sys
@@ -26,20 +26,20 @@ def main() -> int:
     parser.add_argument("--plant", choices=BUGS, help="with --seed: plant this bug first")
     args = parser.parse_args()
     if args.seed is None:
-        return many(args.first, args.seeds, args.jobs)
+        return run_seeds(args.first, args.seeds, args.jobs)
     with planted(BUGS[args.plant]) if args.plant else nullcontext():
         return replay(args.seed)
 
 
 def replay(seed: int) -> int:
-    """Tell the story of one seed."""
+    """Print the trace of one seed."""
     found = run(seed, print)
     print(f"seed {seed}: {found.problem or 'every invariant holds'}")
     return int(found.problem is not None)
 
 
-def many(first: int, count: int, jobs: int) -> int:
-    """Run many seeds, name those that end badly, and say how often each fault hit."""
+def run_seeds(first: int, count: int, jobs: int) -> int:
+    """Run many seeds, list those that fail, and report how often each fault occurred."""
     began, seeds = time.monotonic(), range(first, first + count)
     if jobs == 1:
         bad, fired = _gather(map(run, seeds))

@@ -1,4 +1,4 @@
-"""Who is no service: the operator, who orders and waits for answers; a stranger who lies."""
+"""The simulated clients: an operator who sends requests, and an attacker who forges messages."""
 
 import json
 from collections.abc import Callable
@@ -44,14 +44,14 @@ from .scenario import (
     TIMEOUT_S,
     VERSION_0,
     VERSION_1,
+    PlannedRound,
+    PlannedTask,
     Scenario,
-    WantedRound,
-    WantedTask,
     samples_of,
     tensors_of,
     update,
 )
-from .scheduler import EPOCH, Hub
+from .scheduler import EPOCH, Scheduler
 from .session import SimSession
 
 REPEAT_S = 4.0
@@ -70,7 +70,7 @@ class Operator:
     cancels are sent once, as with ``mosquitto_pub``.
     """
 
-    def __init__(self, hub: Hub, broker: SimBroker, rng: Random, scenario: Scenario) -> None:
+    def __init__(self, hub: Scheduler, broker: SimBroker, rng: Random, scenario: Scenario) -> None:
         self._hub, self._broker, self._scenario = hub, broker, scenario
         self.session = SimSession(hub, broker, "operator", rng)
         self.session.subscribe("fl/#", self._take)
@@ -85,7 +85,7 @@ class Operator:
         self.on_served: Callable[[TaskState], None] = lambda _state: None
 
     def start(self) -> None:
-        """Connect, and order everything in its time."""
+        """Connect, and schedule all requests."""
         self.session.start()
         topic = MODEL_PUBLISH.template
         message = Publish(topic, BASE, expiry_s=REPEAT_S)
@@ -104,8 +104,8 @@ class Operator:
         if self._scenario.version is not None:
             self._hub.after(2.0, self._serve)
 
-    def insist(self, task_id: str, order: bytes, after_s: float) -> None:
-        """Launch a task, and again until its state is seen."""
+    def launch_until_seen(self, task_id: str, order: bytes, after_s: float) -> None:
+        """Repeat a task's launch until its state is published."""
         message = Publish(LAUNCH.template, order, expiry_s=REPEAT_S)
         self._hub.after(after_s, lambda: self._until(lambda: task_id in self.seen, message))
 
@@ -137,21 +137,21 @@ class Operator:
             self.session.publish(message)
             self._hub.after(REPEAT_S, lambda: self._until(answered, message))
 
-    def _start_round(self, wanted: WantedRound) -> None:
+    def _start_round(self, wanted: PlannedRound) -> None:
         """Start a round once its base is listed, and until its state is seen."""
         if wanted.base not in self.listed:
             if not self._hopeless(wanted):
                 self._hub.after(0.3, lambda: self._start_round(wanted))
             return
         self.ordered.add(wanted.round_id)
-        message = Publish(ROUND_START.template, wanted.order(), expiry_s=REPEAT_S)
+        message = Publish(ROUND_START.template, wanted.request(), expiry_s=REPEAT_S)
         self._until(lambda: wanted.round_id in self.seen, message)
 
     def _start_experiment(self) -> None:
         if VERSION_0 not in self.listed:
             self._hub.after(0.3, self._start_experiment)
             return
-        order = self._scenario.experiment_order()
+        order = self._scenario.experiment_request()
         message = Publish(EXPERIMENT_START.template, order, expiry_s=REPEAT_S)
         self._until(lambda: self.experiment is not None, message)
 
@@ -165,16 +165,16 @@ class Operator:
             self._hub.after(0.5, self._roll_back)
 
     def _set_schedule(self) -> None:
-        topic, order = SCHEDULE_SET.format(schedule_id=BEAT), self._scenario.schedule_order()
-        self._until(lambda: self.beats, Publish(topic, order, expiry_s=REPEAT_S))
+        topic, order = SCHEDULE_SET.format(schedule_id=BEAT), self._scenario.schedule_request()
+        self._until(lambda: self.has_schedule, Publish(topic, order, expiry_s=REPEAT_S))
 
     def _remove_schedule(self) -> None:
         order = Publish(SCHEDULE_REMOVE.format(schedule_id=BEAT), expiry_s=REPEAT_S)
-        self._until(lambda: not self.beats, order)
+        self._until(lambda: not self.has_schedule, order)
 
     def _serve(self) -> None:
         """Launch a service; when it runs everywhere, update it."""
-        first = Publish(LAUNCH.template, self._scenario.service_order("1"), expiry_s=REPEAT_S)
+        first = Publish(LAUNCH.template, self._scenario.service_request("1"), expiry_s=REPEAT_S)
         self._until(lambda: self.service is not None, first)
         self._hub.after(10.0, self._update)
 
@@ -182,7 +182,7 @@ class Operator:
         if self.service is None or self.service.tally is None:
             self._hub.after(1.0, self._update)
             return
-        order = self._scenario.service_order(self._scenario.version or "", update=True)
+        order = self._scenario.service_request(self._scenario.version or "", update=True)
         message = Publish(LAUNCH.template, order, expiry_s=REPEAT_S)
         self._until(lambda: self.service is not None and self.service.update is not None, message)
         self._end_service()
@@ -202,11 +202,11 @@ class Operator:
         self._until(lambda: self.service is None or self.service.state.final, cancel)
 
     @property
-    def beats(self) -> bool:
+    def has_schedule(self) -> bool:
         """Whether the broker shows the schedule."""
         return bool(self._broker.payload(SCHEDULE_STATE.format(schedule_id=BEAT)))
 
-    def _hopeless(self, wanted: WantedRound) -> bool:
+    def _hopeless(self, wanted: PlannedRound) -> bool:
         first = self.outcomes.get("r1")
         return (
             wanted.base != VERSION_0
@@ -215,8 +215,8 @@ class Operator:
         )
 
     @property
-    def rested(self) -> bool:
-        """Whether all rounds that could be ordered were, and have ended, the experiment too."""
+    def rounds_finished(self) -> bool:
+        """Whether all possible rounds were requested and have finished, as has the experiment."""
         wanted = {each.round_id for each in self._scenario.rounds if not self._hopeless(each)}
         ended = wanted <= self.ordered <= set(self.outcomes)
         running = self._scenario.experiment_k is not None and (
@@ -225,31 +225,31 @@ class Operator:
         return ended and not running
 
     @property
-    def content(self) -> bool:
-        """Whether everything that was ordered has ended."""
+    def all_finished(self) -> bool:
+        """Whether all requested work has finished."""
         wants_back = self._scenario.rolls_back and VERSION_1 in self.listed
-        if self._scenario.scheduled and (self._hub.now < EPOCH + BEATS_S or self.beats):
+        if self._scenario.scheduled and (self._hub.now < EPOCH + BEATS_S or self.has_schedule):
             return False
         if self._scenario.version and not (self.service and self.service.state.final):
             return False
-        return self.rested and ("rollback:back" in self.published or not wants_back)
+        return self.rounds_finished and ("rollback:back" in self.published or not wants_back)
 
-    def _launch(self, task: WantedTask) -> None:
+    def _launch(self, task: PlannedTask) -> None:
         if task.after is not None and task.after not in self.seen:
             if self._hub.now < EPOCH + TIMEOUT_S:  # else that launch was lost
                 self._hub.after(0.3, lambda: self._launch(task))
             return
-        self.session.publish(Publish(LAUNCH.template, task.order()))
+        self.session.publish(Publish(LAUNCH.template, task.request()))
         if task.cancel_after_s is not None:
             cancel = Publish(CANCEL.format(task_id=task.task_id))
             self._hub.after(task.cancel_after_s, lambda: self.session.publish(cancel))
 
 
-class Liar:
-    """Sends what no honest participant would: in the name of one, and in a stranger's."""
+class Forger:
+    """A client that sends invalid updates under a participant's name and under an unknown one."""
 
     def __init__(
-        self, hub: Hub, broker: SimBroker, rng: Random, faults: Faults, scenario: Scenario
+        self, hub: Scheduler, broker: SimBroker, rng: Random, faults: Faults, scenario: Scenario
     ) -> None:
         self._hub, self._broker, self._rng = hub, broker, rng
         self._faults, self._scenario = faults, scenario
@@ -258,12 +258,12 @@ class Liar:
         self._reports: list[tuple[str, Publish]] = []
 
     def start(self) -> None:
-        """Connect, if lies are among the faults."""
+        """Connect, if forgery is among the faults."""
         if self._faults.kinds & {BAD_UPDATE, STALE_REPORT}:
             self.session.start()
 
-    def heard(self, client: str, message: Publish) -> None:
-        """Lie when a task begins and there is something to gain."""
+    def on_message(self, client: str, message: Publish) -> None:
+        """Forge an update when a task starts and the forgery could have an effect."""
         if client in PROPLETS and REPORT.match(message.topic) is not None:
             self._reports.append((client, message))
         if client != "manager" or (ids := START.match(message.topic)) is None:
@@ -279,7 +279,7 @@ class Liar:
                 self._hub.at(moment, tell)
 
     def _publish(self, who: str, message: Publish, kind: str) -> None:
-        """Publish as if it came by the connection of who says it."""
+        """Publish as if over the claimed sender's connection."""
         session = self._broker.subscribers.get(who)
         if self._broker.up and session is not None and session.client is not None:
             self._faults.hit(kind)
@@ -299,7 +299,7 @@ class Liar:
         topic = ROUND_UPDATE.format(round_id=wanted.round_id, proplet_id=who)
         self._publish(who, Publish(topic, payload, properties=properties), BAD_UPDATE)
 
-    def _lie(self, wanted: WantedRound) -> tuple[dict[str, Any], str, tuple[tuple[str, str], ...]]:
+    def _lie(self, wanted: PlannedRound) -> tuple[dict[str, Any], str, tuple[tuple[str, str], ...]]:
         forged = ROUND_UPDATE.format(round_id=wanted.round_id, proplet_id=PROPLETS[1])
         lies: tuple[tuple[dict[str, Any], str], ...] = (
             ({}, "fl/models/global_model_v77"),
@@ -313,7 +313,7 @@ class Liar:
         changes, base = self._rng.choice(lies)
         return changes, base, (("source-topic", forged),) if self._rng.random() < 0.5 else ()
 
-    def _round_of(self, task_id: str) -> WantedRound | None:
+    def _round_of(self, task_id: str) -> PlannedRound | None:
         round_id = task_id.partition(":")[0]
         found = [each for each in self._scenario.rounds if each.round_id == round_id]
         return found[0] if found else None

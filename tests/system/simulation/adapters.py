@@ -1,6 +1,6 @@
 """Small stand-ins for the adapters of coordinator and model server that touch files.
 
-What they keep lies on the process's disk and outlives it. The forms of messages, updates and
+Their data is stored on the process's disk and outlives it. The forms of messages, updates and
 models are read and written by the real protocol code.
 """
 
@@ -55,7 +55,7 @@ class MemorySpool:
         """Read an update and keep its tensors."""
         update = parse_update(payload)
         name = f"{round_id}/{sender}.{self._nonce()}"
-        self._disk.write_whole(f"{self._folder}/{name}", update.file)
+        self._disk.write_atomic(f"{self._folder}/{name}", update.file)
         return summarize_update(sender, name, update, len(payload))
 
     def store_update_file(self, round_id: str, sender: str, path: MemoryPath) -> ReceivedUpdate:
@@ -66,7 +66,7 @@ class MemorySpool:
         """Do nothing, since there is no object store."""
 
     def path(self, name: str) -> MemoryPath:
-        """Return where an update lies."""
+        """Return an update's path."""
         return self._disk.path(f"{self._folder}/{name}")
 
     def temporary_path(self) -> MemoryPath:
@@ -101,7 +101,7 @@ class MemoryModels:
         self._disk.remove_all(f"{self._folder}/working/")
 
     def path(self, model_digest: str) -> MemoryPath:
-        """Return where a model lies or would lie."""
+        """Return a model's path, whether or not it exists."""
         return self._disk.path(f"{self._folder}/{model_digest}")
 
     def incoming_path(self, for_id: str) -> MemoryPath:
@@ -109,7 +109,7 @@ class MemoryModels:
         return self._disk.path(f"{self._folder}/working/fetch.{for_id}")
 
     def has(self, model_digest: str, sha256: str | None = None) -> bool:
-        """Tell whether a model is here, and keep it from being tidied away just now."""
+        """Return whether a model is cached, and protect it from the next cleanup."""
         if not self.path(model_digest).exists():
             return False
         self.path(model_digest).touch()
@@ -132,7 +132,7 @@ class MemoryModels:
         path.replace(self.path(model_digest))
 
     def describe(self, model_digest: str) -> ModelDescription:
-        """Say what updates of a model must look like."""
+        """Return the layout that a model's updates must have."""
         tensors = parse_model(self.path(model_digest).read_bytes()).tensors
         return ModelDescription.of(read_layout(encode_safetensors(tensors, {})))
 
@@ -154,11 +154,13 @@ class MemoryModels:
         for number, path in enumerate(updates):
             if path in late:
                 older = parse_model(self.path(late[path].digest).read_bytes()).tensors
-                read[number] = moved(base.tensors, older, read[number], late[path].staleness)
+                read[number] = apply_stale_update(
+                    base.tensors, older, read[number], late[path].staleness
+                )
         tensors = {each: mean([one[each] for one in read], weights) for each in base.tensors}
         made = digest(tensors)
         content = encode_model(Model(base.form, tensors, without_label(base.metadata)))
-        self._disk.write_whole(f"{self._folder}/{made}", content)
+        self._disk.write_atomic(f"{self._folder}/{made}", content)
         return AggregationResult(made)
 
     def stage_for_publishing(
@@ -172,7 +174,7 @@ class MemoryModels:
         return into
 
     def outgoing_path(self, publish_id: str) -> MemoryPath:
-        """Return where a labelled model lies until the index lists it."""
+        """Return the path of a labelled model until the index lists it."""
         return self._disk.path(f"{self._folder}/outgoing/{publish_id}")
 
     def clean_up(self, keep: Iterable[str], before: float) -> None:
@@ -184,8 +186,8 @@ class MemoryModels:
                 self._disk.path(name).unlink(missing_ok=True)
 
 
-def moved(base: Tensors, older: Tensors, update: Tensors, staleness: int) -> Tensors:
-    """Return a model after the step that a late update is from an older one."""
+def apply_stale_update(base: Tensors, older: Tensors, update: Tensors, staleness: int) -> Tensors:
+    """Return a model plus the difference between a stale update and its base."""
     share = 1 / math.sqrt(1 + staleness)
     return {name: base[name] + (update[name] - older[name]) * share for name in base}
 
@@ -262,18 +264,18 @@ class MemoryFiles:
         return False
 
     def restore(self, version: Version, copy: MemoryPath) -> None:
-        """Put a copy in the place of a damaged file."""
+        """Replace a damaged file with a copy."""
         if hashlib.sha256(copy.read_bytes()).hexdigest() != version.sha256:
             copy.unlink()
             raise FileDamagedError(str(copy))
         copy.replace(self.path(version))
 
     def path(self, version: Version) -> MemoryPath:
-        """Return where a version lies."""
+        """Return a version's path."""
         return self._disk.path(f"models/{version.name}_v{version.version}")
 
     def quantized_path(self, version: Version) -> MemoryPath:
-        """Return where a short copy would lie; nobody here orders one."""
+        """Return the path of a quantized model, which the simulation never requests."""
         return self._disk.path(f"models/{version.name}_v{version.version}.short")
 
     def drop(self, file: str) -> None:

@@ -16,14 +16,14 @@ from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.topic import matches
 
-from .scheduler import Hub
+from .scheduler import Scheduler
 
 covers = lru_cache(100_000)(matches)
 
 
 @dataclass(frozen=True, slots=True)
-class Option:
-    """How a filter is subscribed."""
+class SubscriptionOptions:
+    """The options of one subscription."""
 
     retained: bool = True
     as_published: bool = False
@@ -31,11 +31,11 @@ class Option:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class StoredMessage:
     """A message in the broker.
 
     Attributes:
-        message: What was published.
+        message: The published message.
         expires_at: When it is forgotten; None: never.
         retain: The flag with which it is delivered.
     """
@@ -61,8 +61,8 @@ class Client(Protocol):
 class Subscriber:
     """What the broker knows of a client, connected or not."""
 
-    filters: dict[str, Option] = field(default_factory=dict)
-    queue: dict[int, Kept] = field(default_factory=dict)  # by mid, unacknowledged ones too
+    filters: dict[str, SubscriptionOptions] = field(default_factory=dict)
+    queue: dict[int, StoredMessage] = field(default_factory=dict)  # by mid, unacknowledged ones too
     will: Publish | None = None
     client: Client | None = None
     link: int = 0
@@ -74,8 +74,8 @@ class Subscriber:
 
 
 @dataclass(slots=True)
-class Weather:
-    """What the network does now.
+class NetworkConditions:
+    """The network's current behavior.
 
     Attributes:
         base_s: Shortest and longest time that a packet takes.
@@ -96,19 +96,19 @@ Watcher = Callable[[str, Publish], None]
 class SimBroker:
     """Routes messages between sessions; may be killed and come back with less."""
 
-    def __init__(self, hub: Hub, rng: Random, said: Callable[[str, str], None]) -> None:
+    def __init__(self, hub: Scheduler, rng: Random, said: Callable[[str, str], None]) -> None:
         self._hub, self._rng, self._said = hub, rng, said
         self._links = count(1)
         self._mids = count(1)
         self.up = True
-        self.weather = Weather()
-        self.retained: dict[str, Kept] = {}
+        self.weather = NetworkConditions()
+        self.retained: dict[str, StoredMessage] = {}
         self.subscribers: dict[str, Subscriber] = {}
         self.watchers: list[Watcher] = []
         self.acknowledged: Watcher = lambda _name, _message: None
         self.fired: Callable[[str], None] = lambda _kind: None
         self.kills = 0
-        self._snapshot: tuple[dict[str, Kept], dict[str, Subscriber]] = ({}, {})
+        self._snapshot: tuple[dict[str, StoredMessage], dict[str, Subscriber]] = ({}, {})
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -153,7 +153,9 @@ class SimBroker:
 
     # -- packets from clients ------------------------------------------------------------------
 
-    def subscribe(self, name: str, link: int, wanted: Iterable[tuple[str, Option]]) -> None:
+    def subscribe(
+        self, name: str, link: int, wanted: Iterable[tuple[str, SubscriptionOptions]]
+    ) -> None:
         """Take a SUBSCRIBE in and send what is retained."""
         if not self._is_link(name, link):
             return
@@ -161,10 +163,10 @@ class SimBroker:
         for topic_filter, option in wanted:
             session.filters[topic_filter] = option
             if option.retained:
-                for topic, kept in list(self.living()):
+                for topic, kept in list(self.unexpired()):
                     if covers(topic_filter, topic):
                         self._enqueue(
-                            name, session, Kept(kept.message, kept.expires_at, retain=True)
+                            name, session, StoredMessage(kept.message, kept.expires_at, retain=True)
                         )
 
     def unsubscribe(self, name: str, link: int, unwanted: Iterable[str]) -> None:
@@ -189,7 +191,7 @@ class SimBroker:
 
     # -- routing -------------------------------------------------------------------------------
 
-    def living(self) -> Iterator[tuple[str, Kept]]:
+    def unexpired(self) -> Iterator[tuple[str, StoredMessage]]:
         """Yield the retained messages that have not expired."""
         now = self._hub.now
         for topic, kept in list(self.retained.items()):
@@ -200,7 +202,7 @@ class SimBroker:
 
     def payload(self, topic: str) -> bytes | None:
         """Return what a retained topic holds."""
-        found = dict(self.living()).get(topic)
+        found = dict(self.unexpired()).get(topic)
         return None if found is None else found.message.payload
 
     def route(self, name: str, message: Publish) -> None:
@@ -208,7 +210,7 @@ class SimBroker:
         for watch in self.watchers:
             watch(name, message)
         expires_at = None if message.expiry_s is None else self._hub.now + message.expiry_s
-        kept = Kept(message, expires_at)
+        kept = StoredMessage(message, expires_at)
         if message.retain:
             self.retained.pop(message.topic, None)
             if message.payload:
@@ -218,10 +220,10 @@ class SimBroker:
                 here = option.queued or session.client is not None
                 if here and covers(topic_filter, message.topic):
                     flag = option.as_published and message.retain
-                    wanted = Kept(message, expires_at, retain=True) if flag else kept
+                    wanted = StoredMessage(message, expires_at, retain=True) if flag else kept
                     self._enqueue(each, session, wanted)
 
-    def _enqueue(self, name: str, session: Subscriber, kept: Kept) -> None:
+    def _enqueue(self, name: str, session: Subscriber, kept: StoredMessage) -> None:
         mid = next(self._mids)
         session.queue[mid] = kept
         if session.client is not None:
@@ -279,7 +281,7 @@ class SimBroker:
     def save(self) -> None:
         """Write a snapshot to disk."""
         sessions = {name: session.copy() for name, session in self.subscribers.items()}
-        self._snapshot = (dict(self.living()), sessions)
+        self._snapshot = (dict(self.unexpired()), sessions)
 
     def kill(self, *, forget: bool) -> None:
         """Die: every connection is lost, no will is sent; later it comes back with a snapshot."""
@@ -295,5 +297,5 @@ class SimBroker:
             client.cut(link)
 
     def start(self) -> None:
-        """Come back."""
+        """Restart the broker."""
         self.up = True

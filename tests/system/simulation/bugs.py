@@ -41,7 +41,7 @@ class Bug:
     """A mistake somebody could make.
 
     Attributes:
-        about: What it is.
+        about: A description of the bug.
         changes: Owner, name and new value of each attribute that it changes.
         first: A seed that found it once.
     """
@@ -53,7 +53,7 @@ class Bug:
 
 @contextmanager
 def planted(bug: Bug) -> Iterator[None]:
-    """Let the code have a bug for a while."""
+    """Apply a bug for the duration of a block."""
     with ExitStack() as stack:
         for owner, name, value in bug.changes():
             if isinstance(owner, dict):

@@ -49,11 +49,11 @@ class SimExecutor:
         self.running = 0
 
     def stop(self, effect: StopGuest) -> None:
-        """Let an attempt not go on."""
+        """Stop an attempt."""
         self._stopped.add((effect.task_id, effect.attempt))
 
     def defer(self, effect: PutOff) -> None:
-        """Let an attempt begin anew later, unless its guest has begun."""
+        """Defer an attempt, unless its guest has started."""
         key = (effect.task_id, effect.attempt)
         if key in self._preparing:
             self._preparing.remove(key)
@@ -140,7 +140,7 @@ class SimOutputs:
                 if self._member is None or output.sum is None:
                     messages.append(Publish(output.topic, made, durable=False))
                 else:
-                    messages.append(self._member.hand_in(output, made, effect.attempt))
+                    messages.append(self._member.submit(output, made, effect.attempt))
             publish_all(self._session, messages, 30.0)
         except FileNotFoundError as error:
             gone = AttemptOutcome(
@@ -162,7 +162,7 @@ class SimOutputs:
                 self._disk.path(name).unlink(missing_ok=True)
 
     def sweep(self, effect: Sweep) -> None:
-        """Remove what lay there at the start and nobody knows."""
+        """Remove the orphaned files that existed at startup."""
         kept = {f"{task_id}/{attempt}" for task_id, attempt in effect.keep}
         for name in self._found:
             if "/".join(name.split("/")[1:3]) not in kept:

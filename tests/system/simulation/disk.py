@@ -1,4 +1,4 @@
-"""What outlives a process: its files and its store. Every touch is a place to crash at."""
+"""A process's persistent files and store. Every access is a crash point."""
 
 import errno
 import sqlite3
@@ -46,8 +46,8 @@ class Disk:
         self.database = sqlite3.connect(":memory:", isolation_level=None)
         self.database.deserialize(_EMPTY)
 
-    def keeps(self, name: str) -> bool:
-        """Tell whether the store has a retained topic or an entity of that name."""
+    def contains(self, name: str) -> bool:
+        """Return whether the store has a retained topic or an entity of that name."""
         query = "SELECT 1 FROM retained WHERE topic=? UNION SELECT 1 FROM entities WHERE id=?"
         return self.database.execute(query, (name, name)).fetchone() is not None
 
@@ -65,8 +65,8 @@ class Disk:
         self.point("write", name)
         self.files[name] = File(content, self.clock())
 
-    def write_whole(self, name: str, content: bytes) -> None:
-        """Write a file that is whole or absent."""
+    def write_atomic(self, name: str, content: bytes) -> None:
+        """Write a file atomically."""
         self.write(name + ".part", content)
         self.path(name + ".part").replace(self.path(name))
 
@@ -125,7 +125,7 @@ class MemoryPath:
         self._file().changed = self.disk.clock()
 
     def replace(self, target: "MemoryPath") -> None:
-        """Give it another name, at once."""
+        """Rename the file atomically."""
         self.disk.point("rename", target.name)
         file = self._file()
         del self.disk.files[self.name]

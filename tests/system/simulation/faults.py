@@ -1,6 +1,6 @@
-"""What a seed does to a world: which kinds of faults there are, when each falls, what it hit.
+"""Seeded fault injection: the kinds of faults, their timing and their counts.
 
-Every fault falls before ``calm_at``; afterwards everything must come right by itself.
+Every fault occurs before ``calm_at``; afterwards the system must recover automatically.
 """
 
 import errno
@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from .broker import SimBroker, Weather
+from .broker import NetworkConditions, SimBroker
 from .process import Process
-from .scheduler import EPOCH, Hub, Killed
+from .scheduler import EPOCH, Killed, Scheduler
 
 BEFORE_COMMIT, AFTER_COMMIT = "crash before commit", "crash after commit, before acknowledging"
 BETWEEN, MID_EFFECT, ANY_TIME = "crash between effects", "crash amid an effect", "crash at a moment"
@@ -34,8 +34,8 @@ _REBOOTS: Final = 0.5
 
 
 @dataclass(slots=True)
-class Order:
-    """A crash that waits for its place: the n-th of a kind in one process."""
+class PlannedCrash:
+    """A crash at the n-th crash point of a kind in one process."""
 
     kind: str
     victim: str
@@ -47,7 +47,7 @@ class Faults:
     """The faults of one run.
 
     Attributes:
-        rng: The seed's chance.
+        rng: The seeded random number generator.
         calm_at: Moment after which nothing bad happens any more.
         kinds: Which kinds there are in this run.
         fired: How often each kind hit.
@@ -59,7 +59,7 @@ class Faults:
     kinds: frozenset[str] = frozenset()
     fired: Counter[str] = field(default_factory=Counter)
     backwards_s: float = 0.0
-    orders: list[Order] = field(default_factory=list)
+    orders: list[PlannedCrash] = field(default_factory=list)
     full: dict[str, tuple[float, float]] = field(default_factory=dict)
 
     def hit(self, kind: str) -> None:
@@ -75,13 +75,13 @@ def draw(rng: Random) -> Faults:
     return Faults(rng, calm_at, frozenset(kind for kind in KINDS if rng.random() < _CHANCE))
 
 
-class Fate:
-    """Makes the faults happen to the parts of a world."""
+class FaultInjector:
+    """The injector of a run's faults into its components."""
 
     def __init__(
         self,
         faults: Faults,
-        hub: Hub,
+        hub: Scheduler,
         broker: SimBroker,
         processes: dict[str, Process],
         said: Callable[[str, str], None],
@@ -92,7 +92,7 @@ class Fate:
     def prepare(self) -> None:
         """Set everything up before the run begins."""
         for kind in sorted(self._faults.kinds):
-            _PREPARE.get(kind, Fate._nothing)(self, kind)
+            _PREPARE.get(kind, FaultInjector._nothing)(self, kind)
 
     def _nothing(self, _kind: str) -> None:
         """Others see to it."""
@@ -113,7 +113,7 @@ class Fate:
     def _crashes(self, kind: str) -> None:
         for _ in range(self._rng.randint(1, 4)):
             left = self._rng.randrange(_FARTHEST[kind])
-            self._faults.orders.append(Order(kind, self._victim(), left))
+            self._faults.orders.append(PlannedCrash(kind, self._victim(), left))
 
     def _crash_at(self, kind: str) -> None:
         for _ in range(self._rng.randint(1, 3)):
@@ -216,10 +216,10 @@ class Fate:
             self._said(name, "LOSES ITS CONNECTION")
             self._broker.lose(name, silently=False)
 
-    def weather(self) -> None:
-        """Let the network be bad, until it is calm."""
+    def degrade_network(self) -> None:
+        """Degrade the network until the fault period ends."""
         rng, kinds = self._rng, self._faults.kinds
-        self._broker.weather = Weather(
+        self._broker.weather = NetworkConditions(
             late=(rng.uniform(0.02, 0.3), rng.uniform(0.2, 4.0)) if DELAY in kinds else (0.0, 0.0),
             twice=rng.uniform(0.02, 0.2) if DOUBLE in kinds else 0.0,
             shuffled=rng.uniform(0.1, 0.8) if REORDER in kinds else 0.0,
@@ -227,16 +227,16 @@ class Fate:
         self._hub.at(self._faults.calm_at, self._clear_up)
 
     def _clear_up(self) -> None:
-        self._broker.weather = Weather()
+        self._broker.weather = NetworkConditions()
         self._said("world", "----- from here on nothing bad happens -----")
 
 
 _PREPARE: Final[dict[str, Callable[[Any, str], None]]] = {
-    **dict.fromkeys(CRASHES, Fate._crashes),
-    ANY_TIME: Fate._crash_at,
-    FORGET: Fate._lose_broker,
-    ROLLBACK: Fate._lose_broker,
-    BLIP: Fate._blips,
-    DISK_FULL: Fate._fill,
-    CLOCK: Fate._jump,
+    **dict.fromkeys(CRASHES, FaultInjector._crashes),
+    ANY_TIME: FaultInjector._crash_at,
+    FORGET: FaultInjector._lose_broker,
+    ROLLBACK: FaultInjector._lose_broker,
+    BLIP: FaultInjector._blips,
+    DISK_FULL: FaultInjector._fill,
+    CLOCK: FaultInjector._jump,
 }

@@ -1,4 +1,4 @@
-"""What must hold after every step, whatever happens, and what must hold in the end.
+"""The invariants that must hold after every step and at the end of a run.
 
 The oracle sees what anybody sees who watches the broker, and what each store has committed. It
 knows nothing of how a core keeps its state.
@@ -32,7 +32,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import CONSUMER_DECISION, LAUNCH, REPORT, START, STATE, STOP
 from roost.protocol.task.workloads import LaunchDecision
 
-from .adapters import Tensors, mean, moved
+from .adapters import Tensors, apply_stale_update, mean
 from .faults import DISK_FULL, Faults
 from .scenario import BAD, FIRST, NEXT, PROPLETS, SERVICE
 
@@ -44,13 +44,13 @@ _NO_INPUT = re.compile(
 _NO_ROOM = "no space left on device"
 
 
-class Broken(BaseException):
-    """An invariant does not hold. No ``except Exception`` on its way out holds it up."""
+class InvariantViolation(BaseException):
+    """A violated invariant, which ``except Exception`` does not catch."""
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
-    """What was first said of a version, and may never change."""
+class VersionRecord:
+    """The first published description of a version, which must never change."""
 
     digest: str
     parent: int | None
@@ -77,7 +77,7 @@ class Oracle:
     unindexed: set[str] = field(default_factory=set)
     models: dict[str, str] = field(default_factory=dict)  # digest by topic, as published
     tensors: dict[str, Tensors] = field(default_factory=dict)  # of these
-    versions: dict[tuple[str, int], Known] = field(default_factory=dict)
+    versions: dict[tuple[str, int], VersionRecord] = field(default_factory=dict)
     listed: set[tuple[str, str]] = field(default_factory=set)  # topic and digest
     rounds: dict[str, RoundState] = field(default_factory=dict)
     complete: dict[str, bytes] = field(default_factory=dict)
@@ -131,49 +131,55 @@ class Oracle:
         onward = client == "manager-fwd" and message.topic == FORWARDED_UPDATE.template
         sources = [value for name, value in message.properties if name == SOURCE_TOPIC]
         if not own and not (onward and sources == [topic]):
-            raise Broken(f"{owner}'s private bytes went to {message.topic} by {client}")
+            raise InvariantViolation(f"{owner}'s private bytes went to {message.topic} by {client}")
 
     def _model(self, topic: str, ids: Mapping[str, str], payload: bytes) -> None:
         self.tensors[topic] = parse_model(payload).tensors
         found = digest(self.tensors[topic])
         if self.models.setdefault(topic, found) != found:
-            raise Broken(f"{topic} was overwritten")
+            raise InvariantViolation(f"{topic} was overwritten")
         known = self.versions.get((ids["name"], int(ids["version"])))
         if known is not None and known.digest != found:
-            raise Broken(f"{topic} does not hold what the index lists")
+            raise InvariantViolation(f"{topic} does not hold what the index lists")
 
     def _index(self, payload: bytes) -> None:
         for name, line in ModelIndex.decode(payload).models.items():
             numbers = [each.version for each in line.versions]
             if numbers != sorted(set(numbers)) or line.latest != numbers[-1]:
-                raise Broken(f"the index lists versions {numbers}, latest {line.latest}")
+                raise InvariantViolation(
+                    f"the index lists versions {numbers}, latest {line.latest}"
+                )
             for each in line.versions:
                 if self.models.get(each.topic) != each.digest:
-                    raise Broken(f"the index lists {each.topic}, which nobody could read before")
+                    raise InvariantViolation(
+                        f"the index lists {each.topic}, which nobody could read before"
+                    )
                 self._version(name, each)
 
     def _version(self, name: str, each: Any) -> None:
-        known = Known(each.digest, each.parent, each.publish_id)
+        known = VersionRecord(each.digest, each.parent, each.publish_id)
         if self.versions.setdefault((name, each.version), known) != known:
-            raise Broken(f"version {each.version} of {name} changed")
+            raise InvariantViolation(f"version {each.version} of {name} changed")
         if each.version and (name, each.parent) not in self.versions:
-            raise Broken(f"version {each.version} of {name} has no parent")
+            raise InvariantViolation(f"version {each.version} of {name} has no parent")
         if each.version and (name, each.version - 1) not in self.versions:
-            raise Broken(f"{name} has version {each.version}, but not the one before")
+            raise InvariantViolation(f"{name} has version {each.version}, but not the one before")
         twins = [
             number
             for (other, number), one in self.versions.items()
             if (other, one.publish_id) == (name, each.publish_id)
         ]
         if len(twins) > 1:
-            raise Broken(f"'{each.publish_id}' made versions {twins}")
+            raise InvariantViolation(f"'{each.publish_id}' made versions {twins}")
         self.listed.add((each.topic, each.digest))
 
     def _complete(self, outcome: RoundComplete) -> None:
         if outcome.outcome is not RoundStatus.COMPLETED:
             return
         if (outcome.model_topic, outcome.model_digest) not in self.listed:
-            raise Broken(f"'{outcome.round_id}' is complete before an index listed its version")
+            raise InvariantViolation(
+                f"'{outcome.round_id}' is complete before an index listed its version"
+            )
 
     def _report(self, client: str, ids: Mapping[str, str], payload: bytes) -> None:
         report = Report.decode(payload)
@@ -204,23 +210,25 @@ class Oracle:
         before = self.rounds.get(round_id)
         self.rounds[round_id] = state
         if state.updates > state.participants:
-            raise Broken(f"'{round_id}' counts {state.updates} of {state.participants} updates")
+            raise InvariantViolation(
+                f"'{round_id}' counts {state.updates} of {state.participants} updates"
+            )
         if before is None:
             return
         if state.updates < before.updates:
-            raise Broken(f"'{round_id}' lost an accepted update")
+            raise InvariantViolation(f"'{round_id}' lost an accepted update")
         if before.state.final and state.state is not before.state:
-            raise Broken(f"'{round_id}' was {before.state} and is {state.state}")
+            raise InvariantViolation(f"'{round_id}' was {before.state} and is {state.state}")
         if _ORDER.index(state.state) < _ORDER.index(before.state):
-            raise Broken(f"'{round_id}' went back from {before.state} to {state.state}")
+            raise InvariantViolation(f"'{round_id}' went back from {before.state} to {state.state}")
 
     def _outcome(self, round_id: str, payload: bytes) -> None:
         if self.complete.setdefault(round_id, payload) != payload:
-            raise Broken(f"the outcome of '{round_id}' changed")
+            raise InvariantViolation(f"the outcome of '{round_id}' changed")
         outcome = RoundComplete.decode(payload)
         accepted = [who for who, verdict in outcome.verdicts.items() if verdict == "accepted"]
         if len(accepted) != outcome.updates:
-            raise Broken(f"'{round_id}' counts {outcome.updates} updates of {accepted}")
+            raise InvariantViolation(f"'{round_id}' counts {outcome.updates} updates of {accepted}")
         if outcome.outcome is RoundStatus.COMPLETED:
             self._check_mean(round_id, accepted, outcome)
 
@@ -235,10 +243,12 @@ class Oracle:
             }
             if sum(samples) == outcome.samples and digest(tensors) == outcome.model_digest:
                 return
-        raise Broken(f"the model of '{round_id}' is not the mean of one update of each: {accepted}")
+        raise InvariantViolation(
+            f"the model of '{round_id}' is not the mean of one update of each: {accepted}"
+        )
 
     def _sent_by(self, who: str, outcome: RoundComplete) -> list[tuple[Tensors, int]]:
-        """What somebody sent that may count in a round, perhaps for an earlier one."""
+        """An update that may count in a round, possibly trained for an earlier one."""
         round_id, staleness = outcome.round_id, outcome.staleness.get(who)
         if staleness is None:
             called = (outcome.reserve or {}).get(who)
@@ -248,7 +258,7 @@ class Oracle:
         base = self.tensors[outcome.base_model or ""]
         older = self.tensors[self.rounds[earlier].model_uri]
         return [
-            (moved(base, older, update, staleness), samples)
+            (apply_stale_update(base, older, update, staleness), samples)
             for update, samples in self.updates.get((earlier, who), [])
         ]
 
@@ -258,17 +268,21 @@ class Oracle:
         if task_id == NEXT and state.state not in (TaskStatus.QUEUED, TaskStatus.CANCELLED):
             first = self.tasks.get(FIRST)
             if first is None or not first.state.final:
-                raise Broken(f"task '{task_id}' runs before the one that it waits for has ended")
+                raise InvariantViolation(
+                    f"task '{task_id}' runs before the one that it waits for has ended"
+                )
         if before is not None and before.state.final and state.state is not before.state:
-            raise Broken(f"task '{task_id}' was {before.state} and is {state.state}")
+            raise InvariantViolation(f"task '{task_id}' was {before.state} and is {state.state}")
         if before is not None and state.attempt < before.attempt:
-            raise Broken(f"task '{task_id}' went back to attempt {state.attempt}")
+            raise InvariantViolation(f"task '{task_id}' went back to attempt {state.attempt}")
         if state.tally is not None or state.reason in {"lost", "no_proplet"}:
             return
         if state.state in (TaskStatus.SUCCEEDED, TaskStatus.FAILED):
             said = (state.proplet or "", task_id, state.attempt, state.state.value)
             if said not in self.reports:
-                raise Broken(f"task '{task_id}' is {state.state}, which its proplet never said")
+                raise InvariantViolation(
+                    f"task '{task_id}' is {state.state}, which its proplet never said"
+                )
 
     def _group(self, group: TaskState) -> None:
         """A task for several proplets ends with the last of them, and tells how they ended."""
@@ -276,12 +290,14 @@ class Oracle:
             return
         ends = [each.state for each in self.tasks.values() if each.group == group.task_id]
         if len(ends) != group.tally.proplets or not all(end.final for end in ends):
-            raise Broken(f"task '{group.task_id}' has ended, but its tasks are {ends}")
+            raise InvariantViolation(f"task '{group.task_id}' has ended, but its tasks are {ends}")
         succeeded = all(end is TaskStatus.SUCCEEDED for end in ends)
         if group.state is not TaskStatus.CANCELLED and succeeded != (
             group.state is TaskStatus.SUCCEEDED
         ):
-            raise Broken(f"task '{group.task_id}' is {group.state}, but its tasks are {ends}")
+            raise InvariantViolation(
+                f"task '{group.task_id}' is {group.state}, but its tasks are {ends}"
+            )
 
     # -- what is acknowledged, and what begins -------------------------------------------------
 
@@ -291,7 +307,7 @@ class Oracle:
         """Look at a PUBACK: what the message asked for must be on the disk of who sent it.
 
         Args:
-            client: Who acknowledged.
+            client: The client that acknowledged.
             message: What.
             kept: Tells whether the client's store has a retained topic or an entity of that name.
             at: When.
@@ -316,7 +332,7 @@ class Oracle:
             return
         lost = [each for each in wanted if not kept(each)]
         if lost:
-            raise Broken(f"{client} acknowledged {topic} and does not know of {lost}")
+            raise InvariantViolation(f"{client} acknowledged {topic} and does not know of {lost}")
 
     def _note_stop(self, client: str, message: Publish, at: float) -> None:
         ids = STOP.match(message.topic)
@@ -331,7 +347,9 @@ class Oracle:
         """Look at a guest that is about to run; one that began as it was stopped is killed."""
         stopped, since = self.stopped.get((who, task_id), (0, at))
         if attempt <= stopped and at > since + _STOP_TAKES_S:
-            raise Broken(f"{who} runs attempt {attempt} of '{task_id}' after it took in its stop")
+            raise InvariantViolation(
+                f"{who} runs attempt {attempt} of '{task_id}' after it took in its stop"
+            )
         if task_id.startswith(SERVICE):
             self.serves[who] = self.started[who, attempt]
 
@@ -340,10 +358,14 @@ class Oracle:
         assert service.update is not None  # it is over
         completed = service.update.state is UpdateState.COMPLETED
         if completed and version == BAD:
-            raise Broken("a version that ends soon after its start was given to all devices")
+            raise InvariantViolation(
+                "a version that ends soon after its start was given to all devices"
+            )
         wanted = dict.fromkeys(PROPLETS, version if completed else "1")
         if self.serves != wanted:
-            raise Broken(f"the update is {service.update.state}, and devices run {self.serves}")
+            raise InvariantViolation(
+                f"the update is {service.update.state}, and devices run {self.serves}"
+            )
 
     # -- in the end ----------------------------------------------------------------------------
 
@@ -365,4 +387,4 @@ class Oracle:
             return  # the broker forgot the index, and the model server was away: ROUND-006
         if DISK_FULL in faults.fired and _NO_ROOM in said:
             return  # a guest had no room for its output
-        raise Broken(f"'{round_id}' failed: {outcome.reason}: {outcome.message}")
+        raise InvariantViolation(f"'{round_id}' failed: {outcome.reason}: {outcome.message}")

@@ -16,7 +16,7 @@ from roost.chassis.storage.disk_faults import RETRY_S
 
 from .broker import SimBroker
 from .disk import Disk, SimStore
-from .scheduler import Hub, Killed, Task
+from .scheduler import Killed, Scheduler, Task
 from .session import SimSession
 
 METRICS = Metrics()  # nobody reads them, and they take long to make
@@ -25,7 +25,7 @@ DOWN_S = (0.2, 4.0)
 
 
 class SimInbox:
-    """The runner's queue; tells when something came."""
+    """The runner's queue, which signals each new item."""
 
     def __init__(self, wake: Callable[[], None], most: Callable[[], int]) -> None:
         self._items: deque[Any] = deque()
@@ -44,7 +44,7 @@ class SimInbox:
         return self.get_nowait()
 
     def get_nowait(self) -> Any:
-        """Take the oldest item; a group ends where chance wants it."""
+        """Take the oldest item. Batches end at random."""
         if not self._items or self._left <= 0:
             raise queue.Empty
         self._left -= 1
@@ -76,7 +76,7 @@ class SimLanes:
             waiting.append(job)
             return
         self._lanes[lane] = deque([job])
-        self._process.soon(lambda: self._begin(lane))
+        self._process.call_soon(lambda: self._begin(lane))
 
     def _begin(self, lane: str) -> None:
         self._tasks[lane] = self._process.hub.spawn(lambda: self._run(lane))
@@ -110,11 +110,11 @@ class Machine:
         rng: Chance.
         point: Told whenever a process could crash: who, what kind of place, what exactly.
         committed: Told what each commit changed.
-        said: Takes a line of the story: who, what.
+        said: A callback for each line of the trace: source and text.
         group: Most items of a turn.
     """
 
-    hub: Hub
+    hub: Scheduler
     broker: SimBroker
     rng: Random
     point: Callable[["Process", str, str], None]
@@ -124,7 +124,7 @@ class Machine:
 
 
 class Process:
-    """One service: what survives (its disk) and what is made anew with each start."""
+    """One service: its persistent disk, and the components that each start recreates."""
 
     def __init__(
         self, machine: Machine, name: str, build: Callable[["Process"], ServiceComponents]
@@ -157,7 +157,7 @@ class Process:
         return self.wall() if self._steady is None else self._steady()
 
     def reboot(self) -> None:
-        """Let the whole machine restart: its steady clock begins anew."""
+        """Reboot the machine, which resets its monotonic clock."""
         self._boots += 1
         self._booted_at = self.hub.now
         self.die()
@@ -180,7 +180,7 @@ class Process:
 
     def connect(self, name: str, **options: Any) -> SimSession:
         """Make a session that dies with this process."""
-        guarded = {"point": self.point, "guard": self.at_once, **options}
+        guarded = {"point": self.point, "guard": self.call_now, **options}
         session = SimSession(self.hub, self.broker, name, self.rng, **guarded)
         self.sessions.append(session)
         return session
@@ -233,22 +233,22 @@ class Process:
         self.point("post", type(event).__name__)
         self.runner.post(event)
 
-    def at_once(self, call: Callable[[], None]) -> None:
-        """Call something of this process that is neither a turn nor an effect."""
+    def call_now(self, call: Callable[[], None]) -> None:
+        """Call a function in this process, outside any turn or effect."""
         try:
             call()
         except Killed:
             self.die()
 
-    def soon(self, call: Callable[[], None]) -> None:
-        """Call something of this process after the time that a thread takes to come to it."""
+    def call_soon(self, call: Callable[[], None]) -> None:
+        """Call a function in this process after a thread scheduling delay."""
         self._later(self.rng.uniform(*TURN_S), call)
 
     def wake(self) -> None:
         """Have a turn taken soon; what a dead process' last effects say wakes nobody."""
         if self.alive and not self._woken:
             self._woken = True
-            self.soon(self._turn)
+            self.call_soon(self._turn)
 
     def _turn(self) -> None:
         self._woken = False
@@ -291,7 +291,7 @@ class Process:
         self.die()
 
     def die(self) -> None:
-        """End at once, as by kill -9, and come back after a while."""
+        """Exit immediately, as with SIGKILL, and restart after a delay."""
         if not self.alive:
             return
         self.alive = False

@@ -1,6 +1,6 @@
-"""Runs of seeds, with or without their story.
+"""Runs of seeds, with or without a trace.
 
-The cores' own notes are part of the story; without one nothing is logged at all.
+The trace includes the cores' log events; without a trace, nothing is logged.
 """
 
 import logging
@@ -12,7 +12,7 @@ from typing import Any
 
 import structlog
 
-from .oracle import Broken
+from .oracle import InvariantViolation
 from .world import World
 
 REPLAY = "python -m tests.system.simulation --seed {seed}"
@@ -20,7 +20,7 @@ REPLAY = "python -m tests.system.simulation --seed {seed}"
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """How one seed went.
+    """The result of one seed.
 
     Attributes:
         seed: Which.
@@ -34,8 +34,8 @@ class Run:
 
 
 @contextmanager
-def notes_go_to(tell: Callable[[str, str], None] | None) -> Iterator[None]:
-    """Hand the services' log events on, or drop them."""
+def redirect_logs(tell: Callable[[str, str], None] | None) -> Iterator[None]:
+    """Forward the services' log events, or discard them."""
 
     def told(_logger: Any, level: str, event: dict[str, Any]) -> Any:
         name = event.pop("event")
@@ -58,16 +58,16 @@ def notes_go_to(tell: Callable[[str, str], None] | None) -> Iterator[None]:
 def run(seed: int, tell: Callable[[str], None] | None = None) -> Run:
     """Run one seed."""
     world = World(seed, tell)
-    with notes_go_to(None if tell is None else world.say):
+    with redirect_logs(None if tell is None else world.log_line):
         try:
             world.run()
-        except Broken as error:
+        except InvariantViolation as error:
             return Run(seed, str(error), world.faults.fired)
     return Run(seed, None, world.faults.fired)
 
 
-def story_of(seed: int, last: int = 400) -> str:
-    """Return what happened in a run that ended badly, its last lines at least."""
+def failure_trace(seed: int, last: int = 400) -> str:
+    """Return the trace of a failed run, or at least its last lines."""
     lines: list[str] = []
     found = run(seed, lines.append)
     head = [f"seed {seed}: {found.problem}", f"replay: {REPLAY.format(seed=seed)}"]

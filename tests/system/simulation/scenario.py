@@ -1,4 +1,4 @@
-"""What people want in one run: rounds, and tasks of another workload; drawn by the seed."""
+"""The seeded workload of one run: rounds and other tasks."""
 
 import json
 from collections.abc import Mapping
@@ -28,14 +28,14 @@ VERSION_1: Final = "fl/models/global_model_v1"
 
 
 @dataclass(frozen=True, slots=True)
-class WantedRound:
+class PlannedRound:
     """A round that the operator starts.
 
     Attributes:
         round_id: Its id.
         base: Topic of its base model.
-        k: How many updates close it.
-        after_s: Seconds after which it is ordered.
+        k: The number of updates that complete the round.
+        after_s: The delay before the request, in seconds.
     """
 
     round_id: str
@@ -43,14 +43,14 @@ class WantedRound:
     k: int
     after_s: float
 
-    def order(self) -> bytes:
-        """Return the start."""
+    def request(self) -> bytes:
+        """Return the start request."""
         order = {"round_id": self.round_id, "model_uri": self.base, **_policy(self.k)}
         return json.dumps(order).encode()
 
 
 @dataclass(frozen=True, slots=True)
-class WantedTask:
+class PlannedTask:
     """A task that the operator launches, on one proplet or all, and perhaps cancels soon.
 
     It may wait for another one.
@@ -64,8 +64,8 @@ class WantedTask:
     after: str | None = None
     run_if: str = "succeeded"
 
-    def order(self) -> bytes:
-        """Return the launch."""
+    def request(self) -> bytes:
+        """Return the launch request."""
         request: dict[str, Any] = {"task_id": self.task_id, "image": IMAGE, "deadline_s": TIMEOUT_S}
         if self.everywhere:
             request |= {"proplets": "all", "retries": 1}
@@ -78,7 +78,7 @@ class WantedTask:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """All wishes of one run.
+    """All requests of one run.
 
     Attributes:
         rounds: Rounds.
@@ -87,11 +87,11 @@ class Scenario:
         rolls_back: Whether version 0 shall become a new version in the end.
         versions_kept: How many of the newest versions the model server keeps.
         scheduled: Whether there is a schedule.
-        version: What a service is updated to, if there is one.
+        version: The version that the service is updated to, if there is a service.
     """
 
-    rounds: tuple[WantedRound, ...]
-    tasks: tuple[WantedTask, ...]
+    rounds: tuple[PlannedRound, ...]
+    tasks: tuple[PlannedTask, ...]
     experiment_k: int | None = None
     rolls_back: bool = False
     versions_kept: int = 50
@@ -99,32 +99,32 @@ class Scenario:
     version: str | None = None
 
     @property
-    def keeps_rule(self) -> bool:
-        """Whether the experiment asks who is ready, has a reserve, and perhaps a clock."""
+    def uses_readiness_rule(self) -> bool:
+        """Whether the experiment selects ready devices, with a reserve and perhaps a schedule."""
         return len(self.rounds) == 1
 
-    def experiment_order(self) -> bytes:
-        """Return the order of an experiment of two rounds, in which late updates count."""
+    def experiment_request(self) -> bytes:
+        """Return the request for an experiment of two rounds that accepts stale updates."""
         policy = _policy(self.experiment_k or 0)
         order = {"experiment_id": "e", "rounds": 2, "model_uri": VERSION_0, **policy}
         if self.experiment_k != len(PROPLETS):
             order["max_staleness"] = 1
-        if self.keeps_rule:
+        if self.uses_readiness_rule:
             order |= {"participants": [], "among": {}, "at_least": self.experiment_k}
             order |= {"reserve": PROPLETS[2:], "reserve_after_s": 1.0}
             order |= {"cron": "* * * * *"} if self.scheduled else {}
         return json.dumps(order).encode()
 
     @staticmethod
-    def service_order(version: str, *, update: bool = False) -> bytes:
+    def service_request(version: str, *, update: bool = False) -> bytes:
         """Return the launch of a version of the service."""
         policy = {"update": {"monitor_s": 15.0, "timeout_s": 60.0}} if update else {}
         order = {"task_id": SERVICE, "image": IMAGE, "proplets": PROPLETS, "restart": "always"}
         return json.dumps({**order, **policy, "env": {"VERSION": version}}).encode()
 
     @staticmethod
-    def schedule_order() -> bytes:
-        """Return the order of the schedule."""
+    def schedule_request() -> bytes:
+        """Return the request that sets the schedule."""
         task = {"image": IMAGE, "deadline_s": 50.0}
         return json.dumps({"cron": "* * * * *", "missed": "once", "task": task}).encode()
 
@@ -140,12 +140,12 @@ def _policy(k: int) -> dict[str, Any]:
 
 def draw(rng: Random) -> Scenario:
     """Draw one or two rounds, and up to three other tasks."""
-    rounds = [WantedRound("r1", VERSION_0, _quorum(rng), rng.uniform(0.5, 4.0))]
+    rounds = [PlannedRound("r1", VERSION_0, _quorum(rng), rng.uniform(0.5, 4.0))]
     if rng.random() < 0.5:
         base = rng.choice((VERSION_0, VERSION_1))
-        rounds.append(WantedRound("r2", base, _quorum(rng), rng.uniform(0.5, 9.0)))
+        rounds.append(PlannedRound("r2", base, _quorum(rng), rng.uniform(0.5, 9.0)))
     tasks = [
-        WantedTask(
+        PlannedTask(
             f"job-{number}",
             rng.choice((None, *PROPLETS)),
             rng.uniform(0.5, 12.0),
@@ -159,11 +159,11 @@ def draw(rng: Random) -> Scenario:
     if rng.random() < 0.5:
         cancel_after_s = rng.choice((rng.uniform(0.0, 6.0), None))
         tasks.append(
-            WantedTask("all", None, rng.uniform(0.5, 12.0), cancel_after_s, everywhere=True)
+            PlannedTask("all", None, rng.uniform(0.5, 12.0), cancel_after_s, everywhere=True)
         )
     if tasks[:1] and tasks[0].task_id == FIRST and rng.random() < 0.5:
         run_if, when = rng.choice(("succeeded", "failed", "ended")), tasks[0].after_s
-        tasks.append(WantedTask(NEXT, None, when, None, after=FIRST, run_if=run_if))
+        tasks.append(PlannedTask(NEXT, None, when, None, after=FIRST, run_if=run_if))
     scheduled = rng.random() < 0.3
     version = rng.choice(("2", BAD)) if rng.random() < 0.3 else None
     return Scenario(tuple(rounds), tuple(tasks), experiment_k, rolls_back, kept, scheduled, version)
@@ -179,7 +179,7 @@ def samples_of(name: str) -> int:
 
 
 def tensors_of(name: str, round_id: str, model: bytes) -> dict[str, Any]:
-    """Return what a proplet learns: by its name, the round and the model alone."""
+    """Return a proplet's trained tensors, determined by its name, the round and the model."""
     rng = np.random.default_rng([*round_id.encode(), PROPLETS.index(name)])
     return {
         key: np.asarray(value + rng.standard_normal(np.shape(value)))

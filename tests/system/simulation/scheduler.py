@@ -20,8 +20,8 @@ class Killed(BaseException):
     """Ends everything that a process was doing; ``except Exception`` does not hold it up."""
 
 
-class Hub:
-    """The virtual clock and what happens next."""
+class Scheduler:
+    """The virtual clock and its event queue."""
 
     def __init__(self) -> None:
         self.now = EPOCH
@@ -70,7 +70,7 @@ class Hub:
 class Task:
     """Work that may wait, and may be killed while it does."""
 
-    def __init__(self, hub: Hub, work: Callable[[], None]) -> None:
+    def __init__(self, hub: Scheduler, work: Callable[[], None]) -> None:
         self._greenlet = greenlet(work, hub._main)
         self._greenlet.switch()
 
@@ -88,7 +88,7 @@ class Task:
 class SimQueue:
     """``queue.SimpleQueue`` for tasks: waiting takes virtual time."""
 
-    hub: Hub
+    hub: Scheduler
 
     def __init__(self) -> None:
         self._items: deque[Any] = deque()

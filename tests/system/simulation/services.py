@@ -1,4 +1,4 @@
-"""The services as they really are put together, with stand-ins for what touches the world."""
+"""The services with their real wiring, and stand-ins for all I/O."""
 
 import itertools
 import queue
@@ -43,7 +43,7 @@ from roost.protocol.task.runtimes import SUMS
 from .adapters import MemoryFiles, MemoryModels, MemorySpool
 from .devices import Guest, SimExecutor, SimOutputs
 from .process import Process
-from .scheduler import Hub, SimQueue
+from .scheduler import Scheduler, SimQueue
 from .session import SimSession
 from .sums import Member
 
@@ -108,8 +108,8 @@ def build_coordinator(process: Process) -> ServiceComponents:
         return coordinator.build(settings, context_of(process, "coordinator"))
 
 
-def model_server_keeping(versions: int) -> Callable[[Process], ServiceComponents]:
-    """Return what puts a model server together that keeps so many versions."""
+def model_server_factory(versions: int) -> Callable[[Process], ServiceComponents]:
+    """Return a builder of a model server that keeps a number of versions."""
 
     def build(process: Process) -> ServiceComponents:
         changes = {"keep_versions": versions, "state_dir": process.disk.path("")}
@@ -128,7 +128,7 @@ class _UnthreadedDirectory(manager.DirectoryService):
 
 
 def build_manager(process: Process) -> ServiceComponents:
-    """Put the manager together; its forwards have a connection of their own."""
+    """Build the manager, with a separate connection for forwards."""
     context = context_of(process, "manager")
 
     def forwarding_session(*_: Any) -> SimSession:
@@ -146,9 +146,9 @@ def build_manager(process: Process) -> ServiceComponents:
 
 
 class Sampler(BackgroundComponent):
-    """Tells the mounts at the start, then telemetry every few seconds."""
+    """A reporter of the datasets at startup, and of telemetry every few seconds."""
 
-    def __init__(self, hub: Hub, process: Process, proplet_id: str, session: Any) -> None:
+    def __init__(self, hub: Scheduler, process: Process, proplet_id: str, session: Any) -> None:
         self._hub, self._process, self._session = hub, process, session
         self._topic = topics.TELEMETRY.format(proplet_id=proplet_id)
         self._start = process.starts
@@ -163,7 +163,7 @@ class Sampler(BackgroundComponent):
         if not process.alive or process.starts != self._start or process.quiet:
             return
         if self._session.connected:
-            process.at_once(lambda: self._session.publish(_telemetry(self._topic)))
+            process.call_now(lambda: self._session.publish(_telemetry(self._topic)))
         self._hub.after(TELEMETRY_S, self._sample)
 
 
@@ -174,7 +174,7 @@ def _telemetry(topic: str) -> Publish:
 _SAMPLE = Telemetry(load=0.5, memory_free_mb=100).encode()
 
 
-def proplet(
+def proplet_factory(
     proplet_id: str,
     guest: Guest,
     run_s: Callable[[], float],
@@ -182,7 +182,7 @@ def proplet(
     sums: Path | None,
     labels: Callable[[], dict[str, str]] = dict,
 ) -> Callable[[Process], ServiceComponents]:
-    """Return what puts a proplet together; with a folder for them it has private sums."""
+    """Return a builder of a proplet, which supports secure sums if it has a folder for them."""
     boots = itertools.count(1)
 
     def build(process: Process) -> ServiceComponents:

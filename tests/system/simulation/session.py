@@ -14,8 +14,8 @@ from roost.chassis.mqtt.incoming import OrderedAcks, as_filter_list
 from roost.chassis.ports import AckToken, Handler, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
 
-from .broker import Option, SimBroker, covers
-from .scheduler import Hub
+from .broker import SimBroker, SubscriptionOptions, covers
+from .scheduler import Scheduler
 
 BACKOFF_S = (0.1, 2.0)
 _LOOK_S = 0.25
@@ -28,13 +28,13 @@ class _Outgoing:
 
 
 class SimSession:
-    """One connection that comes back by itself."""
+    """A connection that reconnects automatically."""
 
     max_packet_bytes: int | None = None
 
     def __init__(
         self,
-        hub: Hub,
+        hub: Scheduler,
         broker: SimBroker,
         name: str,
         rng: Random,
@@ -59,8 +59,8 @@ class SimSession:
         self.name = self.client_id = name
         self._hub, self._broker, self._rng, self._will = hub, broker, rng, will
         self._point, self._guard, self._resends = point, guard, resends
-        self._filters: dict[str, tuple[Handler, Option]] = {}
-        self._earlier: dict[str, tuple[Handler, Option]] = {}
+        self._filters: dict[str, tuple[Handler, SubscriptionOptions]] = {}
+        self._earlier: dict[str, tuple[Handler, SubscriptionOptions]] = {}
         self._outgoing: dict[int, _Outgoing] = {}
         self._numbers = count(1)
         self._last_arrival = 0.0
@@ -98,11 +98,11 @@ class SimSession:
             self._transmit(number)
         self.on_connected(self.generation)
 
-    def _wanted(self) -> list[tuple[str, Option]]:
+    def _wanted(self) -> list[tuple[str, SubscriptionOptions]]:
         return [(name, option) for name, (_, option) in self._filters.items()]
 
     def stop(self) -> None:
-        """Say goodbye."""
+        """Disconnect cleanly."""
         self.kill()
         self._broker.disconnect(self.name)
 
@@ -147,7 +147,7 @@ class SimSession:
         queued: bool = True,
     ) -> None:
         """Subscribe now and after every reconnect."""
-        option = Option(retained, as_published, queued)
+        option = SubscriptionOptions(retained, as_published, queued)
         wanted = [(name, option) for name in as_filter_list(topic_filters)]
         for name, _ in wanted:
             before = self._filters.get(name)

@@ -1,4 +1,4 @@
-"""A private sum beside all else: the real sum server, keys, plans and masks, in real folders."""
+"""A secure sum in the simulation, with the real sum server, keys, plans, masks and folders."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -25,7 +25,7 @@ from roost.sum_server import __main__ as sum_server
 from roost.sum_server.settings import SumServerSettings
 from roost.sums.fixed_point import encode_text_numbers
 
-from .oracle import Broken
+from .oracle import InvariantViolation
 from .process import Process
 from .scenario import IMAGE, PROPLETS, TIMEOUT_S
 
@@ -35,17 +35,17 @@ ONE_SEED_OF: Final = 5
 READINGS: Final = {name: b"%d.25\n" % (731_003 + 1_000 * n) for n, name in enumerate(PROPLETS)}
 
 
-def order() -> bytes:
-    """Return the launch."""
+def launch_request() -> bytes:
+    """Return the launch request."""
     output = {"file": "reading", "topic": TOTAL, "sum": {"at_least": len(PROPLETS)}}
     task = {"task_id": SUM, "image": IMAGE, "proplets": PROPLETS, "deadline_s": TIMEOUT_S}
     return json.dumps({**task, "outputs": [output]}).encode()
 
 
-def server(
+def server_factory(
     folder: Path, context_of: Callable[[Process], ServiceContext]
 ) -> Callable[[Process], ServiceComponents]:
-    """Return what puts the sum server together."""
+    """Return a builder of the sum server."""
     settings = SumServerSettings(state_dir=folder)
     return lambda process: sum_server.build(settings, context_of(process))
 
@@ -70,7 +70,7 @@ class _Requests(CommitteeMember):
 
 
 class Member:
-    """What one process of a proplet has for private sums."""
+    """The secure sum components of one proplet process."""
 
     def __init__(self, process: Process, context: ServiceContext, folder: Path) -> None:
         name, self._folder = process.name, folder
@@ -82,8 +82,8 @@ class Member:
         self.requests = _Requests(context.session, name, self.keys, once, plans)
         self.requests.process = process
 
-    def hand_in(self, output: TaskOutput, reading: bytes, attempt: int) -> Publish:
-        """Return the message with a part, as the proplet makes it."""
+    def submit(self, output: TaskOutput, reading: bytes, attempt: int) -> Publish:
+        """Return the message with a masked input, as the proplet creates it."""
         assert output.sum is not None
         folder = self._folder / str(attempt)
         folder.mkdir(exist_ok=True)
@@ -93,12 +93,12 @@ class Member:
 
 
 @dataclass
-class Watch:
-    """What must hold of the sum.
+class SumOracle:
+    """The invariants of the sum.
 
     Attributes:
-        parts: What each device has handed in.
-        state: What the sum server said last.
+        parts: The masked input of each device.
+        state: The sum's latest published state.
         is_told: Whether the total was published.
     """
 
@@ -107,34 +107,36 @@ class Watch:
     is_told: bool = False
 
     def routed(self, client: str, message: Publish) -> None:
-        """No reading travels, no device masks twice, and the total is that of all."""
+        """Check that no plain value is sent, no device masks twice, and the total includes all."""
         for name, reading in READINGS.items():
             if (
                 reading.strip() in message.payload
                 or encode_text_numbers(reading) in message.payload
             ):
-                raise Broken(f"{client} sent {name}'s reading to {message.topic}")
+                raise InvariantViolation(f"{client} sent {name}'s reading to {message.topic}")
         if SUM_PART.match(message.topic) is not None:
             if self.parts.setdefault(client, message.payload) != message.payload:
-                raise Broken(f"{client} handed in two different parts")
+                raise InvariantViolation(f"{client} handed in two different parts")
         elif message.topic == TOTAL:
             self.is_told = True
             if float(message.payload) != sum(map(float, READINGS.values())):
-                raise Broken(f"the total is {message.payload!r}")
+                raise InvariantViolation(f"the total is {message.payload!r}")
         elif SUM_STATE.match(message.topic) is not None and message.payload:
             self.state = SumState.decode(message.payload)
 
     def unsettled(self) -> Iterator[str]:
-        """Yield what is not as it shall be in the end."""
+        """Yield the differences from the expected final state."""
         if self.state is None or not self.state.state.final:
             yield f"the sum is {self.state and self.state.state}"
 
     def judge(self, tasks: list[TaskState]) -> None:
-        """The sum is opened if its tasks succeeded; else it says who is missing."""
+        """Check that the sum is unmasked if its tasks succeeded, or names the missing devices."""
         assert self.state is not None
         failed = [each.proplet or "" for each in tasks if each.state is not TaskStatus.SUCCEEDED]
         if self.state.state is SumStatus.ADDED:
             if not self.is_told:
-                raise Broken("the sum was added, and nobody got its total")
+                raise InvariantViolation("the sum was added, and nobody got its total")
         elif not any(name in (self.state.message or "") for name in failed):
-            raise Broken(f"the sum failed, its tasks but on {failed} did not: {self.state.message}")
+            raise InvariantViolation(
+                f"the sum failed, its tasks but on {failed} did not: {self.state.message}"
+            )

@@ -19,7 +19,7 @@ from .broker import SimBroker
 from .disk import rows
 from .process import Machine, Process
 from .scenario import BAD, IMAGE
-from .scheduler import EPOCH, Hub, SimQueue
+from .scheduler import EPOCH, Scheduler, SimQueue
 from .session import SimSession
 
 DEVICES = ("p1", "p2", "p3", "p4", "p5")
@@ -36,17 +36,19 @@ class Fleet:
 
     def __init__(self, seed: int) -> None:
         rng = self.rng = Random(seed)
-        hub = self.hub = SimQueue.hub = Hub()
+        hub = self.hub = SimQueue.hub = Scheduler()
         self.broker = SimBroker(hub, rng, ignore)
         self.labels = {name: {"room": rng.choice(ROOMS)} for name in DEVICES}
         self.running: list[tuple[str, str]] = []
         self.processes: dict[str, Process] = {}
         drawn = replace(faults.draw(rng), calm_at=EPOCH + CHURN_S)
-        self.fate = faults.Fate(drawn, hub, self.broker, self.processes, ignore)
+        self.fate = faults.FaultInjector(drawn, hub, self.broker, self.processes, ignore)
         machine = Machine(hub, self.broker, rng, self.fate.point, ignore, ignore, lambda: 2)
         self.processes["manager"] = Process(machine, "manager", services.build_manager)
         for name in DEVICES:
-            build = services.proplet(name, ignore, ignore, ignore, None, self.labels[name].copy)
+            build = services.proplet_factory(
+                name, ignore, ignore, ignore, None, self.labels[name].copy
+            )
             self.processes[name] = Process(machine, name, build)
         self.operator = SimSession(hub, self.broker, "operator", rng)
 
@@ -95,7 +97,7 @@ class Fleet:
         for _ in range(20):
             self.hub.after(self.rng.uniform(2.0, CHURN_S), self.disturb)
         self.fate.prepare()
-        self.fate.weather()
+        self.fate.degrade_network()
         self.hub.run(EPOCH + CHURN_S + SETTLE_S)
 
     def check(self) -> None:

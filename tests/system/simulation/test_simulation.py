@@ -11,7 +11,7 @@ from roost.protocol.round.messages import RoundStatus
 
 from .bugs import BUGS, planted
 from .faults import KINDS
-from .replay import REPLAY, run, story_of
+from .replay import REPLAY, failure_trace, run
 from .world import World
 
 ROOT = Path(__file__).parents[3]
@@ -50,7 +50,7 @@ def test_invariants_hold_for_the_quick_seeds(seed: int) -> None:
     """WIRE-016, TASK-036, ROUND-011, ROUND-014, MODEL-012."""
     found = run(seed)
     if found.problem is not None:
-        pytest.fail(story_of(seed), pytrace=False)
+        pytest.fail(failure_trace(seed), pytrace=False)
 
 
 def test_scheduled_experiment_uses_its_reserve_device_under_faults() -> None:
@@ -58,7 +58,7 @@ def test_scheduled_experiment_uses_its_reserve_device_under_faults() -> None:
 
     def fits(world: World) -> bool:
         wished = world.scenario
-        has_all = wished.keeps_rule and wished.scheduled and wished.experiment_k == 3
+        has_all = wished.uses_readiness_rule and wished.scheduled and wished.experiment_k == 3
         return has_all and bool(world.faults.kinds)
 
     world = next(filter(fits, map(World, range(1000))))
@@ -90,7 +90,7 @@ def test_planted_bug_is_detected_within_200_seeds(name: str) -> None:
 def test_failing_seed_prints_its_trace_and_replay_command() -> None:
     bug = BUGS["complete"]
     with planted(bug):
-        story = story_of(bug.first, last=800)
+        story = failure_trace(bug.first, last=800)
     assert REPLAY.format(seed=bug.first) in story
     assert "is complete before an index listed its version" in story
     for piece in ("starts", "commits", "-> fl/rounds/start", "<- fl/rounds/start"):

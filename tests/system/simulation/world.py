@@ -15,14 +15,14 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 
 from . import faults, scenario, services, sums
-from .actors import Liar, Operator
+from .actors import Forger, Operator
 from .broker import SimBroker
 from .disk import rows
-from .faults import Fate
-from .oracle import Broken, Oracle
+from .faults import FaultInjector
+from .oracle import InvariantViolation, Oracle
 from .process import Machine, Process
 from .scenario import BEAT, PROPLETS, TIMEOUT_S
-from .scheduler import EPOCH, Hub, SimQueue
+from .scheduler import EPOCH, Scheduler, SimQueue
 
 SETTLE_S = 240.0
 DRAIN_S = 3600.0 + 2 * TIMEOUT_S
@@ -38,11 +38,11 @@ class World:
     def __init__(self, seed: int, tell: Callable[[str], None] | None = None) -> None:
         self.seed, self._tell = seed, tell
         rng = Random(seed)
-        self.hub = Hub()
+        self.hub = Scheduler()
         self.faults = faults.draw(Random(rng.getrandbits(64)))
         self.scenario = scenario.draw(Random(rng.getrandbits(64)))
         self.oracle = Oracle(evicts=self.scenario.versions_kept < 50)
-        self.broker = SimBroker(self.hub, Random(rng.getrandbits(64)), self.say)
+        self.broker = SimBroker(self.hub, Random(rng.getrandbits(64)), self.log_line)
         self.broker.fired = self.faults.hit
         self.broker.acknowledged = self._acknowledged
         self._rng = Random(rng.getrandbits(64))
@@ -51,12 +51,12 @@ class World:
         self.operator.on_served = lambda state: self.oracle.served(
             self.scenario.version or "", state
         )
-        self.liar = Liar(self.hub, self.broker, people, self.faults, self.scenario)
-        self.broker.watchers += [self._routed, self.liar.heard]
-        self.sum = sums.Watch() if seed % sums.ONE_SEED_OF == 2 else None
+        self.liar = Forger(self.hub, self.broker, people, self.faults, self.scenario)
+        self.broker.watchers += [self._routed, self.liar.on_message]
+        self.sum = sums.SumOracle() if seed % sums.ONE_SEED_OF == 2 else None
         self._folder = Path(gettempdir(), f"simulation-{uuid4()}")
         self.processes = self._make_processes(Random(rng.getrandbits(64)))
-        self.fate = Fate(self.faults, self.hub, self.broker, self.processes, self.say)
+        self.fate = FaultInjector(self.faults, self.hub, self.broker, self.processes, self.log_line)
 
     def _make_processes(self, rng: Random) -> dict[str, Process]:
         machine = Machine(
@@ -65,19 +65,23 @@ class World:
             rng,
             self._point,
             self._committed,
-            self.say,
+            self.log_line,
             lambda: self._rng.choice((1, 2, 64)),
         )
         builds: dict[str, Any] = {
-            "model-server": services.model_server_keeping(self.scenario.versions_kept),
+            "model-server": services.model_server_factory(self.scenario.versions_kept),
             "coordinator": services.build_coordinator,
             "manager": services.build_manager,
         }
         for name in PROPLETS:
             guest, begins = self._guest_of(name), self._begins(name)
-            builds[name] = services.proplet(name, guest, self._run_s, begins, self._place(name))
+            builds[name] = services.proplet_factory(
+                name, guest, self._run_s, begins, self._place(name)
+            )
         if (folder := self._place("sum-server")) is not None:
-            builds["sum-server"] = sums.server(folder, lambda p: services.context_of(p, p.name))
+            builds["sum-server"] = sums.server_factory(
+                folder, lambda p: services.context_of(p, p.name)
+            )
         return {name: Process(machine, name, build) for name, build in builds.items()}
 
     def _place(self, name: str) -> Path | None:
@@ -107,14 +111,14 @@ class World:
 
     # -- story ---------------------------------------------------------------------------------
 
-    def say(self, who: str, what: str) -> None:
-        """Add a line to the story."""
+    def log_line(self, who: str, what: str) -> None:
+        """Add a line to the trace."""
         if self._tell is not None:
             self._tell(f"{self.hub.now - EPOCH:10.3f}  {who:<12} {what}")
 
     def _routed(self, client: str, message: Publish) -> None:
         if self._tell is not None:
-            self.say(client, f"-> {message.topic} {shown(message.payload)}")
+            self.log_line(client, f"-> {message.topic} {summarize_payload(message.payload)}")
         ids = ROUND_COMPLETE.match(message.topic)
         if ids is not None and not self.broker.payload(MODEL_INDEX.template):
             self.oracle.unindexed.add(ids["round_id"])
@@ -125,18 +129,18 @@ class World:
     def _committed(self, name: str, changes: list[Any], kept: list[Publish]) -> None:
         if self._tell is not None and (changes or kept):
             what = ", ".join(f"{kind} {id_}".strip() for (kind, id_), _ in changes)
-            self.say(name, f"commits {what}; retains {', '.join(each.topic for each in kept)}")
+            self.log_line(name, f"commits {what}; retains {', '.join(each.topic for each in kept)}")
         self.oracle.committed(name, kept)
 
     def _acknowledged(self, client: str, message: Publish) -> None:
         process = self.processes.get(client)
         if process is not None:
-            self.oracle.acknowledged(client, message, process.disk.keeps, self.hub.now)
+            self.oracle.acknowledged(client, message, process.disk.contains, self.hub.now)
 
     # -- the run -------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Let it all happen, and hold it against every invariant.
+        """Run the simulation and check every invariant.
 
         Raises:
             Broken: one does not hold.
@@ -148,10 +152,12 @@ class World:
                 self.hub.after(self._rng.uniform(0.0, 0.5), process.start)
             self.operator.start()
             if self.sum is not None:
-                self.operator.insist(sums.SUM, sums.order(), self._rng.uniform(0.5, 10.0))
+                self.operator.launch_until_seen(
+                    sums.SUM, sums.launch_request(), self._rng.uniform(0.5, 10.0)
+                )
             self.liar.start()
             self.fate.prepare()
-            self.fate.weather()
+            self.fate.degrade_network()
             self.hub.run(self.faults.calm_at)
             self._settle()
             self._check_outcomes()
@@ -166,11 +172,13 @@ class World:
             if left is None:
                 return
             if self.hub.now >= until:
-                raise Broken(f"it does not come to rest: {'; '.join(self._unsettled())}")
+                raise InvariantViolation(
+                    f"it does not come to rest: {'; '.join(self._unsettled())}"
+                )
 
     def _unsettled(self) -> Iterator[str]:
         """Yield what is not as it shall be in the end."""
-        if not self.operator.content:
+        if not self.operator.all_finished:
             yield f"rounds {self.operator.ordered} ended {sorted(self.operator.outcomes)}"
         if self.sum is not None:
             yield from self.sum.unsettled()
@@ -213,19 +221,19 @@ class World:
     def _check_outcomes(self) -> None:
         """Hold the outcomes against what the faults allow, and the broker against the owners."""
         owned = {row[0] for p in self.processes.values() for row in rows(p.disk, "retained")}
-        for topic, _ in list(self.broker.living()):
+        for topic, _ in list(self.broker.unexpired()):
             own = topic in (*owned, *_ANNOUNCEMENTS) or topic.startswith(
                 ("proplets/", "fl/models/")
             )
             if not own:
-                raise Broken(f"nobody owns what the broker holds on {topic}")
+                raise InvariantViolation(f"nobody owns what the broker holds on {topic}")
         if self.sum is not None:
             self.sum.judge([each for each in self.oracle.tasks.values() if each.group == sums.SUM])
         beats = [each for each in self.oracle.tasks if each.startswith(BEAT)]
         if self.scenario.scheduled and not beats:
-            raise Broken("the schedule launched nothing")
+            raise InvariantViolation("the schedule launched nothing")
         if not self.faults.fired[faults.CLOCK] and any(each.endswith("-2") for each in beats):
-            raise Broken(f"a planned time was run twice: {beats}")
+            raise InvariantViolation(f"a planned time was run twice: {beats}")
         for round_id, outcome in self.operator.outcomes.items():
             self.oracle.judge(round_id, outcome, self.faults, self.liar.lied)
 
@@ -237,18 +245,18 @@ class World:
         for name, process in self.processes.items():
             timers = [key for key, _ in rows(process.disk, "timers") if key not in _LASTING]
             if timers:
-                raise Broken(f"{name} still has timers: {timers}")
+                raise InvariantViolation(f"{name} still has timers: {timers}")
             aside = list(rows(process.disk, "set_aside"))
             if aside:
-                raise Broken(f"{name} set an event aside: {aside[0]}")
+                raise InvariantViolation(f"{name} set an event aside: {aside[0]}")
         for name in PROPLETS:
             disk = self.processes[name].disk
             left = disk.names("tasks/") or [row[:2] for row in rows(disk, "entities")]
             if left:
-                raise Broken(f"{name} still keeps {left}")
+                raise InvariantViolation(f"{name} still keeps {left}")
 
 
-def shown(payload: bytes) -> str:
+def summarize_payload(payload: bytes) -> str:
     """Return a payload in a few words."""
     text = payload.decode(errors="replace")
     return text if len(text) <= 160 else text[:160] + "…"

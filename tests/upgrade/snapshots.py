@@ -1,6 +1,6 @@
-"""Everything that the services of a site have on disk at one moment, as one small file.
+"""Snapshots of the stored state of a site's services, each in one small file.
 
-``python -m tests.upgrade.kept`` records it: of an experiment in the middle of its second round,
+``python -m tests.upgrade.snapshots`` records an experiment in the middle of its second round,
 with two of three updates in, one guest running, a task planned for the new year, a service whose
 new version waits for a device, and every process killed.
 """
@@ -25,7 +25,7 @@ from roost.protocol.task.rolling_update import UpdatePolicy
 from roost.protocol.task.schedule import SetSchedule
 from roost.protocol.task.topics import LAUNCH, SCHEDULE_SET
 
-from tests.system.faults.failpoint import Order
+from tests.system.faults.failpoint import KillRequest
 from tests.system.faults.fleet import OPERATOR, Fleet
 from tests.system.faults.leftovers import entities
 from tests.system.faults.processes import PROPLETS, SERVICES
@@ -44,7 +44,7 @@ _NOT_KEPT: Final = ("lock", CLOCK, "images", "modules")
 
 
 def record(folder: Path) -> None:
-    """Run an experiment, kill everything in the middle of it, and keep what lies on the disks."""
+    """Run an experiment, kill all processes halfway, and record their stored state."""
     with tempfile.TemporaryDirectory() as home:
         fleet = Fleet(Path(home))
         try:
@@ -52,7 +52,7 @@ def record(folder: Path) -> None:
             _go_to_the_middle(fleet)
         finally:
             fleet.abandon()
-        kept = {name: keep(fleet.state(name)) for name in SERVICES}
+        kept = {name: snapshot_service(fleet.state(name)) for name in SERVICES}
     folder.mkdir(parents=True)
     text = json.dumps(kept, indent=1, ensure_ascii=False)
     (folder / "site.json").write_text(text + "\n", encoding="utf-8")
@@ -73,7 +73,7 @@ def _go_to_the_middle(fleet: Fleet) -> None:
         fleet.until(
             lambda: f"{SERVICE}:away" in entities(fleet.state("manager"), "task"), "it waits"
         )
-    fleet.arm(PROPLETS[2], Order("guest running", nth=2))
+    fleet.arm(PROPLETS[2], KillRequest("guest running", nth=2))
     order = ExperimentStart(
         experiment_id=NAME,
         rounds=ROUNDS,
@@ -108,8 +108,8 @@ def _go_to_the_middle(fleet: Fleet) -> None:
     fleet.until(is_there, "two of three updates are in")
 
 
-def keep(state: Path) -> dict[str, Any]:
-    """Return what a service has on disk."""
+def snapshot_service(state: Path) -> dict[str, Any]:
+    """Return a service's stored state."""
     with closing(sqlite3.connect(state / _DATABASE)) as database:
         (version,) = database.execute("PRAGMA user_version").fetchone()
         statements = list(database.iterdump())
@@ -131,7 +131,7 @@ def _is_left_out(path: Path) -> bool:
 
 
 def restore(kept: dict[str, Any], state: Path) -> None:
-    """Lay a service's folder out as it was, and let its clock go on from that moment."""
+    """Restore a service's folder, and resume its clock from the time of the snapshot."""
     with closing(sqlite3.connect(state / _DATABASE)) as database:
         database.executescript("\n".join(kept["sql"]))
         database.execute(f"PRAGMA user_version={kept['user_version']}")
