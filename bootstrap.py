@@ -21,7 +21,7 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     check            run lint and coverage
     docs             serve the documentation site at http://127.0.0.1:8000
     bench            run the benchmarks
-    soak             kill processes at random, then check that memory and disk use level off
+    soak             kill processes at random, then check the growth of memory and disk use
     guest            rebuild the WebAssembly guests (downloads a C compiler)
     torch            install PyTorch and Opacus for tests (CPU build: 1 GB; TORCH_BUILD=pypi: 5 GB)
     frameworks       install PyTorch, Keras, JAX, Lightning, PEFT, MLflow and Ray for tests

@@ -1,4 +1,4 @@
-"""Check that memory and disk use level off after 20,000 tasks: ``make soak``.
+"""Check the growth of memory and disk use after 20,000 tasks: ``make soak``.
 
 `roost up` runs with three proplets and the dashboard. Each cycle of 1,000 tasks has 15 rounds of a
 NumPy script, 15 rounds of the training guest with secure aggregation, and a minimal guest on two
@@ -124,7 +124,7 @@ def format_report(samples: list[Sample]) -> str:
 
 
 def main() -> int:
-    """Run the test, write the page, and return 1 unless resource use has leveled off."""
+    """Run the test, write the page, and return 1 if a resource grows beyond its limit."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--tasks", type=int, default=60_000, help="default: %(default)s")
     parser.add_argument("--dry", action="store_true", help="do not write the page")

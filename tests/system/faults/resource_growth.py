@@ -1,4 +1,4 @@
-"""Samples of a site's memory and disk use, and the verdict on whether they level off."""
+"""Samples of a site's memory and disk use, and the verdict on their growth."""
 
 import os
 import statistics
@@ -92,7 +92,7 @@ def growth_per_task(samples: Sequence[Sample], resource: str) -> float | None:
 
 
 def find_problems(samples: Sequence[Sample]) -> list[str]:
-    """Return the reasons why the samples do not show that resource use levels off."""
+    """Return the reasons why the samples do not show that growth is below its limits."""
     problems = []
     for resource in samples[-1].usage:
         growth = growth_per_task(samples, resource)
@@ -114,12 +114,12 @@ def format_table(samples: Sequence[Sample]) -> str:
         if (growth := growth_per_task(samples, resource)) is None:
             rows.append([resource, *sizes, "", "too few tasks"])
             continue
-        verdict = "levels off" if growth <= MAX_BYTES_PER_TASK else "**grows**"
+        verdict = "below the limit" if growth <= MAX_BYTES_PER_TASK else "**grows**"
         rows.append([resource, *sizes, f"{round(growth):,}", RETENTION.get(resource, verdict)])
     legend = (
         f"Memory is anonymous resident memory. Growth is the median slope from {WARM_UP_TASKS:,} "
-        f"tasks on, and counts\nas level up to {MAX_BYTES_PER_TASK} bytes per task. The "
-        "[records of rounds and sums](../docs/concepts/fault-tolerance.md)\nkeep growing below "
-        "that threshold. The manager stores launch keys permanently.\n"
+        f"tasks on, and its\nlimit is {MAX_BYTES_PER_TASK} bytes per task. Growth below the limit "
+        "can still be linear: launch keys, round ids\nand replay records are stored permanently, "
+        "and finished sums for 7 days.\n"
     )
     return "\n".join([legend, *(f"| {' | '.join(row)} |" for row in rows)])

@@ -10,10 +10,16 @@ def samples(size_after, resource="memory: manager", tasks=36_000):
 
 
 @pytest.mark.parametrize("spike", [0, 20_000_000])
-def test_growth_that_stops_at_the_cap_levels_off(spike):
+def test_growth_that_stops_at_the_cap_passes(spike):
     capped = samples(lambda tasks: 4000 * min(tasks, 20_000) + spike * (tasks == 36_000))
     assert find_problems(capped) == []
-    assert "| 0 | levels off |" in format_table(capped)
+    assert "| 0 | below the limit |" in format_table(capped)
+
+
+def test_slow_linear_growth_is_not_called_level():
+    table = format_table(samples(lambda tasks: 52 * tasks, "disk: sum-server"))
+    assert "| 52 | below the limit |" in table
+    assert "level" not in table
 
 
 def test_leak_is_reported_even_if_memory_grows_in_steps():
