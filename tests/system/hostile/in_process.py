@@ -133,7 +133,7 @@ class InProcessCluster:
         )
         runner[0].subscribe(wiring.subscriptions, wiring.request_filters)
         for part in wiring.background:
-            if name == "manager":
+            if hasattr(part, "_bindings"):
                 part._context.post(  # type: ignore[attr-defined]
                     manager.BindingsRead(self.now, part._bindings)  # type: ignore[attr-defined]
                 )
