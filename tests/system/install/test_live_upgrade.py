@@ -14,6 +14,7 @@ import pytest
 from roost.chassis.version import VERSION
 
 from tests.support.ports import free_port
+from tests.support.releases import LAST_RELEASE, RELEASES
 from tests.support.uv import LIMIT_S, ROOT, uv
 
 from .test_install import READY, page
@@ -22,22 +23,38 @@ from .user import User
 
 pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.thorough]
 
-PREVIOUS = "74215343"
 INSTALLATION = "docs/getting-started/installation.md"
 UPGRADING = "docs/guides/operations/upgrading.md"
 INDEX_SETTINGS = re.compile(r"SSL_CERT_\w+|UV_\w*INDEX\w*|\w+_PROXY", re.IGNORECASE)
+EDITED_BINDING = ".roost/workloads/federated-learning.toml"
+ECHO = 'while read line; do echo "$(grep -owE "hello|hi|welcome" $ROOST_TASK) $line"; done'
+SERVICE_BINDING = """
+[[service]]
+name = "declared"
+[service.task]
+image = "program:echo"
+proplets = ["attic"]
+env = { GREETING = "hello" }
+stream = { topics = ["echo/ask"], to = "echo/declared" }
+update = { monitor_s = 1 }
+"""
+FORWARD = """
+[[forward]]
+from = "echo/declared"
+to = "echo/forwarded"
+"""
 
 
 class Repository:
-    """A Git repository that offers the previous release, and later this working tree."""
+    """A Git repository that offers a release, and later this working tree."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, release: str = LAST_RELEASE) -> None:
         run("git", "clone", "--quiet", "--bare", "--shared", ROOT, folder)
         self._git = ("git", "--git-dir", folder, "-c", "user.name=t", "-c", "user.email=t@t.test")
         self.url = f"file://localhost{folder}"
         run(*self._git, "read-tree", "HEAD")
         run(*self._git, "symbolic-ref", "HEAD", "refs/heads/published")
-        run(*self._git, "update-ref", "HEAD", PREVIOUS)
+        run(*self._git, "update-ref", "HEAD", release)
 
     def publish_working_tree(self) -> str:
         """Commit the working tree, with any planted bug, and return its version."""
@@ -49,7 +66,7 @@ class Repository:
         """Run a guide's first pip command for a package in the user's environment."""
         command = re.search(rf"pip install .*{package} @ git\+URL\S*['\"]", page(guide))[0]
         words = shlex.split(command.replace("URL", self.url))
-        subprocess.run([user.venv / "bin/python", "-m", *words], cwd=user.home, check=True)
+        subprocess.run([user.venv / "bin/python", "-m", *words, "-q"], cwd=user.home, check=True)
 
 
 def new_user(folder: Path, *packages: str) -> User:
@@ -82,6 +99,40 @@ def finish_round(site: User, number: int) -> None:
     queue_gate(site, number + 1)
     site.run(f"touch gates/{number}")
     await_device_update(site, number + 1)
+
+
+def start_services(site: User, device: User) -> None:
+    """Edit a built-in binding, and start one service from a binding and one by command."""
+    device.run(f"roost program allow echo -- sh -c {shlex.quote(ECHO)}")
+    site.run_until("roost proplet list | grep echo", "attic")
+    site.run("mkdir -p workloads; cat > workloads/echo.toml", stdin=SERVICE_BINDING)
+    site.run(
+        f"""
+        sed -i 's/^max_samples = .*/max_samples = "12345"/' {EDITED_BINDING}
+        cat >> {EDITED_BINDING}
+        roost workload reload
+        roost task run program:echo --id requested --on attic --restart always --detach \\
+            --read echo/ask --publish outputs/attic/requested --env GREETING=hi
+    """,
+        stdin=FORWARD,
+    )
+
+
+def assert_services_answer(site: User, text: str, greeting: str = "hello") -> None:
+    """Check both services, and the forward that was added to the built-in binding."""
+    request = f"mosquitto_rr -p $PORT -W 3 -t echo/ask -m '{text}' -e"
+    site.run_until(f"{request} echo/forwarded", f"{greeting} {text}")
+    site.run_until(f"{request} outputs/attic/requested", f"hi {text}")
+
+
+def assert_bindings_apply(site: User) -> None:
+    """Check that an edited default reaches tasks, and that an upgraded service can be updated."""
+    site.run("mosquitto_sub -p $PORT -c -i spy -q 1 -t 'proplets/proplet-1/#' -E")
+    site.run("roost experiment start --data fruit --participants proplet-1 --rounds 1 --promote")
+    requests = site.run("mosquitto_sub -p $PORT -c -i spy -t none -W 1", code=None)
+    assert '"MAX_SAMPLES":"12345"' in requests
+    site.run("sed -i s/hello/welcome/ workloads/echo.toml; roost workload reload")
+    assert_services_answer(site, "new binding", "welcome")
 
 
 def start_study(site: User, device: User) -> None:
@@ -148,20 +199,27 @@ def assert_preserved(before: Any, after: Any, path: str = "") -> None:
 
 
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
-def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir):
+@pytest.mark.parametrize("release", ["74215343", "800f087e"])
+def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir, release):
     """Round 2 spans the site's upgrade, and round 3 the device's."""
-    repository = Repository(public_dir / "upgrade.git")
+    public_dir /= release
+    repository = Repository(public_dir / "upgrade.git", release)
     site, device = new_user(public_dir / "site", "uv"), new_user(public_dir / "device")
     repository.pip(site, INSTALLATION, "roost")
     repository.pip(device, "docs/getting-started/add-a-device.md", "roost-board")
-    assert site.run("roost --version") == device.run("roost --version") == "roost, version 0.2.0\n"
-    up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port {free_port()} --proplets 1"
+    assert site.run("roost --version") == device.run("roost --version")
+    assert site.run("roost --version").startswith(f"roost, version {RELEASES[release]}")
+    device.settings["ROOST_SLOTS"] = "3"  # for two services and a round
+    site.settings["PORT"] = str(free_port())
+    up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 1"
     with ExitStack() as device_process:
         with site.running(up, READY):
             invitation = rows(site, "proplet invite --name attic")[-1]["line"]
             join = f"roost proplet join --run '{invitation}'"
             device_process.enter_context(device.running(join, "broker.connected"))
+            start_services(site, device)
             start_study(site, device)
+            assert_services_answer(site, "before")
             site_before = site_records(site)
             site.run("roost doctor; roost backup before.tar.gz")
 
@@ -171,6 +229,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
         with site.running(up, READY):
             finish_round(site, 2)
             site.run("roost doctor; roost round verify pilot:0002")
+            assert_services_answer(site, "new server")
             device_before = device_records(device)
             assert "updated: 1 of 1" in site.run("roost proplet update")
             assert version in site.run("roost proplet list | grep '^attic'")
@@ -178,6 +237,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             repository.pip(device, UPGRADING, "roost-board")
             assert_preserved(device_before, device_records(device))
 
+            assert_services_answer(site, "new device")
             site.run("touch gates/3")
             assert "completed, 5 of 5 rounds" in site.run("roost experiment watch live")
             site.run("for n in 1 2 3 4 5; do roost round verify live:000$n; done")
@@ -187,6 +247,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             device_process.enter_context(device.running("roost work --on-battery", "is waiting"))
             site.run_until("roost proplet list | grep '^attic *online'", version)
             assert_policies_apply(site, device, device_before["data budget"][0]["spent"])
+            assert_bindings_apply(site)
 
 
 def assert_policies_apply(site: User, device: User, spent_before: float) -> None:
