@@ -99,7 +99,7 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
     for name, process in zip(wanted, running, strict=True):
         # The manager forwards on a connection of its own; before, nobody hears of an output.
         said = "client_id=manager-fwd" if name == "manager" else "broker.connected"
-        await_said(said, tmp_path / f"{name}.log", process)
+        await_log_text(said, tmp_path / f"{name}.log", process)
     yield
     for process in running:
         process.terminate()
@@ -111,7 +111,7 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
         assert "refused" not in log, log
 
 
-def await_said(event: str, log: Path, process: "ServiceProcess") -> None:
+def await_log_text(event: str, log: Path, process: "ServiceProcess") -> None:
     """Wait until a service is connected; one that still loads is killed by a SIGTERM."""
     for _ in range(int(DEADLINE_S * 20)):
         if event in log.read_text():

@@ -21,12 +21,12 @@ def test_early_confirmation_is_delivered_once() -> None:
     assert heard == ["refused"]
 
 
-def test_confirmation_without_a_callback_is_not_reused_for_the_next_message() -> None:
+def test_ignored_confirmation_is_not_reused_for_the_next_message() -> None:
     answers, heard = PublishConfirmations(), list[str | None]()
     for early in (False, True):
         if early:
             answers.resolve(3, None)
-        answers.expect(3, None)
+        answers.expect(3, lambda _problem: None)
         if not early:
             answers.resolve(3, None)
     answers.expect(3, heard.append)

@@ -11,7 +11,14 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.refusal import RETAINED_REQUEST, RejectedError
-from roost.wire.service_messages import LOG_LEVEL, LOG_LEVEL_NOW, Level, LogLevelNow, SetLogLevel
+from roost.wire.service_messages import (
+    LOG_LEVEL,
+    LOG_LEVEL_NOW,
+    MAX_DENIED_TOPICS,
+    Level,
+    LogLevelNow,
+    SetLogLevel,
+)
 
 _REPLY_EXPIRY_S: Final = 60.0
 
@@ -45,6 +52,8 @@ class LogLevelController:
         metrics: Metrics,
         later: Callable[[float, Callable[[], None]], ScheduledCall] = call_later,
         place: str | None = None,
+        *,
+        denied_topics: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         """Subscribe to log level requests.
 
@@ -55,10 +64,12 @@ class LogLevelController:
             metrics: Counts accepted and rejected requests.
             later: Schedules a call after a number of seconds.
             place: The service's host and state folder, included in replies to identify it.
+            denied_topics: Returns the topics that the broker denies, which replies also include.
         """
         self._name, self._usual = name, Level(level)
         self._shown, self._place = self._usual, place
         self._session, self._metrics, self._later = session, metrics, later
+        self._denied_topics = denied_topics
         self._lock = threading.Lock()
         self._alarm: ScheduledCall | None = None
         self._order = 0
@@ -109,7 +120,13 @@ class LogLevelController:
         self._reply(for_s)
 
     def _reply(self, for_s: float | None) -> None:
-        reply = LogLevelNow(service=self._name, level=self._shown, for_s=for_s, place=self._place)
+        reply = LogLevelNow(
+            service=self._name,
+            level=self._shown,
+            for_s=for_s,
+            place=self._place,
+            denied_topics=self._denied_topics()[:MAX_DENIED_TOPICS] or None,
+        )
         topic = LOG_LEVEL_NOW.format(service=self._name)
         self._session.publish(
             Publish(topic, reply.encode(), expiry_s=_REPLY_EXPIRY_S, durable=False)

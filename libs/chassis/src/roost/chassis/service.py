@@ -347,7 +347,14 @@ class _Process:
         )
         place = f"{socket.gethostname()}:{self._settings.state_dir.absolute()}"[:MAX_LOCATION_CHARS]
         level = self._settings.log_level
-        LogLevelController(self._name, level, self._session, self._metrics, place=place)
+        LogLevelController(
+            self._name,
+            level,
+            self._session,
+            self._metrics,
+            place=place,
+            denied_topics=self._session.denied_topics,
+        )
         try:
             with closing(store):
                 self._run(runner, wiring.background)

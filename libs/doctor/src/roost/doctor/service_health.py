@@ -18,6 +18,7 @@ from roost.doctor import (
     success_messages,
 )
 from roost.doctor.broker import is_reachable
+from roost.doctor.denied_topics import check_denied_topics
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -40,6 +41,7 @@ from roost.site.context import SiteContext
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
 from roost.site.workload_folders import missing_round_binding_warning
+from roost.wire.service_messages import LogLevelNow
 
 # Services start one after another, which takes a while on a busy machine.
 _STARTS_WITHIN = timedelta(minutes=1)
@@ -75,7 +77,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
                 connection, *(kind for kind in EntityKind if kind is not EntityKind.MODEL)
             )
             published = {"manager": manager, "coordinator": coordinator, "model-server": index}
-            running = _responding_services(
+            replies = _ping(
                 connection, {name for name, payload in published.items() if payload is not None}
             )
             stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
@@ -85,6 +87,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     if pid is None and not any(published.values()) and _was_own_broker(call.state, url):
         yield _foreign_broker(url)
         return
+    running = None if replies is None else {reply.service for reply in replies}
     state = decode_received(WORKLOADS_STATE, manager, WorkloadsState)
     coordinator_state = decode_received(COORDINATOR_STATE, coordinator, CoordinatorState)
     for name, payload in published.items():
@@ -92,6 +95,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
             yield check_unresponsive_service(call.state, name, running) or _service_status(
                 name, running, has_published=payload is not None
             )
+    yield from check_denied_topics(replies or ())
     if state is not None:
         yield from _check_workloads(state)
     yield from check_broker_retention(index)
@@ -240,13 +244,12 @@ def _last_rejections(last: Mapping[str, str | None]) -> Iterator[Finding]:
             )
 
 
-def _responding_services(connection: BrokerConnection, known: set[str]) -> set[str] | None:
-    """Return the known services that respond now, or None if this user may not query them."""
+def _ping(connection: BrokerConnection, known: set[str]) -> list[LogLevelNow] | None:
+    """Return the replies of the known services, or None if this user may not query them."""
     try:
-        replies = ping_services(connection, known)
+        return ping_services(connection, known)
     except RoostError:
         return None
-    return {reply.service for reply in replies}
 
 
 def _suspended_proplet(state: StateDir, proplet: str) -> Finding | None:

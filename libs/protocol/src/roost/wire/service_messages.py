@@ -11,12 +11,13 @@ from typing import Annotated, Final
 from pydantic import Field
 from roost.wire.ids import Id
 from roost.wire.message import Message
-from roost.wire.topic import Topic
+from roost.wire.topic import MAX_TOPIC_BYTES, Topic
 
 DEFAULT_LOG_LEVEL_DURATION_S: Final = 600.0
 MAX_LOG_LEVEL_DURATION_S: Final = 604_800.0
 MAX_LOCATION_CHARS: Final = 1024
 MAX_FAULT_CHARS: Final = 4096
+MAX_DENIED_TOPICS: Final = 64
 
 OPERATOR, SERVICE = "operator", "service"
 
@@ -55,6 +56,11 @@ class LogLevelNow(Message):
     )
     place: Annotated[str, Field(max_length=MAX_LOCATION_CHARS)] | None = Field(
         default=None, description="machine and state folder of the service"
+    )
+    denied_topics: tuple[Annotated[str, Field(max_length=MAX_TOPIC_BYTES)], ...] | None = Field(
+        default=None,
+        max_length=MAX_DENIED_TOPICS,
+        description="topics on which the broker's ACL denied the service's last message",
     )
 
 

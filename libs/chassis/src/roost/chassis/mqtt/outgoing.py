@@ -3,6 +3,7 @@
 import threading
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeAlias
 
 import paho.mqtt.client as paho
@@ -15,6 +16,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.client import Client
 from roost.chassis.mqtt.packets import ExpiringProperties, check_packet_size, publish_properties
 from roost.chassis.ports import PublishCallback
+from roost.wire.service_messages import MAX_DENIED_TOPICS
 
 _NOT_AUTHORIZED = 135
 
@@ -27,6 +29,7 @@ class OutgoingMessages:
 
     Attributes:
         max_packet_bytes: The broker's packet size limit, or None if unlimited or not yet known.
+        denied_topics: The first topics whose last message the broker's ACL denied.
     """
 
     def __init__(
@@ -43,6 +46,7 @@ class OutgoingMessages:
         self._client, self._prefix, self._clock = client, prefix, clock
         self._log = get_logger(client_id=client_id)
         self.max_packet_bytes: int | None = None
+        self.denied_topics: set[str] = set()
         self.reset()
         client.on_publish = self._on_publish
         client.on_expired = self._on_expired
@@ -83,10 +87,18 @@ class OutgoingMessages:
         if info.rc == MQTTErrorCode.MQTT_ERR_QUEUE_SIZE:
             return False
         if info.rc in (MQTTErrorCode.MQTT_ERR_SUCCESS, MQTTErrorCode.MQTT_ERR_NO_CONN):
-            self._confirmations.expect(info.mid, _with_topic_prefix(message.topic, done))
+            self._confirmations.expect(info.mid, partial(self._confirmed, message.topic, done))
         elif done is not None:
             done(f"{message.topic}: {paho.error_string(info.rc)}")
         return True
+
+    def _confirmed(self, topic: str, done: PublishCallback | None, problem: str | None) -> None:
+        if not isinstance(problem, PublishDenial):
+            self.denied_topics.discard(topic)
+        elif len(self.denied_topics) < MAX_DENIED_TOPICS:
+            self.denied_topics.add(topic)
+        if done is not None:
+            done(problem and type(problem)(f"{topic}: {problem}"))
 
     def too_large(self, message: Publish) -> str | None:
         """Return an error message if a message exceeds the broker's size limit, otherwise None."""
@@ -124,15 +136,14 @@ class PublishConfirmations:
         self._waiting: dict[int, PublishCallback] = {}
         self._early: dict[int, str | None] = {}
 
-    def expect(self, mid: int, done: PublishCallback | None) -> None:
+    def expect(self, mid: int, done: PublishCallback) -> None:
         """Call ``done`` when the broker responds to a publish, or now if it already has."""
         with self._lock:
             if mid not in self._early:
-                self._waiting[mid] = done or _ignore
+                self._waiting[mid] = done
                 return
             problem = self._early.pop(mid)
-        if done is not None:
-            done(problem)
+        done(problem)
 
     def resolve(self, mid: int, problem: str | None) -> None:
         """Record the broker's response to a publish: None if it was accepted, else the error."""
@@ -183,14 +194,3 @@ class SendQueue:
             done(repr(error))
         self._waiting.popleft()
         return True
-
-
-def _with_topic_prefix(topic: str, done: PublishCallback | None) -> PublishCallback | None:
-    """Wrap a callback so that its error messages start with the topic."""
-    if done is None:
-        return None
-    return lambda problem: done(problem and type(problem)(f"{topic}: {problem}"))
-
-
-def _ignore(_problem: str | None) -> None:
-    """Ignore the broker's response to a publish whose sender gave no callback."""

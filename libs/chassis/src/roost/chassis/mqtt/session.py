@@ -212,6 +212,10 @@ class Session(SessionBase):
             self._outgoing.publish(copy, lambda _problem: None)
         self._outgoing.publish(message, done)
 
+    def denied_topics(self) -> tuple[str, ...]:
+        """Return topics on which the broker's ACL denied the last message."""
+        return tuple(sorted(self._outgoing.denied_topics.copy()))
+
     def too_large(self, message: Publish) -> str | None:
         """Return an error message if a message exceeds the broker's size limit, otherwise None."""
         return self._outgoing.too_large(message)
