@@ -8,6 +8,7 @@ import socket
 import ssl
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -84,6 +85,14 @@ def hold_broker_session(client: IdleClient, config: dict[str, Any]) -> bool:
     for signum in EXIT_SIGNALS:
         signal.signal(signum, lambda caught, _frame: received.append(caught))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, EXIT_SIGNALS)  # the proplet blocked them before exec
+    with suppress(OSError):
+        _serve_until_needed(client, config, received)
+    signal.pthread_sigmask(signal.SIG_BLOCK, EXIT_SIGNALS)  # later ones wait for the proplet
+    return not received
+
+
+def _serve_until_needed(client: IdleClient, config: dict[str, Any], received: list[int]) -> None:
+    """Send heartbeats until the proplet is needed, or `received` holds a signal."""
     sample_at, stamps = (
         time.monotonic() + config["telemetry_s"],
         modification_times(config["files"]),
@@ -95,14 +104,13 @@ def hold_broker_session(client: IdleClient, config: dict[str, Any]) -> bool:
             resume_at = time.monotonic() + config.get("reconnect_delay_s", 0)
             while not received and time.monotonic() < resume_at:
                 time.sleep(POLL_S)
-            return not received
+            return
         is_due = time.clock_gettime(time.CLOCK_BOOTTIME) >= config["until"]
         if is_due or client.has_message or modification_times(config["files"]) != stamps:
-            return True
+            return
         if time.monotonic() >= sample_at:
             sample_at += config["telemetry_s"]
             publish_telemetry(client, config, schedule)
-    return False
 
 
 def modification_times(files: list[str]) -> list[int]:
