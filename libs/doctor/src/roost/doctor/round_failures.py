@@ -169,7 +169,8 @@ def _failed_experiments(site: ReadModel) -> Iterator[_RunOutcome]:
         last_round = site.summaries(EntityKind.ROUND).get(state.current_round or "")
         by_round = last_round is not None and last_round.status == RoundStatus.FAILED
         if state.state is ExperimentStatus.FAILED and not by_round:
-            name, command = _model_name(state.model_topic), f"roost experiment watch {line.id}"
+            topic = state.model_topic or str((state.order or {}).get("model_uri"))
+            name, command = _model_name(topic), f"roost experiment watch {line.id}"
             yield _RunOutcome(
                 line.ended_at, f"experiment {line.id}", name, state.message or "", command
             )
