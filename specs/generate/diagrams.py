@@ -42,9 +42,12 @@ def diagram(name: str) -> str:
     """Return the named state machine as Markdown: its image, and a table of its transitions."""
     lines = [f"![The states of {name}]({image_path(name).as_posix()})", ""]
     lines += ["| From | To | When |", "| --- | --- | --- |"]
+    sources: dict[tuple[str, str], list[str]] = {}
     for states, triggers in _arrows(MACHINES[name]()).items():
         source, target = ("(none)" if state == END else f"`{state}`" for state in states)
-        lines.append(f"| {source} | {target} | {' / '.join(triggers)} |")
+        sources.setdefault((target, " / ".join(triggers)), []).append(source)
+    for (target, when), names in sources.items():
+        lines.append(f"| {', '.join(names)} | {target} | {when} |")
     return "\n".join(lines)
 
 

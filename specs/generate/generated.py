@@ -14,18 +14,19 @@ from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.refusal import WIRE_REFUSALS
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
-from roost.wire.topic import Topic
 
 from specs.generate import compatibility
 from specs.generate.asyncapi import document
 from specs.generate.commands import commands_page
 from specs.generate.diagrams import MACHINES, diagram, image, image_path
+from specs.generate.field_types import alias_table
+from specs.generate.message_tables import MessageTables
 from specs.generate.metrics import metrics_page
 from specs.generate.pages import fill
 from specs.generate.schemas import as_json, json_schema, messages
 from specs.generate.settings import settings_page
 from specs.generate.strategies import strategy_table
-from specs.generate.tables import message_tables, refusal_table, refusals_page, topic_table
+from specs.generate.tables import refusals_page, topic_table
 
 GENERATED: Final = Path("generated")
 REFERENCE: Final = Path("../docs/reference")
@@ -38,6 +39,14 @@ PAGES: Final = (
     "../docs/reference/compatibility.md",
 )
 ALL_TOPICS: Final = (*BLOB_TOPICS, *SERVICE_TOPICS, *TASK_TOPICS, *ROUND_TOPICS, *PHONE_TOPICS)
+
+MESSAGE_SECTIONS: Final = {
+    "messages of blobs": ("wire.md", BLOB_TOPICS),
+    "messages of services": ("wire.md", SERVICE_TOPICS),
+    "messages of tasks": ("task-protocol.md", TASK_TOPICS),
+    "messages of rounds": ("round-protocol.md", ROUND_TOPICS),
+    "messages of phones": ("phone.md", PHONE_TOPICS),
+}
 
 REFUSALS: Final = (
     ("[any payload](../../specs/wire.md#refusals)", WIRE_REFUSALS),
@@ -84,28 +93,18 @@ def generated(folder: Path) -> dict[Path, str]:
 
 def all_parts() -> Mapping[str, Callable[[], str]]:
     """Return the generator of each page section, by the name in its marker."""
+    tables = MessageTables(MESSAGE_SECTIONS)
     parts: dict[str, Callable[[], str]] = {
         "topics of blobs": partial(topic_table, BLOB_TOPICS),
         "topics of services": partial(topic_table, SERVICE_TOPICS),
         "topics of tasks": partial(topic_table, TASK_TOPICS),
         "topics of rounds": partial(topic_table, ROUND_TOPICS),
         "topics of phones": partial(topic_table, PHONE_TOPICS),
-        "refusals of the wire": partial(refusal_table, WIRE_REFUSALS),
-        "refusals of tasks": partial(refusal_table, TASK_REFUSALS),
-        "refusals of rounds": partial(refusal_table, ROUND_REFUSALS),
-        "refusals of phones": partial(refusal_table, PHONE_REFUSALS),
         "strategies": strategy_table,
         "features": compatibility.feature_table,
         "feature conflicts": compatibility.conflict_table,
         "feature notes": compatibility.note_table,
-        "messages of blobs": partial(_messages, BLOB_TOPICS),
-        "messages of services": partial(_messages, SERVICE_TOPICS),
-        "messages of tasks": partial(_messages, TASK_TOPICS),
-        "messages of rounds": partial(_messages, ROUND_TOPICS),
-        "messages of phones": partial(_messages, PHONE_TOPICS),
+        "field types": alias_table,
+        **{name: partial(tables.render, name) for name in MESSAGE_SECTIONS},
     }
     return {**parts, **{f"states of {name}": partial(diagram, name) for name in MACHINES}}
-
-
-def _messages(topics: tuple[Topic, ...]) -> str:
-    return message_tables(messages(topics).values())

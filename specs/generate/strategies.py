@@ -7,7 +7,8 @@ import inspect
 from importlib import import_module
 from typing import Any
 
-from specs.generate.tables import EMPTY, bounds, markdown
+from specs.generate.field_types import bounds
+from specs.generate.tables import EMPTY, markdown
 
 
 def strategy_table() -> str:

@@ -1,19 +1,12 @@
-"""Markdown tables: topics, messages, refusals."""
+"""Markdown tables: topics and refusals."""
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Final
 
-from pydantic import TypeAdapter
-from roost.wire.ids import DerivedId, Id, Sha256
-from roost.wire.message import Message
 from roost.wire.refusal import Refusal
 from roost.wire.topic import Topic
 
-from specs.generate.schemas import json_schema
-
 EMPTY: Final = "-"
-
-Schema: TypeAlias = dict[str, Any]
 
 
 def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -31,30 +24,22 @@ def topic_table(topics: Iterable[Topic]) -> str:
     """Return one row for each topic of a protocol."""
     rows = (
         (
-            f"`{topic.template}`",
+            f"`{topic.template}`" + (" (retained)" if topic.retained else ""),
             ", ".join(topic.writers),
             ", ".join(topic.readers) + (" (viewers: `…/redacted`)" if topic.redact else ""),
-            "yes" if topic.retained else "no",
             _payload(topic),
             topic.about,
         )
         for topic in topics
     )
-    return markdown(("Topic", "Publisher", "Subscribers", "Retained", "Payload", "Purpose"), rows)
+    return markdown(("Topic", "Publisher", "Subscribers", "Payload", "Purpose"), rows)
 
 
 def _payload(topic: Topic) -> str:
     if topic.payload is None:
         return "bytes"
     name = topic.payload.__name__
-    return f"[{name}](generated/schemas/{name}.json)"
-
-
-def refusal_table(refusals: Iterable[Refusal]) -> str:
-    """Return one row for each refusal, by number."""
-    ordered = sorted(refusals, key=lambda refusal: refusal.code)
-    rows = ((str(item.code), f"`{item.name}`", item.cure) for item in ordered)
-    return markdown(("Code", "Name", "Fix"), rows)
+    return f"[{name}](#{name.lower()})"
 
 
 def refusals_page(protocols: Iterable[tuple[str, Iterable[Refusal]]]) -> str:
@@ -75,86 +60,3 @@ def refusals_page(protocols: Iterable[tuple[str, Iterable[Refusal]]]) -> str:
         "the affected item's retained state. A code never changes its meaning.\n\n"
         + "\n".join(sections)
     )
-
-
-def message_tables(messages: Iterable[type[Message]]) -> str:
-    """Return a table of fields for each message, then one for each part that they share."""
-    texts, parts = [], dict[str, str]()
-    for message in messages:
-        schema = json_schema(message)
-        known = schema.get("$defs", {})
-        texts.append(f"### {message.__name__}\n\n{_about_class(schema)}{_fields(schema, known)}")
-        for name, part in known.items():
-            if "properties" in part:
-                parts[name] = f"### {name}\n\n{_about_class(part)}{_fields(part, known)}"
-    return "\n".join([*texts, *(text for _, text in sorted(parts.items()))])
-
-
-def _about_class(schema: Schema) -> str:
-    lines = str(schema.get("description", "")).splitlines()
-    return f"{lines[0].replace('``', '`')}\n\n" if lines else ""
-
-
-def _fields(schema: Schema, known: Schema) -> str:
-    """Return one row for each field except ``v``, which every message has."""
-    required = schema.get("required", ())
-    rows = (
-        (f"`{name}`", _kind(field, known), _presence(field, required=name in required),
-         str(field.get("description", EMPTY)))
-        for name, field in schema.get("properties", {}).items()
-        if name != "v"
-    )  # fmt: skip
-    return markdown(("Field", "Type", "Default", "Description"), rows)
-
-
-def _presence(field: Schema, *, required: bool) -> str:
-    if required:
-        return "required"
-    default = field.get("default")
-    return EMPTY if default in (None, [], {}) else f"`{default}`"
-
-
-def _kind(field: Schema, known: Schema) -> str:
-    """Name a field's type as briefly as the schema allows."""
-    if "$ref" in field:
-        name = field["$ref"].rsplit("/", 1)[-1]
-        return _kind(known[name], known) if "enum" in known[name] else f"[{name}](#{name.lower()})"
-    if "anyOf" in field:
-        return " or ".join(_kind(e, known) for e in field["anyOf"] if e.get("type") != "null")
-    if "enum" in field:
-        return ", ".join(f"`{value}`" for value in field["enum"])
-    kind = str(field.get("type", "any"))
-    if kind == "array" and isinstance(field.get("items"), dict):
-        return f"list of {_kind(field['items'], known)}"
-    if kind == "object" and isinstance(field.get("additionalProperties"), dict):
-        return f"object of {_kind(field['additionalProperties'], known)}"
-    return _PATTERNS.get(field.get("pattern", ""), kind) + bounds(field)
-
-
-def bounds(field: Schema) -> str:
-    """Return a field's constraints in parentheses, or an empty string if it has none."""
-    names = {
-        "minimum": "≥ {}",
-        "exclusiveMinimum": "> {}",
-        "maximum": "≤ {}",
-        "exclusiveMaximum": "< {}",
-    }
-    constraints = [text.format(f"{field[name]:g}") for name, text in names.items() if name in field]
-    pattern = field.get("pattern", "")
-    if "maxLength" in field and pattern not in _PATTERNS:
-        constraints.append(f"at most {field['maxLength']} characters")
-    if pattern and pattern not in _PATTERNS:
-        constraints.append(f"matches `{pattern}`")
-    return f" ({', '.join(constraints)})" if constraints else ""
-
-
-def _pattern(type_: Any) -> str:
-    return str(TypeAdapter(type_).json_schema()["pattern"])
-
-
-_PATTERNS: Final = {
-    _pattern(Id): "id",
-    _pattern(DerivedId): "derived id",
-    _pattern(Sha256): "SHA-256",
-}
-"""Display names of string types, by pattern."""

@@ -23,8 +23,9 @@ from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 
 from specs.generate.__main__ import main
 from specs.generate.diagrams import END, MACHINES, Row, image, image_path
+from specs.generate.generated import MESSAGE_SECTIONS
 from specs.generate.pages import UnknownSectionError, fill
-from specs.generate.schemas import json_schema
+from specs.generate.schemas import json_schema, messages
 from specs.generate.settings import SERVICES, settings_class
 
 SPECS = Path(__file__).parents[2] / "specs"
@@ -55,7 +56,8 @@ def test_generated_files_are_up_to_date(capsys: pytest.CaptureFixture[str]) -> N
 def test_a_stale_file_fails_with_a_diff(copy: Path, capsys: pytest.CaptureFixture[str]) -> None:
     changes = {
         "task-protocol.md": ("| `boot_id` | id |", "| `queued` | `dispatched` |"),
-        "round-protocol.md": ("| 320 | `duplicate` |",),
+        "round-protocol.md": ("| `k_of_n` |",),
+        "../docs/reference/error-codes.md": ("| 320 | `duplicate` |",),
         "../docs/reference/settings.md": ("`ROOST_BROKER`", "`ROOST_CA_PASSPHRASE`"),
         "../cli/COMMANDS.md": ("Usage: roost data dictionary publish",),
         "generated/schemas/Report.json": ('"boot_id"',),
@@ -231,3 +233,14 @@ def test_every_topic_is_in_the_correct_ownership_table() -> None:
         here, there = (retained, passing) if topic.retained else (passing, retained)
         assert f"`{topic.template}`" in here, topic.template
         assert f"`{topic.template}`" not in there, topic.template
+
+
+def test_message_tables_omit_no_field() -> None:
+    """A field is named in its message's section, or in the section whose fields that one has."""
+    text = "".join((SPECS / page).read_text() for page, _ in MESSAGE_SECTIONS.values())
+    sections = dict(re.findall(r"^### (\w+)\n(.*?)(?=^#|\Z)", text, re.MULTILINE | re.DOTALL))
+    for name, message in messages(TOPICS).items():
+        bases = re.findall(r"the fields of \[(\w+)\]", sections[name])
+        described = "".join(sections[section] for section in (name, *bases))
+        for field in json_schema(message)["properties"].keys() - {"v"}:
+            assert f"`{field}`" in described, f"{name}.{field}"

@@ -87,9 +87,7 @@ class PhoneState(Message):
     os: Description | None = Field(
         default=None, description="operating system, with its version if known"
     )
-    mounts: tuple[Id, ...] = Field(
-        default=(), max_length=64, description="names of its data mounts"
-    )
+    mounts: tuple[Id, ...] = Field(default=(), max_length=64, description="names of its datasets")
     built_in_images: tuple[Sha256, ...] | None = Field(
         default=None,
         max_length=64,
@@ -214,7 +212,9 @@ class PhoneTask(MessagePart):
         default=None, description="output to upload masked, in addition to `outputs`"
     )
     mounts: tuple[MountName, ...] = Field(
-        default=(), max_length=16, description="mounts under /data; a trailing ? makes one optional"
+        default=(),
+        max_length=16,
+        description="datasets under /data; a trailing ? makes one optional",
     )
     limits: Limits = Field(default_factory=Limits)
 

@@ -138,41 +138,39 @@ class Presence(Message):
         description="source of oci:// images: the registry, or the broker, to which the manager "
         "copies them",
     )
-    mounts: tuple[Id, ...] = Field(
-        default=(), max_length=1024, description="names of its data mounts"
-    )
+    mounts: tuple[Id, ...] = Field(default=(), max_length=1024, description="names of its datasets")
     guarded: tuple[Id, ...] = Field(
         default=(),
         max_length=1024,
-        description="names of the mounts that have a data access policy",
+        description="names of the datasets that have a data access policy",
     )
     sums_of: dict[Id, Count] = Field(
         default_factory=dict,
         max_length=1024,
-        description="mounts whose data may leave only in secure sums, with the minimum number of "
+        description="datasets whose data may leave only in secure sums, with the minimum number of "
         "devices",
     )
     readers: dict[Id, dict[ShortText, Count]] | None = Field(
         default=None,
-        description="for each guarded mount, the images that its owner allows (`sha256:HEX`, "
+        description="for each guarded dataset, the images that its owner allows (`sha256:HEX`, "
         "`program:NAME` or `*`), each with the minimum number of devices in its secure sums, or 0 "
-        "if it needs none. A guarded mount without an entry has an unknown policy",
+        "if it needs none. A guarded dataset without an entry has an unknown policy",
     )
     policies: dict[Id, tuple[MountPolicy, ...]] | None = Field(
         default=None,
-        description="for each mount, the owner's entries with settings, partners, numbers or "
-        "requesters. A mount that would take the total above 16 kB has an empty list",
+        description="for each dataset, the owner's entries with settings, partners, numbers or "
+        "requesters. A dataset that would take the total above 16 kB has an empty list",
     )
     mount_tags: dict[Id, ShortText] | None = Field(
         default=None,
         max_length=1024,
-        description="for each mount with a file `.roost-tag`, its text, which names the version of "
+        description="the text of each dataset's file `.roost-tag`, which names the version of "
         "the data's format",
     )
     budgets: dict[Id, Budget] = Field(
         default_factory=dict,
         max_length=1024,
-        description="privacy budget and spending of each mount that has a budget",
+        description="privacy budget and spending of each dataset that has a budget",
     )
     programs: tuple[Id, ...] = Field(
         default=(),

@@ -82,7 +82,7 @@ class Cost(BaseModel):
 
 
 class Budget(MessagePart):
-    """A mount's privacy budget, and how much of it the tasks that read the mount have spent."""
+    """A dataset's privacy budget, and how much of it the tasks that read the dataset have spent."""
 
     epsilon: float = Field(gt=0, description="maximum epsilon that the device owner allows")
     delta: float = Field(gt=0, le=1)
@@ -96,7 +96,7 @@ class Budget(MessagePart):
     )
     problem: ShortText | None = Field(
         default=None,
-        description="why the amount spent may be higher; no task can read the mount until "
+        description="why the amount spent may be higher; no task can read the dataset until "
         "its owner checks it",
     )
 

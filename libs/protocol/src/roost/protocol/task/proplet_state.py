@@ -49,7 +49,7 @@ class PropletState(Message):
     )
     lost: dict[ShortText, ShortText] = Field(
         default_factory=dict,
-        description="labels, mounts and programs that it recently lost, such as `label "
+        description="labels, datasets and programs that it recently lost, such as `label "
         "room=attic`, and when",
     )
     card: Presence = Field(description="its last presence, without the running tasks")

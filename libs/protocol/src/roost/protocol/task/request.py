@@ -263,7 +263,7 @@ class Restart(StrEnum):
 
 
 class TaskSpec(MessagePart):
-    """The definition of a task: image, env, args, inputs, outputs, mounts and limits."""
+    """The definition of a task: image, env, args, inputs, outputs, datasets and limits."""
 
     image: ImageRef = Field(
         description="oci://host/name:tag, oci://…@sha256:…, blob:owner/sha256, file:, "
@@ -274,7 +274,9 @@ class TaskSpec(MessagePart):
     inputs: tuple[TaskInput, ...] = Field(default=(), max_length=64)
     outputs: tuple[TaskOutput, ...] = Field(default=(), max_length=16)
     mounts: tuple[MountName, ...] = Field(
-        default=(), max_length=16, description="mounts under /data; a trailing ? makes one optional"
+        default=(),
+        max_length=16,
+        description="datasets under /data; a trailing ? makes one optional",
     )
     limits: Limits = Field(default_factory=Limits)
     stream: TaskStream | None = Field(

@@ -81,7 +81,9 @@ class WorkloadsState(Message):
         "been accepted since",
     )
     device_topics: DeviceTopics | None = Field(
-        default=None, description="absent unless the broker enforces the ACL that Roost generates"
+        default=None,
+        description="topic filters that tasks may use, where `{proplet}` is the device's id; "
+        "absent unless the broker enforces the ACL that Roost generates",
     )
     launch_fields: dict[str, tuple[str, ...]] | None = Field(
         default=None,

@@ -781,7 +781,7 @@ class Among(MessagePart):
     labels: dict[Id, ShortText] = Field(
         default_factory=dict, max_length=64, description="only proplets with all of these labels"
     )
-    mount: Id | None = Field(default=None, description="only proplets with this mount")
+    mount: Id | None = Field(default=None, description="only proplets with this dataset")
 
 
 class ExperimentStart(Message, RoundPolicy):
