@@ -119,6 +119,27 @@ def test_sum_fails_after_retries_if_too_few_committee_members_respond() -> None:
     assert core.total is None
 
 
+@pytest.mark.parametrize(
+    ("is_phone", "returns_at", "total", "ends_by"),
+    [(True, 300, [3, 6], 360), (True, 900, None, 600), (False, 300, None, 60)],
+)
+def test_committee_phone_has_until_the_deadline(
+    is_phone: bool, returns_at: int, total: list[int] | None, ends_by: int
+) -> None:
+    """SUM-046."""
+    core = CoreHarness(3, away={2})
+    core.happen(KeysPublished(0.0, name(2), known(2)[1].model_copy(update={"leaves": is_phone})))
+    core.order(within_s=600.0)
+    for number in range(3):
+        core.hand_in(number)
+    while core.last.state not in (SumStatus.ADDED, SumStatus.FAILED):
+        if core.now >= returns_at:
+            core.away.clear()
+        core.wait()
+    assert core.total == total
+    assert core.now <= ends_by
+
+
 def test_sum_survives_a_restart_at_every_step() -> None:
     """SUM-015."""
     core = CoreHarness(away=range(5))

@@ -5,7 +5,7 @@ then final. Committee members sign it, and reveal their shares only after enough
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
@@ -332,7 +332,7 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
         state,
         phase=Phase.AGREEING,
         present=tuple(present),
-        until=at + UNMASK_TIMEOUT_S,
+        until=max(at + UNMASK_TIMEOUT_S, state.until if _awaits_phone(plan, present) else at),
         asked=0,
         apart="; ".join(filter(None, (exclusion, apart))) or None,
         unextended=shortest if len(shortest) < len(present) else (),
@@ -340,6 +340,12 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
     changes.emit(SetTimer(_deadline_timer(closed), closed.until))
     changes.emit(state_message(closed))
     _send_requests(changes, closed, at)
+
+
+def _awaits_phone(plan: PublishedSumPlan, present: Collection[int]) -> bool:
+    """Return whether a contributing phone is on the committee, which then gets more time."""
+    members = set(plan.content.members).intersection(present)
+    return any(plan.content.devices[index].leaves for index in members)
 
 
 def _addable(state: Sum, parts: Mapping[int, Part], count: int) -> list[int]:
@@ -583,8 +589,10 @@ def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
     else:
         silent = format_device_names(unresponsive_committee_members(state))
         plan = get_sum_plan(state).content
+        has_phone = _awaits_phone(get_sum_plan(state), state.present)
+        limit = "by the deadline" if has_phone else f"within {UNMASK_TIMEOUT_S:g} s"
         text = (
-            f"cannot unmask the sum: {silent} did not respond within {UNMASK_TIMEOUT_S:g} s, and "
+            f"cannot unmask the sum: {silent} did not respond {limit}, and "
             f"{plan.need} of {len(plan.members)} committee members are required"
         )
         _end(changes, state, event.at, ("too_few_members", text))
