@@ -36,19 +36,18 @@ for (const kind of ["input", "change"]) field.dispatchEvent(new Event(kind, { bu
 _SUMMARY_CHANGED = "document.querySelector('[data-testid=data-text]').innerText !== args[0]"
 _HIDDEN = "document.getElementById(args[1]).hidden"
 _HOLD_END = """
-const Plain = window.Worker;
-let isFree = false, deliver = null, held = null;
+const { postMessage } = Worker.prototype;
+let isFree = false, deliver = null;
 window.letGuestEnd = () => { isFree = true; deliver?.(); };
-window.Worker = class extends Plain {
-  constructor(...args) {
-    super(...args);
-    this.addEventListener("message", (event) => {
-      if (event.data.began && held === null) [held, window.Worker] = [this, Plain];
-      if (isFree || held !== this || !event.data.end) return;
-      event.stopImmediatePropagation();
-      deliver = () => this.onmessage?.({ data: event.data });
-    });
-  }
+Worker.prototype.postMessage = function (request) {
+  postMessage.call(this, request);
+  if (!request.image) return;
+  Worker.prototype.postMessage = postMessage;
+  const { onmessage } = this;
+  this.onmessage = ({ data }) => {
+    if (isFree || data.id !== request.id || !data.end) return onmessage({ data });
+    deliver = () => onmessage({ data });
+  };
 };
 """
 _KEPT = """

@@ -24,11 +24,11 @@ pytestmark = pytest.mark.system
 
 _COUNT_DOWNLOADS = """
 window.downloaded = 0;
-window.Worker = class extends (window.PlainWorker ??= Worker) {
-  constructor(...args) {
-    super(...args);
-    this.addEventListener("message", ({ data }) => (window.downloaded += data.downloaded ?? 0));
-  }
+window.countDownload ??= ({ data }) => (window.downloaded += data.downloaded ?? 0);
+const { postMessage } = Worker.prototype;
+Worker.prototype.postMessage = function (request) {
+  this.addEventListener("message", window.countDownload);
+  postMessage.call(this, request);
 };
 """
 

@@ -2,9 +2,8 @@
 
 import { Datasets } from "./data/datasets.js";
 import { predictInput, prepareSamples } from "./data/samples.js";
-import { Engine, makeFileWorker } from "./guest/engine.js";
+import { Engine } from "./guest/engine.js";
 import { Predictor } from "./guest/predictor.js";
-import { TemporaryWorkers } from "./guest/worker_client.js";
 import { MediaLibrary } from "./media/library.js";
 import { decodePhoto } from "./media/photo_files.js";
 import { loadTokenizerLibrary } from "./media/pretrained_tokenizer.js";
@@ -43,14 +42,12 @@ export class Client {
     this.engine = new Engine();
     this.enrollment = new Enrollment(store, bridgeUrl);
     this.sensors = new Sensors(() => (this.session?.isAwake ? this.session.readSensors() : this.emit()));
-    this.media = new MediaLibrary(store, decodePhoto, () => this.emit("data"));
+    this.media = new MediaLibrary(store, decodePhoto, () => this.emit("data"), () => this.model.graph?.input);
     this.datasets = new Datasets(store, () => this.emit("data"), this.media);
     this.crashGuard = new CrashGuard(localStorage);
-    /** The Workers that load a model outside a task. */
-    this.fileWorkers = new TemporaryWorkers(makeFileWorker);
-    const readPreview = (/** @type {string} */ sha256) => this.fileWorkers.use((worker) => worker.preview(sha256)).catch(() => null);
+    const readPreview = (/** @type {string} */ sha256) => this.engine.worker.use([{ sha256 }], (worker) => worker.preview(sha256)).catch(() => null);
     this.model = new LocalModel(store, readPreview, () => this.invitation?.model, () => this.emit("model"));
-    this.predictor = new Predictor(() => this.engine.makeWorker());
+    this.predictor = new Predictor(this.engine.worker);
     this.feed = new ModelFeed({
       newest: () => new Bridge(this.requireCredentials()).feed(),
       missingBytes: (entry) => this.model.missingBytes(entry),
@@ -93,7 +90,7 @@ export class Client {
     addEventListener("online", () => this.session?.reconnectNow());
     addEventListener("pagehide", () => {
       this.suspend();
-      this.closeWorkers("The page was closed."); // Safari would cache them with their open transactions
+      this.engine.worker.close(new Error("The page was closed.")); // Safari would cache it with its open transactions
     });
     addEventListener("pageshow", () => this.resume());
     document.addEventListener("visibilitychange", () => (document.hidden ? this.suspend() : this.resume()));
@@ -189,6 +186,7 @@ export class Client {
   pause() {
     this.isTraining = false;
     this.session?.sleep();
+    this.engine.worker.retire();
     this.emit();
   }
 
@@ -208,17 +206,12 @@ export class Client {
     return this.feed.update();
   }
 
-  /** Stop the downloads and predictions outside tasks. @param {string} reason */
-  closeWorkers(reason) {
-    for (const worker of [...this.fileWorkers.active, this.predictor.worker]) worker.close(new Error(reason));
-  }
-
   async downloadModel() {
     const credentials = this.requireCredentials();
     const bridge = new Bridge(credentials);
     const { topic, ...file } = await bridge.feed();
     this.requireCredentials(); // store nothing after leaving
-    const bytes = await this.fileWorkers.use((worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
+    const bytes = await this.engine.worker.use([file], (worker) => worker.load(file, credentials, "storage", (count) => this.feed.countDownloaded(count)));
     this.model.received = { sha256: file.sha256, bytes };
     if (await this.model.missingBytes(file)) throw new Error("Cannot store the model. Free some space on this device, then try again.");
     if (this.enrollment.credentials === credentials) await this.model.save({ uri: topic, sha256: file.sha256, guest: this.engine.trainer });
@@ -247,7 +240,7 @@ export class Client {
       this.enrollment.forget();
       [this.session, this.history, this.left] = [null, [], "left"];
       this.media.generation++;
-      this.closeWorkers(NOT_ENROLLED);
+      this.engine.worker.close(new Error(NOT_ENROLLED));
       this.crashGuard.reset();
       this.emit(); // report the result now, because clearing storage may be slow or hang
       await this.store.clear().catch((cause) => Promise.reject(new Error(WIPE_FAILED, { cause })));

@@ -135,6 +135,8 @@ export type GuestRun = {
 /** Where a file is needed. Unless that is the page, the page gets its preview: a small file, or the header of a large one. */
 export type LoadTarget = "page" | "guest" | "storage";
 export type WorkerRequest = GuestRun | { load: PhoneFile; credentials: Credentials; target: LoadTarget } | { preview: string };
+/** The digests of the guests that were built with the page, and their replacements if SIMD failed the self-test. */
+export type EngineSettings = { ownGuests: string[]; scalarBuilds: Record<string, Bytes> | null };
 export type GuestResult = { end: EndEvent; outputs: NamedBytes[]; cache?: NamedBytes[] };
 export type StoredResult = GuestResult & { progress: Progress | null; untilMs: number };
 export type Progress = Record<string, any>;

@@ -9,6 +9,7 @@ import { Bridge } from "../src/phone/bridge.js";
 import { ChunkStore } from "../src/phone/chunk_store.js";
 import { BridgeUnavailableError, RequestRejectedError } from "../src/phone/errors.js";
 import { FileMissingError, Files } from "../src/phone/files.js";
+import { restartStalledTransfers } from "../src/phone/request.js";
 
 const CONTENT = Buffer.of(1, 2, 3, 4, 5);
 const describe = (content) => ({ name: "model", size: content.length, sha256: createHash("sha256").update(content).digest("hex") });
@@ -123,6 +124,44 @@ for (const [layout, makeRows] of Object.entries(LAYOUTS)) {
     });
   }
 }
+
+test("parts that do not assemble to the file's digest are rejected (PHONE-090)", async () => {
+  const store = storeOf(LAYOUTS.chunks());
+  await assert.rejects(load(store, { ...file, sha256: FILE.sha256 }), /assembled parts do not match/);
+  assert.equal(await store.record(FILE.sha256), undefined);
+});
+
+test("only the files in use stay in memory, with their parts", async () => {
+  const files = new Files(storeOf(LAYOUTS.chunks()));
+  await files.open(file.sha256);
+  const next = { sha256: "next", parts: { ...file.parts, rest: "other" } };
+  assert.deepEqual([await files.retain([{ sha256: file.sha256 }]), await files.retain([next]), await files.retain([])], [0, rest.length, stable.length]);
+});
+
+test("a file in memory is downloaded once, and stored again after its eviction", async (t) => {
+  const [files, requested] = [new Files(storeOf()), serve(t, CONTENT)];
+  await Promise.all([files.load(FILE, SOURCE), files.load(FILE, SOURCE)]);
+  await files.store.delete(FILE.sha256);
+  await files.load(FILE, SOURCE);
+  assert.deepEqual([await load(files.store), requested.length], [CONTENT, 1]);
+});
+
+test("a reconnection restarts a stalled transfer, and gives a repeated upload more time", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  let signal;
+  t.mock.method(globalThis, "fetch", (_, options) => new Promise((_, reject) => (signal = options.signal).addEventListener("abort", reject)));
+  const upload = () => SOURCE.bridge.upload(["t", 1], "update", CONTENT);
+  for (const [start, waitMs] of [[() => SOURCE.bridge.download(FILE, 0), 3000], [upload, 3000], [upload, 12_000]]) {
+    const transfer = start();
+    for (const ms of [waitMs - 1, 1]) {
+      assert.ok(!signal.aborted);
+      restartStalledTransfers();
+      t.mock.timers.tick(ms);
+    }
+    assert.ok(signal.aborted);
+    await assert.rejects(transfer, BridgeUnavailableError);
+  }
+});
 
 test("a guest reads any range across chunks", () => {
   const input = new InputFile(["012", "", "3", "456789"].map(utf8));

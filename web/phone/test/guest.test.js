@@ -7,6 +7,7 @@ import { arrayFiles } from "../src/data/npy.js";
 import { wasi } from "@bjorn3/browser_wasi_shim";
 
 import { ReadOnlyFolder } from "../src/guest/filesystem.js";
+import { ReusableGuest } from "../src/guest/reused_memory.js";
 import { runGuest } from "../src/guest/run.js";
 
 const root = new URL("../../../", import.meta.url);
@@ -25,6 +26,22 @@ const trainer = (changes = {}) => ({
   outputs: ["update"],
   limits: LIMITS,
   ...changes,
+});
+
+test("a reused memory gives the results and limits of a new one, and is zeroed (PHONE-094)", async () => {
+  const memory = new WebAssembly.Memory({ initial: 1 });
+  const guest = new ReusableGuest(trainer().image, memory);
+  const inputs = [{ name: "model", bytes: text(`{"w":[0,0],"b":0,"version":0}${" ".repeat(20e6)}`) }];
+  const [reasons, sizes] = [[], new Set()];
+  for (const changes of [{ inputs }, {}, { inputs, limits: { ...LIMITS, memory_mb: guest.compiled.initialPages / 16 + 1 } }, { inputs }]) {
+    const [reused, fresh] = [await runGuest(trainer(changes), quiet, guest), await runGuest(trainer(changes), quiet)];
+    reused.end.usage.wall_s = fresh.end.usage.wall_s;
+    assert.deepEqual(reused, fresh);
+    assert.ok(new Uint32Array(memory.buffer).every((word) => word === 0));
+    reasons.push(reused.end.reason);
+    sizes.add(memory.buffer.byteLength);
+  }
+  assert.deepEqual([reasons, sizes.size, memory.buffer.byteLength > 20e6], [[null, null, "memory_limit", null], 1, true]);
 });
 
 test("a guest reads /in and /data, prints progress, and writes /out", async () => {

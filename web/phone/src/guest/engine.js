@@ -1,4 +1,4 @@
-// Chooses the guests' build that this browser computes correctly, and creates Workers that use it (PHONE-065).
+// Chooses the guests' build that this browser computes correctly, and owns the Worker that uses it (PHONE-065).
 
 import { answer, digests, urls } from "virtual:guest-builds";
 
@@ -6,9 +6,11 @@ import { BridgeUnavailableError, UnsupportedBrowserError } from "../phone/errors
 import { Predictor } from "./predictor.js";
 import { runSelfTest } from "./self_test.js";
 import GuestWorker from "./worker.js?worker&inline";
+import { WorkerClient } from "./worker_client.js";
 
 /** @import { Bytes } from "../types.js" */
 
+const ownGuests = Object.values(digests);
 const WRONG_RESULTS = "This browser failed Roost’s arithmetic self-test, so it cannot take part. Update the system, then try again.";
 
 /** @param {string} url */
@@ -18,8 +20,8 @@ async function download(url) {
   return new Uint8Array(await response.arrayBuffer());
 }
 
-/** Create a Worker from the inlined script, which needs no network. Guests need `Engine.makeWorker` instead. */
-export const makeFileWorker = () => new GuestWorker();
+/** Create a Worker from the inlined script, which needs no network. */
+const makeWorker = () => new GuestWorker();
 
 export class Engine {
   constructor() {
@@ -31,6 +33,7 @@ export class Engine {
     this.trainer = undefined;
     /** @type {Promise<void> | null} */
     this.checking = null;
+    this.worker = new WorkerClient(makeWorker, () => this.settings());
   }
 
   /** Run the self-test, unless it has passed. Throw UnsupportedBrowserError if both builds fail it. */
@@ -42,7 +45,7 @@ export class Engine {
   }
 
   async chooseBuild() {
-    const runner = new Predictor(() => new GuestWorker());
+    const runner = new Predictor(new WorkerClient(makeWorker, () => ({ ownGuests, scalarBuilds: null })));
     /** @type {Awaited<ReturnType<typeof runSelfTest>>} */
     let result = {};
     try {
@@ -61,10 +64,8 @@ export class Engine {
     throw new UnsupportedBrowserError(result.failure ? `This browser cannot run Roost’s self-test: ${result.failure}` : WRONG_RESULTS);
   }
 
-  makeWorker() {
+  settings() {
     if (this.build === null) throw new Error("this browser has not passed the self-test yet");
-    const worker = new GuestWorker();
-    if (this.scalarBuilds !== null) worker.postMessage({ scalarBuilds: this.scalarBuilds });
-    return worker;
+    return { ownGuests, scalarBuilds: this.scalarBuilds };
   }
 }

@@ -5,6 +5,9 @@ import { File, OpenFile, wasi } from "@bjorn3/browser_wasi_shim";
 
 /** @import { Bytes } from "../types.js" */
 
+/** Holds a read that spans chunks. It is reused, because the browser frees garbage late. */
+let scratch = new Uint8Array();
+
 export class InputFile extends File {
   /** @param {(Bytes | Blob)[]} chunks */
   constructor(chunks) {
@@ -14,8 +17,6 @@ export class InputFile extends File {
     for (const [n, chunk] of chunks.entries()) this.starts.push(this.starts[n] + ("size" in chunk ? chunk.size : chunk.length));
     /** The chunk that was read last. */
     this.current = { index: -1, bytes: new Uint8Array() };
-    /** Holds a read that spans chunks. It is reused, because the browser frees garbage late. */
-    this.scratch = new Uint8Array();
   }
 
   get size() {
@@ -33,17 +34,17 @@ export class InputFile extends File {
     return this.current.bytes.subarray(offset - this.starts[index]);
   }
 
-  /** Return a range of the file, which is valid until the next call. @param {number} offset @param {number} maxBytes */
+  /** Return a range of the file, which is valid until the next read of any file. @param {number} offset @param {number} maxBytes */
   read(offset, maxBytes) {
     const length = Math.max(0, Math.min(maxBytes, Number(this.size) - offset));
     for (let copied = 0; copied < length; ) {
       const view = this.viewAt(offset + copied).subarray(0, length - copied);
       if (view.length === length) return view;
-      if (this.scratch.length < length) this.scratch = new Uint8Array(length);
-      this.scratch.set(view, copied);
+      if (scratch.length < length) scratch = new Uint8Array(length);
+      scratch.set(view, copied);
       copied += view.length;
     }
-    return this.scratch.subarray(0, length);
+    return scratch.subarray(0, length);
   }
 
   /** @type {File["path_open"]} */

@@ -11,12 +11,12 @@ import { encodeLeb128, readLeb128 } from "./memory_limit.js";
 /** Name of the exported global: the page count of the last failed request, or 0. */
 export const REFUSED = "roost:memory_refused";
 
-const TYPE = 1;
-const IMPORT = 2;
-const FUNCTION = 3;
-const GLOBAL = 6;
-const EXPORT = 7;
-const CODE = 10;
+export const TYPE = 1;
+export const IMPORT = 2;
+export const FUNCTION = 3;
+export const GLOBAL = 6;
+export const EXPORT = 7;
+export const CODE = 10;
 const I32 = 0x7f;
 const GROW = 0x40;
 const SIMD = 0xfd;
@@ -96,7 +96,7 @@ function operands(opcode) {
 }
 
 /** @param {Bytes} module @returns {Map<number, Bytes>} by id, without custom sections */
-function readSections(module) {
+export function readSections(module) {
   const sections = new Map();
   const reader = new ModuleReader(module, 8);
   while (reader.at < module.length) {
@@ -109,10 +109,10 @@ function readSections(module) {
 }
 
 /** @param {Bytes | undefined} section @returns {number} */
-const countOf = (section) => (section ? readLeb128(section, 0)[0] : 0);
+export const countOf = (section) => (section ? readLeb128(section, 0)[0] : 0);
 
 /** Append an entry to a vector section. @param {Bytes | undefined} section @param {number[]} entry */
-function appendEntry(section, entry) {
+export function appendEntry(section, entry) {
   const [count, from] = section ? readLeb128(section, 0) : [0, 0];
   return concat([encodeLeb128(count + 1), section?.subarray(from) ?? [], entry]);
 }
@@ -129,7 +129,7 @@ function concat(parts) {
 }
 
 /** Count the imports of one kind. @param {Bytes | undefined} section @param {number} kind */
-function countImports(section, kind) {
+export function countImports(section, kind) {
   const reader = new ModuleReader(section ?? new Uint8Array([0]));
   let count = 0;
   for (let remaining = reader.readNumber(); remaining > 0; remaining--) {
@@ -147,11 +147,11 @@ function countImports(section, kind) {
 }
 
 /**
- * Return a function body with each memory.grow replaced.
+ * Return a function body with instructions replaced.
  * @param {Bytes} body
- * @param {number[]} replacement
+ * @param {Record<number, number[]>} replacements by opcode
  */
-function replaceGrow(body, replacement) {
+function replaceInstructions(body, replacements) {
   const reader = new ModuleReader(body);
   for (let remaining = reader.readNumber(); remaining > 0; remaining--) reader.skipNumbers(2);
   /** @type {(number[] | Bytes)[]} */
@@ -161,8 +161,8 @@ function replaceGrow(body, replacement) {
     const at = reader.at;
     const opcode = body[reader.at++] ?? 0;
     reader.skipImmediates(opcode);
-    if (opcode === GROW) {
-      parts.push(body.subarray(from, at), replacement);
+    if (opcode in replacements) {
+      parts.push(body.subarray(from, at), replacements[opcode]);
       from = reader.at;
     }
   }
@@ -176,15 +176,15 @@ function growWrapper(flag) {
   return [...encodeLeb128(body.length), ...body];
 }
 
-/** @param {Bytes} code @param {number[]} replacement @param {number[]} added @returns {Bytes} */
-function rewriteCode(code, replacement, added) {
+/** @param {Bytes} code @param {Record<number, number[]>} replacements @param {number[]} added @returns {Bytes} */
+export function rewriteCode(code, replacements, added) {
   const reader = new ModuleReader(code);
   const count = reader.readNumber();
   /** @type {(number[] | Bytes)[]} */
   const parts = [encodeLeb128(count + 1)];
   for (let remaining = count; remaining > 0; remaining--) {
     const size = reader.readNumber();
-    const body = replaceGrow(code.subarray(reader.at, reader.at + size), replacement);
+    const body = replaceInstructions(code.subarray(reader.at, reader.at + size), replacements);
     parts.push(encodeLeb128(body.length), body);
     reader.at += size;
   }
@@ -205,7 +205,12 @@ function instrument(module) {
   sections.set(FUNCTION, appendEntry(sections.get(FUNCTION), encodeLeb128(type)));
   sections.set(GLOBAL, appendEntry(sections.get(GLOBAL), [I32, 1, 0x41, 0, 0x0b]));
   sections.set(EXPORT, appendEntry(sections.get(EXPORT), [name.length, ...name, 3, ...encodeLeb128(flag)]));
-  sections.set(CODE, rewriteCode(code, [CALL, ...encodeLeb128(grow)], growWrapper(flag)));
+  sections.set(CODE, rewriteCode(code, { [GROW]: [CALL, ...encodeLeb128(grow)] }, growWrapper(flag)));
+  return writeSections(module, sections);
+}
+
+/** Return a module with other sections. @param {Bytes} module @param {Map<number, Bytes>} sections is emptied */
+export function writeSections(module, sections) {
   const parts = [module.subarray(0, 8)];
   for (const id of ORDER) {
     const section = sections.get(id);

@@ -7,7 +7,9 @@ import { InputFile } from "./input_file.js";
 import { refusedPages, instrumentGrowth } from "./memory_growth.js";
 import { limitMemory } from "./memory_limit.js";
 import { LimitExceededError, Output } from "./output.js";
+import { memoryBytes } from "./reused_memory.js";
 
+/** @import { ReusableGuest } from "./reused_memory.js" */
 /** @import { Bytes, EndEvent, GuestFile, GuestResult, GuestRun, NamedBytes, Progress } from "../types.js" */
 
 const WASI_MODULE = "wasi_snapshot_preview1";
@@ -47,8 +49,10 @@ class Run {
   /**
    * @param {GuestRun} run
    * @param {(progress: Progress) => void} onProgress
+   * @param {boolean} isReused whether the guest runs in a reused memory
    */
-  constructor(run, onProgress) {
+  constructor(run, onProgress, isReused = false) {
+    this.isReused = isReused;
     this.run = run;
     this.output = new Output(run.limits.stdout_mb, onProgress);
     /** @type {Map<string, any>} */
@@ -112,10 +116,9 @@ class Run {
       end = { reason, message: error instanceof Error ? error.message : String(error) };
     }
     end = this.detectMemoryLimit(end, instance);
-    const memory = /** @type {WebAssembly.Memory} */ (instance.exports.memory);
     const usage = {
       wall_s: (performance.now() - startMs) / 1000,
-      memory_mb: memory.buffer.byteLength / MIB,
+      memory_mb: memoryBytes(instance, this.isReused) / MIB,
       out_bytes: directorySize(this.out),
     };
     const tail = this.output.tail();
@@ -134,8 +137,7 @@ class Run {
   detectMemoryLimit(end, instance) {
     const pages = refusedPages(instance);
     if (!pages || (end.reason !== "exit_code" && end.reason !== "trap")) return end;
-    const memory = /** @type {WebAssembly.Memory} */ (instance.exports.memory);
-    const requestedMb = ((memory.buffer.byteLength + pages * PAGE) / MIB).toFixed(1);
+    const requestedMb = ((memoryBytes(instance, this.isReused) + pages * PAGE) / MIB).toFixed(1);
     const limit = this.run.limits.memory_mb;
     const message = `the task requested ${requestedMb} MiB of memory, its limit is ${limit}: raise memory_mb`;
     return { ...end, reason: "memory_limit", message };
@@ -173,16 +175,18 @@ class Run {
  * Run a guest to completion. With automatic limits, run it again with the memory that it requests (GUEST-039).
  * @param {GuestRun} request
  * @param {{ onStarted: () => void, onProgress: (progress: Progress) => void }} listeners
+ * @param {ReusableGuest} [reusable] the compiled image, if it is one of Roost's own guests
  * @returns {Promise<GuestResult>}
  */
-export async function runGuest(request, { onStarted, onProgress }) {
+export async function runGuest(request, { onStarted, onProgress }, reusable) {
   for (let { limits } = request, reruns = 0; ; reruns++) {
     let requestedMb = 0;
     const intercept = (/** @type {Progress} */ progress) => {
       if (limits.auto && progress.event === "memory_requested" && Number.isSafeInteger(progress.memory_mb)) requestedMb = progress.memory_mb;
       else onProgress(progress);
     };
-    const result = runOnce({ ...request, limits }, { onStarted, onProgress: intercept });
+    const [run, listeners] = [{ ...request, limits }, { onStarted, onProgress: intercept }];
+    const result = reusable?.fits(limits.memory_mb) ? runReused(run, listeners, reusable) : runOnce(run, listeners);
     if (result.end.reason === null || requestedMb <= limits.memory_mb || reruns === MAX_RERUNS) return result;
     if (GRANTABLE_MB <= limits.memory_mb) {
       const message = `the task needs about ${requestedMb} MiB of memory, but this phone allows ${limits.memory_mb}: reduce the work, or use a device with more memory`;
@@ -217,4 +221,15 @@ function runOnce(request, { onStarted: onBegan, onProgress }) {
   }
   onBegan();
   return run.execute(instance);
+}
+
+/**
+ * @param {GuestRun} request
+ * @param {{ onStarted: () => void, onProgress: (progress: Progress) => void }} listeners
+ * @param {ReusableGuest} guest
+ */
+function runReused(request, { onStarted, onProgress }, guest) {
+  const run = new Run(request, onProgress, true);
+  onStarted();
+  return guest.run({ [WASI_MODULE]: run.imports() }, request.limits.memory_mb, (instance) => run.execute(instance));
 }

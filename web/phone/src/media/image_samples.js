@@ -5,7 +5,7 @@ import { SampleFile, checkSize, makeFolder, selectLabeled } from "./data_folder.
 import { UnsuitableDataError, sizeOf } from "./model_input.js";
 import { SHORT_SIDE } from "./photo_files.js";
 
-/** @import { Folder } from "./data_folder.js" */
+/** @import { Folder, PreparedSize } from "./data_folder.js" */
 /** @import { Photo } from "./library.js" */
 /** @import { ModelInput, Resizing } from "./model_input.js" */
 
@@ -94,6 +94,12 @@ function weightedSum(values, offset, stride, { first, weights }) {
   let sum = 0;
   for (let n = 0; n < weights.length; n++) sum += weights[n] * values[offset + (first + n) * stride];
   return sum;
+}
+
+/** Measure photos without preparing them. Return null if the model takes none. @param {ModelInput} model @param {{ label: string }[]} photos @returns {PreparedSize | null} */
+export function measurePhotos(model, photos) {
+  if ((model.kind ?? "image") !== "image") return null;
+  return { count: (model.isAutoencoder ? photos : selectLabeled(model, photos, "photos").items).length, sampleBytes: sizeOf(model.shape), noun: "photos" };
 }
 
 /**

@@ -22,7 +22,7 @@ for (const { name, text, classes = null, training, heldOut, warnings } of vector
   test(`windows: ${name}`, () => {
     const model = { shape: [2], columns: ["v"], classes, classCount: classes?.length ?? 0, isAutoencoder: !classes };
     const { files: [x, description], used, findings } = seriesFolder(model, { ...readSeries({ name, bytes: utf8(text) }, {}), label: classes ? "y" : "" });
-    assert.deepEqual([...new Float32Array(x.bytes.slice(-8 * used).buffer)], [...training, ...heldOut].flatMap((first) => [first, first + 1]));
+    assert.deepEqual([...new Float32Array(x.chunks[1].slice(-8 * used).buffer)], [...training, ...heldOut].flatMap((first) => [first, first + 1]));
     assert.equal(JSON.parse(new TextDecoder().decode(description.bytes)).held_out, heldOut.length);
     assert.equal(findings.length, warnings);
   });

@@ -1,12 +1,13 @@
 // The phone's photos, texts and time series. They are stored as entered, and prepared for each task's model (PHONE-063).
 
 import { checkStored } from "../data/stored_checks.js";
-import { photoFolder } from "./image_samples.js";
+import { maxSamples } from "./data_folder.js";
+import { measurePhotos, photoFolder } from "./image_samples.js";
 import { UnsuitableDataError, readModelInput } from "./model_input.js";
-import { reviewSeries, seriesFolder } from "./series_samples.js";
-import { textFolder } from "./text_samples.js";
+import { measureSeries, reviewSeries, seriesFolder } from "./series_samples.js";
+import { measureTexts, textFolder } from "./text_samples.js";
 
-/** @import { Folder } from "./data_folder.js" */
+/** @import { Folder, PreparedSize } from "./data_folder.js" */
 /** @import { Pixels } from "./image_samples.js" */
 /** @import { ModelInput } from "./model_input.js" */
 /** @import { Prepared, Series } from "./series_import.js" */
@@ -36,8 +37,10 @@ export class MediaLibrary {
    * @param {Pick<Store, "get" | "set" | "list" | "setMany">} store
    * @param {(photo: Photo) => Promise<Pixels>} decode
    * @param {() => void} onChange
+   * @param {() => ModelInput | undefined} currentModel returns the phone's model, if one has arrived
    */
-  constructor(store, decode, onChange) {
+  constructor(store, decode, onChange, currentModel = () => undefined) {
+    this.currentModel = currentModel;
     this.store = store;
     this.decode = decode;
     this.onChange = onChange;
@@ -73,6 +76,7 @@ export class MediaLibrary {
     if (all.length > MAX_PHOTOS || totalLength(all, ({ url }) => url) > MAX_PHOTO_CHARS) {
       throw new MediaError(`This page holds at most ${MAX_PHOTOS} photos, or ${MAX_PHOTO_CHARS / 2 ** 20} MB. Delete some first.`);
     }
+    if (photos.length > 0) await this.checkPreparedSize((model) => measurePhotos(model, all));
     const added = await this.insert(PHOTO, photos);
     this.photos = [...this.photos, ...added];
     this.onChange();
@@ -84,9 +88,25 @@ export class MediaLibrary {
     if (all.length > MAX_TEXTS || totalLength(all, ({ text }) => text) > MAX_TEXT_CHARS) {
       throw new MediaError(`This page holds at most ${MAX_TEXTS} texts, or ${MAX_TEXT_CHARS / 1e6} million characters. Add less, or delete some first.`);
     }
+    if (texts.length > 0) await this.checkPreparedSize((model) => measureTexts(model, all));
     const added = await this.insert(TEXT, texts);
     this.texts = [...this.texts, ...added];
     this.onChange();
+  }
+
+  /**
+   * Throw MediaError if a round of the phone's model could not use all of the data (PHONE-097).
+   * @param {(model: ModelInput) => PreparedSize | null | Promise<PreparedSize | null>} measure
+   */
+  async checkPreparedSize(measure) {
+    const model = this.currentModel();
+    try {
+      const size = model && (await measure(model));
+      if (!size || size.count <= maxSamples(size.sampleBytes)) return;
+      throw new MediaError(`This page can train its model on at most ${maxSamples(size.sampleBytes)} ${size.noun}, and this would make ${size.count}. Add less, or delete some first.`);
+    } catch (error) {
+      if (!(error instanceof UnsuitableDataError)) throw error; // the data may be meant for another model
+    }
   }
 
   /** @template {object} Item @param {string} prefix @param {Item[]} items */
@@ -108,6 +128,7 @@ export class MediaLibrary {
 
   /** Replace the series, or delete it. @param {Series | Prepared | null} series */
   async setSeries(series) {
+    if (series !== null && "columns" in series) await this.checkPreparedSize((model) => measureSeries(model, series));
     await this.store.set("series", series ?? undefined);
     this.series = series;
     this.cached = null;

@@ -2,13 +2,13 @@
 
 import { checkStored, valueRange } from "../data/stored_checks.js";
 import { findReopenings } from "./calendar_columns.js";
-import { makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
+import { SampleFile, makeFolder, maxSamples, selectLabeled, thinningFindings } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf, squeeze } from "./model_input.js";
 import { selectColumns } from "./series_columns.js";
 import { splitWindows } from "./series_holdout.js";
 import { sortRows } from "./series_times.js";
 
-/** @import { Folder } from "./data_folder.js" */
+/** @import { Folder, PreparedSize } from "./data_folder.js" */
 /** @import { ModelInput } from "./model_input.js" */
 /** @import { Series, SeriesColumn } from "./series_import.js" */
 
@@ -90,13 +90,8 @@ function windowLabel({ values, words }, rows) {
   return Number.isNaN(best) ? "" : (words?.[best] ?? String(best));
 }
 
-/**
- * Prepare a series for a classifier, an autoencoder or a forecaster.
- * @param {ModelInput} model
- * @param {Series} series
- * @returns {Folder}
- */
-export function seriesFolder(model, series) {
+/** Choose the columns and windows that a model takes. @param {ModelInput} model @param {Series} series */
+function planWindows(model, series) {
   if ((model.kind ?? "series") !== "series") throw new UnsuitableDataError("this phone offers a time series, but the model does not take one");
   const sorted = sortRows(series, model);
   const columns = selectColumns(model, series).filter(({ name }) => model.columns !== null || !sorted.sources.includes(name));
@@ -116,30 +111,48 @@ export function seriesFolder(model, series) {
   const { training, heldOut } = splitWindows(starts, span, sorted.order.map((row) => labels?.values[row] ?? NaN));
   const all = [training, heldOut].flatMap((side) => applyStride(side, model.stride));
   if (training.length === 0) throw new UnsuitableDataError(`this phone's series needs two windows of ${span} consecutive rows, without gaps, repeated times or missing values`);
-  const stride = Math.ceil(all.length / maxSamples(span * columns.length * Float32Array.BYTES_PER_ELEMENT));
+  const sampleBytes = span * columns.length * Float32Array.BYTES_PER_ELEMENT;
+  return { sorted, columns, targets, window, forecast, labels, heldOut, all, sampleBytes };
+}
+
+/** Measure a series' windows without preparing them. @param {ModelInput} model @param {Series} series @returns {PreparedSize} */
+export function measureSeries(model, series) {
+  const { all, sampleBytes } = planWindows(model, series);
+  return { count: all.length, sampleBytes, noun: "windows of a series" };
+}
+
+/**
+ * Prepare a series for a classifier, an autoencoder or a forecaster.
+ * @param {ModelInput} model
+ * @param {Series} series
+ * @returns {Folder}
+ */
+export function seriesFolder(model, series) {
+  const { sorted, columns, targets, window, forecast, labels, heldOut, all, sampleBytes } = planWindows(model, series);
+  const stride = Math.ceil(all.length / maxSamples(sampleBytes));
   const rowsAt = (/** @type {number} */ start, /** @type {number} */ count) => sorted.order.slice(start, start + count);
   const candidates = all.filter((_, n) => n % stride === 0).map((start) => ({ start, label: labels === null ? "" : windowLabel(labels, rowsAt(start, window.rows)) }));
   const { items, y } = labels === null ? { items: candidates, y: null } : selectLabeled(model, candidates, "windows");
 
   /** @param {number[]} shape @param {WindowLayout} layout @param {number} offset @param {number[]} indexes of the columns */
   const cut = (shape, layout, offset, indexes) => {
-    const size = sizeOf(shape);
-    const values = new Float32Array(items.length * size);
-    items.forEach(({ start }, n) =>
+    const [file, values] = [new SampleFile(shape), new Float32Array(sizeOf(shape))];
+    for (const { start } of items) {
       rowsAt(start + offset, layout.rows).forEach((source, row) =>
-        indexes.forEach((column, at) => (values[n * size + windowIndex(layout, row, at)] = standardize(model, column, columns[column].values[source]))),
-      ),
-    );
-    return { values, shape };
+        indexes.forEach((column, at) => (values[windowIndex(layout, row, at)] = standardize(model, column, columns[column].values[source]))),
+      );
+      file.add(values);
+    }
+    return file;
   };
   const { classes, mean, scale, dataKind = "series" } = model;
   const held = new Set(heldOut);
   const [trainingClasses, heldOutClasses] = [false, true].map((side) => items.filter(({ start }) => held.has(start) === side).map(({ label }) => label));
-  const description = { kind: dataKind, classes, columns: names, targets: model.targets, mean, scale, held_out: heldOutClasses.length };
+  const description = { kind: dataKind, classes, columns: columns.map(({ name }) => name), targets: model.targets, mean, scale, held_out: heldOutClasses.length };
   const ranges = columns.map(({ name, values }, at) => ({ name, ...valueRange(values.map((value) => standardize(model, at, value))) }));
   const stored = { columns: ranges, isScaled: Boolean(mean), trainingClasses, heldOutClasses };
   const folder = makeFolder(cut(model.shape, window, 0, [...columns.keys()]), forecast === null ? y : cut(model.outputShape, forecast, window.rows, targets), description, stored);
-  return { ...folder, findings: [...recordingFindings(sorted), ...folder.findings] };
+  return { ...folder, findings: [...recordingFindings(sorted), ...folder.findings, ...thinningFindings(stride)] };
 }
 
 /** @param {{ recordings: number[][], sources: string[] }} rows */

@@ -1,12 +1,12 @@
 // Converts texts to a model's samples (specs/datasets.md, DATASET-025 to DATASET-027).
 
-import { checkSize, makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
+import { SampleFile, checkSize, makeFolder, maxSamples, selectLabeled, thinningFindings } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf } from "./model_input.js";
 import { pretrainedSample } from "./pretrained_tokenizer.js";
 import { encodeTexts } from "./text_losses.js";
 import { tokenizerDigest } from "./tokenizer.js";
 
-/** @import { Batch, Folder } from "./data_folder.js" */
+/** @import { Batch, Folder, PreparedSize } from "./data_folder.js" */
 /** @import { Text } from "./library.js" */
 /** @import { ModelInput } from "./model_input.js" */
 
@@ -34,31 +34,43 @@ export function predictionBatch(model, sequences) {
   return padLeft(tails, hasOutputPerPosition(model) ? tails[0].length : length);
 }
 
+/** @param {ModelInput} model @param {number[]} tokens */
+const countWindows = (model, tokens) => Math.ceil(Math.max(0, tokens.length - 1) / (hasOutputPerPosition(model) ? sizeOf(model.shape) : 1));
+
+/** Measure texts without preparing them. Return null if the model takes none. @param {ModelInput} model @param {Omit<Text, "id">[]} texts @returns {Promise<PreparedSize | null>} */
+export async function measureTexts(model, texts) {
+  if (model.tokenizer === null) return null;
+  const [length, tokenBytes] = [sizeOf(model.shape), Int32Array.BYTES_PER_ELEMENT];
+  if (!model.predictsNextToken) return { count: selectLabeled(model, texts, "texts").items.length, sampleBytes: length * tokenBytes, noun: "texts" };
+  const { sequences } = await encodeTexts(model.tokenizer, texts.map(({ text }) => text), Infinity);
+  return { count: sequences.reduce((sum, tokens) => sum + countWindows(model, tokens), 0), sampleBytes: (length + 1) * tokenBytes, noun: "windows of text" };
+}
+
 /**
  * Split documents into windows. If they exceed the size limit, every document gives evenly spaced ones.
  * @param {ModelInput} model
  * @param {number[][]} documents
- * @returns {Batch & { stride: number }} one of every `stride` windows is used
+ * @returns {{ x: SampleFile, stride: number }} one of every `stride` windows is used
  */
 function nextTokenSamples(model, documents) {
   const length = sizeOf(model.shape);
   const isPerPosition = hasOutputPerPosition(model);
-  const counts = documents.map((tokens) => Math.ceil(Math.max(0, tokens.length - 1) / (isPerPosition ? length : 1)));
+  const counts = documents.map((tokens) => countWindows(model, tokens));
   const total = counts.reduce((sum, count) => sum + count, 0);
   if (total === 0) throw new UnsuitableDataError("this phone's texts are too short: one must have at least two tokens");
   const rowBytes = (length + 1) * Int32Array.BYTES_PER_ELEMENT;
-  const stride = Math.ceil(total / maxSamples(rowBytes));
-  const rows = counts.reduce((sum, count) => sum + Math.ceil(count / stride), 0);
-  checkSize(rows, rowBytes, "texts");
-  const values = new Int32Array(rows * (length + 1));
-  let row = 0;
+  checkSize(counts.filter(Boolean).length, rowBytes, "texts");
+  let stride = Math.ceil(total / maxSamples(rowBytes));
+  while (counts.reduce((sum, count) => sum + Math.ceil(count / stride), 0) > maxSamples(rowBytes)) stride = Math.ceil(1.1 * stride);
+  const [x, row] = [new SampleFile([length + 1]), new Int32Array(length + 1)];
   documents.forEach((tokens, index) => {
-    for (let n = 0; n < counts[index]; n += stride, row++) {
+    for (let n = 0; n < counts[index]; n += stride) {
       const sample = isPerPosition ? tokens.slice(n * length, (n + 1) * length + 1) : tokens.slice(Math.max(0, n + 1 - length), n + 2);
-      values.set(sample, row * (length + 1) + (isPerPosition ? 0 : length + 1 - sample.length));
+      row.fill(0).set(sample, isPerPosition ? 0 : length + 1 - sample.length);
+      x.add(row);
     }
   });
-  return { values, shape: [length + 1], stride };
+  return { x, stride };
 }
 
 /**
@@ -73,10 +85,9 @@ export async function textFolder(model, texts) {
   const description = { kind: "text", tokenizer: tokenizerDigest(tokenizer) };
   const stored = { texts: texts.map(({ text }) => text), splitsWords: ["hash", "vocabulary"].includes(tokenizer.type) };
   if (model.predictsNextToken) {
-    const windows = nextTokenSamples(model, (await encodeTexts(tokenizer, stored.texts, Infinity)).sequences);
-    const folder = makeFolder(windows, null, description, stored);
-    if (windows.stride > 1) folder.findings.push({ code: "thinned", text: `To fit in memory, a round uses 1 in ${windows.stride} overlapping windows of each text.` });
-    return folder;
+    const { x, stride } = nextTokenSamples(model, (await encodeTexts(tokenizer, stored.texts, Infinity)).sequences);
+    const folder = makeFolder(x, null, description, stored);
+    return { ...folder, findings: [...folder.findings, ...thinningFindings(stride)] };
   }
   if (classCount === 0) throw new UnsuitableDataError("this phone's texts can train only a classifier or a next-token model");
   const { items, y } = selectLabeled(model, texts, "texts");

@@ -1,16 +1,16 @@
-// One attempt of a task: its Worker, its time limit and its progress reports.
+// One attempt of a task: its use of the Worker, its time limit and its progress reports.
 
-import { GuestTimeoutError, WorkerClient } from "../guest/worker_client.js";
+import { GuestTimeoutError } from "../guest/worker_client.js";
 
 /** @import { TaskRunnerDeps } from "./task_runner.js" */
-/** @import { AttemptKey, GuestResult, GuestRun, Progress } from "../types.js" */
+/** @import { AttemptKey, GuestResult, GuestRun, PhoneFile, Progress } from "../types.js" */
 
 const PROGRESS_INTERVAL_MS = 1000;
 
 /** A task attempt in progress. */
 export class Attempt {
-  /** @param {TaskRunnerDeps} deps @param {AttemptKey} key @param {boolean} isQuiet whether to withhold progress reports */
-  constructor(deps, key, isQuiet) {
+  /** @param {TaskRunnerDeps} deps @param {AttemptKey} key @param {PhoneFile[]} files @param {boolean} isQuiet whether to withhold progress reports */
+  constructor(deps, key, files, isQuiet) {
     this.deps = deps;
     this.key = key;
     this.isQuiet = isQuiet;
@@ -21,7 +21,7 @@ export class Attempt {
     this.lastProgress = null;
     /** @type {(() => void)[]} */
     this.stopCallbacks = [];
-    this.worker = new WorkerClient(deps.makeWorker);
+    this.worker = deps.worker.lease(files);
     /** The size of the remaining downloads. */
     this.bytesLeft = 0;
     deps.onProgress(null);
@@ -57,7 +57,7 @@ export class Attempt {
   }
 
   /**
-   * Run a guest in this attempt's Worker.
+   * Run a guest in the Worker.
    * @param {GuestRun} guestRun
    * @param {number} wallMs
    * @returns {Promise<GuestResult | null>} null if stopped

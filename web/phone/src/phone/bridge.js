@@ -1,12 +1,10 @@
 // HTTP client for the bridge (specs/phone.md).
 
 import { BridgeUnavailableError, RequestRejectedError } from "./errors.js";
-import { request, startTimeout } from "./request.js";
+import { request, watchTransfer } from "./request.js";
 
 /** @import { Bytes, Credentials, AttemptKey, FeedEntry, PhoneFile } from "../types.js" */
 
-const UPLOAD_MS = 300_000;
-const STALL_MS = 300_000;
 /** The size of one request. WebKit buffers a response in memory if it arrives faster than it is read. */
 const RANGE_BYTES = 8 * 2 ** 20;
 const UNKNOWN_DIGEST = "0".repeat(64);
@@ -18,6 +16,8 @@ export class Bridge {
     const bytes = new TextEncoder().encode(`${credentials.device}:${credentials.secret}`);
     this.url = credentials.url;
     this.headers = { authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+    /** The upload that was last aborted as stalled, and how often. A browser does not report an upload's progress. */
+    this.stalled = { path: "", count: 0 };
   }
 
   /** Check whether this phone is still enrolled. Throw BridgeUnavailableError if there is no response. */
@@ -40,25 +40,29 @@ export class Bridge {
    * Describe the newest version of the invitation's model.
    * @returns {Promise<FeedEntry>}
    */
-  async feed() {
-    return (await request(`${this.url}/feed`, { method: "POST", headers: this.headers, timeoutMs: UPLOAD_MS })).json();
+  feed() {
+    return watchTransfer(async (signal) => (await request(`${this.url}/feed`, { method: "POST", headers: this.headers, signal })).json(), 2); // the bridge may be fetching the model
   }
 
   /**
-   * Download a file from an offset on. It times out only if no data arrives for STALL_MS.
+   * Download a file from an offset on. It times out only if no data arrives.
    * @param {PhoneFile} file
    * @param {number} offset
    * @param {(bytes: Bytes) => Promise<void>} consume
    */
-  async download({ name, sha256, size }, offset, consume) {
-    const { signal, restart } = startTimeout(STALL_MS);
+  download(file, offset, consume) {
+    return watchTransfer((signal, onProgress) => this.readRanges(file, offset, consume, signal, onProgress));
+  }
+
+  /** @param {PhoneFile} file @param {number} offset @param {(bytes: Bytes) => Promise<void>} consume @param {AbortSignal} signal @param {() => void} onProgress */
+  async readRanges({ name, sha256, size }, offset, consume, signal, onProgress) {
     const interrupted = (/** @type {unknown} */ error) => Promise.reject(new BridgeUnavailableError(String(error)));
     while (offset < size) {
       const [start, end] = [offset, Math.min(size, offset + RANGE_BYTES)];
       const response = await this.requestRange(sha256, end - start < size ? `bytes=${start}-${end - 1}` : null, signal);
       const reader = response.body?.getReader();
       let position = response.status === 206 ? start : 0; // a proxy may ignore the range
-      for (let bytes; (bytes = (await reader?.read().catch(interrupted))?.value); restart()) {
+      for (let bytes; (bytes = (await reader?.read().catch(interrupted))?.value); onProgress()) {
         position += bytes.length;
         if (position > size) throw new RequestRejectedError("malformed", `${name}: the download is larger than ${size} bytes`);
         if (position > offset) await consume(bytes.subarray(offset - position));
@@ -74,7 +78,7 @@ export class Bridge {
     if (range === null) return get();
     return get({ range }).catch(async (error) => {
       if (new URL(this.url).origin === globalThis.origin) throw error;
-      // Older browsers ask before they send a range to another origin, and bridges up to 0.4.0 refuse.
+      // Older browsers ask before they send a range to another origin, and bridges up to 0.3.0 refuse.
       await this.isEnrolled(); // throws if the network is the cause
       return get({ range }).catch(() => get());
     });
@@ -88,6 +92,10 @@ export class Bridge {
    */
   async upload([taskId, attempt], name, bytes) {
     const path = `/updates/${encodeURIComponent(taskId)}/${attempt}/${encodeURIComponent(name)}`;
-    await request(this.url + path, { method: "PUT", headers: this.headers, body: bytes, timeoutMs: UPLOAD_MS });
+    const count = this.stalled.path === path ? this.stalled.count : 0;
+    await watchTransfer((signal) => {
+      signal.addEventListener("abort", () => (this.stalled = { path, count: count + 1 }));
+      return request(this.url + path, { method: "PUT", headers: this.headers, body: bytes, signal });
+    }, count);
   }
 }

@@ -9,7 +9,7 @@ import { partsOf } from "./file_parts.js";
 /** @import { Bytes, FileParts, PhoneFile } from "../types.js" */
 
 /** @typedef {{ sha256: string, size: number, parts?: FileParts, isVerified?: boolean, usedMs: number }} FileRecord */
-/** @typedef {({ bytes: Bytes } | { parts: FileParts, rest: Bytes }) & { used: number }} LegacyFile stored under its digest up to 0.4.0 */
+/** @typedef {({ bytes: Bytes } | { parts: FileParts, rest: Bytes }) & { used: number }} LegacyFile stored under its digest up to 0.3.0 */
 
 export const CHUNK_BYTES = 2 ** 20;
 
@@ -57,6 +57,17 @@ export class ChunkStore {
       table.put(record, `file ${record.sha256}`);
       table.put(chunk, `chunk ${record.sha256} ${start} ${start + bytes.length}`);
     });
+  }
+
+  /** Mark a verified file as used, and store it again if it is missing and fits. @param {PhoneFile} file @param {Bytes[]} chunks */
+  async refresh({ name, sha256, size }, chunks) {
+    const record = { sha256, size, isVerified: true, usedMs: Date.now() };
+    if ((await this.missingBytes({ name, sha256, size })) === 0) return this.putRecord(record);
+    let start = 0;
+    for (const chunk of chunks) {
+      if (!(await this.putChunk(record, start, chunk))) return this.delete(sha256);
+      start += chunk.length;
+    }
   }
 
   /** Return the start and end of a file's chunks, up to the first gap. @param {string} sha256 */

@@ -1,4 +1,4 @@
-// A Worker's files: loads them from storage, downloads what is missing, and verifies them (PHONE-094).
+// The Worker's files: loads them from storage, downloads what is missing, and verifies them (PHONE-094).
 
 import { sha256 as hasher } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
@@ -9,6 +9,7 @@ import { CHUNK_BYTES } from "./chunk_store.js";
 import { BridgeUnavailableError, RequestRejectedError } from "./errors.js";
 import { joinParts, partsOf, sliceChunks, totalBytes } from "./file_parts.js";
 
+/** @import { FileName } from "../guest/worker_client.js" */
 /** @import { Bridge } from "./bridge.js" */
 /** @import { ChunkStore } from "./chunk_store.js" */
 /** @import { Bytes, PhoneFile } from "../types.js" */
@@ -32,11 +33,37 @@ export class Files {
     this.opened = new Map();
     /** @type {Map<string, Bytes[]>} the files that are incomplete or not verified yet */
     this.pending = new Map();
+    /** @type {Map<string, Bytes[]>} the verified files that are views of their parts */
+    this.assembled = new Map();
+    /** @type {Map<string, Promise<unknown>>} the running loads */
+    this.loading = new Map();
+    /** @type {FileName[]} */
+    this.inUse = [];
+  }
+
+  /** Drop all other files from memory, and return their size in bytes. @param {FileName[]} inUse */
+  async retain(inUse) {
+    this.inUse = inUse;
+    const needed = new Set();
+    for (const file of inUse) {
+      const parts = file.parts ?? (this.opened.has(file.sha256) ? undefined : (await this.store.record(file.sha256))?.parts);
+      needed.add(file.sha256).add(parts?.stable.sha256).add(parts?.rest);
+    }
+    if (this.inUse !== inUse) return 0; // a later request decides
+    let droppedBytes = 0;
+    for (const files of [this.opened, this.pending, this.assembled]) {
+      for (const [sha256, chunks] of files) {
+        if (needed.has(sha256)) continue;
+        files.delete(sha256);
+        if (files !== this.assembled) droppedBytes += totalBytes(chunks);
+      }
+    }
+    return droppedBytes;
   }
 
   /** Return a file without using the network. @param {string} sha256 */
   async open(sha256) {
-    return this.opened.get(sha256) ?? this.load(await this.describe(sha256), null);
+    return this.opened.get(sha256) ?? this.assembled.get(sha256) ?? this.load(await this.describe(sha256), null);
   }
 
   /** Describe a stored file. @param {string} sha256 @returns {Promise<PhoneFile>} */
@@ -74,18 +101,30 @@ export class Files {
    * @returns {Promise<Bytes[]>}
    */
   async load(file, source) {
-    const { sha256, size } = file;
-    let chunks = this.opened.get(sha256);
-    if (chunks) return chunks;
+    const { sha256 } = file;
+    while (this.loading.has(sha256)) await this.loading.get(sha256)?.catch(() => {}); // its caller gets the error
+    const loaded = this.loadExclusively(file, source).finally(() => this.loading.delete(sha256));
+    this.loading.set(sha256, loaded);
+    return loaded;
+  }
+
+  /** @param {PhoneFile} file @param {Source | null} source */
+  async loadExclusively(file, source) {
+    const { name, sha256, size } = file;
+    const opened = this.opened.get(sha256);
+    if (opened) return this.store.refresh(file, opened).then(() => opened);
     const known = { ...file, parts: file.parts ?? (await this.store.record(sha256))?.parts };
     const isAssembled = (file.parts || (await this.store.missingBytes(known)) === 0) && (await this.store.missingBytes({ ...file, parts: undefined })) > 0;
     const parts = isAssembled ? partsOf(known) : null;
-    if (parts === null) chunks = await this.loadWhole(file, source);
-    else {
-      chunks = joinParts(parts.ranges, await this.load(parts.stable, source), await this.load(parts.rest, source));
-      await this.store.putRecord({ sha256, size, parts: known.parts, usedMs: Date.now() });
+    if (parts === null || parts.rest.sha256 === sha256) return this.loadWhole(file, source);
+    const chunks = joinParts(parts.ranges, await this.load(parts.stable, source), await this.load(parts.rest, source));
+    if (!this.assembled.has(sha256) && digestOf(chunks) !== sha256) {
+      await this.store.discard(sha256);
+      if (source === null) throw new FileMissingError(`${name} is no longer stored on this device`);
+      throw new RequestRejectedError("malformed", `${name}: the assembled parts do not match ${sha256}`);
     }
-    this.opened.set(sha256, chunks);
+    await this.store.putRecord({ sha256, size, parts: known.parts, usedMs: Date.now() });
+    this.assembled.set(sha256, chunks);
     return chunks;
   }
 
@@ -102,6 +141,7 @@ export class Files {
     this.pending.delete(sha256);
     if (isVerified || digestOf(chunks) === sha256) {
       await this.store.putRecord({ sha256, size, isVerified: true, usedMs: Date.now() });
+      this.opened.set(sha256, chunks);
       return chunks;
     }
     if (totalBytes(chunks) >= size) await this.store.discard(sha256);

@@ -6,6 +6,8 @@ import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } fro
 
 const TIMEOUT_MS = 30_000;
 const MAX_RETRY_AFTER_S = 120;
+const STALL_MS = 300_000;
+const RECONNECTED_STALL_MS = 3000;
 
 /** The last transfer that got a `Retry-After`, and the time until which it is not repeated. */
 let postponed = { url: "", untilMs: 0 };
@@ -14,22 +16,55 @@ let postponed = { url: "", untilMs: 0 };
  * Start a timeout for a request and its body. AbortSignal.timeout cannot restart, and needs Safari 16.
  * @param {number} ms
  */
-export function startTimeout(ms) {
+function startTimeout(ms) {
   const controller = new AbortController();
   let timer = setTimeout(() => controller.abort(), ms);
-  const restart = () => {
+  const restart = (newMs = ms) => {
     clearTimeout(timer);
-    timer = setTimeout(() => controller.abort(), ms);
+    timer = setTimeout(() => controller.abort(), newMs);
   };
-  return { signal: controller.signal, restart };
+  return { signal: controller.signal, restart, stop: () => clearTimeout(timer) };
+}
+
+/** @type {Set<() => void>} shortens the timeout of each running transfer */
+const reconnectListeners = new Set();
+
+/** Abort the transfers that make no progress soon, because their connections were probably lost too. Their callers retry. */
+export function restartStalledTransfers() {
+  for (const listener of reconnectListeners) listener();
+}
+
+/**
+ * Run a transfer, and abort it if it stalls.
+ * @template T
+ * @param {(signal: AbortSignal, onProgress: () => void) => Promise<T>} transfer
+ * @param {number} earlierAborts each one quadruples the wait after a reconnection, so that a slow transfer can finish
+ */
+export async function watchTransfer(transfer, earlierAborts = 0) {
+  const { signal, restart, stop } = startTimeout(STALL_MS);
+  const shorten = () => {
+    reconnectListeners.delete(shorten);
+    restart(Math.min(STALL_MS, RECONNECTED_STALL_MS * 4 ** earlierAborts));
+  };
+  const onProgress = () => {
+    reconnectListeners.add(shorten);
+    restart();
+  };
+  reconnectListeners.add(shorten);
+  try {
+    return await transfer(signal, onProgress);
+  } finally {
+    reconnectListeners.delete(shorten);
+    stop();
+  }
 }
 
 /**
  * Send a request. Throw BridgeUnavailableError if a retry may succeed, and RequestRejectedError if not.
  * @param {string} url
- * @param {RequestInit & { timeoutMs?: number }} options a `signal` replaces the timeout
+ * @param {RequestInit} options a `signal` replaces the timeout
  */
-export async function request(url, { timeoutMs = TIMEOUT_MS, signal = startTimeout(timeoutMs).signal, ...options }) {
+export async function request(url, { signal = startTimeout(TIMEOUT_MS).signal, ...options }) {
   if (url === postponed.url && performance.now() < postponed.untilMs) throw new BridgeUnavailableError(`${url}: the server is busy`);
   let response;
   try {

@@ -33,6 +33,7 @@ const RETRY_MS = [1000, 2000, 4000, 8000, 15_000];
  * @property {(perform: () => void, ms: number) => any} setTimer
  * @property {(timer: any) => void} clearTimer
  * @property {() => void} onChange
+ * @property {() => void} [onConnected]
  * @property {() => void} onRemoved
  * @property {() => void} onTakenOver called when another page connects as this phone
  */
@@ -131,6 +132,7 @@ export class Session {
     const connection = this.deps.open(connectionId, {
       onReady: ifCurrent(() => {
         this.failures = 0;
+        this.deps.onConnected?.();
         this.setLink("online");
         this.dispatch("connected", { connection_id: connectionId });
       }),

@@ -6,6 +6,7 @@ import { TAKEN_OVER } from "../ui/messages.js";
 import { Bridge } from "./bridge.js";
 import { CommitteeMember } from "./committee_member.js";
 import { MqttConnection } from "./mqtt_connection.js";
+import { restartStalledTransfers } from "./request.js";
 import { SecureAggregation } from "./secure_aggregation.js";
 import { Session } from "./session.js";
 import { TaskRunner } from "./task_runner.js";
@@ -29,7 +30,7 @@ export function makeSession(client, credentials, keys) {
     now: Date.now,
     sums: new SecureAggregation(credentials.device, keys, store),
     mounts: async () => datasets.mounts,
-    makeWorker: () => engine.makeWorker(),
+    worker: engine.worker,
     post: (type, fields) => session.dispatch(type, fields),
     onProgress: (progress) => session.setProgress(progress),
     onFetched: (task, image, inputs) => model.recordGraph(task, image, inputs),
@@ -51,6 +52,10 @@ export function makeSession(client, credentials, keys) {
     setTimer: setTimeout.bind(window),
     clearTimer: clearTimeout.bind(window),
     onChange: () => client.emit(),
+    onConnected: () => {
+      restartStalledTransfers();
+      engine.worker.restartStalledDownloads();
+    },
     onRemoved: () => client.handleRemoval(),
     onTakenOver: () => {
       client.notice = TAKEN_OVER;

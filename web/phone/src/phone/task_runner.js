@@ -4,6 +4,7 @@ import { Attempt } from "./attempt.js";
 import { BridgeUnavailableError, TaskError, RequestRejectedError, OutputTooLargeError } from "./errors.js";
 import { openMount, selectMounts } from "./mounts.js";
 
+/** @import { WorkerClient } from "../guest/worker_client.js" */
 /** @import { Bridge } from "./bridge.js" */
 /** @import { CrashGuard } from "./crash_guard.js" */
 /** @import { SecureAggregation } from "./secure_aggregation.js" */
@@ -21,7 +22,7 @@ const RETRY_MS = 2000;
  * @property {Pick<Store, "files" | "derived" | "saveDerived" | "deletions" | "getResult" | "saveResult" | "deleteResult">} store
  * @property {Pick<SecureAggregation, "mask" | "maySubmit">} sums masks outputs for secure aggregation
  * @property {() => Promise<MountSource[]>} mounts the phone's data
- * @property {() => Worker} makeWorker
+ * @property {WorkerClient} worker
  * @property {() => number} now milliseconds
  * @property {(type: string, fields: object) => void} post sends an event to the state machine
  * @property {(progress: Progress | null) => void} onProgress called for every progress report, and with null until the guest starts
@@ -31,6 +32,9 @@ const RETRY_MS = 2000;
 
 /** @param {PhoneTask} task @returns {AttemptKey} */
 const keyOf = (task) => [task.task_id, task.attempt];
+
+/** @param {PhoneTask} task */
+const filesOf = ({ image, inputs, sum }) => [image, ...inputs, ...(sum ? [sum.plan, sum.program] : [])];
 
 export class TaskRunner {
   /** @param {TaskRunnerDeps} deps */
@@ -61,7 +65,7 @@ export class TaskRunner {
    */
   async work(task, wallMs) {
     this.halt();
-    const run = new Attempt(this.deps, keyOf(task), task.sum !== undefined);
+    const run = new Attempt(this.deps, keyOf(task), filesOf(task), task.sum !== undefined);
     this.running = run;
     try {
       await this.begin(run, task, wallMs);
@@ -153,7 +157,7 @@ export class TaskRunner {
     const sources = selectMounts(await this.deps.mounts(), task.mounts);
     const { args, env, limits, sum } = task;
     const sumFiles = sum ? [sum.plan, sum.program] : [];
-    for (const file of [task.image, ...task.inputs, ...sumFiles]) run.bytesLeft += await this.deps.store.files.missingBytes(file);
+    for (const file of filesOf(task)) run.bytesLeft += await this.deps.store.files.missingBytes(file);
     if (!run.stopped) this.deps.onProgress(null);
     const image = await this.get(run, task.image, { missingReason: "image_unavailable" });
     /** @type {NamedBytes[]} */

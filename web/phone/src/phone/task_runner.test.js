@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { WorkerClient } from "../guest/worker_client.js";
 import { CrashGuard } from "./crash_guard.js";
 import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } from "./errors.js";
 import { UnsuitableDataError } from "../media/model_input.js";
@@ -56,15 +57,16 @@ function makeWorld(changes = {}) {
       saveResult: async (key, end) => deps.done.set(String(key), end),
       deleteResult: async (key) => deps.done.delete(String(key)),
     },
-    makeWorker: () => {
+    worker: new WorkerClient(() => {
       const postMessage = async (request) => {
-        if (request.load) return worker.onmessage({ data: await deps.load(request.load, worker) });
+        worker.reply = (data) => worker.onmessage({ data: { ...data, id: request.id } });
+        if (request.load) return worker.reply(await deps.load(request.load, worker));
         if (!worker.run) deps.workers.push(worker);
         worker.run = request;
       };
       const worker = { ended: 0, postMessage, terminate: () => worker.ended++ };
       return worker;
-    },
+    }),
     types: () => deps.posted.map(([type]) => type),
     ...changes,
   };
@@ -85,14 +87,14 @@ test("a task is downloaded, run, stored and reported", async () => {
   assert.deepEqual(deps.fetched, ["g", "i"]);
   assert.deepEqual([worker.run.name, worker.run.inputs[0].name, worker.run.mounts[0].name], ["g", "i", "train"]);
   assert.ok(runner.isFetching);
-  worker.onmessage({ data: { began: true } });
+  worker.reply({ began: true });
   assert.ok(!runner.isFetching);
   assert.deepEqual(deps.learned, []);
   for (const [at, step] of [[0, 1], [999, 2], [1000, 3]]) {
     deps.time = at;
-    worker.onmessage({ data: { progress: { step } } });
+    worker.reply({ progress: { step } });
   }
-  worker.onmessage({ data: GOOD });
+  worker.reply(GOOD);
   await turn();
   assert.deepEqual(deps.posted, [
     ["began", { key: KEY }],
@@ -102,12 +104,12 @@ test("a task is downloaded, run, stored and reported", async () => {
   ]);
   assert.deepEqual(deps.done.get(String(KEY)), { ...GOOD, progress: { step: 3 }, untilMs: 1000 }, "it is on the disk");
   assert.deepEqual(deps.learned, ["t1"]);
-  assert.equal(worker.ended, 1);
+  assert.equal(worker.ended, 0);
 });
 
 test("the bytes left decrease during a download (PHONE-094)", async () => {
   const shown = [];
-  const load = async (_, worker) => (worker.onmessage({ data: { downloaded: 1 } }), { bytes: [] });
+  const load = async (_, worker) => (worker.reply({ downloaded: 1 }), { bytes: [] });
   const deps = makeWorld({ load, onProgress: () => shown.push(runner.bytesLeft) });
   const runner = new TaskRunner(deps);
   await begin(runner, deps);
@@ -132,12 +134,12 @@ test("stopping terminates the Worker and suppresses its events", async () => {
   const deps = makeWorld();
   const runner = new TaskRunner(deps);
   const worker = await begin(runner, deps);
-  worker.onmessage({ data: { began: true } });
+  worker.reply({ began: true });
   runner.halt();
   assert.equal(worker.ended, 1);
   // Messages posted just before termination may still arrive.
-  worker.onmessage({ data: { progress: { step: 1 } } });
-  worker.onmessage({ data: GOOD });
+  worker.reply({ progress: { step: 1 } });
+  worker.reply(GOOD);
   await turn();
   assert.deepEqual(deps.types(), ["began"]);
   assert.equal(deps.done.size, 0);
@@ -199,7 +201,7 @@ test("a task fails if its result cannot be stored", async () => {
   const deps = makeWorld();
   const working = await begin(new TaskRunner(deps), deps);
   deps.store.saveResult = async () => Promise.reject(new Error("QuotaExceededError"));
-  working.onmessage({ data: GOOD });
+  working.reply(GOOD);
   for (let n = 0; n < 5; n++) await turn();
   assert.deepEqual([deps.types(), deps.posted[0][1].reason], [["ended"], "internal"]);
 });
@@ -253,9 +255,9 @@ test("a secure sum task stores and reports only masked data (SUM-044)", async ()
   const worker = await begin(runner, deps, SUMMED);
   assert.deepEqual(deps.fetched, ["g", "i", "p", "m"]);
   assert.deepEqual(worker.run.outputs, ["update"]);
-  worker.onmessage({ data: { began: true } });
-  worker.onmessage({ data: { progress: { warm: 21.5 } } });
-  worker.onmessage({ data: GOOD });
+  worker.reply({ began: true });
+  worker.reply({ progress: { warm: 21.5 } });
+  worker.reply(GOOD);
   for (let n = 0; n < 9; n++) await turn();
   assert.deepEqual(deps.posted, [["began", { key: KEY }], ["ended", { key: KEY, reason: null }]]);
   assert.deepEqual(deps.done.get(String(KEY)).outputs, [{ name: "update", bytes: [9] }]);
@@ -277,12 +279,12 @@ test("the masking program reuses the guest's Worker", async () => {
   deps.sums.mask = async (_sum, _files, ended, run) => (await run({ name: "masks" })) && ended;
   const runner = new TaskRunner(deps);
   const worker = await begin(runner, deps, SUMMED);
-  worker.onmessage({ data: GOOD });
+  worker.reply(GOOD);
   for (let n = 0; n < 9 && worker.run.name !== "masks"; n++) await turn();
   assert.deepEqual([worker.run.name, deps.workers.length, worker.ended], ["masks", 1, 0]);
-  worker.onmessage({ data: GOOD });
+  worker.reply(GOOD);
   for (let n = 0; n < 9; n++) await turn();
-  assert.deepEqual([deps.types(), worker.ended], [["ended"], 1]);
+  assert.deepEqual([deps.types(), worker.ended], [["ended"], 0]);
 });
 
 test("data that does not fit the task's model counts as absent, and no guest runs (PHONE-063)", async () => {

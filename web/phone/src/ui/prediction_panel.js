@@ -91,20 +91,26 @@ export class PredictionPanel {
   /** Show the prediction for the current input. Inputs that arrive during a prediction cause one more. */
   async show() {
     this.isStale = true;
+    if (this.network === null && this.client.status.phase === "working") this.showAnswer(["Waiting for training to finish…", ""]);
     if (this.isPredicting) return;
     this.isPredicting = true;
     while (this.isStale) {
       this.isStale = false;
-      const [answer, others, notes = ""] = await this.predictions().then(
+      const texts = await this.predictions().then(
         (predictions) => this.answerText(predictions),
         (error) => [error instanceof InvalidFieldError ? error.message : `Cannot run the model: ${error.message}`, ""],
       );
-      byId("trial-said").hidden = answer === "";
-      setText(byId("trial-answer"), answer);
-      setText(byId("trial-others"), others);
-      showText(byId("trial-notes"), notes && `Note: ${notes}.`);
+      this.showAnswer(texts);
     }
     this.isPredicting = false;
+  }
+
+  /** @param {string[]} texts */
+  showAnswer([answer, others, notes = ""]) {
+    byId("trial-said").hidden = answer === "";
+    setText(byId("trial-answer"), answer);
+    setText(byId("trial-others"), others);
+    showText(byId("trial-notes"), notes && `Note: ${notes}.`);
   }
 
   /** Return the top prediction, the alternatives and the notes as text. @param {Prediction[]} predictions */
