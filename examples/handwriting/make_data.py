@@ -1,4 +1,4 @@
-"""Write the PyTorch tutorial's data: a third of the demo's digits for you and each of two sites."""
+"""Write the PyTorch tutorial's data: a third of the demo's digits for you and for two devices."""
 
 from pathlib import Path
 

@@ -1,7 +1,7 @@
-"""Write north.csv, south.csv and west.csv: one public trial, as three sites might export it.
+"""Write north.csv, south.csv and west.csv: one public trial, as three clinics might export it.
 
 The data is `pbc` from R's `survival` package: the Mayo Clinic's trial of D-penicillamine in primary
-biliary cholangitis. The sites and the enrollment dates are made up; the durations are real.
+biliary cholangitis. The clinics and the enrollment dates are made up; the durations are real.
 """
 
 import sys
@@ -40,7 +40,7 @@ def load_trial():
 
 
 def main():
-    """Give every third patient to each site."""
+    """Give every third patient to each clinic."""
     trial = load_trial()
     north, south, west = (trial[start::3].copy() for start in range(3))
     units = {"bilirubin": "Bilirubin (mg/dL)", "albumin": "Albumin (g/dL)"}

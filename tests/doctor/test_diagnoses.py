@@ -401,7 +401,7 @@ SITE = {
     "a device loses packets": Fault(lossy_link, "proplet orchard", "50%", "`ping", None),
     "a device has lost its data": Fault(
         board("emptied", lost={"mount train": MOMENT}),
-        "proplet emptied", "is missing its mount train", "roost data import",
+        "proplet emptied", "is missing its dataset train", "roost data import",
     ),
     "the manager is stopped": Fault(
         stopped_manager, "manager", "is suspended", "kill -CONT"
@@ -990,7 +990,7 @@ BOARD = {
         no_inodes, WHAT, "out of inodes", "du --inodes"
     ),
     "its data's disk is not mounted": Fault(
-        empty_mount, WHAT, "has no data in its mount train", "lsblk", None
+        empty_mount, WHAT, "has no data in its dataset train", "lsblk", None
     ),
     "its data was cut off": Fault(
         cut_off_data, WHAT, "train/x.npy is truncated", "Copy it again"
@@ -1241,7 +1241,7 @@ def deleted_mount(board: Joined) -> None:
     [
         (ending_service, "exited 3 times"),
         (lambda board: (board.board.root / "data").rmdir(), "data, does not exist"),
-        (deleted_mount, "has lost its mount train"),
+        (deleted_mount, "has lost its dataset train"),
     ],
 )
 def test_device_exits_with_1_on_a_crash_loop_or_lost_data(seed, expected, joined, roost):

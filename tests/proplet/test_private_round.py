@@ -115,7 +115,7 @@ def test_unauthorized_image_cannot_read_private_data_in_a_round(
     operator.publish("fl/rounds/start", order("r2", thief))
     state, outcome = ended(operator, "r2", "failed")
     assert state["reason"] == "data_refused"
-    assert state["message"].startswith("data_refused (209): mount 'train' may not be read by")
+    assert state["message"].startswith("data_refused (209): dataset 'train' may not be read by")
     assert outcome["outcome"] == "failed"
     assert "data_refused (209)" in outcome["verdicts"]["p1"]
 

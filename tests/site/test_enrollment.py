@@ -28,6 +28,7 @@ from roost.site.enrollment import JoinRequest, JoinResponse, redeem_invitation_t
 from roost.site.invitations import EnrollmentError, InvitationStore, InvitationUrl
 from roost.site.users import Role, new_password
 
+from tests.support.cli import Roost
 from tests.support.secured_broker import DEADLINE_S, NOW, Serve, invitation_url
 
 HOUR = timedelta(hours=1)
@@ -144,6 +145,11 @@ def test_token_is_stored_only_as_a_hash(folder: BrokerFolder) -> None:
         assert line.token not in file.read_text(errors="ignore")
     wanted = hashlib.sha256(line.token.encode()).hexdigest()
     assert [file.stem for file in folder.paths.invites.glob("*.json")] == [wanted]
+
+
+def test_invite_with_url_prints_only_the_invitation(folder: BrokerFolder, roost: Roost) -> None:
+    answer = roost("proplet", "invite", "--url", "--folder", folder.paths.root)
+    assert (answer.code, answer.out) == (0, f"{InvitationUrl.parse(answer.out.strip())}\n")
 
 
 def test_each_invitation_has_a_unique_token(folder: BrokerFolder) -> None:

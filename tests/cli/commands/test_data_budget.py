@@ -115,7 +115,7 @@ def test_budget_reset_requires_confirmation(
     assert ledgers.budget("m", THREE["m"]).spent > 2
     assert roost("data", "budget", "--reset").code == 0
     ledgers.charge(THREE, entry(2, 3))
-    assert "select one mount" in roost("data", "budget", "--reset", "--mount", "other").err
+    assert "select one dataset" in roost("data", "budget", "--reset", "--mount", "other").err
 
 
 @pytest.mark.parametrize("before", [0, 1], ids=["unused", "used"])

@@ -155,7 +155,7 @@ def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, pla
     [
         (["--dataset", "fruit"], "exactly one of --dir"),
         (["--dataset", "fruit", "--on", "p1", "--file", "f"], "--on and --file"),
-        (["--dataset", "../fruit", "--on", "p1"], "invalid mount id"),
+        (["--dataset", "../fruit", "--on", "p1"], "invalid dataset id"),
         (["--dataset", "fruit", "--on", "a/b"], "invalid proplet id"),
         (["--dataset", "fruit", "--on", "p1", "--topic", "a/#/b"], "is not an MQTT filter"),
         (["--dataset", "m", "--on", "p1", "--image", "oci://x/y:1"], "oci://x/y:1 can change"),
@@ -188,7 +188,7 @@ def test_invalid_rules_file_is_reported_with_its_line_and_left_unchanged(
     for args in (["allow", "--dataset", "fruit"], ["policy"]):
         answer = roost("data", *args, "--on", "p1", "--state", state.root)
         assert answer.code == 2
-        assert f"{place}:2: 'mount' is not a mount name; fix the file by hand" in answer.err
+        assert f"{place}:2: 'mount' is not a dataset name; fix the file by hand" in answer.err
     assert place.read_text() == "[[allow]]\nmount = 7\n"
 
 

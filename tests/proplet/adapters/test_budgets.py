@@ -100,7 +100,7 @@ def test_budget_applies_to_all_grants_of_a_mount_and_drops_wildcard_and_reports(
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        (BUDGET * 2, "m:5: mount 'attic' already has a budget"),
+        (BUDGET * 2, "m:5: dataset 'attic' already has a budget"),
         (BUDGET.replace("= 3", "= nan"), "m:3: 'epsilon' must be a number from 0.01 to 100"),
         (BUDGET.replace("= 3", "= '3'"), "m:3: 'epsilon' must be"),
         (BUDGET.replace("= 3", "= true"), "m:3: 'epsilon' must be"),

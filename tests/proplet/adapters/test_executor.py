@@ -243,7 +243,7 @@ def test_unknown_mount_error_lists_available_mounts(executor_harness: ExecutorHa
     outcome = executor_harness.outcome(
         executor_harness.run_effect(guests.NOTHING, mounts=["attic"])
     )
-    assert "available mounts: none" in outcome.message
+    assert "available datasets: none" in outcome.message
 
 
 def test_missing_image_fails_with_image_unavailable(executor_harness: ExecutorHarness) -> None:

@@ -61,7 +61,7 @@ def test_several_mounts_are_charged_all_or_none(tmp_path: Path) -> None:
     """BUDGET-012."""
     ledgers, both = PrivacyLedgerStore(tmp_path), {**THREE, "z": PrivacyBudgetLimit(2, 1e-5)}
     ledgers.charge(both, entry(1))
-    with pytest.raises(PrivacyBudgetError, match="mount 'z'"):
+    with pytest.raises(PrivacyBudgetError, match="dataset 'z'"):
         ledgers.charge(both, entry(2))
     assert spent(tmp_path) == spent(tmp_path, "z") == of(1)
 

@@ -74,7 +74,7 @@ def test_only_the_allowed_image_can_read_a_guarded_mount(bench: ExecutorHarness)
     bench.posted.clear()
     refused = bench.outcome(foreign)
     assert refused.reason is REFUSED
-    assert refused.message.startswith("data_refused (209): mount 'attic' may not be read by")
+    assert refused.message.startswith("data_refused (209): dataset 'attic' may not be read by")
     assert digest(foreign) in refused.message
     assert bench.posted == [], "it never began"
 
@@ -139,7 +139,7 @@ def test_symlink_alias_does_not_bypass_mount_rules(bench: ExecutorHarness, targe
     allow(bench.data, ("attic", [], []))
     refused = bench.outcome(bench.run_effect(guests.NOTHING, mounts=["alias"]))
     assert refused.reason is REFUSED
-    assert "mount 'attic'" in refused.message
+    assert "dataset 'attic'" in refused.message
     assert bench.outcome(bench.run_effect(READS, mounts=["cellar"])).reason is None
 
 

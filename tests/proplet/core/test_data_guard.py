@@ -52,8 +52,8 @@ ENTRY = f'[[allow]]\nmount = "a"\nimages = ["sha256:{A}"]\ntopics = ["t"]\n'
         (f"{ENTRY}image = []", ["m:5: unknown key 'image'"]),
         ("\nv = 2", ["m:2: unknown key 'v'"]),
         ("[[allow]]", ["m:1: 'mount' is missing", "'images' is missing", "'topics' is missing"]),
-        (ENTRY.replace('"a"', '"../etc"'), ["m:2: 'mount' is not a mount name"]),
-        (ENTRY.replace('"a"', "7"), ["m:2: 'mount' is not a mount name"]),
+        (ENTRY.replace('"a"', '"../etc"'), ["m:2: 'mount' is not a dataset name"]),
+        (ENTRY.replace('"a"', "7"), ["m:2: 'mount' is not a dataset name"]),
         (ENTRY.replace("sha256:", "blob:o/"), ["m:3: 'blob:o/aaa", "is not a digest"]),
         (ENTRY.replace("sha256:", "sha256:A"), ["m:3: ", "is not a digest"]),
         (ENTRY.replace(f'"sha256:{A}"', '"oci://host/app:latest"'), ["m:3: ", "is not a digest"]),
@@ -68,7 +68,7 @@ ENTRY = f'[[allow]]\nmount = "a"\nimages = ["sha256:{A}"]\ntopics = ["t"]\n'
         (f"{ENTRY}sum_of = 3\nreports = true", ["m:6: 'reports' would reveal what 'sum_of' hides"]),
         (
             f"{ENTRY}sum_of = 3\n\n{ENTRY}".replace(f"{ENTRY}", ENTRY.replace(f"sha256:{A}", "*")),
-            ["m:3: 'sum_of' cannot protect mount 'a' from arbitrary programs", "m:9: "],
+            ["m:3: 'sum_of' cannot protect dataset 'a' from arbitrary programs", "m:9: "],
         ),
         (f"{ENTRY}{ENTRY}x = 1\n\n{ENTRY}y = 1", ["m:9: unknown key 'x'", "m:15: unknown key 'y'"]),
     ],
@@ -226,7 +226,7 @@ def test_strictest_mount_sets_the_minimum_sum_size() -> None:
     rules = MountRules((few, many, allow("b", B)))
     assert rules.guard(["a"]).admit(A).bind(SUMMED).summed
     with pytest.raises(
-        DataRefusedError, match=r"from mount 'a', 'b' may leave .* of at least 6 devices"
+        DataRefusedError, match=r"from dataset 'a', 'b' may leave .* of at least 6 devices"
     ):
         rules.guard(["a", "b"]).admit(A).bind(SUMMED)
     plain = TaskSpec(image="program:x")
@@ -257,12 +257,14 @@ def test_broken_rules_file_refuses_only_tasks_with_mounts() -> None:
 def test_refusal_names_mount_image_or_topic_but_no_blob_digest() -> None:
     """GUEST-043."""
     guard = MountRules((allow("attic", A, topics=("out",)),)).guard(["attic"])
-    with pytest.raises(DataRefusedError, match=f"mount 'attic' may not be read by .*{B}") as first:
+    with pytest.raises(
+        DataRefusedError, match=f"dataset 'attic' may not be read by .*{B}"
+    ) as first:
         guard.admit(B)
     assert first.value.reason is FailureReason.DATA_REFUSED
     assert str(first.value).startswith("data_refused (209): ")
     with pytest.raises(
-        DataRefusedError, match=r"reads mount 'attic' may not publish to in/p1 .*\. Ask"
+        DataRefusedError, match=r"reads dataset 'attic' may not publish to in/p1 .*\. Ask"
     ):
         guard.check(["out", "in/p1"])
     summed = MountRules((DataAccessGrant("attic", frozenset({A}), ("#",), sum_of=5),)).guard(

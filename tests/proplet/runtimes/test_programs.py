@@ -371,7 +371,7 @@ def test_owner_configured_mounts_override_requested_mounts(tmp_path: Path) -> No
     free, bound = python(tmp_path, "pass"), python(tmp_path, "pass", mounts=["attic"])
     assert free.mounts(("cellar",)) == ("cellar",)
     assert bound.mounts(()) == bound.mounts(("cellar?",)) == ("attic",)
-    with pytest.raises(UnknownMountError, match="no mount 'cellar' here; available: attic"):
+    with pytest.raises(UnknownMountError, match="no dataset 'cellar' here; available: attic"):
         bound.mounts(("cellar",))
 
 

@@ -82,5 +82,5 @@ def test_script_is_refused_without_a_sandbox_if_a_mount_is_guarded(
     file = allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
     settings = PropletSettings(proplet_id="attic", state_dir=tmp_path / "state", programs=(file,))
     assert create_program_runtime(settings).find("program:script", 1.0)
-    with pytest.raises(DataRefusedError, match="guarded mount patients"):
+    with pytest.raises(DataRefusedError, match="guarded dataset patients"):
         create_program_runtime(settings, lambda: ("patients",)).find("program:script", 1.0)

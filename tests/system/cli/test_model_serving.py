@@ -67,7 +67,7 @@ class _Site:
 
 @pytest.fixture
 def site(roost, make_broker, tmp_path_factory, monkeypatch):
-    monkeypatch.setenv("ROOST_LABELS", "site=north")
+    monkeypatch.setenv("ROOST_LABELS", "hall=a")
     state, url = StateDir.at(tmp_path_factory.mktemp("site") / "state"), make_broker().url
     with (
         up(state, "--proplets", 1, "--port", free_port()) as ready,

@@ -44,4 +44,4 @@ def test_three_sites_give_the_pooled_effect_at_a_visit(tmp_path):
     placebo, drug = people[people.age < 85].groupby("arm").sbp.mean()
     effect = result["tables"]["coefficients"][1]
     assert (effect["term"], effect["coef"]) == ("arm[T.Drug]", pytest.approx(drug - placebo))
-    assert "The sites imported only the eligible rows: age < 85." in result["notes"]
+    assert "The devices imported only the eligible rows: age < 85." in result["notes"]

@@ -46,12 +46,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="maximum number of concurrent tasks; default: one per processor",
     )
     data_dir: Path | None = Field(
-        default=None,
-        description="directory whose subdirectories are the data mounts; default: none",
+        default=None, description="directory whose subdirectories are the datasets; default: none"
     )
     mount_rules: Path | None = Field(
         default=None,
-        description="file of mount access rules; default: mounts.toml in the data directory",
+        description="file of data access rules; default: mounts.toml in the data directory",
     )
     programs: PathList = Field(
         default=(),

@@ -67,7 +67,7 @@ const InputFields = ({ form, set, bind, isOpen }) => (
     <summary>Arguments, input and output</summary>
     <div class="fields">
       <Field label="Arguments" placeholder="none" {...bind("args")} />
-      <Field label="Data to mount" placeholder="none" {...bind("mounts")} />
+      <Field label="Datasets" placeholder="none" {...bind("mounts")} />
       <label>
         Input text (available as /in/text)
         <textarea name="input" rows={2} placeholder="none" value={form.input} onInput={({ currentTarget }) => set({ input: currentTarget.value })} />

@@ -187,10 +187,10 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
 ) -> None:
     """Allow programs to read a dataset, on the owner's terms.
 
-    All other programs are then denied access to the mount. A running proplet applies the new rule
+    All other programs are then denied access to it. A running proplet applies the new rule
     immediately.
     """
-    require_id("mount", mount)
+    require_id("dataset", mount)
     rules_file = select_rules_file(call, proplet, file)
     digests = [
         mount_rules.image_name_in_rules(image) for image in images or (f"sha256:{guest_digest()}",)

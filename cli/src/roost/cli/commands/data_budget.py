@@ -72,7 +72,7 @@ class _BudgetedMount:
     "--resume",
     is_flag=True,
     help="Accept a ledger that was restored from a backup or is damaged. Until then, no task can "
-    "read the mount.",
+    "read the dataset.",
 )
 @click.option(
     "--ledger",
@@ -97,7 +97,7 @@ def budget(  # noqa: PLR0913 - one for each option
     reset: bool,
     yes: bool,
 ) -> None:
-    """Show the spent and remaining privacy budget of each mount.
+    """Show the spent and remaining privacy budget of each dataset.
 
     Spending is broken down by program. Set a budget with `roost data allow --epsilon`.
     """
@@ -151,7 +151,7 @@ def _select_proplet_paths(
 def _require_one(mounts: Sequence[_BudgetedMount]) -> _BudgetedMount:
     if len(mounts) != 1:
         choices = ", ".join(map(str, mounts)) or "none has a budget"
-        raise UsageError(f"select one mount with --on and --dataset: {choices}")
+        raise UsageError(f"select one dataset with --on and --dataset: {choices}")
     return mounts[0]
 
 

@@ -38,7 +38,7 @@ def dictionary() -> None:
 @click.option(
     "--eligibility",
     metavar="CONDITION",
-    help="Inclusion criteria, such as 'age >= 18 and sex == female'. Sites import only these rows.",
+    help="Inclusion criteria, such as 'age >= 18 and sex == female'. Other rows are not stored.",
 )
 @click.option(
     "--once",
@@ -83,7 +83,7 @@ def publish(
     call.out.result(
         {"dictionary": study.reference, "tag": conformance_tag(study)},
         f"published {conformance_tag(study)} with {format_count(len(study.columns), 'column')}; "
-        f"each site runs `roost data import FILE --dictionary {study.reference}`",
+        f"each owner runs `roost data import FILE --dictionary {study.reference}`",
     )
 
 

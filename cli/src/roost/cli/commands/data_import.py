@@ -267,7 +267,7 @@ def _check_destination(
         data = device.data
     if (proplet is None) == (data is None):
         raise UsageError("specify exactly one of --on and --data-dir")
-    require_id("mount", mount)
+    require_id("dataset", mount)
     if proplet is not None:
         require_id("proplet", proplet)
         if sys.platform == "win32":

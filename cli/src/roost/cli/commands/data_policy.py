@@ -27,7 +27,7 @@ from roost.site.device import local_proplets, mount_rules
 @file_option
 @with_local_options
 def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None:
-    """Show who may read each mount, and on what terms."""
+    """Show who may read each dataset, and on what terms."""
     if proplet is None and file is None:
         rules_files = [
             (local_proplet.name, local_proplet.rules)

@@ -67,8 +67,8 @@ group.add_command(forbid_http)
     "--data",
     "mounts",
     multiple=True,
-    metavar="[MOUNT=]DIR",
-    help="Mount this folder read-only at /data/MOUNT. Can be repeated.",
+    metavar="[NAME=]DIR",
+    help="Provide this folder as a read-only dataset at /data/NAME. Can be repeated.",
 )
 @click.option(
     "--env",
@@ -85,12 +85,12 @@ group.add_command(forbid_http)
 @click.option(
     "--keep",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Mount this folder as persistent storage at /keep. It is created if missing.",
+    help="Provide this folder as persistent storage at /keep. It is created if missing.",
 )
 @click.option(
     "--checkpoint",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Mount this folder at /checkpoint, where the program can save its progress and resume "
+    help="Provide this folder at /checkpoint, where the program can save its progress and resume "
     "from on the next run. It is created if missing.",
 )
 @invoke_option

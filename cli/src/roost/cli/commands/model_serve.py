@@ -23,7 +23,7 @@ from roost.protocol.task.topics import STATE
 @click.command(
     "serve",
     cls=SectionedCommand,
-    example="pumps --on site=north",
+    example="pumps --on hall=a",
     common="--read --publish",
     sections={
         "Service": "--on --read --publish --id",

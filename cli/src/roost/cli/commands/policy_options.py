@@ -47,7 +47,7 @@ partner_option = click.option(
 epsilon_option = click.option(
     "--epsilon",
     type=click.FloatRange(MIN_EPSILON, MAX_EPSILON),
-    help="Set or change the mount's differential privacy budget, which bounds what all tasks "
+    help="Set or change the dataset's differential privacy budget, which bounds what all tasks "
     "together reveal about any one row, or person in a table imported with --id. It applies to "
     "every program, and programs that add no noise are rejected.",
 )

@@ -154,6 +154,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
     "on the device.",
 )
 @click.option("--no-qr", is_flag=True, help="Do not print the QR code.")
+@click.option("--url", "url_only", is_flag=True, help="Print only the invitation URL, for scripts.")
 @broker_folder_option
 @with_local_options
 def invite(
@@ -166,6 +167,7 @@ def invite(
     *,
     direct: bool,
     no_qr: bool,
+    url_only: bool,
 ) -> None:
     """Invite a device, and print its enrollment command and QR code.
 
@@ -183,19 +185,22 @@ def invite(
     if direct:
         invitation = replace(invitation, public_url="")
     command = f"python3 bootstrap.py join '{invitation}'"
-    call.out.result(
-        {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
+    instructions = (
         f"Valid for {minutes} minutes and one device, which becomes {chosen}. On that device, "
         "run\n\n"
         f"  roost proplet join '{invitation}'\n\nor, in a clone of Roost:\n\n  {command}\n\n"
-        "On a laptop, a Mac or a Windows PC, run `roost work` with the same quoted invitation.\n",
+        "On a laptop, a Mac or a Windows PC, run `roost work` with the same quoted invitation.\n"
+    )
+    call.out.result(
+        {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
+        str(invitation) if url_only else instructions,
     )
     if not device_admin.is_join_server_running(broker.site()):
         call.out.note(
             "No join server is running yet: start `roost up --listen`, or, for a broker that you "
             "run yourself, `roost broker join-server`."
         )
-    if not no_qr and not call.out.as_json:
+    if not (no_qr or url_only or call.out.as_json):
         call.out.line(device_admin.qr_code(str(invitation)))
 
 

@@ -163,7 +163,7 @@ def allow(  # noqa: PLR0913 - one for each option
     access to the table. Run it again to change a term or to allow an upgraded statistics guest: the
     other terms are kept.
     """
-    require_id("mount", mount)
+    require_id("dataset", mount)
     rules_file = select_rules_file(call, proplet, file)
     before = mount_rules.read_rules(rules_file)
     given = {

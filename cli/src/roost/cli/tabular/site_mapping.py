@@ -24,7 +24,7 @@ from roost.site.device.local_proplets import (
 from roost.tables import ReadOptions, Schema
 from roost.tables.prediction_input import find_dataset
 
-SECTION = {"A site's own format": "--dataset --dir --on --data-dir --no-mapping"}
+SECTION = {"A device's own format": "--dataset --dir --on --data-dir --no-mapping"}
 options = combine_options(
     click.option(
         "--dataset",

@@ -139,7 +139,7 @@ _ROWS: dict[str, OptionSpec | Option] = {
     ),
     "mounts": OptionSpec(
         "--dataset|--mount NAME[?]",
-        "Mount the proplet's data read-only at /data/NAME. A trailing ? makes it optional.",
+        "Dataset that the task reads at /data/NAME. A trailing ? makes it optional.",
         multiple=True,
     ),
     "limits__memory_mb": OptionSpec("--memory-mb", "Memory limit of the program, in MiB."),

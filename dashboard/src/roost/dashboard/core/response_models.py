@@ -144,7 +144,7 @@ class PropletItem(ResponseModel):
     labels: Mapping[str, str] = {}
     mounts: tuple[str, ...] = Field(default=(), description="names of its data directories")
     guarded: tuple[str, ...] = Field(
-        default=(), description="mounts that only approved programs may read"
+        default=(), description="datasets that only approved programs may read"
     )
     runtimes: tuple[str, ...] = ()
     programs: tuple[str, ...] = Field(

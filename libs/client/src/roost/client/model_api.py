@@ -320,7 +320,7 @@ class Models:
             UsageError: If an argument is invalid.
             RoostError: If too few devices have a usable table, or the name is taken.
         """
-        name = name or require_id("mount", data)
+        name = name or require_id("dataset", data)
         _check_new_model(name, hidden)
         if min_category_rows is not None and (min_category_rows < 1 or sum_of is not None):
             raise UsageError(
@@ -330,7 +330,7 @@ class Models:
             version, _ = publish_tabular_model(
                 QueryContext(wire, RESPONSE_TIMEOUT_S, log_notice),
                 name,
-                require_id("mount", data),
+                require_id("dataset", data),
                 participants,
                 hidden,
                 seed,

@@ -159,7 +159,7 @@ def find_dataset(
             doubt = (
                 f"the dataset {folder.name!r} converts {format_names(converted)}, but {table.name} "
                 f"lacks its column {format_names(sorted(headings - present))}; add --dataset "
-                f"{folder.name} for the site's own units and codes, or else --no-mapping"
+                f"{folder.name} for the device's units and codes, or else --no-mapping"
             )
         else:
             notes.append(f"the mapping of {folder.name!r} is not used: it has other headings")

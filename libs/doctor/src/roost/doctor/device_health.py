@@ -34,7 +34,7 @@ _RESTORE_REMEDIES = {
     "`sudo systemctl restart roost-proplet`",
     "mount": "On that device, check that its disk is mounted (`lsblk`), that ROOST_DATA_DIR is "
     "right and that it contains the folder. `roost doctor` there gives details, and "
-    "`roost data import` creates a mount",
+    "`roost data import` creates a dataset",
     "program": "Allow it again with `roost program allow` on that device",
 }
 
@@ -172,7 +172,7 @@ def _lost_capabilities(
                 instead = device.presence.labels.get(name) if kind == "label" else None
                 yield fault_finding(
                     device.subject,
-                    f"is missing its {lost}",
+                    f"is missing its {'dataset' if kind == 'mount' else kind} {item}",
                     f"{_RESTORE_REMEDIES[kind]}. Ignore this if the change was intended",
                     since=since,
                     why=instead and f"it has {name}={instead} instead",

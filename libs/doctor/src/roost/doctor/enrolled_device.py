@@ -191,7 +191,7 @@ def _lost_mounts(device: EnrolledDevice, now: datetime) -> Iterator[Finding]:
         if name and now - since < _LOOKBACK and not (device.data / name).is_dir():
             yield fault_finding(
                 device.subject,
-                f"has lost its mount {name}",
+                f"has lost its dataset {name}",
                 "Mount its disk (`lsblk`), restore it from a backup, or run `roost data import` "
                 "again. If it was removed on purpose, this report ends after an hour",
                 since=since,

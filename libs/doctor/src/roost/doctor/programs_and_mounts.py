@@ -132,7 +132,7 @@ def check_mounts(proplet: str, data: Path) -> Iterator[Finding]:
     for mount in empty:
         yield fault_finding(
             f"proplet {proplet}",
-            f"has no data in its mount {mount.name}",
+            f"has no data in its dataset {mount.name}",
             f"Is its disk mounted? List disks with `lsblk`, and mount one from /etc/fstab with "
             f"`sudo mount {shlex.quote(str(mount))}`, or fill the folder with `roost data import`",
             since=modified_at(mount),
@@ -142,7 +142,7 @@ def check_mounts(proplet: str, data: Path) -> Iterator[Finding]:
     for file in islice(filter(_is_truncated, sorted(data.glob("*/*.npy"))), _MAX_FINDINGS):
         yield fault_finding(
             f"proplet {proplet}",
-            f"has a damaged file in its mount {file.parent.name}",
+            f"has a damaged file in its dataset {file.parent.name}",
             "Copy it again, or import its table again: `roost data import FILE --label COLUMN "
             f"--data-dir {shlex.quote(str(data))} --dataset {file.parent.name} --replace`",
             since=modified_at(file),

@@ -21,7 +21,7 @@ _RECENT_S = 86_400.0
 # Further findings of one kind probably have the same cause.
 _MAX_FINDINGS = 5
 _MOUNT_REMEDY = (
-    "Is its data disk mounted on the device (`lsblk`)? A mount is a folder with that name in the "
+    "Is its data disk mounted on the device (`lsblk`)? A dataset is a folder of that name in the "
     "proplet's data folder; `roost data import` creates one from a table"
 )
 # Remedies, by a phrase in the failure reason. Other failures are up to the program's author.

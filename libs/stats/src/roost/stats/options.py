@@ -74,7 +74,7 @@ class Options:
         Raises:
             UsageError: If an option is invalid.
         """
-        options = cls(require_id("mount", data), **arguments)
+        options = cls(require_id("dataset", data), **arguments)
         options._validate()
         return options if options.sample is None else options._with_sample(Path(options.sample))
 

@@ -145,7 +145,7 @@ class Study:
             self.note(f"Warning: cannot use the data dictionary: {error}.")
             return Labels(None)
         if dictionary and dictionary.eligibility:
-            self.note(f"The sites imported only the eligible rows: {dictionary.eligibility}.")
+            self.note(f"The devices imported only the eligible rows: {dictionary.eligibility}.")
         return Labels(dictionary)
 
     @property

@@ -187,7 +187,9 @@ class _Reader:
             self.unknown_keys(table, ("mount", "epsilon", "delta"), path)
             mount = self._mount(table, path)
             if mount and mount in limits:
-                self.add_problem(path, f"mount '{mount}' already has a budget; remove one of them")
+                self.add_problem(
+                    path, f"dataset '{mount}' already has a budget; remove one of them"
+                )
             limits[mount] = PrivacyBudgetLimit(
                 self._number(table, (*path, "epsilon"), MIN_EPSILON, MAX_EPSILON),
                 self._number(table, (*path, "delta"), MIN_DELTA, MAX_DELTA),
@@ -285,7 +287,7 @@ class _Reader:
             if ANY in grant.images and grant.mount in summed:
                 self.add_problem(
                     ("allow", index, "images"),
-                    f"'sum_of' cannot protect mount '{grant.mount}' from arbitrary programs; "
+                    f"'sum_of' cannot protect dataset '{grant.mount}' from arbitrary programs; "
                     'list the allowed programs instead of "*"',
                 )
 
@@ -317,7 +319,7 @@ class _Reader:
         name = table.get("mount")
         if isinstance(name, str) and re.fullmatch(ID_PATTERN, name):
             return name
-        problem = "is missing" if name is None else "is not a mount name"
+        problem = "is missing" if name is None else "is not a dataset name"
         self.add_problem((*path, "mount"), f"'mount' {problem}")
         return ""
 

@@ -63,7 +63,7 @@ class DataGuard:
                 reader = (
                     image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
                 )
-                detail = f"mount '{name}' may not be read by {reader}"
+                detail = f"dataset '{name}' may not be read by {reader}"
                 sum_size = max((grant.sum_of or 0 for grant in self.mounts[name]), default=0)
                 if sum_size:  # the usual hint would expose data that may leave only in sums
                     raise DataRefusedError(
@@ -82,7 +82,7 @@ class DataGuard:
         """
         if self.broken is not None:
             raise DataRefusedError(
-                "all mounts are blocked until the device's owner fixes the rules file: "
+                "all datasets are blocked until the device's owner fixes the rules file: "
                 f"{self.broken}"
             )
         for topic in topics:
@@ -159,7 +159,7 @@ class DataGuard:
         """
         if uncharged := sorted(self.budgets.keys() - set(charged)):
             raise DataRefusedError(
-                f"mount '{uncharged[0]}' was given a privacy budget after this task started",
+                f"dataset '{uncharged[0]}' was given a privacy budget after this task started",
                 "Submit the task again.",
             )
 
@@ -177,7 +177,7 @@ class DataGuard:
         for grant in (grant for grants in self.mounts.values() for grant in grants):
             if grant.requesters is not None and spec.requested_by not in grant.requesters:
                 raise DataRefusedError(
-                    f"mount '{grant.mount}' does not accept requests from "
+                    f"dataset '{grant.mount}' does not accept requests from "
                     f"{spec.requested_by or 'an unidentified user'}",
                     "Use your personal credentials, and ask the device's owner to add your user "
                     "name to the policy's requesters.",
@@ -190,7 +190,7 @@ class DataGuard:
                 )
         if self.budgets and (spec.stream is not None or spec.is_service or not spec.outputs):
             raise DataRefusedError(
-                f"mount '{min(self.budgets)}' has a privacy budget, so a task can release only "
+                f"dataset '{min(self.budgets)}' has a privacy budget, so a task can release only "
                 "its declared outputs; printed text, streams and services are not allowed",
                 hint="",
             )
@@ -202,7 +202,7 @@ class DataGuard:
                 if any(grant.sum_of for grant in grants)
             )
             raise DataRefusedError(
-                f"results from mount {names} may leave this device only in a secure sum of at "
+                f"results from dataset {names} may leave this device only in a secure sum of at "
                 f"least {self.sum_of} devices; submit the task with --sum-of {self.sum_of}",
                 hint="",
             )
@@ -224,7 +224,7 @@ class DataGuard:
             return outcome
         failed = outcome.reason is not None
         message = (
-            f"details withheld, because the task read the guarded mount {', '.join(self.mounts)}"
+            f"details withheld, because the task read the guarded dataset {', '.join(self.mounts)}"
         )
         if self.mounts.keys() == {LOCAL_TOPICS}:
             message = (
@@ -233,8 +233,8 @@ class DataGuard:
             )
         if self.budgets:
             message = (
-                f"details withheld, because mount '{min(self.budgets)}' has a privacy budget; run "
-                "the program manually on the device to see them"
+                f"details withheld, because dataset '{min(self.budgets)}' has a privacy budget; "
+                "run the program manually on the device to see them"
             )
         elif self.summed:
             message = (
@@ -380,4 +380,4 @@ def _describe_refused_topic(mount: str, topic: str) -> str:
     """
     first, *rest = topic.split("/")
     shown = f"{first}/{rest[0]}/#" if first == _BLOBS and rest else topic
-    return f"a program that reads mount '{mount}' may not publish to {shown} from this device"
+    return f"a program that reads dataset '{mount}' may not publish to {shown} from this device"

@@ -138,14 +138,14 @@ def require_budget(mount: str, budget: Budget, cost: Cost) -> None:
     """
     if budget.problem is not None:
         raise PrivacyBudgetError(
-            f"cannot determine the remaining privacy budget of mount '{mount}': {budget.problem}",
+            f"cannot determine the remaining privacy budget of dataset '{mount}': {budget.problem}",
             "Ask the device's owner to run `roost data budget` on it.",
         )
     renyi = cost.renyi()
     if not budget.allows(renyi):
         raise BudgetExceededError(
-            f"mount '{mount}' has a budget of epsilon {budget.epsilon:g} (delta {budget.delta:g}); "
-            f"{format_epsilon(budget.spent)} is spent, and this task would make it "
-            f"{format_epsilon(budget.epsilon_after(renyi))}",
+            f"dataset '{mount}' has a budget of epsilon {budget.epsilon:g} "
+            f"(delta {budget.delta:g}); {format_epsilon(budget.spent)} is spent, "
+            f"and this task would make it {format_epsilon(budget.epsilon_after(renyi))}",
             "Submit it with more noise, or ask the device's owner for a larger budget.",
         )

@@ -175,7 +175,7 @@ class ModuleGuest:
                 api.wasi_config_preopen_dir(wasi, host.encode(), inside.encode(), writable)
             )
         if not all(results):
-            raise RuntimeError(f"cannot set up the guest's args, env, output or mounts: {results}")
+            raise RuntimeError(f"cannot set up the guest's args, env, output or folders: {results}")
         for error in (api.wasmtime_context_set_wasi(self._context, wasi), self._link_wasi()):
             if error:
                 raise RuntimeError(_summarize(self._text(error)))

@@ -137,7 +137,9 @@ class PrivacyBudgetedProgram:
 
     def _refusal(self, why: str) -> PrivacyBudgetError:
         names = ", ".join(f"'{name}'" for name in self.limits)
-        return PrivacyBudgetError(f"mount {names} has a privacy budget, and the program {why}", "")
+        return PrivacyBudgetError(
+            f"dataset {names} has a privacy budget, and the program {why}", ""
+        )
 
 
 def _exited_on_its_own(ended: GuestOutcome) -> bool:

@@ -149,6 +149,6 @@ def select_mounts(wanted: Iterable[str], known: Mapping[str, Path]) -> dict[str,
         elif not requested.endswith(OPTIONAL):
             available = ", ".join(known) or "none"
             raise UnknownMountError(
-                f"this proplet has no data mount '{name}'; available mounts: {available}"
+                f"this proplet has no dataset '{name}'; available datasets: {available}"
             )
     return chosen

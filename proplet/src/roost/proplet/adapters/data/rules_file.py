@@ -39,7 +39,7 @@ class MountRulesFile:
             raise RulesLoadError(f"ROOST_MOUNT_RULES must name an existing file, got {path}")
         broken = self.current().broken
         if broken is not None:
-            raise RulesLoadError(f"cannot load the mount rules: {broken}")
+            raise RulesLoadError(f"cannot load the data rules: {broken}")
 
     @property
     def local_broker_file(self) -> Path | None:

@@ -54,7 +54,7 @@ class ProgramEntry(BaseModel):
     )
     mounts: tuple[Id, ...] | None = Field(
         default=None,
-        description="data mounts that it always gets; default: the mounts that the task requests",
+        description="datasets that it always gets; default: those that the task requests",
     )
     read: tuple[Folder, ...] = Field(default=(), description="additional paths that it may read")
     write: tuple[Folder, ...] = Field(default=(), description="paths that it may write to")
@@ -120,7 +120,7 @@ class ProjectEntry(ProgramEntry):
 
     project: Id = Field(description="name that all of the project's versions share")
     bundle: Folder = Field(description="path of its archive")
-    datasets: tuple[Id, ...] = Field(default=(), description="mounts that its tasks may request")
+    datasets: tuple[Id, ...] = Field(default=(), description="datasets that its tasks may request")
 
 
 def parse_programs_file(file: str, content: bytes) -> dict[str, ProgramEntry]:

@@ -185,7 +185,7 @@ class ProgramRuntime:
         if is_unsandboxed_script and (guarded := self.guarded()):
             raise DataRefusedError(
                 f"program '{name}' runs task-supplied scripts, and no sandbox on this device "
-                f"isolates them from the guarded mount {', '.join(guarded)}",
+                f"isolates them from the guarded dataset {', '.join(guarded)}",
                 "Send a guest instead, or ask the device's owner to allow the script itself.",
             )
         return Program(name, entry, self)
@@ -197,7 +197,7 @@ class ProgramRuntime:
         if not is_reviewed and find_bubblewrap() is None and (guarded := self.guarded()):
             raise DataRefusedError(
                 f"project {format_project(entry.project, digest)} was not reviewed, and no sandbox "
-                f"on this device isolates it from the guarded mount {', '.join(guarded)}",
+                f"on this device isolates it from the guarded dataset {', '.join(guarded)}",
                 "Ask the device's owner to review and approve its digest.",
             )
 
@@ -272,7 +272,7 @@ class Program:
             if not requested.endswith("?") and requested not in assigned:
                 names = ", ".join(assigned) or "none"
                 raise UnknownMountError(
-                    f"program '{self.name}' has no mount '{requested}' here; available: {names}"
+                    f"program '{self.name}' has no dataset '{requested}' here; available: {names}"
                 )
         return assigned
 
