@@ -13,9 +13,8 @@ from roost.protocol.round.feature_compatibility import (
     find_conflict,
 )
 
-from specs.generate.tables import EMPTY, markdown
+from specs.generate.tables import markdown
 
-_NUMBERS = {feature: str(number) for number, feature in enumerate(Feature, 1)}
 _DEVICE_OPTIONS = {
     Feature.BUDGET: "`roost data allow --epsilon` on a device",
     Feature.SUM_POLICY: "`roost data allow --sum-of` on a device",
@@ -42,7 +41,7 @@ NOTES: Final[Mapping[tuple[Feature, Feature], str]] = {
     (_F.LOCAL_BASELINES, _F.PHONE): "Phones do not train alone.",
     (_F.LOCAL_BASELINES, _F.SITE): "Child sites do not train alone.",
     (_F.WORK, _F.SITE): "A site ignores the step count and trains for its usual epochs.",
-    (_F.SCRIPT, _F.ALLOWLIST): "The owner must allow `program:NAME` for the mount.",
+    (_F.SCRIPT, _F.ALLOWLIST): "The owner must allow `program:NAME` for the dataset.",
     (_F.BUDGET, _F.RESTORE): "Requests are rejected until the owner runs "
     "`roost data budget --resume`.",
 }
@@ -61,21 +60,22 @@ def find_conflict_between(first: Feature, second: Feature) -> FeatureConflict | 
 
 
 def feature_table() -> str:
-    """Return one row for each feature: how it is enabled, and what it requires and excludes."""
+    """Return one row for each feature, with the option that enables it."""
     rows = []
     for feature in Feature:
         option = feature.option or _DEVICE_OPTIONS[feature]
         if feature in STRATEGIES:
             option += f": {', '.join(STRATEGIES[feature])}"
-        required = REQUIREMENTS[feature].title if feature in REQUIREMENTS else EMPTY
-        excluded = ", ".join(_NUMBERS[other] for other in Feature if _excludes(feature, other))
-        rows.append((_NUMBERS[feature], feature.title, option, required, excluded or EMPTY))
-    return markdown(("", "Feature", "Enabled by", "Requires", "Excludes"), rows)
+        rows.append((feature.title, option))
+    return markdown(("Feature", "Enabled by"), rows)
 
 
 def conflict_table() -> str:
     """Return the reason for every direct conflict."""
-    rows = [(_both(item.first, item.second), item.reason) for item in CONFLICTS]
+    titles: dict[tuple[str, str], list[str]] = {}
+    for item in CONFLICTS:
+        titles.setdefault((item.first.title, item.reason), []).append(item.second.title)
+    rows = [(f"{first} + {' or '.join(others)}", why) for (first, why), others in titles.items()]
     return markdown(("Pair", "Reason"), rows)
 
 
@@ -86,8 +86,3 @@ def note_table() -> str:
 
 def _both(first: Feature, second: Feature) -> str:
     return f"{first.title} + {second.title}"
-
-
-def _excludes(first: Feature, second: Feature) -> bool:
-    is_same_option = any({first, second} <= group for group in ALTERNATIVES)
-    return first is not second and (is_same_option or bool(find_conflict_between(first, second)))

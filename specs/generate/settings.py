@@ -25,7 +25,8 @@ BY_ROOST: Final = frozenset(
 """Settings that `roost up`, `roost broker setup` and `roost proplet join` normally write."""
 _INTRODUCTION: Final = (
     "Services are configured with environment variables. An invalid value stops the service at "
-    "startup, with an error that\nnames the variable."
+    "startup, with an error that\nnames the variable. A server process's default state folder is "
+    "named after it, as in `.roost/manager`."
 )
 _HEADER: Final = ("Variable", "Default", "Description")
 _PASSPHRASE: Final = (
@@ -63,7 +64,9 @@ def settings_page() -> str:
     ]
     for service, cls in classes.items():
         own = _own(cls, {**images.model_fields, **stateful.model_fields})
-        parts += [f"## {service}", _table(_user_settings(own))]
+        own.pop("state_dir", None)  # Only its default differs, as the introduction says.
+        if own:
+            parts += [f"## {service}", _table(_user_settings(own))]
     fields = {name: f for cls in classes.values() for name, f in cls.model_fields.items()}
     set_by_roost = {name: field for name, field in fields.items() if name in BY_ROOST}
     parts += ["## roost up", markdown(_HEADER, [_PASSPHRASE])]

@@ -35,7 +35,7 @@ from tests.support.fault_injection import (
 from tests.support.ports import free_port, wait_open
 
 PAGE = Path(__file__).parents[3] / "docs/guides/operations/troubleshooting.md"
-ROW = re.compile(r"^\| `([^`]+)`(?: \(log\))? \| [^|]+ \| ([^|]+) \|$", re.MULTILINE)
+ROW = re.compile(r"^\| `([^`]+)`(?: \(log\))? \| ([^|]+) \|$", re.MULTILINE)
 TRAPS = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'
 #: About two seconds of training.
 LONG = '{"epochs":1500,"lr":0.01,"batch_size":16}'
