@@ -1,4 +1,4 @@
-"""The manual's index is complete, and its pages work offline."""
+"""The manual's index is complete, its pages work offline, and its terms are consistent."""
 
 import re
 from pathlib import Path
@@ -21,3 +21,21 @@ def test_diagrams_are_local_images():
     remote = re.compile(r"```mermaid|!\[[^]]*\]\(https?:")
     pages = [ROOT / "README.md", *DOCS.rglob("*.md"), *ROOT.glob("specs/**/*.md")]
     assert [page for page in pages if remote.search(page.read_text("utf-8"))] == []
+
+
+def test_tutorials_take_values_from_commands_without_text_filters():
+    pages = [*DOCS.glob("getting-started/*.md"), *ROOT.glob("examples/**/README.md")]
+    text_filter = re.compile(r"\|[\s\\]*(?:grep|sed|awk|cut)\b.*")
+    assert [line for page in pages for line in text_filter.findall(page.read_text("utf-8"))] == []
+
+
+def test_manual_and_help_say_dataset_instead_of_mount():
+    """Names in code spans and blocks keep the protocol's word, which the glossary explains."""
+    texts = {
+        page: re.sub(r"(?s)```.*?```|`[^`]*`", "", page.read_text("utf-8"))
+        for page in [*DOCS.rglob("*.md"), *ROOT.glob("examples/**/README.md")]
+    }
+    commands = ROOT / "cli/COMMANDS.md"
+    texts[commands] = commands.read_text("utf-8")
+    mount = re.compile(r"\bmounts?\b(?!\.toml|\s+point)", re.IGNORECASE)
+    assert [page.name for page, text in texts.items() if mount.search(text)] == ["glossary.md"]
