@@ -128,10 +128,11 @@ def test_committee_phone_has_until_the_deadline(
 ) -> None:
     """SUM-046."""
     core = CoreHarness(3, away={2})
-    core.happen(KeysPublished(0.0, name(2), known(2)[1].model_copy(update={"leaves": is_phone})))
-    core.order(within_s=600.0)
+    keys = cached_keys(2)[1].model_copy(update={"leaves": is_phone})
+    core.handle(KeysPublished(0.0, device_name(2), keys))
+    core.request_sum(within_s=600.0)
     for number in range(3):
-        core.hand_in(number)
+        core.submit(number)
     while core.last.state not in (SumStatus.ADDED, SumStatus.FAILED):
         if core.now >= returns_at:
             core.away.clear()
