@@ -189,3 +189,21 @@ def test_cancelled_file_service_relaunches_on_reload_but_not_on_restart() -> Non
     world.receive("tasks/s/cancel")
     world.load(bindings_of(FILE + "args = ['new']"))
     assert starts(world) == [("a", 3)], "its table has changed"
+
+
+@pytest.mark.parametrize("held", [[], [{"task_id": "s", "attempt": 9}]])
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_service_restarts_if_a_retained_presence_lacks_its_attempt(world, held, is_outdated):
+    """After a restore, a device that reconnected first kept running a later version (TASK-084)."""
+    runtimes = ["wasm", "services"]
+    world.presence("a", runtimes=runtimes)
+    serve(world, proplet="a")
+    world.report("a", "s", 1, "running")
+    world.presence("a", runtimes=runtimes, running=held, retain=True)
+    world.wait(29)
+    if is_outdated:
+        world.presence("a", runtimes=runtimes, running=[{"task_id": "s", "attempt": 1}])
+    else:
+        world.receive("proplets/a/telemetry", {"running": 1})
+    world.wait(20)
+    assert world.state("s")["attempt"] == (1 if is_outdated else 2)

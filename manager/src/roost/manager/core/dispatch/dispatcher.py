@@ -379,6 +379,8 @@ def on_presence(changes: ManagerChanges, event: PresenceArrived) -> None:
             _reclaim_tasks(changes, hinted, presence, at)
         proplet_records.record_retained_presence(changes, presence)
         _stop_unknown(changes, presence)
+        if presence.status is not PresenceStatus.OFFLINE:
+            _check_listing(changes, presence, at, is_retained=True)
         return
     rebooted = known.presence is not None and known.presence.boot_id != presence.boot_id
     alive = presence.status is not PresenceStatus.OFFLINE
@@ -557,14 +559,27 @@ def _reconcile_attempts(changes: ManagerChanges, presence: Presence, at: float) 
     """Reconcile the task attempts that a proplet's presence lists with those assigned to it."""
     proplet_id = presence.proplet_id
     held = {entry.task_id: entry.attempt for entry in presence.running}
-    for task in changes.tasks_at(proplet_id):
-        if task.accepted and (task.missing_at is not None or held.get(task.id) != task.number):
-            changes.advance_task(task, ListedInPresence(at, proplet_id, held.get(task.id)))
+    _check_listing(changes, presence, at, is_retained=False)
     judged = (
         (*entry, _unwanted(changes.task(entry[0]), proplet_id, entry[1])) for entry in held.items()
     )
     unwanted = ((id_, attempt, reason) for id_, attempt, reason in judged if reason is not None)
     _stop_some(changes, proplet_id, chain(unwanted, _missed_discards(changes, presence, at)))
+
+
+def _check_listing(
+    changes: ManagerChanges, presence: Presence, at: float, *, is_retained: bool
+) -> None:
+    """Record which accepted attempts a presence lists.
+
+    A retained presence counts only for services, which no deadline would ever correct.
+    """
+    held = {entry.task_id: entry.attempt for entry in presence.running}
+    for task in changes.tasks_at(presence.proplet_id):
+        is_in_doubt = task.missing_at is not None or held.get(task.id) != task.number
+        if task.accepted and is_in_doubt and (task.request.is_service or not is_retained):
+            listed = ListedInPresence(at, presence.proplet_id, held.get(task.id), is_retained)
+            changes.advance_task(task, listed)
 
 
 def _missed_discards(

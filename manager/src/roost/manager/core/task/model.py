@@ -321,6 +321,7 @@ class ListedInPresence:
     at: float
     proplet: str
     attempt: int | None
+    is_retained: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -225,7 +225,9 @@ def _reported(task: Task, event: AttemptReported) -> Task:
 
 
 def _missing(task: Task, event: ListedInPresence) -> Task:
-    return replace(task, missing_at=task.missing_at or event.at + MISSING_GRACE_S)
+    # An outdated retained presence is replaced when its proplet has reconnected.
+    due_at = event.at + MISSING_GRACE_S + (LEASE_S if event.is_retained else 0.0)
+    return replace(task, missing_at=min(task.missing_at or due_at, due_at))
 
 
 def _sighted(task: Task, _event: ListedInPresence) -> Task:
