@@ -33,12 +33,12 @@ def score(start, device):
     return {"loss": 5.0 + abs(int(start.model_uri.rpartition("_v")[2]) - 2), "num_samples": 9}
 
 
-def start_experiment(world=None, name="e", **more):
+def start_experiment(world=None, name="e", image=IMAGE, **more):
     if world is None:
         world = connected_world()
         world.announce("b")
     fields = {"rounds": 3, "participants": ("a", "b"), "k_of_n": 2, **more}
-    order = ExperimentStart(experiment_id=name, model_uri=BASE, task_wasm_image=IMAGE, **fields)
+    order = ExperimentStart(experiment_id=name, model_uri=BASE, task_wasm_image=image, **fields)
     payload = order.encode().decode()
     world.handle(ExperimentRequested(world.now, order, payload, sha(payload)))
     return world
@@ -180,6 +180,19 @@ def test_device_without_a_comparable_score_gets_a_reason(answer, note):
     found = sites(run_rounds(start_experiment(local_baselines=True), reply))
     assert (found["a"].effect, found["b"].effect) == ("better", None)
     assert note in found["b"].note
+
+
+def test_device_that_allows_only_an_earlier_guest_gets_the_fix():
+    world = start_experiment(
+        local_baselines=True, image=f"blob:operator/{'1' * 64} blob:operator/{'0' * 64}"
+    )
+    rules = PropletCapabilities(readers={"train": {"sha256:" + "0" * 64: ()}})
+    world.handle(PropletPresenceReceived(world.now, "b", offline=False, capabilities=rules))
+
+    def reply(start, device):
+        return None if device == "b" and start.round_id.endswith(".local") else score(start, device)
+
+    assert "data allow --dataset train --renew" in sites(run_rounds(world, reply))["b"].note
 
 
 def test_last_version_is_compared_without_an_objective():

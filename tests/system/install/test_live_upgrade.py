@@ -228,7 +228,8 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
         assert version in site.run("roost --version")
         with site.running(up, READY):
             finish_round(site, 2)
-            site.run("roost doctor; roost round verify pilot:0002")
+            assert re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
+            site.run("roost round verify pilot:0002")
             assert_services_answer(site, "new server")
             device_before = device_records(device)
             assert "updated: 1 of 1" in site.run("roost proplet update")

@@ -19,6 +19,7 @@ from roost.doctor import (
 )
 from roost.doctor.broker import is_reachable
 from roost.doctor.denied_topics import check_denied_topics
+from roost.doctor.earlier_guests import check_allowed_guests
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -113,6 +114,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     }
     yield from suspended.values()
     yield from stuck_rounds
+    yield from check_allowed_guests(snapshot, call.state.proplet_names())
     yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
 
 

@@ -32,13 +32,15 @@ from roost.protocol.round.result_table import (
     SiteComparison,
 )
 from roost.protocol.round.topics import unquantized_topic
+from roost.protocol.task.presence import ANY_READER, image_reader_id
 from roost.wire.ids import derive_id
 
 KIND: Final = "work"
 _FEDERATED_ONLY: Final = ("proximal_mu", "scaffold")
 """Corrections for client drift, which would only handicap a device that trains alone."""
 _UNSUPPORTED: Final = (
-    "its program did not train alone; upgrade Roost in the program's environment and on the manager"
+    "its program did not train alone; upgrade Roost on the device, in the program's environment "
+    "and on the manager"
 )
 
 
@@ -104,14 +106,16 @@ def advance(experiment: Experiment, context: RoundContext) -> lifecycle.Experime
     assert state is not None
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
     work = context.changes.get(KIND, lifecycle.round_id_of(experiment, state.step))
-    for device in EvaluationStart.decode(state.request.encode()).participants:
+    request = EvaluationStart.decode(state.request.encode())
+    for device in request.participants:
         site, update = state.sites[device], accepted.get(device)
         score = dict(update.evaluation) if update else None
         samples = work.devices[device][2] if work else None
         if problem := _find_problem(
             state, score, samples, derive_id(context.round.round_id, device)
         ):
-            sites[device] = replace(site, note=problem, alone=None)
+            consent = None if update else _missing_consent(context.changes, request, device)
+            sites[device] = replace(site, note=consent or problem, alone=None)
             continue
         version, number = (None, site.previous) if state.step else (state.version, state.round)
         key = ScoreRecord(version=version, round=number, split=Split.HELD_OUT)
@@ -121,6 +125,21 @@ def advance(experiment: Experiment, context: RoundContext) -> lifecycle.Experime
     experiment = result_table.append(context.changes, experiment, records)
     state = replace(state, sites={**state.sites, **sites}, step=state.step + 1)
     return _request_step(context.changes, experiment, state, context.at)
+
+
+def _missing_consent(changes: StateChanges, request: EvaluationStart, device: str) -> str | None:
+    """Return the fix if a device's owner allows only a fallback image of the request."""
+    dataset = str(request.hyperparams.get("dataset", "train"))
+    allowed = (changes.get("proplet", device) or PropletInfo()).capabilities.readers.get(
+        dataset, {}
+    )
+    current, *earlier = map(image_reader_id, request.task_wasm_image.split(" "))
+    if allowed.keys() & {ANY_READER, current} or not allowed.keys() & {*earlier}:
+        return None
+    return (
+        "its owner allows only an earlier training guest; on the upgraded device, run "
+        f"`roost data allow --dataset {dataset} --renew`"
+    )
 
 
 def _find_problem(
