@@ -172,3 +172,19 @@ def test_failed_scheduled_rounds_count_toward_the_total(nights, status):
     set_wall_clock(fleet, "2026-01-12T02:00+01:00")
     assert (fleet.experiment("e").state, list(fleet.starts)) == (status, ["e:0001", "e:0002"])
     assert "failed" in fleet.message
+
+
+@pytest.mark.parametrize("reconnects", [True, False])
+def test_round_that_is_due_at_a_restart_waits_for_devices_to_reconnect(reconnects: bool) -> None:
+    """RULE-003."""
+    fleet = nightly_fleet(at_least=1, k_of_n=1)
+    fleet.advance_time(HOUR - 1)
+    fleet.restart()
+    fleet.take_offline("b")
+    fleet.connect_and_sync("a")
+    fleet.advance_time(25)
+    assert fleet.message == "waiting for devices to reconnect: b"
+    if reconnects:
+        fleet.bring_online("b")
+    fleet.advance_time(15)
+    assert fleet.starts["e:0001"].participants == (("a", "b") if reconnects else ("a",))

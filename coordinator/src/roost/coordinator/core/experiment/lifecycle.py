@@ -267,7 +267,7 @@ def _request_when_ready(
 ) -> ExperimentChange:
     """Request an experiment's current round if enough devices are ready, or record why it waits."""
     order = decode_experiment_request(experiment)
-    after, wait = participant_selection.select_participants(experiment, order, fleet)
+    after, wait = participant_selection.select_participants(experiment, order, fleet, at)
     if wait is None:
         began_at = at if has_waited else after.round_ended_at  # Waiting is not round time.
         after = replace(after, message=None, round_ended_at=began_at)

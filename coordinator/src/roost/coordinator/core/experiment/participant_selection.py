@@ -9,19 +9,22 @@ from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.planning.schedule import RoundStartDelay, ScheduleState
 from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
+from roost.wire.name_lists import abbreviate_names
 
 RECHECK_INTERVAL_S: Final = 5.0
+_RECONNECT_S: Final = 35.0
+"""The time after a broker outage in which every device has tried to reconnect."""
 
 
 def select_participants(
-    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot
+    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot, at: float
 ) -> tuple[Experiment, RoundStartDelay | None]:
     """Select the devices for an experiment's current round, or decide that the round must wait.
 
     Return the updated experiment and the delay, if any.
     """
     if request.cron is None:
-        return _select_ready(experiment, request, fleet)
+        return _select_ready(experiment, request, fleet, at)
     if fleet.wall is None:
         return experiment, RoundStartDelay(
             f"waiting for the schedule '{request.cron}'", RECHECK_INTERVAL_S
@@ -30,14 +33,14 @@ def select_participants(
         experiment.timetable or ScheduleState(), request, fleet.wall
     )
     if wait is None:
-        experiment, wait = _select_ready(experiment, request, fleet)
+        experiment, wait = _select_ready(experiment, request, fleet, at)
         hindrance = wait and wait.reason.replace("waiting", "it was waiting", 1)
         table = replace(table, hindrance=hindrance) if hindrance else ScheduleState(fleet.wall)
     return replace(experiment, timetable=table), wait
 
 
 def _select_ready(
-    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot
+    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot, at: float
 ) -> tuple[Experiment, RoundStartDelay | None]:
     if not fleet.is_complete:
         return experiment, RoundStartDelay(
@@ -57,6 +60,11 @@ def _select_ready(
             len(ready) if free else 0, needed, hindered | reserve
         )
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
+    if experiment.started_at < fleet.connected_at and at < fleet.connected_at + _RECONNECT_S:
+        known, expected = fleet.proplets, experiment.ready or hindered
+        if absent := [name for name in expected if name not in known or known[name].offline]:
+            reason = f"waiting for devices to reconnect: {abbreviate_names(absent, 3)}"
+            return experiment, RoundStartDelay(reason, RECHECK_INTERVAL_S)
     count = max(1, (request.participants_per_round or MAX_PARTICIPANTS) - len(busy))
     turns = experiment.turns
     if request.choose is Choose.FAIR:

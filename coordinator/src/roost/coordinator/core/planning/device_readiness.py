@@ -46,6 +46,7 @@ class FleetSnapshot:
         index: The model index, if it has arrived.
         task_limits: The size limits of a round's tasks, by start topic.
         unwritable_until: The end of each device's or service's last storage fault.
+        connected_at: When the coordinator last connected to the broker, or 0 if it has not.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -55,10 +56,12 @@ class FleetSnapshot:
     index: ModelIndex | None = None
     task_limits: Mapping[str, Limits] = field(default_factory=dict)
     unwritable_until: Mapping[str, float] = field(default_factory=dict)
+    connected_at: float = 0.0
 
     @classmethod
     def of(cls, changes: StateChanges, wall: float | None = None) -> "FleetSnapshot":
         """Take a snapshot of the fleet."""
+        connection: BrokerConnectionState | None = changes.get("connection", "")
         return cls(
             changes.all("proplet"),
             changes.all("power"),
@@ -67,6 +70,7 @@ class FleetSnapshot:
             changes.get("index", ""),
             changes.get("limits", "") or {},
             changes.all(UNWRITABLE_UNTIL),
+            connection.connected_at if connection else 0.0,
         )
 
     def is_unwritable(self, name: str, at: float) -> bool:
