@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.tables import ReadOptions, TableError, append_table
+from roost.tables import ReadOptions, TableError, append_table, import_table
 from roost.tables.dictionary.importer import import_with_dictionary
 
 from tests.client_wasm import runner
@@ -32,6 +32,22 @@ def test_a_released_table_grows(tmp_path, recorded):
     colours = json.loads(contents(tmp_path)["table.json"])["inputs"][-1]["words"]
     assert colours[int(load(tmp_path, "features")[-1, -1])] == "red"
     assert append(tmp_path, FRUIT).is_repeat
+
+
+@pytest.mark.parametrize("has_grown", [False, True])
+def test_the_file_of_a_released_table_is_not_added_again(tmp_path, has_grown):
+    """TABLE-033: earlier releases stored no digest of the file."""
+    header = "weight,colour,kind\n"
+    rows = [f"{n / 10 if n % 9 else ''},{'RGB'[n % 3]},{'ab'[n % 2]}\n" for n in range(90)]
+    (tmp_path / "t.csv").write_text(original := header + "".join(rows[:60]))
+    import_table(tmp_path / "t.csv", tmp_path / "data", "kind")
+    shutil.rmtree(tmp_path / ".data.history")
+    if has_grown:
+        assert append(tmp_path, header + "".join(rows[61:]) + "0.3,R,\n").added == 30
+    with pytest.raises(TableError, match="earlier import"):
+        append(tmp_path, original + rows[70])
+    result = append(tmp_path, original)
+    assert (result.is_repeat, result.rows) == (True, 90 if has_grown else 60)
 
 
 def test_a_released_mapping_converts_appended_rows(tmp_path):

@@ -13,6 +13,7 @@ from roost.tables import folder as files
 from roost.tables.appending import reading, schema_growth, versions
 from roost.tables.appending.keys import check_key, drop_repeats
 from roost.tables.appending.new_rows import NewRows
+from roost.tables.appending.original_rows import count_original_rows, digest_stored_rows
 from roost.tables.appending.row_plan import RowPlan, plan_rows, record_arrivals
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.stored_rows import StoredRows
@@ -21,7 +22,7 @@ from roost.tables.appending.value_checks import check_values
 from roost.tables.appending.version_writer import VersionWriter
 from roost.tables.diagnostics import AmbiguityQuestion, AmbiguousTableError, ImportNote, TableError
 from roost.tables.dictionary.mapping import MappingAnswers
-from roost.tables.history import TableHistory, copy_owner, digest_file, lock_table
+from roost.tables.history import TableHistory, copy_owner, digest_file, history_file, lock_table
 from roost.tables.importing.holdout_check import MIN_ROWS
 from roost.tables.inference.reader import ReadOptions
 from roost.tables.inference.table_source import TableInput
@@ -97,6 +98,7 @@ def append_table(
             keep_totals = keep_totals or batch_id is not None
             append.read(table, options or ReadOptions(), answers, confirm, keep_totals=keep_totals)
             if batch_id is None and isinstance(table, str | Path) and not append.settings.key:
+                append.unkeyed_file = Path(table)
                 _refuse_grown_file(Path(table), append.history)
             if digest and append.has_rows:  # Every later file starts with a bare header.
                 append.history.digests = [*append.history.digests, digest][-_MAX_DIGESTS:]
@@ -159,6 +161,7 @@ class _Append:
         self._new = NewRows(stored, self.history, self._options)
         self._notes: list[ImportNote] = []
         self._is_drop = False
+        self.unkeyed_file: Path | None = None
 
     @property
     def stored(self) -> StoredRows:
@@ -242,8 +245,15 @@ class _Append:
     def store(self, scratch: Path, *, is_repeat: bool) -> AppendResult:
         stored, new, history, notes = self._stored, self._new, self.history, self._notes
         folder, snapshot, key = stored.folder, stored.snapshot, self.settings.key
+        if not key and not history_file(folder, snapshot).exists():
+            history.digests.insert(0, digest_stored_rows(stored))
         notes += schema_growth.add_categories(stored, new, self._options)
         schema_growth.match_precision(stored, new, history, scratch)
+        if self.unkeyed_file and (count := count_original_rows(new, history.digests)):
+            if count < len(new):
+                raise _grown_file_error(self.unkeyed_file)
+            new.keep([False] * count)
+            is_repeat = True
         corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
         if key and self._is_new_key:
             check_key(stored, key, self._mapping.id)
@@ -303,8 +313,12 @@ def _refuse_grown_file(path: Path, history: TableHistory) -> None:
             while block := file.read(min(_BLOCK_BYTES, size - file.tell())):
                 digest.update(block)
             if f"{size}:{digest.hexdigest()}" in known:
-                raise TableError(
-                    f"{path.name} starts with the whole file of an earlier import; declare the "
-                    "columns that identify a row with --key, append only the new rows, or import "
-                    "all rows with --replace"
-                )
+                raise _grown_file_error(path)
+
+
+def _grown_file_error(path: Path) -> TableError:
+    return TableError(
+        f"{path.name} starts with the whole file of an earlier import; declare the "
+        "columns that identify a row with --key, append only the new rows, or import "
+        "all rows with --replace"
+    )
