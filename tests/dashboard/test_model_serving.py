@@ -1,5 +1,11 @@
 """The version that each device serves."""
 
+from contextlib import nullcontext
+
+from roost.cli import app
+from roost.cli.commands import model_promotion
+from roost.cli.options import CommandContext
+from roost.client.state.serving_status import ServingDevice
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.promotion import Promotion, PromotionDecision
 from roost.protocol.round.topics import MODEL_INDEX
@@ -68,3 +74,16 @@ def test_only_a_rejected_candidate_raises_an_alert(harness):
     overview = str(harness.get("now"))
     assert "Experiment rejected did not promote" in overview
     assert "Experiment promoted did not" not in overview
+
+
+def test_the_command_shows_the_same_problem(harness, monkeypatch, capsys):
+    harness.publish(*rollout(), service("s:a", 2, message="data_refused: no local broker"))
+    devices = [ServingDevice(**item) for item in harness.get("models/m/serving")["items"]]
+    history = ModelIndex.decode(rollout()[0].payload).models["m"].promotions
+    monkeypatch.setattr(CommandContext, "connect", lambda _: nullcontext())
+    monkeypatch.setattr(model_promotion, "promotion_history", lambda *_: history)
+    monkeypatch.setattr(model_promotion, "list_serving_devices", lambda *_: devices)
+    assert app.main(["model", "promotions", "--name", "m"]) == 0
+    output = "".join(capsys.readouterr())
+    assert "a (see below)" in output
+    assert "warning: a: data_refused: no local broker" in output

@@ -10,6 +10,8 @@ from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 
 _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
 
+_MAX_MESSAGES = 10
+
 
 @click.command("promote")
 @click.argument("version")
@@ -49,9 +51,14 @@ def promotions(call: CommandContext, name: str) -> None:
     )
     for reason in sorted({item.rollback for item in devices if item.rollback}):
         call.out.note(f"warning: the devices rolled back their last update: {reason}")
+    for message in sorted({item.message for item in devices if item.message})[:_MAX_MESSAGES]:
+        names = [item.device for item in devices if item.message == message]
+        call.out.note(f"warning: {format_names(names)}: {message}")
 
 
 def _label(item: ServingDevice) -> str:
     if not item.is_online:
         return f"{item.device} (offline)"
+    if item.message and item.next_version is None:
+        return f"{item.device} (see below)"
     return item.device + ("" if item.next_version is None else f" (next: {item.next_version})")
