@@ -16,6 +16,7 @@ export default [
       "no-implied-eval": "error",
       "no-restricted-properties": [
         "error",
+        ...["compile", "instantiate"].map((property) => ({ object: "WebAssembly", property, message: "It may never settle in a Worker of WebKit; use the constructor." })),
         { property: "innerHTML", message: "Untrusted text must not be parsed as HTML, and the page's CSP forbids it." },
         { property: "outerHTML", message: "Untrusted text must not be parsed as HTML, and the page's CSP forbids it." },
       ],
@@ -29,5 +30,5 @@ export default [
   },
   { files: ["**/*.test.js", "**/*.config.js", "licenses.js", "*/tools/**"], languageOptions: { globals: { ...globals.node } } },
   { files: ["phone/public/*.js"], languageOptions: { ecmaVersion: 5, sourceType: "script" } },
-  { files: ["**/*.test.js"], rules: { "max-lines-per-function": "off" } },
+  { files: ["**/*.test.js"], rules: { "max-lines-per-function": "off", "no-restricted-properties": "off" } },
 ];
