@@ -69,6 +69,11 @@ def test_people_of_a_released_table_are_not_guessed(tmp_path):
         append(tmp_path, FRUIT)
 
 
+def test_a_recorded_digest_of_rows_identifies_their_file(tmp_path):
+    shutil.copytree(RECORDED / "appends/2", tmp_path, dirs_exist_ok=True)
+    assert append(tmp_path, "size,kind\n1.5,a\n2.5,b\n").is_repeat
+
+
 def test_a_recorded_history_keeps_its_files_people_and_key(tmp_path):
     shutil.copytree(RECORDED / "appends/1", tmp_path, dirs_exist_ok=True)
     assert append(tmp_path, "id,visit\nada,1\nben,1\n").is_repeat
