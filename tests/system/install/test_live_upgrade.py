@@ -198,6 +198,13 @@ def assert_preserved(before: Any, after: Any, path: str = "") -> None:
         assert after == before, path
 
 
+def assert_device_preserved(before: dict[str, Any], device: User) -> None:
+    """Check a device's records. Its egress log may gain entries only from restarted services."""
+    after, count = device_records(device), len(before["data sent"])
+    assert {row["task"] for row in after["data sent"][count:]} <= {"declared:attic", "requested"}
+    assert_preserved(before, {**after, "data sent": after["data sent"][:count]})
+
+
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
 @pytest.mark.parametrize("release", ["74215343", "800f087e"])
 def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir, release):
@@ -234,9 +241,9 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             device_before = device_records(device)
             assert "updated: 1 of 1" in site.run("roost proplet update")
             assert version in site.run("roost proplet list | grep '^attic'")
-            assert_preserved(device_before, device_records(device))
+            assert_device_preserved(device_before, device)
             repository.pip(device, UPGRADING, "roost-board")
-            assert_preserved(device_before, device_records(device))
+            assert_device_preserved(device_before, device)
 
             assert_services_answer(site, "new device")
             site.run("touch gates/3")
