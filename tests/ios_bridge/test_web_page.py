@@ -14,6 +14,8 @@ from roost.ios_bridge.settings import BridgeSettings
 from starlette.applications import Starlette
 from starlette.routing import Route
 
+from tests.support.releases import RELEASES, export_release
+
 from .websocket import DEADLINE_S
 
 INDEX = b"<!doctype html><title>Roost</title>"
@@ -67,6 +69,13 @@ def test_files_are_served_with_content_type_and_etag(host: Host) -> None:
     etag = first.headers["etag"]
     again = host.http.get("/index.html", headers={"if-none-match": etag})
     assert (again.status_code, again.content, again.headers["etag"]) == (304, b"", etag)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_page_left_open_during_an_upgrade_finds_its_worker(host, release, tmp_path):
+    export_release(tmp_path, "ios-bridge", release=release)
+    [worker] = tmp_path.rglob("page/assets/worker-*.js")
+    assert host.http.get(f"/assets/{worker.name}").content == worker.read_bytes()
 
 
 def test_content_security_policy_allows_only_the_same_origin(host: Host) -> None:

@@ -12,6 +12,8 @@ from starlette.responses import PlainTextResponse, Response
 
 FOLDER: Final = Path(__file__).parents[1] / "page"
 """Output directory of the ``web/phone`` build."""
+_RELEASED: Final = FOLDER.with_name("released_pages")
+"""The Workers that pages up to 0.3.0 fetch for each task, also if left open during an upgrade."""
 
 TYPES: Final[Mapping[str, str]] = {
     ".css": "text/css; charset=utf-8",
@@ -75,7 +77,8 @@ class StaticApp:
     files: Mapping[str, PageFile] = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "files", _read(self.folder))
+        files = _read(self.folder)
+        object.__setattr__(self, "files", files and _read(_RELEASED) | files)
 
     async def serve(self, request: Request) -> Response:
         """Respond with the requested file, or with 404 if there is none."""
