@@ -5,10 +5,12 @@ from typing import Any
 import pytest
 from roost.coordinator.core.effects import Average, DropSpools, FetchTotal
 from roost.coordinator.core.events import (
+    PropletPresenceReceived,
     SecureSumFinished,
     SecureTotalArrived,
     SecureTotalManifestArrived,
 )
+from roost.coordinator.core.external_state import PropletCapabilities
 from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.protocol.round.messages import OnTimeout, RoundStatus, UpdateType
 from roost.protocol.round.secure_aggregation_extension import (
@@ -75,6 +77,19 @@ def test_sum_with_fewer_than_k_devices_fails_the_round() -> None:
     end(world, ("d",))
     assert (world.outcome().reason, world.outcome().updates) == ("quorum_unreachable", 3)
     assert "3 of 4 updates are in the sum" in str(world.outcome().message)
+
+
+@pytest.mark.parametrize("is_asleep", [False, True])
+def test_state_names_a_device_that_left_before_the_unmasking(is_asleep: bool) -> None:
+    world = world_with_open_round()
+    for who in WHO:
+        world.task(who, TaskStatus.SUCCEEDED)
+    world.advance_time(5)
+    assert b"await unmasking: 4" in world.published_on("fl/rounds/r/state")[-1]
+    presence = {"offline": not is_asleep, "capabilities": PropletCapabilities(asleep=is_asleep)}
+    world.handle(PropletPresenceReceived(world.now, "d", **presence))
+    world.advance_time(5)
+    assert b"may need d (offline or asleep)" in world.published_on("fl/rounds/r/state")[-1]
 
 
 def test_sum_server_error_appears_in_the_outcome() -> None:

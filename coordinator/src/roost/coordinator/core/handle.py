@@ -252,7 +252,7 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
     changes.put("proplet", event.proplet_id, info)
     changes.put("proplet_count", "", count + (before is None))
     if before is not None:
-        if before.offline != info.offline:
+        if (before.offline, before.unavailable_since) != (info.offline, info.unavailable_since):
             round_dispatch.on_presence_changed(changes, event.proplet_id, event.at)
         return
     connection: BrokerConnectionState | None = changes.get("connection", "")

@@ -35,6 +35,7 @@ from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import InvalidJsonError, read_json
+from roost.wire.name_lists import abbreviate_names
 
 UNINVITED: Final = "(uninvited)"
 ACCEPTED: Final = "accepted"
@@ -189,7 +190,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         last_refusal=round_.last_refusal,
         ignored_fields=round_.ignored_fields or None,
         time_left_s=None if final else round(max(0.0, round_.deadline - context.at), 3),
-        message=round_.message,
+        message=round_.message or _describe_masked_updates(context, sent),
         measure_on=round_.policy.measure_on,
         evaluation=_reported_evaluation(context)
         if is_measured and not round_.policy.is_row_count_only
@@ -200,6 +201,17 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
     )
     topic = ROUND_STATE.format(round_id=round_.round_id)
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
+
+
+def _describe_masked_updates(context: RoundContext, sent: set[str]) -> str | None:
+    """Report an open round's masked updates, and absent senders that the committee may need."""
+    if not sent or context.round.status is not _S.OPEN:
+        return None
+    text = f"masked updates that await unmasking: {len(sent)}"
+    infos = ((name, context.changes.get("proplet", name)) for name in sorted(sent))
+    if absent := [name for name, info in infos if info and info.unavailable_since is not None]:
+        text += f"; unmasking may need {abbreviate_names(absent, 3)} (offline or asleep)"
+    return text
 
 
 def _reported_evaluation(context: RoundContext) -> Evaluation:
