@@ -83,7 +83,7 @@ def test_large_model_states_its_memory_and_predicts_offline_after_a_reload(
     options = ("--model", "large", "--broker", site.broker.url, "--json")
     chromium.open(roost("phone", "invite", "large", *options).json[0]["link"])
     invited = Phone(chromium, site, "large")
-    invited.await_text("request", "About 160")
+    invited.await_text("request", "About 220")
     invited.accept()
     chromium.click("trial-update")
     invited.await_text("trial-text", "version 0")
