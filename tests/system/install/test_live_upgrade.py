@@ -108,7 +108,7 @@ def start_services(site: User, device: User) -> None:
     site.run("mkdir -p workloads; cat > workloads/echo.toml", stdin=SERVICE_BINDING)
     site.run(
         f"""
-        sed -i 's/^max_samples = .*/max_samples = "12345"/' {EDITED_BINDING}
+        sed -i '/^PROPLET_ID = /a PLANT = "north"' {EDITED_BINDING}
         cat >> {EDITED_BINDING}
         roost workload reload
         roost task run program:echo --id requested --on attic --restart always --detach \\
@@ -126,11 +126,11 @@ def assert_services_answer(site: User, text: str, greeting: str = "hello") -> No
 
 
 def assert_bindings_apply(site: User) -> None:
-    """Check that an edited default reaches tasks, and that an upgraded service can be updated."""
+    """Check that an added variable reaches tasks, and that an upgraded service can be updated."""
     site.run("mosquitto_sub -p $PORT -c -i spy -q 1 -t 'proplets/proplet-1/#' -E")
     site.run("roost experiment start --data fruit --participants proplet-1 --rounds 1 --promote")
     requests = site.run("mosquitto_sub -p $PORT -c -i spy -t none -W 1", code=None)
-    assert '"MAX_SAMPLES":"12345"' in requests
+    assert '"PLANT":"north"' in requests
     site.run("sed -i s/hello/welcome/ workloads/echo.toml; roost workload reload")
     assert_services_answer(site, "new binding", "welcome")
 
