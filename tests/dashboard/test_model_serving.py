@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 
+import pytest
 from roost.cli import app
 from roost.cli.commands import model_promotion
 from roost.cli.options import CommandContext
@@ -76,8 +77,14 @@ def test_only_a_rejected_candidate_raises_an_alert(harness):
     assert "Experiment promoted did not" not in overview
 
 
-def test_the_command_shows_the_same_problem(harness, monkeypatch, capsys):
-    harness.publish(*rollout(), service("s:a", 2, message="data_refused: no local broker"))
+@pytest.mark.parametrize("failed", [0, 1])
+def test_the_command_shows_a_problem_until_it_is_over(harness, monkeypatch, capsys, failed):
+    ends = ("2026-01-01T00:00:00+00:00",) * 2
+    harness.publish(
+        *rollout(),
+        task("s", followed_inputs=inputs(1), deployment=Deployment(desired=3, failed=failed)),
+        service("s:a", 2, message="data_refused: no local broker", ends=ends),
+    )
     devices = [ServingDevice(**item) for item in harness.get("models/m/serving")["items"]]
     history = ModelIndex.decode(rollout()[0].payload).models["m"].promotions
     monkeypatch.setattr(CommandContext, "connect", lambda _: nullcontext())
@@ -85,5 +92,4 @@ def test_the_command_shows_the_same_problem(harness, monkeypatch, capsys):
     monkeypatch.setattr(model_promotion, "list_serving_devices", lambda *_: devices)
     assert app.main(["model", "promotions", "--name", "m"]) == 0
     output = "".join(capsys.readouterr())
-    assert "a (see below)" in output
-    assert "warning: a: data_refused: no local broker" in output
+    assert ("warning: a: data_refused: no local broker" in output) == bool(failed)

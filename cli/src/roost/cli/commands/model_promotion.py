@@ -59,6 +59,4 @@ def promotions(call: CommandContext, name: str) -> None:
 def _label(item: ServingDevice) -> str:
     if not item.is_online:
         return f"{item.device} (offline)"
-    if item.message and item.next_version is None:
-        return f"{item.device} (see below)"
     return item.device + ("" if item.next_version is None else f" (next: {item.next_version})")

@@ -55,6 +55,8 @@ def describe_serving_device(
         promotion, pending = find(task.replaced_inputs), promotion
     printed, errors, warnings = counts = [(task.progress or {}).get(key, 0) for key in _COUNTS]
     has_counts = "printed" in (task.progress or {}) and all(type(n) is int for n in counts)
+    # A task's message keeps its last exit, even after the manager has seen it recover.
+    has_recovered = task.ends and service.deployment and not service.deployment.failed
     return ServingDevice(
         device=task.proplet or "",
         task_id=task.task_id,
@@ -62,7 +64,7 @@ def describe_serving_device(
         next_version=pending.version if pending else None,
         is_online=is_online,
         rollback=update.message if update and update.state is UpdateState.ROLLED_BACK else None,
-        message=task.message,
+        message=None if has_recovered and task.state is TaskStatus.RUNNING else task.message,
         why=promotion.describe() if promotion else None,
         answers=printed - errors if has_counts else None,
         errors=errors if has_counts else None,
