@@ -35,7 +35,7 @@ def _rows(values: Mapping[str, Values]) -> Iterator[tuple[object, ...]]:
     return zip(*(map(_normalize, values[name]) for name in sorted(values)), strict=True)
 
 
-def _normalize(cell: float | str | None) -> object:
+def _normalize(cell: float | str) -> object:
     if not is_present(cell):
         return None
     if not isinstance(cell, int | float):
