@@ -505,7 +505,8 @@ class _Process:
     def _watch_signals(self) -> None:
         def handle(_signal: int, _frame: object) -> None:
             self._next = ()
-            self._stop()
+            # The interrupted thread may hold a lock that stopping needs.
+            threading.Thread(target=self._stop, name="stop", daemon=True).start()
 
         for number in _STOP_SIGNALS:
             signal.signal(number, handle)

@@ -150,7 +150,8 @@ def main(declaration: Path, broker_file: Path) -> None:
             sidecar.stopping.set()
 
         for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, lambda *_: sidecar.stopping.set())
+            # The interrupted thread may hold the event's lock.
+            signal.signal(number, lambda *_: threading.Thread(target=sidecar.stopping.set).start())
         threading.Thread(target=await_end_of_input, daemon=True).start()
         sidecar.run(broker_file)
 
