@@ -151,7 +151,10 @@ def main(declaration: Path, broker_file: Path) -> None:
 
         for number in (signal.SIGINT, signal.SIGTERM):
             # The interrupted thread may hold the event's lock.
-            signal.signal(number, lambda *_: threading.Thread(target=sidecar.stopping.set).start())
+            signal.signal(
+                number,
+                lambda *_: threading.Thread(target=sidecar.stopping.set, daemon=True).start(),
+            )
         threading.Thread(target=await_end_of_input, daemon=True).start()
         sidecar.run(broker_file)
 
