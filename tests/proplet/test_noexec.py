@@ -15,7 +15,7 @@ from roost.proplet.guest import GuestRun, ModuleCache, run_guest
 from tests.proplet import guests
 assert os.statvfs(".").f_flag & os.ST_NOEXEC
 folder = Path.cwd()
-(folder / "guest").write_bytes(guests.say("hello"))
+(folder / "guest").write_bytes(guests.prints("hello"))
 run = GuestRun(folder / "guest", folder / "out", folder / "text", wall_s=60.0)
 print(run_guest(run, ModuleCache(folder / "modules")).message, (folder / "text").read_text())
 """
