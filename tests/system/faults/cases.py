@@ -49,7 +49,7 @@ def kill(
     nth: int = 1,
     size: str = "small",
 ) -> Case:
-    """Return a case in which a service is killed at one of its own failpoints."""
+    """Return a case in which a service is killed at one of its failpoints."""
     what = what.replace("{me}", at)
     return Case(f"{at}-{name}", at, KillRequest(instant, kind, what, contains, nth), size)
 

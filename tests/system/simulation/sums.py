@@ -116,7 +116,7 @@ class SumOracle:
                 raise InvariantViolation(f"{client} sent {name}'s reading to {message.topic}")
         if SUM_PART.match(message.topic) is not None:
             if self.parts.setdefault(client, message.payload) != message.payload:
-                raise InvariantViolation(f"{client} handed in two different parts")
+                raise InvariantViolation(f"{client} submitted two different masked inputs")
         elif message.topic == TOTAL:
             self.is_told = True
             if float(message.payload) != sum(map(float, READINGS.values())):
