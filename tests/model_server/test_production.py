@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 from roost.chassis.core import Disconnected
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.model_server.core.effects import PublishAlias, PublishIndex, PublishManifest
 from roost.model_server.core.events import OperatorRequestReceived
 from roost.protocol.round.messages import ModelRequest
@@ -110,3 +111,11 @@ def test_a_deleted_models_alias_does_not_return():
     assert core.index.models[NAME].production is None
     promote(core, 0)
     assert core.connect(older)[0].promoted == (f"{NAME}/0",)
+
+
+def test_promotion_is_dated_by_the_wall_clock():
+    """WIRE-068."""
+    core = with_versions()
+    core.states.put(STATE_KEY, ClockSteps(((0, 3600),)))
+    promote(core, 1)
+    assert core.index.models[NAME].promotions[-1].time == "1970-01-01T01:00:10+00:00"

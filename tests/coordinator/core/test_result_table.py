@@ -6,6 +6,7 @@ import pytest
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.coordinator.core.events import (
@@ -264,3 +265,11 @@ def test_evicted_steps_leave_the_curve_unchanged():
         run_rounds(start_experiment(world, local_baselines=True), until="e:0001.local")
     )
     assert curve_points(run_rounds(world)) == before
+
+
+def test_end_time_is_wall_clock_time():
+    """WIRE-068."""
+    world = start_experiment()
+    world.states.put(STATE_KEY, ClockSteps(((0, 3600),)))
+    run_rounds(world)
+    assert unix_seconds(world.experiment("e").end_time) == int(world.now) + 3600

@@ -1,6 +1,7 @@
 """Every proplet that ever joined stays known, with since when it is away and why (TASK-215)."""
 
 from roost.chassis.core import Connected, Disconnected
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.manager.core.fleet.proplet_records import (
     CHECK_INTERVAL_S,
     CHECKPOINT_INTERVAL_S,
@@ -239,3 +240,18 @@ def test_lost_labels_mounts_and_programs_are_listed_until_restored(world: World)
     assert world.health("roof")["lost"] == lost
     world.presence("roof", **whole)
     assert world.health("roof")["lost"] == {"label room=rof": at(20)}
+
+
+def test_timestamps_follow_a_step_of_the_system_clock(world):
+    """WIRE-068. A device with the correct time is not reported as having jumped."""
+    world.presence("roof")
+    world.presence("roof", "offline")
+    world.states[STATE_KEY[0]] = {STATE_KEY[1]: ClockSteps(((EPOCH + 5, 3600),))}
+    world.wait(10)
+    world.presence("roof")
+    world.telemetry("roof", clock=world.at + 3600)
+    world.launch("t", proplet="roof")
+    state = world.health("roof")
+    assert (state["away_since"], state["since"]) == (at(0), at(3610))
+    assert "clock_since" not in state
+    assert world.state("t")["since"] == at(3610)

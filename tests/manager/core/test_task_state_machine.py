@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from pydantic import TypeAdapter
+from roost.chassis.wall_time import NO_STEPS
 from roost.manager.core.task.effects import (
     STATE_RETENTION_S,
     advance_task,
@@ -116,7 +117,7 @@ def test_state_changes_only_as_the_transition_table_specifies(status: TaskStatus
         assert result.task.status is (target or status)
         if target is None:
             assert result.task is task
-            assert advance_task(task, event)[0] is task
+            assert advance_task(task, event, NO_STEPS)[0] is task
 
 
 def lost_often(status: TaskStatus) -> Task:
@@ -302,7 +303,7 @@ def test_wake_at_is_the_earliest_pending_timeout() -> None:
 @pytest.mark.parametrize("status", TaskStatus)
 def test_only_final_state_messages_expire(status: TaskStatus) -> None:
     """A task may run for longer than the retention period."""
-    kept = state_message(at_state(status), AT).expiry_s
+    kept = state_message(at_state(status), AT, NO_STEPS).expiry_s
     assert kept == (STATE_RETENTION_S if status.final else None)
 
 

@@ -18,6 +18,7 @@ from time import monotonic, time
 from typing import Any
 
 import pytest
+from roost.chassis.clock import SteadyClock
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
 from roost.client.state.read_model import ReadModel as Known
@@ -129,6 +130,9 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         if name != "manager":
             return usual(folder, name, settings)
         environment = {**os.environ, **settings, "ROOST_STATE_DIR": str(folder / name)}
+        # The system clock has been set forward by an hour since the manager first started.
+        (folder / name).mkdir(exist_ok=True)
+        SteadyClock(folder / name, wall=lambda: time() - 3600)
         return speaking(name, 2, environment, folder / "manager.log")
 
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from roost.chassis.clock import CLOCK_FILE, SAVE_INTERVAL_S, SteadyClock, boot_id, boot_time
+from roost.chassis.wall_time import MAX_STEPS, NO_STEPS
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.protocol.round.messages import RoundComplete, RoundState
 from roost.protocol.task.proplet_requests import StartTask
@@ -62,6 +63,43 @@ def test_wall_clock_jump_does_not_affect_the_steady_clock(machine: Machine, jump
     assert clock() == 1_000_005.0
     machine.wait(5)
     assert machine.clock()() == 1_000_010.0
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 63, -HOUR, 1e9]), st.integers(0, 2)), max_size=8))
+def test_events_keep_the_wall_time_at_which_they_happened(tmp_path_factory, history):
+    """WIRE-068, across clock changes, restarts (1) and reboots (2)."""
+    machine, expected = Machine(tmp_path_factory.mktemp("clock")), {}
+    clock = machine.clock()
+    for jump, restart in history:
+        machine.wait(SAVE_INTERVAL_S)
+        clock.steps()
+        machine.wall += jump
+        if restart == 2:
+            machine.restart(machine.wall)
+        if restart:
+            clock = machine.clock()
+        machine.wait(5)
+        expected[clock()] = machine.wall
+        assert {at: clock.steps().wall_time(at) for at in expected} == expected
+
+
+def test_delay_between_readings_is_not_a_clock_step(machine):
+    def slow_wall():
+        machine.wait(delay)
+        return machine.wall - delay
+
+    delay = 0
+    clock = SteadyClock(machine.folder, wall=slow_wall, count=lambda: machine.counted)
+    delay = 5
+    assert clock.steps() == NO_STEPS
+
+
+def test_step_history_is_bounded():
+    steps = NO_STEPS
+    for number in range(1, 1001):
+        steps = steps.with_lead(number, 1e9 + 2 * number)
+    assert len(steps.steps) == MAX_STEPS
+    assert (steps.wall_time(1), steps.wall_time(1000)) == (1e9 + 3, 1e9 + 3000)
 
 
 def test_clock_starts_from_wall_time_after_a_reboot(machine: Machine) -> None:

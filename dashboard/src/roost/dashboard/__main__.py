@@ -1,6 +1,7 @@
 """``python -m roost.dashboard``: the dashboard as one process, configured by the environment."""
 
 import sys
+import time
 from functools import partial
 from typing import Final
 
@@ -41,7 +42,8 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     listening = open_socket(settings)
     watch = LiveReadModel(
         context.session,
-        context.clock,
+        # This dates rounds and tasks. Following a clock that is set back would evict new messages.
+        lambda: max(context.clock(), time.time()),
         ReadModel(),
         settings.broker,
         reply_topic_client_name(settings.username, NAME),

@@ -231,7 +231,7 @@ def build(
         return (*mounts.guarded(), *executor.streams.local.guarded())
 
     programs = create_program_runtime(settings, guarded, context.refresh_ca, transport)
-    egress_log = EgressLog(settings.state_dir, context.clock)
+    egress_log = EgressLog(settings.state_dir, time.time)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)
     executor = _create_executor(

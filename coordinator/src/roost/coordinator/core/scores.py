@@ -117,7 +117,7 @@ class Results:
         parts: The first stored part of the table of results, and one more than the last.
         has_versions: Whether the model index lists a version that the experiment produced.
         baselines: The local baselines, or None if none were requested or they have finished.
-        ended_at: When the experiment ended, in epoch seconds; None if it runs or that is unknown.
+        ended_at: When the experiment ended, by the wall clock; None if it runs or that is unknown.
     """
 
     objective: str | None = None

@@ -15,6 +15,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from roost.chassis.wall_time import MIN_STEP_S, NO_STEPS, ClockSteps
+
 Clock: TypeAlias = Callable[[], float]
 """A function that returns Unix seconds."""
 
@@ -62,12 +64,13 @@ class SteadyClock:
             not_before: The time that the service's clock has reached on another machine.
         """
         self._path, self._count, self._boot = folder / CLOCK_FILE, count, boot()
-        saved_boot, offset, latest = self._load()
+        self._wall = wall
+        saved_boot, offset, latest, self._steps = self._load()
         if saved_boot != self._boot or not self._boot:
             offset = max(wall(), latest) - count()
         self._offset = max(offset, not_before - count()) if not_before else offset
         self._remembered = -SAVE_INTERVAL_S
-        self()
+        self._compared_at = self()
 
     def __call__(self) -> float:
         """Return the current time in Unix seconds, saving it to disk periodically."""
@@ -77,15 +80,34 @@ class SteadyClock:
             self._save(now)
         return now
 
-    def _load(self) -> tuple[str, float, float]:
+    def steps(self) -> ClockSteps:
+        """Compare this clock with the wall clock, and return the steps observed so far."""
+        before, wall, now = self(), self._wall(), self()
+        if now - before < MIN_STEP_S / 2:  # Otherwise the thread was suspended between readings.
+            steps = self._steps.with_lead(self._compared_at, wall - now)
+            self._compared_at = now
+            if steps is not self._steps:
+                self._steps = steps
+                self._save(now)
+        return self._steps
+
+    def _load(self) -> tuple[str, float, float, ClockSteps]:
         try:
             saved = json.loads(self._path.read_text(encoding="utf-8"))
-            return str(saved["boot"]), float(saved["offset"]), float(saved["latest"])
+            boot, offset, latest = (
+                str(saved["boot"]),
+                float(saved["offset"]),
+                float(saved["latest"]),
+            )
+            steps = tuple((float(since), float(lead_s)) for since, lead_s in saved.get("steps", ()))
         except (OSError, ValueError, KeyError, TypeError):
-            return "", 0.0, 0.0  # First start, or the file was truncated by a power loss.
+            return "", 0.0, 0.0, NO_STEPS  # First start, or the file was truncated by a power loss.
+        return boot, offset, latest, ClockSteps(steps)
 
     def _save(self, now: float) -> None:
-        content = json.dumps({"boot": self._boot, "offset": self._offset, "latest": now})
+        content = json.dumps(
+            {"boot": self._boot, "offset": self._offset, "latest": now, "steps": self._steps.steps}
+        )
         temp_file = self._path.with_suffix(f".{os.getpid()}.part")
         # Best effort: if the disk is full, the last saved time is good enough.
         with contextlib.suppress(OSError):

@@ -6,6 +6,7 @@ from typing import Any
 
 from roost.chassis.core import Decision, StateView
 from roost.chassis.effects import Effect
+from roost.chassis.wall_time import NO_STEPS, STATE_KEY, ClockSteps
 
 
 class PendingChanges:
@@ -19,6 +20,11 @@ class PendingChanges:
         self._view = view
         self._puts: defaultdict[str, dict[str, Any]] = defaultdict(dict)
         self._effects: list[Effect] = []
+
+    @property
+    def clock_steps(self) -> ClockSteps:
+        """The conversion from event times to the wall-clock times that users see."""
+        return self._view.get(*STATE_KEY) or NO_STEPS
 
     def get(self, kind: str, id_: str) -> Any:
         """Return an entity, including pending changes, or None if it does not exist."""

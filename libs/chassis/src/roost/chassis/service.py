@@ -335,6 +335,7 @@ class _Process:
             files=self._files,
             tell_trouble=DiskFaultReporter(self._name, self._session),
         )
+        runner.intake.read_clock_steps = clock.steps
         runner.disk.on_local_fault = partial(backend.lease.yield_to_standby, store.folder)
         self._session.on_fatal = self._fatal
         self._files.start(backend.lease.is_held, self._restart)

@@ -31,7 +31,7 @@ from roost.manager.core.states import (
     Declaration,
     InactiveMember,
 )
-from roost.manager.core.task.effects import advance_task
+from roost.manager.core.task.effects import advance_task, state_message
 from roost.manager.core.task.group import MemberEnded
 from roost.manager.core.task.model import Task, TaskEvent, compact_ended_task, request_for_rerun
 from roost.protocol.task.state import TaskStatus
@@ -201,7 +201,7 @@ class ManagerChanges(pending_changes.PendingChanges):
 
         Unless `may_start` is set, a start request among them is omitted.
         """
-        after, effects = advance_task(task, event)
+        after, effects = advance_task(task, event, self.clock_steps)
         self.emit(*(e for e in effects if may_start or not (isinstance(e, Publish) and e.tell)))
         if after is not task:
             place = (_holder(task), _in_slot(task))
@@ -211,6 +211,10 @@ class ManagerChanges(pending_changes.PendingChanges):
         if after.status.final and not task.status.final and task.group is not None:
             self._notify_group(task.group, after, event.at)
         return after
+
+    def publish_task_state(self, task: Task, at: float) -> None:
+        """Emit a task's retained state message."""
+        self.emit(state_message(task, at, self.clock_steps))
 
     def _notify_group(self, group_id: str, ended: Task, at: float) -> None:
         group: Task | None = self.get(TASK, group_id)

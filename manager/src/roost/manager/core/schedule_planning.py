@@ -76,7 +76,7 @@ class Schedule:
         skipped: The planned time of the last skipped run, and the reason.
         problem: The reason that the next run cannot be planned.
         file: The binding file that defines it; None if it was set by a message.
-        paused_at: When it was paused; None if it is active or an older release paused it.
+        paused_at: The wall-clock time of the pause; None if active or paused by an older release.
         requester: The user who last set it; None if that request named nobody.
     """
 

@@ -58,7 +58,7 @@ def promote(
         version=version.version,
         sha256=version.sha256,
         previous=earlier[-1].version if earlier else None,
-        time=format_time(event.at, "UTC"),
+        time=format_time(changes.clock_steps.wall_time(event.at), "UTC"),
         requested_by=name_of(event.requester),
         reason=request.reason,
         evidence=request.evidence,

@@ -344,7 +344,8 @@ def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: 
     change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
     if lifecycle.published_status(after).final:
-        after = replace(after, results=replace(after.results, ended_at=at))
+        ended_at = changes.clock_steps.wall_time(at)
+        after = replace(after, results=replace(after.results, ended_at=ended_at))
     before: Experiment | None = changes.get("experiment", after.experiment_id)
     is_redirected = before is not None and before.restored_uri != after.restored_uri
     last = fedbuff.last_training_round(changes, after, at)

@@ -31,6 +31,7 @@ from roost.chassis.runner.queue import EffectResult, InternalEvent, QueuedMessag
 from roost.chassis.runner.states import EntityStates, Timers
 from roost.chassis.storage.disk_faults import is_storage_error
 from roost.chassis.storage.serialization import OutboxRow, Serializer, StorableState
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.wire.refusal import SET_ASIDE, RejectedError, sanitize_text
 
 _MAX_EVENT_CHARS: Final = 10_000
@@ -49,6 +50,7 @@ class EventIntake:
     Attributes:
         decode: Converts messages to events.
         auditor: Derives audit records from decisions, unless it is None.
+        read_clock_steps: Returns the steps of the wall clock; None if the clock is simulated.
         timers: All pending timers.
         heard_at: The last time the queue was fully drained, or None if it never was.
     """
@@ -79,6 +81,7 @@ class EventIntake:
         self._event_counter = cache(metrics.events.labels)  # The lookup costs more than a count.
         self._log = get_logger()
         self.auditor: Auditor | None = None
+        self.read_clock_steps: Callable[[], ClockSteps] | None = None
         self.timers = Timers({})
         self.heard_at: float | None = None
         self._passing: set[str] = set()
@@ -159,6 +162,8 @@ class EventIntake:
     def _handle(
         self, event: Any, batch: CommitBatch, received: ReceivedMessage | None = None
     ) -> None:
+        if self.read_clock_steps is not None:
+            self._states.put(STATE_KEY, self.read_clock_steps())
         try:
             decision = self._core.handle(event, self._states)
             written = self._write(decision)

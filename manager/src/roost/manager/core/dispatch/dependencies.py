@@ -13,7 +13,6 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.dispatcher import add_task
 from roost.manager.core.dispatch.images import resolve_digests
 from roost.manager.core.states import DEPENDENTS, WAITING, WaitingTask
-from roost.manager.core.task.effects import state_message
 from roost.manager.core.task.model import CancelRequested, Task, new_task
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.refusals import LAUNCH_TASK, UNKNOWN_TASK
@@ -126,7 +125,7 @@ def _evaluate(changes: ManagerChanges, waiting: WaitingTask, at: float) -> None:
         message = f"waits for task '{waiting.left[0]}'{others} {_WANTED[run_if]}"
         updated = replace(task, message=message, message_code=MessageCode.AWAITING_TASKS)
         changes.put(WAITING, task.id, replace(waiting, task=updated))
-        changes.emit(state_message(updated, at))
+        changes.publish_task_state(updated, at)
     elif run_if is RunIf.FAILED and waiting.failed is None:
         reason = "all its dependencies succeeded, and this task runs only after a failure"
         changes.advance_task(task, CancelRequested(at, reason))

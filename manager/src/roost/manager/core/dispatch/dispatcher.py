@@ -42,7 +42,7 @@ from roost.manager.core.states import (
     Declaration,
     ImageInspection,
 )
-from roost.manager.core.task.effects import TIMER_PREFIX, state_message, stop_request, timer_effects
+from roost.manager.core.task.effects import TIMER_PREFIX, stop_request, timer_effects
 from roost.manager.core.task.group import GroupExpanded, TooFewPropletsMatched
 from roost.manager.core.task.model import (
     AttemptLost,
@@ -118,7 +118,7 @@ def _wait(changes: ManagerChanges, task: Task, at: float) -> Task:
     stored = changes.get(TASK, task.id)
     changes.store_task(waiting)
     if stored is None or replace(stored, again_at=again_at) != waiting:
-        changes.emit(state_message(waiting, at))
+        changes.publish_task_state(waiting, at)
     changes.emit(*timer_effects(waiting, None))
     return waiting
 
@@ -422,7 +422,7 @@ def _reclaim_tasks(
                 message_code=MessageCode.PROPLET_UNAVAILABLE,
             )
             changes.store_task(waiting)
-            changes.emit(state_message(waiting, at))
+            changes.publish_task_state(waiting, at)
 
 
 def _stop_unknown(changes: ManagerChanges, presence: Presence) -> None:
@@ -470,7 +470,8 @@ def on_heartbeat(changes: ManagerChanges, event: Heartbeat) -> None:
     proplet_records.record_fault(changes, known.id, event.trouble, event.at)
     proplet_records.record_idle_period(changes, updated)
     if event.clock is not None:
-        proplet_records.record_clock_offset(changes, known.id, event.clock - event.at, event.at)
+        ahead_s = event.clock - changes.clock_steps.wall_time(event.at)
+        proplet_records.record_clock_offset(changes, known.id, ahead_s, event.at)
 
 
 def _reassign_from_paused(changes: ManagerChanges, proplet: Proplet, at: float) -> None:

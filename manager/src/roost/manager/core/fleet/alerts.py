@@ -43,8 +43,8 @@ def check_alerts(changes: ManagerChanges, at: float) -> None:
         problem = _problem(known, at - after_s, changes.link.since)
         if problem == known.alerted:
             continue
-        changes.emit(
-            _recovery_alert(id_, known) if problem is None else _alert(id_, known, problem)
+        _emit(
+            changes, _recovery_alert(id_, known) if problem is None else _alert(id_, known, problem)
         )
         changes.put(KNOWN_PROPLET, id_, replace(known, alerted=problem))
 
@@ -52,7 +52,7 @@ def check_alerts(changes: ManagerChanges, at: float) -> None:
 def on_connected(changes: ManagerChanges, at: float) -> None:
     """Emit a recovery alert on reconnecting, if an alert reported the broker connection as lost."""
     if changes.link.alerted:
-        changes.emit(Alert(_MANAGER, "has reconnected to the broker", at))
+        _emit(changes, Alert(_MANAGER, "has reconnected to the broker", at))
 
 
 def alert_rollback(changes: ManagerChanges, request: TaskRequest) -> None:
@@ -60,7 +60,13 @@ def alert_rollback(changes: ManagerChanges, request: TaskRequest) -> None:
     if request.followed_inputs and changes.alert_after_s is not None:
         id_ = request.task_id
         fix = f"Run `roost task show {id_}` for the cause, and `roost task restart {id_}` to retry"
-        changes.emit(Alert(f"service {id_}", "rolled back an update", cure=fix))
+        _emit(changes, Alert(f"service {id_}", "rolled back an update", cure=fix))
+
+
+def _emit(changes: ManagerChanges, alert: Alert) -> None:
+    """Emit an alert, dated by the wall clock."""
+    since = alert.since and changes.clock_steps.wall_time(alert.since)
+    changes.emit(replace(alert, since=since))
 
 
 def _alert_broker_down(changes: ManagerChanges, before: float) -> None:
@@ -68,7 +74,7 @@ def _alert_broker_down(changes: ManagerChanges, before: float) -> None:
     link = changes.link
     if not link.alerted and link.since <= before:
         problem, fix = "has no connection to the broker", "Run `roost doctor` to find the cause"
-        changes.emit(Alert(_MANAGER, problem, link.since, cure=fix))
+        _emit(changes, Alert(_MANAGER, problem, link.since, cure=fix))
         changes.put(LINK, SINGLETON_ID, replace(link, alerted=True))
 
 

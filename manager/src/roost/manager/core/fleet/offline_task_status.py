@@ -5,7 +5,6 @@ from dataclasses import replace
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.legacy_messages import is_marked_offline
 from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.task.effects import state_message
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.state import TaskStatus
@@ -32,7 +31,7 @@ def update_offline_messages(
         ):
             updated = replace(task, message=message, message_code=code)
             changes.store_task(updated)
-            changes.emit(state_message(updated, at))
+            changes.publish_task_state(updated, at)
 
 
 def _is_offline(proplet: Proplet) -> bool:

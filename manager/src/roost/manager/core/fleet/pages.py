@@ -16,7 +16,7 @@ def on_fleet_queried(changes: ManagerChanges, event: FleetQueried) -> None:
         entries = []
         for entry in page.entries:
             known = changes.get(KNOWN_PROPLET, entry.proplet_id)
-            state = published_state(known).encode() if known else b""
+            state = published_state(known, changes.clock_steps).encode() if known else b""
             free_bytes -= len(state) + state.count(b'"') + state.count(b"\\")
             entries.append(
                 entry.model_copy(update={"state": state.decode() or None})

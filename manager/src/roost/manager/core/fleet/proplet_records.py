@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
+from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.placement.proplet import (
@@ -281,31 +282,31 @@ def _store(changes: ManagerChanges, after: KnownProplet, before: KnownProplet | 
         return
     id_ = after.card.proplet_id
     changes.put(KNOWN_PROPLET, id_, after)
-    state = published_state(after)
-    if before is None or state != published_state(before):
+    state = published_state(after, changes.clock_steps)
+    if before is None or state != published_state(before, changes.clock_steps):
         topic = PROPLET_STATE.format(proplet_id=id_)
         changes.emit(Publish(topic, state.encode(), retain=True))
 
 
-def published_state(known: KnownProplet) -> PropletState:
+def published_state(known: KnownProplet, steps: ClockSteps) -> PropletState:
     """Return the retained state message of a proplet."""
     card = known.card
     return PropletState(
         proplet_id=card.proplet_id,
         status=card.status,
-        since=_moment(known.since),
+        since=_moment(known.since, steps),
         why=known.why,
         why_code=offline_code(known),
-        away_since=_moment(known.away_since),
+        away_since=_moment(known.away_since, steps),
         trouble=known.trouble,
-        trouble_since=_moment(known.trouble_since),
-        drained_since=_moment(known.drained_since),
-        rivals_at=_moment(known.rivals_at),
-        clock_since=_moment(known.clock_since),
-        lost={what: format_time(at, "UTC") for what, at in known.lost},
+        trouble_since=_moment(known.trouble_since, steps),
+        drained_since=_moment(known.drained_since, steps),
+        rivals_at=_moment(known.rivals_at, steps),
+        clock_since=_moment(known.clock_since, steps),
+        lost={what: format_time(steps.wall_time(at), "UTC") for what, at in known.lost},
         card=card,
     )
 
 
-def _moment(at: float | None) -> str | None:
-    return None if at is None else format_time(at, "UTC")
+def _moment(at: float | None, steps: ClockSteps) -> str | None:
+    return None if at is None else format_time(steps.wall_time(at), "UTC")

@@ -47,7 +47,6 @@ from roost.manager.core.states import (
     DigestLookup,
     InactiveMember,
 )
-from roost.manager.core.task.effects import state_message
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.health import Health, strip_restart_prefix
@@ -469,15 +468,16 @@ def _publish_status(
     service: Task = changes.get(TASK, id_)
     last = service.update
     same_phase = last is not None and (last.state, last.id) == (state, update.policy.id)
+    now = format_time(changes.clock_steps.wall_time(at), "UTC")
     status = UpdateStatus(
         state=state,
         id=update.policy.id,
         devices=len(update.tasks),
         updated=update.updated,
         message=why and why[:MAX_TEXT_CHARS],
-        since=last.since if last is not None and same_phase else format_time(at, "UTC"),
+        since=last.since if last is not None and same_phase else now,
     )
     if status != last:
         updated = replace(service, update=status)
         changes.store_task(updated)
-        changes.emit(state_message(updated, at))
+        changes.publish_task_state(updated, at)

@@ -110,7 +110,7 @@ def _pause(changes: ManagerChanges, order: RequestReceived, schedule_id: str) ->
     schedule = require_own(changes, order, schedule_id)
     request = decode_request(changes, PauseSchedule, order.payload or b"{}")
     if request.pause != schedule.paused:
-        since = order.at if request.pause else None
+        since = changes.clock_steps.wall_time(order.at) if request.pause else None
         schedule = replace(schedule, paused=request.pause, paused_at=since, planned=None)
         changes.put(SCHEDULE, schedule_id, schedule)
         event = "schedule.paused" if request.pause else "schedule.resumed"

@@ -17,7 +17,6 @@ from roost.manager.core.states import (
     InactiveMember,
     KnownProplet,
 )
-from roost.manager.core.task.effects import state_message
 from roost.manager.core.task.group import MAX_NAMES_SHOWN
 from roost.manager.core.task.model import Task
 from roost.protocol.task.deployment import Deployment
@@ -156,7 +155,7 @@ def publish(changes: ManagerChanges, service_id: str, at: float) -> None:
     after = _with_counts(changes, before, dict(counts.by_status), at)
     if after != before:
         changes.put(TASK, service_id, after)
-        changes.emit(state_message(after, at))
+        changes.publish_task_state(after, at)
 
 
 def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int], at: float) -> Task:

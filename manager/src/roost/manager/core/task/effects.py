@@ -5,6 +5,7 @@ from math import ceil
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, Effect, Note, Publish, SetTimer, note
+from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.task.model import AttemptReported, Task, TaskEvent, TransitionTrigger
 from roost.manager.core.task.transitions import TransitionResult, apply_event, is_current_attempt
 from roost.protocol.task.cron import format_time
@@ -58,7 +59,9 @@ _STOP_OF: Final = {
 }
 
 
-def advance_task(task: Task, event: TaskEvent) -> tuple[Task, tuple[Effect, ...]]:
+def advance_task(
+    task: Task, event: TaskEvent, steps: ClockSteps
+) -> tuple[Task, tuple[Effect, ...]]:
     """Apply an event to a task; return the new task and the effects to perform."""
     result = apply_event(task, event)
     if not result.moved:
@@ -66,7 +69,7 @@ def advance_task(task: Task, event: TaskEvent) -> tuple[Task, tuple[Effect, ...]
     after = result.task
     effects: list[Effect] = [*_proplet_requests(task, result, event.at)]
     if result.trigger in _PUBLISHED_TRIGGERS or after.message != task.message:
-        effects.append(state_message(after, event.at))
+        effects.append(state_message(after, event.at, steps))
     effects += timer_effects(after, task.wake_at)
     effects.append(_log_event(after, result.trigger))
     return after, tuple(effects)
@@ -157,17 +160,17 @@ def resend_request(task: Task) -> Publish:
     return Publish(topic, expiry_s=START_EXPIRY_S, durable=False)
 
 
-def state_message(task: Task, at: float) -> Publish:
+def state_message(task: Task, at: float, steps: ClockSteps) -> Publish:
     """Build a task's retained state message. A final state expires after a week."""
     return Publish(
         STATE.format(task_id=task.id),
-        _state_message(task, at).encode(),
+        _state_message(task, at, steps).encode(),
         retain=True,
         expiry_s=STATE_RETENTION_S if task.status.final else None,
     )
 
 
-def _state_message(task: Task, at: float) -> TaskState:
+def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
     spent = {
         TaskStatus.QUEUED: task.queued_s,
         TaskStatus.DISPATCHED: task.dispatched_s,
@@ -193,11 +196,11 @@ def _state_message(task: Task, at: float) -> TaskState:
         progress=task.progress,
         usage=task.usage,
         service=task.service,
-        ends=_moments(task.ends) if task.service and task.ends else None,
+        ends=_moments(task.ends, steps) if task.service and task.ends else None,
         update=task.update,
         deployment=None if task.status.final else task.deployment,
         durations=Durations(**rounded),
-        since=format_time(task.since, "UTC"),
+        since=format_time(steps.wall_time(task.since), "UTC"),
         launch=task.launch,
         group=task.group,
         tally=task.tally,
@@ -209,8 +212,9 @@ def _state_message(task: Task, at: float) -> TaskState:
     )
 
 
-def _moments(times: tuple[float, float]) -> tuple[str, str]:
-    return format_time(times[0], "UTC"), format_time(times[1], "UTC")
+def _moments(times: tuple[float, float], steps: ClockSteps) -> tuple[str, str]:
+    first, last = (format_time(steps.wall_time(at), "UTC") for at in times)
+    return first, last
 
 
 def timer_effects(task: Task, before: float | None) -> tuple[Effect, ...]:

@@ -106,7 +106,7 @@ class EgressLog(BackgroundComponent):
 
     Attributes:
         folder: The directory that contains the log.
-        clock: Returns Unix time in seconds, without jumps.
+        clock: The wall clock, which dates the entries.
         boot: Returns the id of the device's current boot.
         max_bytes: The size at which the file is rotated, replacing the previous one.
     """
