@@ -96,6 +96,7 @@ def test_devices_with_different_classes_train_one_model(roost, running, files, t
     succeed("data", "import", "b", "--mount", "pets", "--proplet", "proplet-2", "--model", "pets")
     assert all("pets" in row["mounts"] for row in succeed("proplet", "list", "--json").json)
     assert "3 images of 3 × 32 × 32" in succeed("data", "list").out
+    assert succeed("data", "list").out.split()[:2] == ["proplet", "dataset"]
     succeed(
         "data",
         "import",

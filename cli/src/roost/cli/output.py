@@ -16,6 +16,7 @@ from roost.client.formatting.text_table import escape_control_characters, format
 if TYPE_CHECKING:
     from roost.wire.message import Message
 
+DATASET_HEADINGS = {"mount": "dataset", "mounts": "datasets"}
 _CLEAR_LINE = "\r\x1b[2K"
 
 
@@ -61,7 +62,12 @@ class CommandOutput:
             print(escape_control_characters(text), file=self._out, flush=True)
 
     def table(
-        self, columns: Sequence[str], rows: Iterable[Mapping[str, object]], *, empty: str
+        self,
+        columns: Sequence[str],
+        rows: Iterable[Mapping[str, object]],
+        *,
+        empty: str,
+        headings: Mapping[str, str] | None = None,
     ) -> None:
         """Print rows as an aligned table, or as one JSON object per line.
 
@@ -70,6 +76,7 @@ class CommandOutput:
                 in the `message` column are truncated in the table.
             rows: The rows to print.
             empty: The text to print instead of an empty table.
+            headings: Column headings that differ from their JSON keys.
         """
         all_rows = list(rows)
         if self.as_json:
@@ -79,7 +86,7 @@ class CommandOutput:
         if not all_rows:
             self.line(empty)
             return
-        for line in format_table(columns, all_rows):
+        for line in format_table(columns, all_rows, headings):
             self.line(line)
 
     @property

@@ -21,7 +21,7 @@ public enum PhoneError: LocalizedError, Equatable, Sendable {
         case .alreadyPaired:
             return "This device is already paired. Leave first, then use the invitation."
         case .invalidMountName(let name):
-            return "“\(name)” is not a valid mount name. Use up to 64 letters, digits, dots, hyphens and underscores."
+            return "“\(name)” is not a valid dataset name. Use up to 64 letters, digits, dots, hyphens and underscores."
         case .directoryInUse(let directory):
             return
                 "Another phone uses \(directory.path). Create one Phone for the whole app, or give each its own directory."

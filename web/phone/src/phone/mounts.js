@@ -16,7 +16,7 @@ export function selectMounts(available, requested) {
     const name = spec.replace(/\?$/, "");
     const match = available.find((mount) => mount.name === name);
     if (match) chosen.push(match);
-    else if (name === spec) throw new TaskError("mount_unknown", `this phone has no mount named '${name}'`);
+    else if (name === spec) throw new TaskError("mount_unknown", `this phone has no dataset named '${name}'`);
   }
   return chosen;
 }

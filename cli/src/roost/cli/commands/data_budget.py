@@ -11,6 +11,7 @@ import click
 from roost.cli.commands.policy_options import file_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.output import DATASET_HEADINGS
 from roost.cli.spellings import on_option, renamed_option
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
@@ -122,7 +123,7 @@ def budget(  # noqa: PLR0913 - one for each option
     elif tasks:
         rows = (row for budgeted in mounts for row in _task_rows(budgeted))
         columns = ("at", "proplet", "mount", "task", "program", "epsilon_alone")
-        call.out.table(columns, rows, empty="no task was charged")
+        call.out.table(columns, rows, headings=DATASET_HEADINGS, empty="no task was charged")
     else:
         _show(call, mounts)
 
@@ -160,6 +161,7 @@ def _show(call: CommandContext, mounts: Sequence[_BudgetedMount]) -> None:
     call.out.table(
         ("proplet", "mount", "epsilon", "delta", "spent", "left", "tasks"),
         (_row(*item) for item in ledgers),
+        headings=DATASET_HEADINGS,
         empty="no local data has a privacy budget; set one with `roost data allow --epsilon`. "
         "`roost proplet list` shows the budgets of other devices",
     )

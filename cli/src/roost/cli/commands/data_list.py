@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 from roost.cli.commands.data_media import describe_dataset
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.output import DATASET_HEADINGS
 from roost.cli.spellings import on_option, renamed_option
 from roost.client.errors import UsageError
 from roost.datasets.writer import DESCRIPTION_FILE
@@ -49,6 +50,7 @@ def list_(
     call.out.table(
         ("proplet", "mount", "kind", "contents"),
         (row for name, folder in folders.items() for row in _rows(name, folder)),
+        headings=DATASET_HEADINGS,
         empty="no local proplet has data; add some with `roost data import`",
     )
 

@@ -16,6 +16,7 @@ from roost.cli.device.policy_descriptions import (
     format_image,
 )
 from roost.cli.options import CommandContext, with_local_options
+from roost.cli.output import DATASET_HEADINGS
 from roost.cli.spellings import on_option
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
@@ -40,7 +41,9 @@ def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None
     columns: tuple[str, ...] = ("proplet", "mount", "images", "topics", "reports")
     if any("sum_of" in row for row in rows):
         columns = (*columns, "sum_of")
-    call.out.table(columns, rows, empty="no local proplet has data or data rules")
+    call.out.table(
+        columns, rows, headings=DATASET_HEADINGS, empty="no local proplet has data or data rules"
+    )
     for name, rules_file in rules_files:
         grants = mount_rules.read_rules(rules_file)
         for mount, limit in sorted(privacy_budgets_by_mount(grants).items()):

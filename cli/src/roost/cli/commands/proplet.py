@@ -20,6 +20,7 @@ from roost.cli.options import (
     with_broker_options,
     with_local_options,
 )
+from roost.cli.output import DATASET_HEADINGS
 from roost.cli.platform_guards import is_linux, not_on_windows
 from roost.cli.spellings import renamed_option
 from roost.cli.table_rows import format_for_display
@@ -76,6 +77,7 @@ def list_(call: CommandContext, limit: int | None, after: str | None) -> None:
             "release",
         ),
         rows if call.out.as_json else format_for_display(rows),
+        headings=DATASET_HEADINGS,
         empty=f"no proplet follows {after}"
         if after
         else "no proplet has ever connected to this broker; `roost up` starts some",

@@ -212,7 +212,7 @@ class TaskExecutor:
             if name in available:
                 chosen[name] = available[name]
             elif not mount.endswith(_OPTIONAL):
-                message = f"this phone has no mount named '{name}'"
+                message = f"this phone has no dataset named '{name}'"
                 raise TaskUnavailableError(FailureReason.MOUNT_UNKNOWN, message)
         return chosen
 

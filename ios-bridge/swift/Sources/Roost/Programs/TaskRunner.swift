@@ -115,7 +115,7 @@ struct TaskRunner: Sendable {
         for mount in task.mounts {
             resolved[mount.mountName] = mounts[mount.mountName]
             if mounts[mount.mountName] == nil && !mount.hasSuffix("?") {
-                throw Failure(.mountUnknown, "this phone has no mount named '\(mount)'")
+                throw Failure(.mountUnknown, "this phone has no dataset named '\(mount)'")
             }
         }
         return resolved

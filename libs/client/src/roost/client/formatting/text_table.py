@@ -47,11 +47,16 @@ class TabularList(list[Item]):
         )
 
 
-def format_table(columns: Sequence[str], rows: Sequence[Mapping[str, object]]) -> Iterator[str]:
+def format_table(
+    columns: Sequence[str],
+    rows: Sequence[Mapping[str, object]],
+    headings: Mapping[str, str] | None = None,
+) -> Iterator[str]:
     """Yield the lines of an aligned table, truncating long text in the `message` column."""
     cells = [[_truncated_cell(column, row.get(column)) for column in columns] for row in rows]
-    widths = [max(len(column), *(len(row[i]) for row in cells)) for i, column in enumerate(columns)]
-    for line in [list(columns), *cells]:
+    header = [(headings or {}).get(column, column) for column in columns]
+    widths = [max(len(name), *(len(row[i]) for row in cells)) for i, name in enumerate(header)]
+    for line in [header, *cells]:
         padded = (c.ljust(w) for c, w in zip(line, widths, strict=True))
         yield "  ".join(padded).rstrip()
 
