@@ -121,5 +121,6 @@ def format_table(samples: Sequence[Sample]) -> str:
         f"tasks on, and its\nlimit is {MAX_BYTES_PER_TASK} bytes per task. Growth below the limit "
         "can still be linear: launch keys, round ids\nand replay records are stored permanently, "
         "and finished sums for 7 days.\n"
+        "Memory that the services share counts for each of them.\n"
     )
     return "\n".join([legend, *(f"| {' | '.join(row)} |" for row in rows)])
