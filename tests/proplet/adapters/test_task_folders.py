@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -166,4 +167,15 @@ def test_interrupted_removal_is_finished_at_the_next_startup(
     tasks.finish_removals()
     for each in tasks.all_attempts():
         tasks.remove(each)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_attempt_can_be_removed_by_several_threads_at_once(tmp_path):
+    """After a restart, the startup sweep and a pending discard remove the same attempt."""
+    folders = TaskFolders(tmp_path)
+    attempt = folders.attempt("t", 1)
+    for number in range(200):
+        (attempt.root / str(number)).mkdir(parents=True)
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(folders.remove, [attempt] * 4))
     assert list(tmp_path.iterdir()) == []

@@ -1,8 +1,9 @@
 """The on-disk layout of task attempts."""
 
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from roost.chassis.files import safe_filename
@@ -45,6 +46,7 @@ class TaskFolders:
     """The directories of all attempts."""
 
     root: Path
+    _removing: threading.Lock = field(default_factory=threading.Lock, init=False, compare=False)
 
     def attempt(self, task_id: str, attempt: int) -> AttemptFolder:
         """Return the folder of an attempt, whether or not it exists."""
@@ -80,8 +82,9 @@ class TaskFolders:
                     task.rmdir()
 
     def remove(self, attempt: AttemptFolder) -> None:
-        """Remove an attempt, and the task's folder once it is empty."""
-        remove_tree(attempt.root)
+        """Remove an attempt, and the task's folder once it is empty. Thread-safe."""
         task = attempt.root.parent
-        if not any(task.iterdir()):
-            task.rmdir()
+        with self._removing:
+            remove_tree(attempt.root)
+            if task.is_dir() and not any(task.iterdir()):
+                task.rmdir()
