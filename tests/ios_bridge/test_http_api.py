@@ -48,6 +48,7 @@ class BridgeHarness:
         self.world: World = world()
         self.silent = False
         self.reported = threading.Event()
+        self.posting_threads: dict[type, int] = {}
         self.questions = CoreRequestDispatcher(self.post, "n")
         self.cache, self.handed_in = (
             FileCache(folder / "files", 10**6),
@@ -72,6 +73,7 @@ class BridgeHarness:
         """Handle an event and deliver its response."""
         if self.silent:
             return
+        self.posting_threads[type(event)] = threading.get_ident()
         for effect in self.world.do(event).effects:
             if isinstance(effect, Answer):
                 self.questions.answer(effect)
@@ -221,6 +223,7 @@ def test_upload_accepts_only_requested_outputs_within_the_size_limit(
     assert (house.handed_in.attempt("phone", "r:t", 1) / "f").read_bytes() == b"two"
     assert [path.name for path in house.handed_in.folder.iterdir()] == ["phone"]
     assert house.reported.wait(DEADLINE_S)  # it is told after the answer
+    assert len(set(house.posting_threads.values())) == 1, "a request could overtake the report"
     (report,) = [
         each for each in house.world.take_published("/report") if each["status"] == "failed"
     ]

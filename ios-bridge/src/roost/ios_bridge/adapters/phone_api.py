@@ -271,8 +271,12 @@ class PhoneApi:
         response = _refusal(RejectedError(TOO_LARGE, message), HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
         # Post it after the response, so the phone gets the error before the task is withdrawn.
         event = AttemptStatusReported(self.clock(), device, report)
-        response.background = BackgroundTask(self.post, event)
+        response.background = BackgroundTask(self._post_in_order, event)
         return response
+
+    async def _post_in_order(self, event: AttemptStatusReported) -> None:
+        """Post from the event loop. In a worker thread, the next request could overtake it."""
+        self.post(event)
 
     async def _authenticate(
         self, request: Request, output: tuple[str, int, str] | None = None, *, reading: bool = False
