@@ -15,6 +15,7 @@ RELEASES = {
     "d25cc5a": "0.2.0",
     "74215343": "0.2.0",
     "800f087e": "0.3.0",
+    "30ccddfa": "0.4.0",
 }
 """The version of each released commit, oldest first."""
 *_, LAST_RELEASE = RELEASES

@@ -16,6 +16,7 @@ BUILT_IN = {
     "d25cc5a": "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445",
     "74215343": "194a8a96c5a1b1a6590436e59239325e00b3818e18f3329fe0c0007725ed954c",
     "800f087e": "c2e725bee7937502cdb13a08d826b4044164292ef4764331119d068bf3fd29d0",
+    "30ccddfa": "53a08cc825d68846e09fe968dde902f536cb0f68cebce3fc0fabb966dd7c73bd",
 }
 # An app names neither its release nor its programs.
 APP = {"device_model": "iPhone16,2", "os": "iOS 18.5.0", "mounts": ("train",)}

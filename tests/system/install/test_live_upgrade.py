@@ -206,7 +206,7 @@ def assert_device_preserved(before: dict[str, Any], device: User) -> None:
 
 
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
-@pytest.mark.parametrize("release", ["74215343", "800f087e"])
+@pytest.mark.parametrize("release", ["74215343", "800f087e", "30ccddfa"])
 def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir, release):
     """Round 2 spans the site's upgrade, and round 3 the device's."""
     public_dir /= release
