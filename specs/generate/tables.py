@@ -20,13 +20,19 @@ def _row(cells: Iterable[str]) -> str:
     return f"| {' | '.join(escaped)} |"
 
 
+def _copies(topic: Topic) -> str:
+    if topic.redact_for_devices:
+        return " (viewers: `…/viewer`; proplets: `…/redacted`)"
+    return " (viewers: `…/redacted`)" if topic.redact else ""
+
+
 def topic_table(topics: Iterable[Topic]) -> str:
     """Return one row for each topic of a protocol."""
     rows = (
         (
             f"`{topic.template}`" + (" (retained)" if topic.retained else ""),
             ", ".join(topic.writers),
-            ", ".join(topic.readers) + (" (viewers: `…/redacted`)" if topic.redact else ""),
+            ", ".join(topic.readers) + _copies(topic),
             _payload(topic),
             topic.about,
         )

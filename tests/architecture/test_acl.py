@@ -171,7 +171,7 @@ MAY_WRITE = {
     "manager-fwd": {"fml/updates", "dashboard/results"},
 }
 MAY_READ = {
-    "manager": named_by_table({"manager", "anyone"}, write=False)
+    "manager": named_by_table({"manager", "anyone", "observer"}, write=False)
     | {"fl/rounds/start", "fl/rounds/evaluate", "meters/north/check",
        "fl/models/production/global_model",
        "proplets/manager-fwd/tasks/r1:p1/report", "proplets/manager/presence",
@@ -230,7 +230,7 @@ def test_proplet_can_publish_only_under_its_own_id(port: int) -> None:
 
 
 def test_proplet_can_read_only_its_own_and_public_topics(port: int) -> None:
-    """The wildcard for model topics also covers their sibling topics (WIRE-082)."""
+    """The siblings of model topics are denied (WIRE-081, WIRE-082)."""
     everyones = named_by_table({"anyone"}, write=False) | {
         topic_of(each) for each in ROUND_TOPICS if "anyone" in each.readers
     }
@@ -244,8 +244,7 @@ def test_proplet_can_read_only_its_own_and_public_topics(port: int) -> None:
         arrived = proplet.received_until(last) | {last}
     others_public = {each for each in PROBES if re.match(r"blobs/m|proplets/[^/]+/presence", each)}
     everyones = {each for each in everyones if not each.startswith("blobs/")}
-    siblings = {f"fl/models/{each}" for each in ("publish", "rollback", "adopt")}
-    assert arrived == everyones | own | others_public | siblings
+    assert arrived == everyones | own | others_public
 
 
 def test_manager_gets_workload_permissions_only_from_bindings(workloads: WorkloadTopics) -> None:
@@ -286,6 +285,41 @@ def test_other_proplets_blobs_are_readable_only_with_chained_tasks(
     chained = replace(workloads, inputs=("meters/+/results/+",))
     assert "topic read blobs/+/+/+" not in _section(mosquitto_acl(workloads, proplets=["p"]), "p")
     assert "topic read blobs/+/+/+" in _section(mosquitto_acl(chained, proplets=["p"]), "p")
+
+
+@pytest.mark.parametrize(
+    ("reading", "owners"),
+    [
+        ('stream = { topics = ["out/+"], to = "alarms" }', set()),
+        ('inputs = [{ name = "i", topic = "out/{proplet}" }]', {"p"}),
+        ('inputs = [{ name = "i", topic = "total" }]', {"sum-server"}),
+        ('inputs = [{ name = "i", topic = "out/q" }]', {"+"}),
+    ],
+)
+def test_results_are_readable_only_as_far_as_input_files_need(
+    tmp_path: Path, reading: str, owners: set[str]
+) -> None:
+    """WIRE-081."""
+    tasks = (
+        'outputs = [{ file = "o", topic = "out/{proplet}" }]',
+        'outputs = [{ file = "o", topic = "total", sum = { at_least = 3 } }]',
+        reading,
+    )
+    (tmp_path / "a.toml").write_text("".join(
+        f'[[schedule]]\nname = "n{n}"\ncron = "@daily"\n[schedule.task]\nimage = "program:x"\n'
+        f'proplets = "all"\n{task}\n' for n, task in enumerate(tasks)
+    ))  # fmt: skip
+    rules = _section(mosquitto_acl(topics_of(load(tmp_path)), proplets=["p"]), "p")
+    assert {o for o in ("p", "sum-server", "+") if f"topic read blobs/{o}/+/+" in rules} == owners
+
+
+@pytest.mark.parametrize(
+    ("named", "is_denied"), [("fl/models/+", True), ("fl/models/index", False)]
+)
+def test_binding_can_name_the_model_index_as_an_input(named: str, is_denied: bool) -> None:
+    """WIRE-082."""
+    rules = _section(mosquitto_acl(WorkloadTopics(inputs=(named,)), proplets=["p"]), "p")
+    assert ("topic deny fl/models/index" in rules) == is_denied
 
 
 def test_proplet_placeholder_grants_write_access_under_the_proplet_id(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.chassis.mqtt.redacted_copies import RedactedCopyReader, make_redacted_copy
+from roost.chassis.mqtt.redacted_copies import RedactedCopyReader, make_redacted_copies
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.core.round.reports import STILL_TRAINING
 from roost.manager.core.bindings.topics import WorkloadTopics
@@ -36,9 +36,37 @@ def test_only_fields_that_can_quote_a_task_are_hidden(topic: str, fields: dict) 
 
 @pytest.mark.parametrize("payload", [b"", b"SECRET", b'["SECRET"]', b'{"failures": 1}'])
 def test_cleared_or_malformed_state_clears_its_copy(payload: bytes) -> None:
-    copy = make_redacted_copy(TOPICS, Publish("tasks/t/state", payload, retain=True, expiry_s=9))
-    assert copy == Publish("tasks/t/state/redacted", retain=True, expiry_s=9)
-    assert make_redacted_copy(TOPICS, Publish("workloads/state", payload)) is None
+    state = Publish("tasks/t/state", payload, retain=True, expiry_s=9)
+    copy = Publish("tasks/t/state/redacted", retain=True, expiry_s=9)
+    assert make_redacted_copies(TOPICS, state) == [copy]
+    assert make_redacted_copies(TOPICS, Publish("workloads/state", payload)) == []
+    assert redact_payload(TOPICS, "workloads/state", payload) is None
+
+
+def test_devices_copy_of_an_outcome_has_only_verdicts() -> None:
+    """BROKER-161."""
+    public = {"round_id": "r", "outcome": "completed", "staleness": {"p": 1}}
+    private = {"metrics": {"loss": 0.5}, "samples": 360, "a_later_field": 1}
+    verdicts = {"p": "accepted", "q": "trap: SECRET", "s": STILL_TRAINING}
+    payload = json.dumps(public | private | {"verdicts": verdicts}).encode()
+    viewers, devices = make_redacted_copies(TOPICS, Publish("fl/rounds/r/complete", payload))
+    assert viewers.topic == "fl/rounds/r/complete/viewer"
+    assert viewers.payload == redact_payload(TOPICS, "fl/rounds/r/complete", payload)
+    assert devices.topic == "fl/rounds/r/complete/redacted"
+    codes = {"p": "accepted", "q": "trap", "s": "missing"}
+    assert json.loads(devices.payload) == public | {"verdicts": codes}
+
+
+def test_viewer_prefers_its_own_copy_to_that_of_devices() -> None:
+    """BROKER-161."""
+    reader, topic = RedactedCopyReader(TOPICS), "fl/rounds/r/complete"
+    state, viewers, devices = (ReceivedMessage(topic + end) for end in ("", "/viewer", "/redacted"))
+    assert reader.filters_for_copies(topic) == [viewers.topic, devices.topic]
+    assert reader.filters_for_copies("fl/#") == []
+    other = ReceivedMessage("workloads/state")
+    received = (devices, viewers, devices, other, ReceivedMessage("tasks/t/state/redacted"))
+    expected = [state, state, devices, other, ReceivedMessage("tasks/t/state")]
+    assert [*map(reader.substitute, received)] == expected
 
 
 def test_copies_do_not_replace_states_that_a_client_may_read() -> None:

@@ -7,14 +7,16 @@ from roost.doctor.finding import WARNING, Finding, fault_finding
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.acl import ANYONE
-from roost.wire.redaction import REDACTED_SUFFIX
+from roost.wire.redaction import REDACTED_SUFFIX, copy_suffixes
 from roost.wire.service_messages import LogLevelNow
-from roost.wire.topic import matches
+from roost.wire.topic import OBSERVER, matches
 
 _TOPICS: Final = (*TASK_TOPICS, *ROUND_TOPICS)
+_ROLE_NAMES: Final = {ANYONE: "every user", OBSERVER: "people and services"}
 _READERS_BY_FILTER: Final = {
-    **{t.filter: "every user" if ANYONE in t.readers else ", ".join(t.readers) for t in _TOPICS},
-    **{t.filter + REDACTED_SUFFIX: "viewers" for t in _TOPICS if t.redact},
+    **{t.filter: ", ".join(_ROLE_NAMES.get(role, role) for role in t.readers) for t in _TOPICS},
+    **{t.filter + suffix: "viewers" for t in _TOPICS for suffix in copy_suffixes(t)},
+    **{t.filter + REDACTED_SUFFIX: "viewers and devices" for t in _TOPICS if t.redact_for_devices},
 }
 
 

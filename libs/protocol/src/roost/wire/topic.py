@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.message import Message
@@ -27,6 +27,7 @@ from roost.wire.topic_syntax import (
 __all__ = [
     "MAX_TOPIC_BYTES",
     "MAX_TOPIC_LEVELS",
+    "OBSERVER",
     "Topic",
     "covers",
     "find_filter_error",
@@ -35,6 +36,9 @@ __all__ = [
     "matches",
     "overlaps",
 ]
+
+OBSERVER: Final = "observer"
+"""The reader role of every person and service. Unlike ``anyone``, it excludes devices."""
 
 _FIELD = re.compile(r"\{(\w+)\}")
 _ID = rf"{ID_PATTERN}(?:{DERIVED_SEPARATOR}{ID_PATTERN})*"
@@ -54,6 +58,8 @@ class Topic:
         patterns: Regular expressions for fields that are not plain ids, by field name.
         redact: For a state that can quote a task's output, the function that removes the output
             from its JSON object. Viewers read only the redacted copy (`roost.wire.redaction`).
+        redact_for_devices: For a redacted state that devices also need, the function that removes
+            everything else from its JSON object.
     """
 
     template: str
@@ -64,6 +70,7 @@ class Topic:
     about: str = ""
     patterns: tuple[tuple[str, str], ...] = ()
     redact: Callable[[dict[str, Any]], None] | None = None
+    redact_for_devices: Callable[[dict[str, Any]], None] | None = None
 
     @cached_property
     def filter(self) -> str:

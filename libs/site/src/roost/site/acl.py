@@ -20,6 +20,7 @@ from roost.protocol.phone.topics import BRIDGE as BRIDGE_ROLE
 from roost.protocol.phone.topics import OWNTRACKS
 from roost.protocol.phone.topics import PHONE as PHONE_ROLE
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
+from roost.protocol.round.topics import MODEL
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import (
     FLEET_PAGE,
@@ -38,11 +39,11 @@ from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, minimal_filters, template_to_filter
 from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
-from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
+from roost.wire.redaction import REDACTED_SUFFIX, copy_suffixes, topics_with_copies
 from roost.wire.requester import Requester, RequesterRole, attributed_filters, attributed_topic
 from roost.wire.service_messages import SERVICE
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
-from roost.wire.topic import Topic, overlaps
+from roost.wire.topic import OBSERVER, Topic, covers, overlaps
 
 MANAGER, FORWARDER = "manager", "manager-fwd"
 OPERATOR = "operator"
@@ -59,8 +60,12 @@ BLOB_TOPICS: Final = tuple(topic for topic in ALL_BLOB_TOPICS if topic is not BL
 """The blob topics that need rules. The rules for a user's chunks also cover its requests."""
 _OWN_NAME_FIELDS: Final = frozenset({"proplet_id", "owner", "service"})
 """Topic fields that hold the user's own name."""
-_PUBLIC_OWNERS: Final = (OPERATOR, MANAGER, *service_names(_OTHER_SERVICES))
-"""Owners whose blobs (images, inputs, models) are public. A proplet's blobs are private results."""
+_PUBLIC_OWNERS: Final = tuple(
+    name for name in (OPERATOR, MANAGER, *service_names(_OTHER_SERVICES)) if name != SUM_SERVER
+)
+"""Owners whose blobs (images, inputs, models) are public. Other blobs are private results."""
+_EVERYONE: Final = (ANYONE, OBSERVER)
+"""The roles that every person and service has. Devices have only the first."""
 _TASK_SIDE: Final = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _SERVED: Final = (*_TASK_SIDE, *ROUND_TOPICS)
 _ALL_TOPICS: Final = (*_SERVED, *PHONE_TOPICS)
@@ -93,10 +98,11 @@ class Permissions:
     deny: list[str] = field(default_factory=list)
 
     def for_user(self, user: str) -> "Permissions":
-        """Return the grants, with Mosquitto's %u placeholder replaced by a user's name."""
+        """Return the rules, with Mosquitto's %u placeholder replaced by a user's name."""
         return Permissions(
             [topic.replace(USER, user) for topic in self.read],
             [topic.replace(USER, user) for topic in self.write],
+            [topic.replace(USER, user) for topic in self.deny],
         )
 
 
@@ -214,8 +220,11 @@ def _topic_lines(rights: Permissions, prefix: str, keyword: str = "topic") -> It
 
 
 def _service_permissions(workloads: WorkloadTopics) -> dict[str, Permissions]:
-    manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, ANYONE).for_user(MANAGER)
+    manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, *_EVERYONE).for_user(MANAGER)
     manager.read += (*workloads.launches, *workloads.followed)
+    # It restores the followed inputs and the projects that the broker has lost.
+    manager.write += _followed_outside_tables(workloads)
+    manager.write += _table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write
     return {
         MANAGER: _with_attributed(manager, workloads),
         FORWARDER: Permissions(list(workloads.sources), list(workloads.destinations)),
@@ -240,11 +249,11 @@ def _with_attributed(rights: Permissions, workloads: WorkloadTopics) -> Permissi
 def _role_permissions(service: ServiceDefinition, workloads: WorkloadTopics) -> Permissions:
     """Return the permissions of a service's roles. The operator role adds workload topics."""
     if OPERATOR not in service.roles:
-        rights = _table_permissions(_SERVED, *service.roles, OWNER, SERVICE, ANYONE)
+        rights = _table_permissions(_SERVED, *service.roles, OWNER, SERVICE, *_EVERYONE)
         if SUM_SERVER in service.roles:  # it publishes for devices
             rights.write += (*workloads.totals, RESULTS)
         return rights.for_user(service.name)
-    operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, OWNER, SERVICE, ANYONE)
+    operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, OWNER, SERVICE, *_EVERYONE)
     # Programs and large models that it uploads for people belong to `operator`, like theirs.
     operator_rights.write += _table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write
     return _with_workloads(operator_rights.for_user(service.name), workloads)
@@ -254,7 +263,7 @@ def _requester_permissions(
     requester: Requester, user_prefix: str, workloads: WorkloadTopics
 ) -> Permissions:
     """Return the permissions of an operator, an administrator or an analyst."""
-    table = _table_permissions(_ALL_TOPICS, OPERATOR, OWNER, ANYONE)
+    table = _table_permissions(_ALL_TOPICS, OPERATOR, OWNER, *_EVERYONE)
     rights = _with_workloads(table.for_user(OPERATOR), workloads)
     requests = (*_REQUESTS, *workloads.launches)
     if requester.role is RequesterRole.ADMINISTRATOR:
@@ -279,12 +288,15 @@ def _with_workloads(rights: Permissions, workloads: WorkloadTopics) -> Permissio
     results = (pattern.replace(USER, ANY) for pattern in written)
     tables = [topic.filter for topic in _ALL_TOPICS]
     readable = [pattern for pattern in results if not any(overlaps(pattern, t) for t in tables)]
-    followed = [
-        topic for topic in workloads.followed if not any(overlaps(topic, t) for t in tables)
-    ]
+    followed = _followed_outside_tables(workloads)
     return Permissions(
         [*rights.read, *readable, *followed], [*rights.write, *workloads.launches, *followed]
     )
+
+
+def _followed_outside_tables(workloads: WorkloadTopics) -> list[str]:
+    tables = [topic.filter for topic in _ALL_TOPICS]
+    return [topic for topic in workloads.followed if not any(overlaps(topic, t) for t in tables)]
 
 
 def _viewer_permissions(name: str) -> Permissions:
@@ -296,22 +308,27 @@ def _viewer_permissions(name: str) -> Permissions:
     Clients request blobs under the name ``operator``, because they do not know their role.
     """
     states = [
-        topic.filter + (REDACTED_SUFFIX if topic.redact else "")
+        topic.filter + suffix
         for topic in _STATES
-        if ANYONE in topic.readers
+        if any(role in topic.readers for role in _EVERYONE)
+        for suffix in copy_suffixes(topic) or ("",)
     ]
-    owners = [owner for owner in _PUBLIC_OWNERS if owner != SUM_SERVER]
-    blobs = [_blobs_of(owner, topic) for owner in owners for topic in BLOB_TOPICS]
+    blobs = [_blobs_of(owner, topic) for owner in _PUBLIC_OWNERS for topic in BLOB_TOPICS]
     reply_topic = template_to_filter(LAUNCH_REPLY.template, lambda _field: name)
     query, page = (topic.template.format(client=name) for topic in (FLEET_QUERY, FLEET_PAGE))
-    requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in owners]
+    requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in _PUBLIC_OWNERS]
     return Permissions([*states, *blobs, reply_topic, page], [reply_topic, query, *requests])
 
 
 def proplet_permissions(workloads: WorkloadTopics) -> Permissions:
-    """Return a proplet's permissions: its own topics (%u is its name) and public topics."""
+    """Return a proplet's permissions: its own topics (%u is its name) and public topics.
+
+    It reads no other device's output or metrics, unless a binding names them as an input.
+    """
     rights = _table_permissions(_STATES, PROPLET, SERVICE, ANYONE)
-    rights.read += (*_public_blobs(workloads), *workloads.inputs, RESULTS)
+    rights.read += (*_readable_blobs(workloads), *workloads.inputs, RESULTS)
+    rights.read += (topic.filter + REDACTED_SUFFIX for topic in _STATES if topic.redact_for_devices)
+    rights.deny += _model_siblings(workloads)
     rights.write += (*_table_permissions(BLOB_TOPICS, OWNER).write, *workloads.outputs, RESULTS)
     return rights
 
@@ -325,18 +342,21 @@ def _bridge_permissions(
     because they are then inputs.
     """
     as_proplet = _table_permissions((*TASK_TOPICS, *ROUND_TOPICS), PROPLET, ANYONE)
-    as_proplet.read += (*workloads.inputs, *_public_blobs(workloads))
+    as_proplet.read += (*workloads.inputs, *_readable_blobs(workloads))
     as_proplet.write += (*workloads.outputs, RESULTS)
     blobs = _table_permissions(BLOB_TOPICS, OWNER).write
     per_proplet = [topic for topic in (*as_proplet.read, *as_proplet.write) if USER in topic]
     per_proplet += () if _is_chained(workloads) else blobs
     as_proplet.write += blobs
-    as_bridge = _table_permissions((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, ANYONE)
+    as_bridge = _table_permissions((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, OBSERVER)
     grants = [as_bridge.for_user(BRIDGE), *map(as_proplet.for_user, phones)]
     return Permissions(
         [OWNTRACKS.filter, *{topic for rights in grants for topic in rights.read}],
         [*{topic for rights in grants for topic in rights.write}],
-        [topic.replace(USER, name) for name in proplets for topic in per_proplet],
+        [
+            *_model_siblings(workloads),
+            *(topic.replace(USER, name) for name in proplets for topic in per_proplet),
+        ],
     )
 
 
@@ -353,11 +373,11 @@ def compact_bridge_permissions(
     names = [ANY] if phones is None else sorted(set(phones).difference(devices))
     rights = _bridge_permissions(workloads, [USER], names)
     granted = (*rights.read, *rights.write)
-    denied = minimal_filters([*rights.deny, *_DEVICE_SUBTREES])
+    denied = minimal_filters(topic for topic in (*rights.deny, *_DEVICE_SUBTREES) if USER in topic)
     # A grant reaches a device's topic through a wildcard, or through a level equal to its name.
     reachable = [topic for topic in denied if any(overlaps(topic, grant) for grant in granted)]
     levels = {level for grant in granted for level in grant.split("/")}
-    rights.deny = [
+    rights.deny = _model_siblings(workloads) + [
         topic.replace(USER, name)
         for name in devices
         for topic in (denied if name in levels else reachable)
@@ -369,19 +389,55 @@ def _owntracks_of(name: str) -> str:
     return template_to_filter(OWNTRACKS.template, lambda field: name if field == "user" else ANY)
 
 
-def _public_blobs(workloads: WorkloadTopics) -> Iterator[str]:
-    """Yield the filters of blobs that proplets may read, excluding proplets' results.
+def _model_siblings(workloads: WorkloadTopics) -> list[str]:
+    """Return the topics that the filter for models also matches, and that no binding asks for.
 
-    If one task reads another's output, the blobs of every proplet are readable.
+    The index and the requests to promote hold scores, which can be those of a single test device.
     """
-    for owner in (ANY,) if _is_chained(workloads) else _PUBLIC_OWNERS:
+    inputs = [topic for topic in workloads.inputs if topic != MODEL.filter]
+    return [
+        topic.filter
+        for topic in ROUND_TOPICS
+        if ANYONE not in topic.readers
+        and covers(MODEL.filter, topic.filter)
+        and not any(covers(named, topic.filter) for named in inputs)
+    ]
+
+
+def _readable_blobs(workloads: WorkloadTopics) -> Iterator[str]:
+    """Yield the filters of blobs that proplets may read.
+
+    Results are excluded, unless a binding makes them an input file, which may arrive as a blob.
+    """
+    owners = [*_PUBLIC_OWNERS]
+    if any(_file_inputs_from((RESULTS.replace(USER, SUM_SERVER), *workloads.totals), workloads)):
+        owners.append(SUM_SERVER)
+    if any(_file_inputs_from(workloads.outputs, workloads)):
+        owners.append(USER)
+    for owner in (ANY,) if _is_chained(workloads) else owners:
         yield from (_blobs_of(owner, topic) for topic in BLOB_TOPICS)
+    yield BLOB_REQUEST.template.format(reader=SUM_SERVER, owner=ANY)
 
 
 def _is_chained(workloads: WorkloadTopics) -> bool:
-    inputs = [topic.replace(USER, ANY) for topic in workloads.inputs]
-    written = [topic.replace(USER, ANY) for topic in (*workloads.outputs, *workloads.destinations)]
-    return any(overlaps(read, wrote) for read in inputs for wrote in written)
+    """Return whether a task's input file can be the output of another device."""
+    return any(
+        (USER, USER) not in zip(read.split("/"), written.split("/"), strict=False)
+        for read, written in _file_inputs_from(
+            (*workloads.outputs, *workloads.destinations), workloads
+        )
+    )
+
+
+def _file_inputs_from(
+    written: Sequence[str], workloads: WorkloadTopics
+) -> Iterator[tuple[str, str]]:
+    """Yield each overlapping pair of an input file's filter and a filter in `written`."""
+    streamed = {topic.replace(USER, ANY) for topic in workloads.readings}
+    for read in workloads.inputs:
+        wide = read.replace(USER, ANY)
+        if read in workloads.input_files or wide not in streamed:
+            yield from ((read, w) for w in written if overlaps(wide, w.replace(USER, ANY)))
 
 
 def _blobs_of(owner: str, topic: Topic) -> str:
@@ -396,8 +452,9 @@ def _table_permissions(topics: Iterable[Topic], *roles: str) -> Permissions:
             rights.read.append(_filter(topic, readers))
         if writers := frozenset(roles).intersection(topic.writers):
             rights.write.append(_filter(topic, writers))
-            if topic.redact is not None:
-                rights.write.append(topic.filter + REDACTED_SUFFIX)
+            rights.write += (topic.filter + suffix for suffix in copy_suffixes(topic))
+            if topic.redact_for_devices:  # Otherwise the devices' permission cannot be a pattern.
+                rights.read.append(topic.filter + REDACTED_SUFFIX)
     return rights
 
 

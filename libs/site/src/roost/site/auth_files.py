@@ -70,7 +70,8 @@ class AuthFiles:
             UsageError: If there are too many.
         """
         devices, phones = self.users.names_with_role(Role.DEVICE), self.site.phones
-        denials = acl.compact_bridge_permissions(self.workloads, [USER], phones).deny
+        bridge = acl.compact_bridge_permissions(self.workloads, [USER], phones)
+        denials = [topic for topic in bridge.deny if USER in topic]
         if self.site.cluster is None and len(denials) * len(devices) > MAX_BRIDGE_DENIALS:
             remedy = "run `roost phone restrict`" if phones is None else "use a second site"
             raise UsageError(

@@ -15,7 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
@@ -227,6 +227,11 @@ class BrokerFolder:
             write_private(self.paths.users, users.dump())
             config = render_secure_config(site, self.paths, release)
             write_private(self.paths.config, config, owner=site.run_as)
+            for team in self.teams():  # An earlier release may have written their rules.
+                with suppress(RoostError):  # One team's invalid bindings must not stop the site.
+                    team._write_own_auth_files(  # noqa: SLF001 - the same class
+                        team.site(), team.users(), workload_topics(team.site())
+                    )
             self._write_auth_files(site, users, workloads)
         self.reload()
 
@@ -503,13 +508,18 @@ class BrokerFolder:
     def _write_auth_files(
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
     ) -> None:
+        self._write_own_auth_files(site, users, workloads)
+        if self.paths.is_team:
+            parent = BrokerFolder(self.paths.site_root)
+            parent._write_auth_files(parent.site(), parent.users(), workload_topics(parent.site()))
+
+    def _write_own_auth_files(
+        self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics
+    ) -> None:
         self._record_service_topics(site, {})
         with queuing_disconnects(self.paths, site):
             for file, text in self.auth_files(site, users, workloads).render().items():
                 write_private(file, text, owner=site.run_as)
-        if self.paths.is_team:
-            parent = BrokerFolder(self.paths.site_root)
-            parent._write_auth_files(parent.site(), parent.users(), workload_topics(parent.site()))
 
     def auth_files(
         self, site: SiteSettings, users: BrokerUsers, workloads: WorkloadTopics

@@ -54,6 +54,10 @@ def plan_device_role(
             getattr(role.patterns, verb).append(topic)
             for name, denied in denials:
                 (role.patterns.deny if name is None else role.denials[name]).append(denied)
+    # Pattern denials come after a user's own grants, so they cannot narrow a listed permission.
+    for topic in device.deny:
+        is_listed = any(overlaps(topic, granted) for granted in role.per_device.read)
+        (role.per_device if is_listed else role.patterns).deny.append(topic)
     return role
 
 

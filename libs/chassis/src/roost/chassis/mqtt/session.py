@@ -40,7 +40,7 @@ from roost.chassis.mqtt.macos_permission import probe_permission
 from roost.chassis.mqtt.outgoing import OutgoingMessages
 from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
-from roost.chassis.mqtt.redacted_copies import make_redacted_copy
+from roost.chassis.mqtt.redacted_copies import make_redacted_copies
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.subscription_retries import UNSPECIFIED_ERROR
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
@@ -207,7 +207,7 @@ class Session(SessionBase):
             done: Called when the broker acknowledges or rejects the message, when it expires, or
                 if it exceeds the broker's size limit.
         """
-        if copy := make_redacted_copy(self.redacted_topics, message):
+        for copy in make_redacted_copies(self.redacted_topics, message):
             # It goes first, so that ``done`` covers it. A callback makes it wait in a full queue.
             self._outgoing.publish(copy, lambda _problem: None)
         self._outgoing.publish(message, done)

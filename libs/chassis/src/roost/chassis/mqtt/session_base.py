@@ -101,7 +101,7 @@ class SessionBase:
         copies = [
             (copy, options)
             for name, options in filters
-            if (copy := self.copy_reader.filter_for_copies(name))
+            for copy in self.copy_reader.filters_for_copies(name)
         ]
         if copies:  # Their SUBACK is ignored, because the broker may deny them.
             self._subscribe_packet(copies)
@@ -115,7 +115,7 @@ class SessionBase:
         One too many cancels another client's subscription.
         """
         held = (name for name in names if name in self._held)
-        if copies := list(filter(None, map(self.copy_reader.filter_for_copies, held))):
+        if copies := [copy for name in held for copy in self.copy_reader.filters_for_copies(name)]:
             self._unsubscribe_packet(copies)
         if uncertain := [name for name in names if name not in self._held]:
             self._subscribe_packet([(name, _NO_RETAINED) for name in uncertain])

@@ -15,9 +15,9 @@ from roost.protocol.phone.messages import (
     RevokePhone,
 )
 from roost.wire.ids import ID_PATTERN
-from roost.wire.topic import Topic
+from roost.wire.topic import OBSERVER, Topic
 
-OPERATOR, BRIDGE, PHONE, ANYONE = "operator", "bridge", "phone", "anyone"
+OPERATOR, BRIDGE, PHONE = "operator", "bridge", "phone"
 
 STATE: Final = Topic(
     "ios/{device}/up/state",
@@ -79,7 +79,7 @@ PHONES: Final = Topic(
     "phones/state",
     PhonesState,
     (BRIDGE,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="All phones of the bridge, and open invitations.",
 )
@@ -87,7 +87,7 @@ CARD: Final = Topic(
     "phones/bridge",
     BridgeCard,
     (BRIDGE,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="The bridge's status and URL; also its last will.",
 )

@@ -28,7 +28,7 @@ from roost.protocol.task.workloads import (
     WorkloadsState,
 )
 from roost.wire.redaction import hide_message
-from roost.wire.topic import Topic
+from roost.wire.topic import OBSERVER, Topic
 
 OPERATOR, MANAGER, PROPLET, ANYONE = "operator", "manager", "proplet", "anyone"
 LAUNCHER: Final = "launcher"
@@ -81,7 +81,7 @@ STATE: Final = Topic(
     "tasks/{task_id}/state",
     TaskState,
     (MANAGER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="A task's current state; expires 7 days after the task ends.",
     redact=redact_task_state,
@@ -118,7 +118,7 @@ SCHEDULE_STATE: Final = Topic(
     "tasks/schedules/{schedule_id}/state",
     ScheduleState,
     (MANAGER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Next run, last run and its outcome; cleared with the schedule.",
 )
@@ -134,7 +134,7 @@ TELEMETRY: Final = Topic(
     "proplets/{proplet_id}/telemetry",
     Telemetry,
     (PROPLET,),
-    (ANYONE,),
+    (OBSERVER, PROPLET),
     retained=True,
     about="A device's telemetry and heartbeat, every 10 s unless it is idle in a large fleet.",
 )
@@ -150,7 +150,7 @@ PROPLET_STATE: Final = Topic(
     "proplets/{proplet_id}/state",
     PropletState,
     (MANAGER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Since when a proplet has been online or offline, and why; cleared when it is revoked.",
 )
@@ -158,7 +158,7 @@ FLEET_DIRECTORY: Final = Topic(
     "proplets/directory",
     FleetDirectory,
     (MANAGER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="The size of a large fleet and the number of its latest change.",
 )
@@ -302,7 +302,7 @@ SUM_STATE: Final = Topic(
     "tasks/sums/{sum_id}/state",
     SumState,
     (SUM_SERVER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="A sum's current state; expires 7 days after the sum ends.",
     redact=hide_message,
@@ -332,7 +332,7 @@ WORKLOADS_STATE: Final = Topic(
     "workloads/state",
     WorkloadsState,
     (MANAGER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="The active bindings, or why the last reload was rejected.",
 )

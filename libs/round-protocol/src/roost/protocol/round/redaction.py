@@ -16,6 +16,11 @@ _PUBLIC_CODES: Final = (
     NoticeCode.PROMOTION,
 )
 """The notices that consist of the coordinator's own words, device names and metrics."""
+_DEVICE_FIELDS: Final = frozenset({
+    "v", "round_id", "outcome", "reason", "model_version", "model_topic", "model_digest",
+    "base_model", "updates", "staleness", "verdicts", "measure_on", "duration_s",
+})  # fmt: skip
+"""The fields of a round's outcome that depend on no device's data or output."""
 
 
 def redact_experiment(state: dict[str, Any]) -> None:
@@ -44,3 +49,14 @@ def redact_round(report: dict[str, Any]) -> None:
             code, _, explanation = reason.partition(":")
             if explanation and not reason.startswith(STILL_TRAINING_PREFIXES):
                 reasons[participant] = f"{code}: {HIDDEN}"
+
+
+def reduce_to_verdicts(outcome: dict[str, Any]) -> None:
+    """Remove all metrics, sample counts and explanations from the JSON of a `RoundComplete`.
+
+    A child site reads the rest, to learn whether its update was aggregated.
+    """
+    for name in outcome.keys() - _DEVICE_FIELDS:
+        del outcome[name]
+    verdicts = outcome.get("verdicts", {})
+    verdicts.update({name: verdict.partition(":")[0] for name, verdict in verdicts.items()})

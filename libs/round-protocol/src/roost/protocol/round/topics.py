@@ -18,9 +18,9 @@ from roost.protocol.round.messages import (
     RoundState,
     Speeds,
 )
-from roost.protocol.round.redaction import redact_experiment, redact_round
+from roost.protocol.round.redaction import redact_experiment, redact_round, reduce_to_verdicts
 from roost.protocol.round.result_table import ExperimentResults
-from roost.wire.topic import Topic
+from roost.wire.topic import OBSERVER, Topic
 
 OPERATOR, COORDINATOR, MANAGER, PROPLET = "operator", "coordinator", "manager", "proplet"
 MODEL_SERVER, SUM_SERVER = "model-server", "sum-server"
@@ -65,7 +65,7 @@ ROUND_STATE: Final = Topic(
     "fl/rounds/{round_id}/state",
     RoundState,
     (COORDINATOR,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Live progress of a round.",
     redact=redact_round,
@@ -74,10 +74,11 @@ ROUND_COMPLETE: Final = Topic(
     "fl/rounds/{round_id}/complete",
     RoundComplete,
     (COORDINATOR,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Outcome of a round, published once its model is available.",
     redact=redact_round,
+    redact_for_devices=reduce_to_verdicts,
 )
 MODEL_PUBLISH: Final = Topic(
     "fl/models/publish",
@@ -117,7 +118,7 @@ MODEL_INDEX: Final = Topic(
     "fl/models/index",
     ModelIndex,
     (MODEL_SERVER,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="List of model versions; written last.",
 )
@@ -153,7 +154,7 @@ EXPERIMENT_STATE: Final = Topic(
     "fl/experiments/{experiment_id}/state",
     ExperimentState,
     (COORDINATOR,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Progress of an experiment.",
     redact=redact_experiment,
@@ -162,7 +163,7 @@ EXPERIMENT_CURVE: Final = Topic(
     "fl/experiments/{experiment_id}/curve/{n}",
     ExperimentCurve,
     (COORDINATOR,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Metrics of rounds 1 to 50 (n is 0), 51 to 100 (1) and so on.",
 )
@@ -208,7 +209,7 @@ COORDINATOR_STATE: Final = Topic(
     "fl/coordinator/state",
     CoordinatorState,
     (COORDINATOR,),
-    (ANYONE,),
+    (OBSERVER,),
     retained=True,
     about="Running rounds and experiments, and rejections that belong to no round.",
 )

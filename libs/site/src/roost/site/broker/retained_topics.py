@@ -13,12 +13,13 @@ from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.broker.external_broker_checks import ping_services
 from roost.site.service_registry import service_names, singleton_services
 from roost.wire.blob import TOPICS as BLOB_TOPICS
-from roost.wire.redaction import REDACTED_SUFFIX, topics_with_copies
+from roost.wire.redaction import copy_suffixes
 from roost.wire.topic import Topic
 
 _REDACTED_COPIES: Final = tuple(
-    replace(row, template=row.template + REDACTED_SUFFIX, redact=None)
-    for row in topics_with_copies((*TASK_TOPICS, *ROUND_TOPICS))
+    replace(row, template=row.template + suffix, redact=None, redact_for_devices=None)
+    for row in (*TASK_TOPICS, *ROUND_TOPICS)
+    for suffix in copy_suffixes(row)
 )
 # The entries of the topic tables whose messages are retained.
 RETAINED: Final = tuple(

@@ -67,8 +67,12 @@ class Account:
             for filters in (granted.read, granted.write, granted.deny)
         )
         # Only subscriptions are checked, not deliveries, so a denial cannot narrow a wildcard.
-        read = [topic for topic in read if not any(overlaps(topic, other) for other in deny)]
+        # If that is the last level, the other topics at that level can still be read by name.
+        narrowed = [topic for topic in read if any(overlaps(topic, other) for other in deny)]
+        by_name = [topic for topic in narrowed if topic.find("+") == len(topic) - 1]
+        read = [topic for topic in read if topic in by_name or topic not in narrowed]
         yield from (("deny", "all", topic) for topic in deny)
+        yield from (("deny", "subscribe", f"eq {topic}") for topic in by_name)
         yield from (("allow", "publish", topic) for topic in write)
         yield from (("allow", "subscribe", topic) for topic in read if not topic.endswith("+"))
         # In RMQTT, a rule's final `+` also matches a subscription's `#`.

@@ -100,9 +100,14 @@ class TemplateObject:
 Node: TypeAlias = TemplateScalar | TemplateList | TemplateObject
 
 
+def input_file_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
+    """Yield the topics of a task template's input files."""
+    return _topics_of_files(task, "inputs")
+
+
 def input_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
     """Yield a task template's input topics and stream source topics."""
-    yield from _topics_of_files(task, "inputs")
+    yield from input_file_topics(task)
     yield from stream_sources(task)
 
 

@@ -9,6 +9,7 @@ from roost.manager.core.bindings.model import (
     LaunchRule,
     TemplateScalar,
     followed_topics,
+    input_file_topics,
     input_topics,
     output_topics,
     secure_sum_topics,
@@ -39,6 +40,7 @@ class WorkloadTopics:
         totals: Topics for the sums of task outputs, which tasks do not write themselves.
         readings: Topics that streams read, for sensors to write. Here ``%u`` is the sensor.
         followed: Topics that services follow, which the manager reads for them.
+        input_files: The inputs that tasks read as files, rather than as a stream.
     """
 
     launches: tuple[str, ...] = ()
@@ -49,6 +51,7 @@ class WorkloadTopics:
     totals: tuple[str, ...] = ()
     readings: tuple[str, ...] = ()
     followed: tuple[str, ...] = ()
+    input_files: tuple[str, ...] = ()
 
 
 def topics_of(bindings: Bindings) -> WorkloadTopics:
@@ -69,6 +72,10 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
         *(topic for rule in launches for topic in _filters(rule, input_topics(rule.task))),
         *(_with_user(topic) for task in planned for topic in _read_by(task)),
     ]
+    input_files = [
+        *(topic for rule in launches for topic in _filters(rule, input_file_topics(rule.task))),
+        *(_with_user(item.topic) for task in planned for item in task.inputs if item.topic),
+    ]
     readings = [
         *(topic for rule in launches for topic in _filters(rule, stream_sources(rule.task))),
         *(_with_user(topic) for task in planned if task.stream for topic in task.stream.topics),
@@ -84,6 +91,7 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
         sources=_unique(rule.source for rule in forwards),
         destinations=_unique(rule.to for rule in forwards),
         inputs=_unique(_replace_levels(topic, {SENSOR_FIELD: _ANY}) for topic in inputs),
+        input_files=_unique(input_files),
         readings=_unique(
             _replace_levels(topic, {USER: _ANY, SENSOR_FIELD: USER}) for topic in readings
         ),
