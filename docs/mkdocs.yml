@@ -217,6 +217,7 @@ nav:
       - repository/specs/projects.md
       - repository/specs/provenance.md
       - repository/specs/ready-devices.md
+      - repository/specs/seeds.md
       - repository/specs/standby.md
       - repository/specs/storage.md
       - repository/specs/statistics.md

@@ -24,7 +24,8 @@ CERTIFICATE = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 
 @pytest.fixture
 def launch(device, roost):
-    programs = replace(runtime(device.root / "device"), files=ProgramFiles((), device.store))
+    files, secret = ProgramFiles((), device.store), device.root / "device/state/device-secret"
+    programs = replace(runtime(device.root / "device"), files=files, secret_file=secret)
 
     def run_project(settings, *options, args=()):
         digest = device.send({"main.py": MAIN, "pyproject.toml": f"[tool.roost]\n{settings}"})
@@ -43,6 +44,21 @@ def test_task_arguments_are_free_unless_declared(launch):
     assert launch(declared, args=("-n=2",))["args"] == ["sum", "-n", "2"]
     with pytest.raises(ImageRefusedError, match="'free' is not approved"):
         launch(declared, args=("free",))
+
+
+def test_owner_allows_public_seeds_for_the_same_digest(launch):
+    """SEED-006."""
+    default, allowed, withdrawn = launch(""), launch("", "--public-seeds"), launch("")
+    assert allowed["ROOST_PUBLIC_SEEDS"] == "1"
+    assert "ROOST_PUBLIC_SEEDS" not in default | withdrawn
+    assert allowed["ROOST_PROJECT_DIGEST"] == default["ROOST_PROJECT_DIGEST"]
+
+
+def test_versions_of_a_project_share_only_the_program_secret(launch):
+    """PROG-016."""
+    first, second = launch(""), launch('args = ["sum"]')
+    assert first["ROOST_PROGRAM_SECRET"] == second["ROOST_PROGRAM_SECRET"]
+    assert first["ROOST_VERSION_SECRET"] != second["ROOST_VERSION_SECRET"]
 
 
 def test_proxy_password_needs_its_own_grant(launch, monkeypatch, tmp_path):

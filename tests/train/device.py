@@ -65,8 +65,9 @@ class ScriptTask:
 
     @property
     def environ(self) -> dict[str, str]:
-        """The task's paths, as the environment of a new process."""
-        return {f"ROOST_{name.upper()}": path for name, path in self.paths.items()}
+        """The task's paths, as the environment of a new process whose owner allows public seeds."""
+        paths = {f"ROOST_{name.upper()}": path for name, path in self.paths.items()}
+        return {**paths, "ROOST_PUBLIC_SEEDS": "1"}
 
     def update(self) -> Update:
         """Read the update as the coordinator does."""

@@ -24,6 +24,7 @@ def tutorial(learner, tmp_path):
         for package in ("torch", "numpy", "msgpack", "safetensors"):
             index.add(package, version(package).partition("+")[0])
         learner.settings["ROOST_PACKAGE_INDEX"] = index.url
+        learner.settings["ROOST_PUBLIC_SEEDS"] = "true"  # The page prints one run's accuracy.
         # PyTorch's results depend on the processor.
         yield Tutorial(Page("pytorch.md"), learner, ports, tolerance=0.03)
 

@@ -95,6 +95,7 @@ with gc_paused_for_imports():
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
     from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
+    from roost.proplet.runtimes.program.device_secret import SECRET_FILE_NAME
     from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTasks
     from roost.proplet.runtimes.program.layers import LAYERS_DIR, LayerStore
     from roost.proplet.runtimes.program.project_store import ProjectStore
@@ -213,6 +214,8 @@ def create_program_runtime(
             projects, lambda: site_keys(settings), transport, settings.fetch_timeout_s
         ),
         layers=LayerStore(state / "programs" / LAYERS_DIR, settings.layers_mb),
+        secret_file=state / SECRET_FILE_NAME,
+        public_seeds=settings.public_seeds,
     )
     programs.sweep()
     return programs

@@ -80,6 +80,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="this proplet's data partition, such as 2/3, when one machine simulates "
         "several proplets; passed to programs as ROOST_SHARD",
     )
+    public_seeds: bool = Field(
+        default=False,
+        description="whether programs may use random seeds that the server can compute, to "
+        "reproduce a simulation; `roost up` sets it, except with --upstream",
+    )
     slowdown: float = Field(
         default=1.0,
         ge=1,

@@ -39,13 +39,14 @@ from roost.train.project.project_sources import (
 )
 from roost.train.project.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.reused_worker import REUSE_VARIABLE, serve_devices
-from roost.train.seeds import seed_all, seed_of
+from roost.train.seeds import seed_all
 from roost.train.simulated.loaded_fork import (
     TEMPLATE_VARIABLE,
     fork_after_loading,
     record_load_time,
 )
 from roost.train.simulated.site_permissions import watch_site_permissions
+from roost.train.task_seeds import TaskSeeds
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
 from roost.train.tracebacks import print_script_traceback
@@ -249,7 +250,7 @@ def _run_as_main(script: Path, source: bytes, *, shards: bool, package: str = ""
         begin_task(task)
         is_common = shards and os.environ.get("ROOST_SHARD")
         device = "proplet-1" if is_common else task.env.get("PROPLET_ID", "")
-        seed_all(seed_of(str(task.settings.get("seed")), device))
+        seed_all(TaskSeeds(task, os.environ).for_setup(device))
     try:
         exec(compile_source(source, str(script)), module.__dict__)  # noqa: S102 - it is the job
     except SystemExit as exit_request:

@@ -1,7 +1,6 @@
 """One device's participation in a round: loading, evaluating and submitting the model."""
 
 import json
-import re
 import sys
 import time
 from collections.abc import Callable, Container, Mapping
@@ -31,6 +30,7 @@ from roost.train.privacy import DP_SGD
 from roost.train.project.provenance import PROVENANCE, report_objective, report_provenance
 from roost.train.seeds import seed_all
 from roost.train.steps import STEPS_METRIC
+from roost.train.task_seeds import TaskSeeds
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task
 from roost.train.updates.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.updates.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
@@ -82,6 +82,7 @@ class Participation:
         metrics: The latest value of each metric that the script logged.
         objective: The objective that the script declared, or None.
         initial_local: The values to load for device-local tensors that are not stored.
+        seeds: The task's seeds.
         folder: The folder for this device's state and temporary files.
     """
 
@@ -97,17 +98,18 @@ class Participation:
         self.metrics: dict[str, float] = {}
         self.objective: str | None = None
         self.initial_local: Views = {}
+        self.seeds = TaskSeeds(task, environ)
         self._task = task
         self._model = model
         self._samples = int(samples)
         self._uri = task.env.get("MODEL_URI", "")
         self._proplet_id = task.env.get("PROPLET_ID", "")
-        name = re.sub(r"_v[0-9]+$", "", self._uri.rpartition("/")[2])
+        name = task.model_name
         self.folder = folder = local_tensors_folder(environ) / (self._proplet_id or "device")
         self._non_trainable_patterns = non_trainable
         self._local_tensors = LocalTensors(
             keep,
-            folder / f"{name or 'model'}.safetensors",
+            folder / f"{name}.safetensors",
             self._round_id,
             is_first_version=self._uri.endswith("_v0"),
             ancestry=task.ancestry,
@@ -116,17 +118,16 @@ class Participation:
         if keep:
             self._local_tensors.check_patterns([*model.views(), *sorted(model.frozen())])
         self._residuals = ResidualStore(
-            folder / f"{name or 'model'}.rest",
+            folder / f"{name}.rest",
             self._uri,
             self._round_id,
             ancestry=task.ancestry,
             device=self._proplet_id,
         )
         self._repeats = RepeatDetector(
-            folder / f"{name or 'model'}.last",
-            f"{self._uri.rpartition('_v')[0]}_v{task.ancestry.rounds}",
+            self.seeds.last_update_file, f"{self._uri.rpartition('_v')[0]}_v{task.ancestry.rounds}"
         )
-        self._seeds_file = folder / f"{name or 'model'}.seeds"
+        self._seeds_file = folder / f"{name}.seeds"
         self._is_diagnosed = bool(environ.get(DIAGNOSED_VARIABLE))
         self._base_digest = ""
         self._base = BaseModel()
@@ -203,7 +204,7 @@ class Participation:
         loaded = self._load_tensors(own)
         del own, sent  # they would keep replaced arrays alive
         self._model.assign(loaded)
-        seed_all(self._task.seed)
+        seed_all(self.seeds.for_block())
 
     def _load_tensors(self, own: Views) -> Views:
         """Return the values that replace the script's tensors."""

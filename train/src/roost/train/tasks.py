@@ -163,12 +163,22 @@ class Task:
         return replace(stored, rounds=stored.rounds + self._local_rounds)
 
     @property
-    def seed(self) -> int:
-        """The random seed of this round on this device."""
+    def model_name(self) -> str:
+        """The name of the task's model, without its version."""
+        name = self.env.get("MODEL_URI", "").rpartition("/")[2]
+        return re.sub(r"_v[0-9]+$", "", name) or "model"
+
+    @property
+    def seed_key(self) -> str:
+        """The text that distinguishes this round's seeds from those of other rounds."""
         seed = self.settings.get("seed")
         key = self.env.get("ROUND_ID", "") if seed is None else f"{seed}:{self.ancestry.rounds}"
-        key = key.removesuffix(".local") if self.local_step else key
-        return seed_of(key, self.env.get("PROPLET_ID", ""))
+        return key.removesuffix(".local") if self.local_step else key
+
+    @property
+    def seed(self) -> int:
+        """The public seed of this round on this device."""
+        return seed_of(self.seed_key, self.env.get("PROPLET_ID", ""))
 
     @property
     def experiment(self) -> str | None:

@@ -52,6 +52,7 @@ from roost.train.project.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES
 from roost.train.ranks import is_primary_rank
 from roost.train.simulated.client_access import notify_access
 from roost.train.simulated.site_permissions import DATA_FOLDERS
+from roost.train.task_seeds import TaskSeeds
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
 from roost.train.updates.local_tensors import local_tensors_folder
 from roost.train.weights.initial_model import InitialModel
@@ -167,6 +168,7 @@ class Trainer:
         """Forget all tasks, so that the script can run again for the one in the environment."""
         self._tasks = TaskSource(self._environ)
         self._task: Task | None = None
+        self._seeds: TaskSeeds | None = None
         self._participation: Participation | None = None
         self._evaluate: EvaluateFunction | None = None
         self._objective: str | None = None
@@ -540,15 +542,27 @@ class Trainer:
     def seed(self) -> int:
         """Return a 31-bit seed for this round and device; 0 when run standalone.
 
-        Pass it to code that seeds itself, as in ``TrainingArguments(seed=seed())``. In a private
-        round, each call returns a new secret seed.
+        Pass it to code that seeds itself, as in ``TrainingArguments(seed=seed())``. On a real
+        device it is secret, but 31 bits can be guessed, so do not use it for privacy noise. In a
+        private round, each call returns a new seed.
         """
         if not self._tasks.has_tasks:
             return 0
         task = self._current_task()
-        # An evaluation's seed also suits the next round, which then needs no restart.
-        self._record("seed", lambda task: (task.ancestry.rounds, task.privacy is None))
-        return task.seed % 2**31 if task.privacy is None else secrets.randbits(31)
+        self._record("seed", self._identify_seed)
+        return self._seeds_of(task).for_script() if task.privacy is None else secrets.randbits(31)
+
+    def _identify_seed(self, task: Task) -> object:
+        """Return a value that is equal for the tasks that may share a result of `seed`."""
+        if task.privacy is None and not self._seeds_of(task).are_public:
+            return self._seeds_of(task).for_script()
+        # An evaluation's public seed also suits the next round, which then needs no restart.
+        return task.ancestry.rounds, task.privacy is None
+
+    def _seeds_of(self, task: Task) -> TaskSeeds:
+        if self._seeds is None or self._seeds.task is not task:
+            self._seeds = TaskSeeds(task, self._environ)
+        return self._seeds
 
     def has_test_set(self) -> bool:
         """Return whether all of this device's data is a test set to evaluate on.
@@ -609,9 +623,11 @@ class Trainer:
         notify_access()
         if self._task is None:
             self._task = self._tasks.first()
-            # The launcher has seeded the setup code with this hyperparameter.
+            # The launcher has seeded the setup code from these values.
             self._setup.record_value(
-                "settings.seed", lambda task: task.settings.get("seed"), self._task
+                "settings.seed",
+                lambda task: (task.settings.get("seed"), self._seeds_of(task).has_public_split),
+                self._task,
             )
             return self._task
         previous, self._task = self._task, self._tasks.next()
@@ -646,6 +662,7 @@ class Trainer:
         else:
             participation.initial_local = self._initial_local.saved or {}
         initial.is_overwritten = True
+        participation.seeds = self._seeds_of(task)
         participation.load()
         if self._evaluate is not None:
             participation.objective = self._objective

@@ -23,6 +23,7 @@ from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
+from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
 from roost.site.device import allowed_programs, local_proplets
 from roost.site.device.project_approvals import find_devices
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
@@ -107,7 +108,7 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     "allow",
     cls=SectionedCommand,
     sections={
-        "Execution": "--folder --env --user --script --stay",
+        "Execution": "--folder --env --user --script --stay --public-seeds",
         "Sandbox": "--dataset --read --write --overlay --gpu --device --network --no-sandbox",
         "Resource limits": "--memory-mb --wall-s",
         "Scope": "--on --file",
@@ -123,6 +124,7 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     help="Working directory of the command.",
 )
 @combine_options(*field_options(ProgramEntry, _ENTRY_OPTIONS))
+@program_review.public_seeds_option
 @no_sandbox_option
 @_scope_options
 @with_local_options
@@ -173,6 +175,8 @@ def allow(
             "While the program runs, other users can see its secret in the process list. Pass it "
             "in a file instead; `roost kafka` has --config FILE"
         )
+    if warning := allowed_programs.outdated_library_warning(entry):
+        call.out.note(warning)
     if isolated != entry and call.state.programs in files:
         call.out.note(
             f"Each simulated device on this machine gets a private overlay of "
@@ -199,6 +203,7 @@ def _build_entry(
     *,
     env: tuple[str, ...],
     gpu: bool,
+    public_seeds: bool,
     devices: tuple[str, ...],
     **options: Any,
 ) -> ProgramEntry:
@@ -212,7 +217,7 @@ def _build_entry(
     return allowed_programs.build_program_entry(
         command,
         folder,
-        env=parse_key_values("--env", env),
+        env=parse_key_values("--env", env) | ({PUBLIC_SEEDS_VARIABLE: "1"} if public_seeds else {}),
         devices=[*([GPU] if gpu else []), *devices],
         **{field: value for field, value in options.items() if value not in (None, ())},
     )
@@ -303,6 +308,8 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
     yield from (f"change {path} for itself" for path in entry.overlay)
     if entry.unconfined:
         yield "all that its user may"
+    if entry.env.get(PUBLIC_SEEDS_VARIABLE) == "1":
+        yield "public seeds"
     if entry.stay:
         yield "stay loaded"
     if entry.script:

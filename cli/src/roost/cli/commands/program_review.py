@@ -41,6 +41,12 @@ _proxy_password_option = click.option(
     is_flag=True,
     help="Reveal the user and password of this device's proxy to a project with network access.",
 )
+public_seeds_option = click.option(
+    "--public-seeds",
+    is_flag=True,
+    help="Use a simulation's random seeds, to reproduce its results. The server can then compute "
+    "every random number, including privacy noise that the script adds.",
+)
 _scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,
@@ -235,7 +241,7 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     "approve",
     cls=SectionedCommand,
     sections={
-        "Execution": "--same-data-policy --ranks --proxy-password --no-sandbox",
+        "Execution": "--same-data-policy --ranks --public-seeds --proxy-password --no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -251,6 +257,7 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     type=click.IntRange(0, 1024),
     help="Run it under torchrun with this many processes, one per GPU. 0 turns that off.",
 )
+@public_seeds_option
 @_proxy_password_option
 @_approval_options
 @_scope_options
@@ -311,7 +318,7 @@ def approve(
     "trust",
     cls=SectionedCommand,
     sections={
-        "Permissions": "--dataset --network --proxy-password --gpu --no-sandbox",
+        "Permissions": "--dataset --network --proxy-password --gpu --public-seeds --no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -328,6 +335,7 @@ def approve(
 @click.option("--network", is_flag=True, help="Let the projects request network access.")
 @_proxy_password_option
 @click.option("--gpu", is_flag=True, help="Let the projects request the GPUs.")
+@public_seeds_option
 @_approval_options
 @_scope_options
 @with_local_options
@@ -440,6 +448,7 @@ def _build_approval(
     *,
     add_missing: bool,
     proxy_password: bool = False,
+    public_seeds: bool = False,
     build: tuple[str, ...] = (),
 ) -> Approval:
     """Apply the command's options to a project's earlier approval."""
@@ -465,6 +474,7 @@ def _build_approval(
         index=index[-1] if index else earlier.index,
         extra_indexes=index[:-1] if index else earlier.extra_indexes,
         proxy_password=proxy_password,
+        public_seeds=public_seeds,
         build=build,
     )
 

@@ -7,6 +7,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -19,6 +20,11 @@ from roost.client.mqtt.connection import broker_settings
 from roost.manager.binding_layers import BindingLayers
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.cgroup import cpu_count
+from roost.proplet.runtimes.program.device_secret import (
+    PUBLIC_SEEDS_VARIABLE,
+    SECRET_FILE_NAME,
+    load_secret,
+)
 from roost.protocol.task.topics import SUM_SERVER
 from roost.site.acl import MANAGER
 from roost.site.broker import BrokerLaunchPlan, plan_broker
@@ -442,8 +448,9 @@ def build_process_specs(
             DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings
         )
         result.append(replace(dashboard, inherits=listener.descriptors))
+    seeds = _prepare_seeds(state, proplets)
     for number, name in enumerate(proplets, start=1):
-        env = _proplet_settings(state, name, number, len(proplets))
+        env = _proplet_settings(state, name, number, len(proplets)) | seeds
         proplet = factory.service(name, "roost.proplet", state.proplet(name) / "state", env)
         result.append(replace(proplet, withheld=_storage_secrets()))
     if bridge is not None:
@@ -499,6 +506,19 @@ class _SpecFactory:
         env = {**self.common, **self.credentials.get(name, {}), "ROOST_STATE_DIR": str(folder)}
         env |= {"ROOST_HTTP_PORT": str(self.health[name])} if name in self.health else {}
         return ProcessSpec(name, (sys.executable, "-m", module), {**env, **settings})
+
+
+def _prepare_seeds(state: StateDir, proplets: Sequence[str]) -> dict[str, str]:
+    """Give the local proplets one secret, and return the setting that selects their seeds.
+
+    With different secrets, they would take their shards from different random splits of the data.
+    """
+    secret = None
+    for name in proplets:
+        with suppress(OSError):  # The proplet reports it when a program needs the secret.
+            secret = load_secret(state.proplet(name) / "state" / SECRET_FILE_NAME, secret)
+    default = "false" if UpstreamLink(state).name_and_broker() else "true"
+    return {PUBLIC_SEEDS_VARIABLE: os.environ.get(PUBLIC_SEEDS_VARIABLE) or default}
 
 
 def _proplet_settings(state: StateDir, name: str, number: int, total: int) -> dict[str, str]:

@@ -195,7 +195,7 @@ class ProbeSteps:
                 parameter.data = value
             for generator, position in positions:
                 generator.state = position
-            seed_all(secrets.randbits(63))
+            seed_all(secrets.token_bytes(32))
 
 
 def _isolate(report: int) -> None:

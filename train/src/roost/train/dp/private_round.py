@@ -78,7 +78,7 @@ class PrivateParticipation(Participation):
         super().load()
         self._loaded = {name: _checksum(view) for name, view in self.shared_views().items()}
         # Predictable dropout would tie a row's gradient to its position in the batch.
-        seed_all(secrets.randbits(63))
+        seed_all(secrets.token_bytes(32))
 
     def evaluate_base(self, function: EvaluateFunction) -> None:
         """Skip evaluation, because a script's own metrics have no noise."""

@@ -10,7 +10,7 @@ from types import TracebackType
 
 from roost.train.tasks import Task
 from roost.train.tracebacks import print_script_traceback, script_frames
-from roost.train.updates.local_tensors import local_tensors_folder
+from roost.train.updates.local_tensors import SECRET_FILE, local_tensors_folder
 
 
 def set_up_debugging(task: Task) -> None:
@@ -21,6 +21,8 @@ def set_up_debugging(task: Task) -> None:
     atexit.register(_remove_scratch, scratch, os.getpid())
     if stored.is_dir():
         shutil.copytree(stored, scratch / device)
+    if (secret := local_tensors_folder(os.environ) / SECRET_FILE).is_file():
+        shutil.copy(secret, scratch)
     os.environ["ROOST_KEPT"] = str(scratch)
     sys.excepthook = _debug_post_mortem
 

@@ -66,6 +66,15 @@ def report_objective(task: Task, objective: str | None) -> dict[str, str]:
     return {"objective": objective} if objective and is_allowed else {}
 
 
+def digest_code() -> str:
+    """Return text that changes with the project, its packages, or the script and its modules."""
+    if project := os.environ.get(PROJECT_VARIABLE):
+        return f"{project} {os.environ.get(_PACKAGES_VARIABLE)}"
+    if not PROJECT_SOURCES.script:
+        return ""
+    return digest_sources(_follow_imports(is_top_level_only=False)[0])
+
+
 def digest_sources(sources: Iterable[Source]) -> str:
     """Return a SHA-256 of modules that ignores their location, line endings, BOM and ``#!``."""
     digest = hashlib.sha256()

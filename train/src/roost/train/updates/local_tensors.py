@@ -24,6 +24,8 @@ from roost.train.weights.tensors import (
     to_arrays,
 )
 
+SECRET_FILE = ".secret"  # noqa: S105 - a file's name
+"""The file with the program's secret, in the folder for device-local tensors."""
 _DEFAULT = "~/.local/state/roost/kept"
 _EXPERIMENT = "experiment"
 _CONTINUES = "continues"

@@ -352,6 +352,7 @@ def _program_entry(site: StateDir, simulation: SimulationConfig, kept: Path) -> 
         folder=str(folder),
         env={
             "ROOST_KEPT": str(kept),
+            "ROOST_PUBLIC_SEEDS": "1",
             "OMP_NUM_THREADS": environ.get("OMP_NUM_THREADS", simulation.threads),
             # Fix the order of string sets, and so of any vocabulary built from them.
             "PYTHONHASHSEED": environ.get("PYTHONHASHSEED", "0"),

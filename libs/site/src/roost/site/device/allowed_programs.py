@@ -12,6 +12,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +42,12 @@ _PROBE = """
 import json, site, sys
 users = site.getuserbase() if site.ENABLE_USER_SITE else None
 print(json.dumps([sys.path, [sys.prefix, sys.base_prefix], users]))
+"""
+# Prints whether an interpreter has a `roost.train` from before 0.5.0, without importing it.
+_OUTDATED_PROBE = """
+import importlib.util, os
+folder = importlib.util.find_spec("roost.train").submodule_search_locations[0]
+print(not os.path.exists(os.path.join(folder, "task_seeds.py")))
 """
 _SHEBANG_BYTES = 1024
 _TRAIN = "roost.train"
@@ -178,6 +185,18 @@ def isolate_writes_per_device(entry: ProgramEntry) -> ProgramEntry:
     return entry.model_copy(update={"write": write, "overlay": (*entry.overlay, *folders)})
 
 
+def outdated_library_warning(entry: ProgramEntry) -> str | None:
+    """Return a warning if a training script's `roost.train` cannot use secret seeds, else None."""
+    python = _python_of(Path(entry.command[0])) if _is_training_script(entry) else None
+    with suppress(OSError, subprocess.SubprocessError):  # It has no `roost.train`.
+        if python and _probe(python, _OUTDATED_PROBE, entry.env).strip() == b"True":
+            return (
+                f"warning: {python} has a roost.train from before 0.5.0, so the server can compute "
+                "the script's random numbers, including privacy noise. Upgrade Roost there"
+            )
+    return None
+
+
 def _is_training_script(entry: ProgramEntry) -> bool:
     """Return whether the command runs a script that uses `roost.train`."""
     if _TRAIN in entry.command:
@@ -253,22 +272,26 @@ def _runtime_requirements(path: str, env: Mapping[str, str]) -> tuple[list[str],
     python = _python_of(Path(path))
     if python is None:
         return needed, {}
-    system = os.environ if sys.platform == "win32" else {}  # Python needs these on Windows.
     try:
-        result = subprocess.run(  # noqa: S603 - the owner's own interpreter
-            [python, "-c", _PROBE],
-            env={**system, "PATH": os.defpath, "HOME": str(Path.home()), **env},
-            cwd="/",
-            capture_output=True,
-            timeout=_PROBE_S,
-            check=True,
-        )
-        packages, prefixes, user_base = json.loads(result.stdout)
+        packages, prefixes, user_base = json.loads(_probe(python, _PROBE, env))
     except (OSError, subprocess.SubprocessError, ValueError) as error:
         raise UsageError(f"cannot run {python}: {error}") from error
     # The sandbox has a separate home, where Python would look for the user's packages.
     extra_env = {"PYTHONUSERBASE": user_base} if user_base and Path(user_base).is_dir() else {}
     return [*needed, *packages, *prefixes], extra_env
+
+
+def _probe(python: str, code: str, env: Mapping[str, str]) -> bytes:
+    """Run code with a program's interpreter and variables, and return its output."""
+    system = os.environ if sys.platform == "win32" else {}  # Python needs these on Windows.
+    return subprocess.run(  # noqa: S603 - the owner's own interpreter
+        [python, "-c", code],
+        env={**system, "PATH": os.defpath, "HOME": str(Path.home()), **env},
+        cwd="/",
+        capture_output=True,
+        timeout=_PROBE_S,
+        check=True,
+    ).stdout
 
 
 def _python_of(path: Path) -> str | None:

@@ -43,6 +43,7 @@ class FailedTask(BaseModel):
         at: The Unix time of the failure.
         size: The size of its inputs in bytes.
         has_script: Whether the program ran a script from the task, after verifying its signature.
+        public_seeds: Whether the device allowed public seeds, as all did before 0.5.0.
     """
 
     task_id: str
@@ -58,6 +59,7 @@ class FailedTask(BaseModel):
     hidden: tuple[Path, ...]
     threads: int | None
     shard: str | None
+    public_seeds: bool = True
 
 
 @dataclass(frozen=True)
@@ -103,6 +105,7 @@ class FailedTasks:
                 hidden=image.programs.hidden,
                 threads=image.programs.threads,
                 shard=image.programs.shard,
+                public_seeds=image.programs.public_seeds,
             )
             if size <= disk_available_mb(self.folder) * _MB:
                 inputs.with_name(_RECORD).write_text(task.model_dump_json(), encoding="utf-8")

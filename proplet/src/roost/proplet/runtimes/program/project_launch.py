@@ -11,6 +11,7 @@ from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.network_settings import stage_network_settings
+from roost.proplet.runtimes.program.project_records import Approval
 from roost.proplet.runtimes.program.project_store import ProjectStore
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap
 
@@ -26,11 +27,13 @@ class ProjectLaunch:
         args: The script's arguments.
         view: The folder with the project's attachments, or None.
         has_proxy_password: Whether the owner granted the proxy's password.
+        has_public_seeds: Whether the owner allowed public seeds for this project.
     """
 
     args: tuple[str, ...]
     view: Path | None
     has_proxy_password: bool
+    has_public_seeds: bool = False
 
     def stage_network(self, entry: ProjectEntry, folder: Path) -> dict[str, str]:
         """Return the variables for the project's network access, with their files in `folder`."""
@@ -61,7 +64,8 @@ def plan_launch(
             args = manifest.arguments.for_task(run.args, run.env)
         except ProjectError as error:
             raise ImageRefusedError(f"project {entry.project}: {error}") from None
-    return ProjectLaunch(args, view, approval is not None and approval.proxy_password)
+    approval = approval or Approval()
+    return ProjectLaunch(args, view, approval.proxy_password, approval.public_seeds)
 
 
 @lru_cache(maxsize=4)

@@ -20,6 +20,7 @@ class Approval(_Stored):
 
     Attributes:
         proxy_password: Whether a project with network access gets the proxy's credentials.
+        public_seeds: Whether the project may use random seeds that the server can compute.
         at: The Unix time of the decision. A new decision repeats a failed installation.
         python: The interpreter of an existing environment, or None for a new one.
         add_missing: Whether to install what that environment lacks, without changing it.
@@ -31,6 +32,7 @@ class Approval(_Stored):
     """
 
     proxy_password: bool = False
+    public_seeds: bool = False
     at: float = 0.0
     python: str | None = None
     add_missing: bool = False

@@ -12,6 +12,7 @@ from roost.chassis.files import sync
 from roost.projects.errors import ProjectError
 from roost.proplet.errors import ImageUnavailableError
 from roost.proplet.runtimes.program.config import ProjectEntry
+from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
 from roost.proplet.runtimes.program.project_launch import ProjectLaunch
 from roost.proplet.runtimes.program.workspace import Workspace
 
@@ -70,6 +71,7 @@ def stage_project(
     env = launch.stage_network(entry, workspace.root)
     if attachments and view:
         env |= attachments.environment(view)
+    env |= {PUBLIC_SEEDS_VARIABLE: "1"} if launch.has_public_seeds else {}
     changes = {
         "command": (*entry.command, *launch.args),
         "read": (*entry.read, str(view)) if view else entry.read,

@@ -9,6 +9,7 @@ from pathlib import Path
 from roost.proplet.errors import ImageRefusedError
 from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
+from roost.proplet.runtimes.program.device_secret import SECRET_FILE_NAME
 from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTask, FailedTasks
 from roost.proplet.runtimes.program.foreground import run_in_foreground, write_env_file
 from roost.proplet.runtimes.program.process import Command
@@ -84,6 +85,8 @@ class Replay:
             warm_pool=WarmPool(1),
             threads=task.threads,
             shard=task.shard,
+            secret_file=self.state / SECRET_FILE_NAME,
+            public_seeds=task.public_seeds,
         )
         program = runtime.find(PROGRAM_SCHEME + task.program, 0.0)
         assert isinstance(program, Program)

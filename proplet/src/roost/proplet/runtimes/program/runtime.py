@@ -28,6 +28,7 @@ from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
 from roost.proplet.runtimes.program.data_overlays import prepare_data_overlays
+from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE, derive_secrets
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
 from roost.proplet.runtimes.program.layers import (
@@ -90,6 +91,8 @@ class ProgramRuntime:
         guarded: Returns the mounts whose rules a task-supplied script must not bypass.
         inbox: The built-in program that receives projects, or None.
         layers: The writable layers, or None to discard a project's files with its process.
+        secret_file: The file with the device's secret, or None to give programs no secrets.
+        public_seeds: Whether the owner allows public seeds for all programs.
     """
 
     files: ProgramFiles
@@ -105,6 +108,8 @@ class ProgramRuntime:
     guarded: Callable[[], Sequence[str]] = tuple
     inbox: RunnableImage | None = None
     layers: LayerStore | None = None
+    secret_file: Path | None = None
+    public_seeds: bool = False
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the program names and runtimes to advertise in the proplet's presence."""
@@ -441,6 +446,7 @@ class Program:
             or (sandbox and not has_shared_writes(entry, self.programs.folder))
         )
         name = login_name() if place.user is None else place.user.name
+        secret_file = self.programs.secret_file
         env = {
             **_platform_env(Path(entry.command[0]).parent),
             "HOME": str(home),
@@ -451,6 +457,8 @@ class Program:
             "PYTHONHASHSEED": "0",  # otherwise devices disagree on the order of a set
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
+            **({PUBLIC_SEEDS_VARIABLE: "1"} if self.programs.public_seeds else {}),
+            **(derive_secrets(secret_file, self.account, self.identity) if secret_file else {}),
             **(environ_without_roost() if entry.unconfined else {}),
             # torchrun's ranks otherwise connect to the host name, which needs the network.
             **({"PET_LOCAL_ADDR": "127.0.0.1"} if sandbox and not entry.network else {}),
