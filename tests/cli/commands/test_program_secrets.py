@@ -33,11 +33,24 @@ def test_file_outside_the_state_directory_is_private_once_it_holds_a_secret(roos
     """Until then, it stays readable for a proplet that runs as another user."""
     Path("p.toml").touch()
     Path("p.toml").chmod(0o644)
-    roost("program", "allow", "p", "--", "true")
-    roost("program", "allow", "p", "--file", "p.toml", "--", "true")
+    for scope in ((), ("--file", "p.toml")):
+        assert "private" not in roost("program", "allow", "p", *scope, "--", "true").err
     assert (mode(".roost/programs.toml"), mode("p.toml")) == (0o600, 0o644)
-    roost("program", "allow", "q", "--file", "p.toml", *SECRET)
+    allowed = roost("program", "allow", "q", "--file", "p.toml", *SECRET)
     assert mode("p.toml") == 0o600
+    assert "p.toml is now private (mode 0600), because it holds a secret" in allowed.err
+    assert "now private" not in roost("program", "allow", "r", "--file", "p.toml", *SECRET).err
+
+
+def test_every_command_that_makes_the_file_private_reports_it(roost: Roost) -> None:
+    file, scope = Path("p.toml"), ("--file", "p.toml")
+    assert "now private" in roost("program", "allow", "p", *scope, *SECRET).err
+    roost("program", "allow", "q", *scope, "--", "true")
+    file.chmod(0o644)
+    assert "now private" in roost("program", "forbid", "q", *scope).err
+    roost("program", "allow", "p", "--", "true")
+    Path(".roost/programs.toml").chmod(0o644)
+    assert "in Roost's state folder" in roost("program", "allow", "q", "--", "true").err
 
 
 @pytest.mark.parametrize(("command", "expected"), [(SECRET, 0o600), (SECRET[:2], 0o644)])

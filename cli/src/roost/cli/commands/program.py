@@ -156,12 +156,13 @@ def allow(
         _warn_if_unknown_proplet(call, proplet)
     isolated = allowed_programs.isolate_writes_per_device(entry)
     for path in files:
-        allowed_programs.allow_program(
-            path,
-            name,
-            isolated if path == call.state.programs else entry,
-            is_private=path.is_relative_to(call.state.root),
-        )
+        with allowed_programs.note_if_made_private(call.out, path):
+            allowed_programs.allow_program(
+                path,
+                name,
+                isolated if path == call.state.programs else entry,
+                is_private=path.is_relative_to(call.state.root),
+            )
     _wait_until_advertised(call, name, proplet, file)
     shown = entry.without_secrets()
     call.out.result(
@@ -334,7 +335,10 @@ def forbid(
     files = _select_programs_file(call, proplet, file) or allowed_programs.all_program_files(
         call.state
     )
-    removed = [allowed_programs.forbid_program(path, name) for path in files]
+    removed = []
+    for path in files:
+        with allowed_programs.note_if_made_private(call.out, path):
+            removed.append(allowed_programs.forbid_program(path, name))
     is_project = program_review.forbid_project(call, find_devices(call.state, proplet, file), name)
     if is_project and not any(removed):
         return

@@ -7,12 +7,13 @@ atomically, so that a proplet never reads a partial one.
 import json
 import os
 import re
+import shlex
 import shutil
 import stat
 import subprocess
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -235,6 +236,29 @@ def forbid_program(file: Path, name: str) -> bool:
         return False
     _edit(file, lambda document: document["program"].pop(name, None))
     return True
+
+
+@contextmanager
+def note_if_made_private(out: Reporter, file: Path) -> Iterator[None]:
+    """Report if the block closes a programs file to other users, or creates it with a secret."""
+    existed, was_public = os.path.exists(file), _is_public(file)  # noqa: PTH110 - never raises
+    yield
+    if sys.platform == "win32" or _is_public(file) or (existed and not was_public):
+        return
+    holds_secret = any(entry.holds_secret() for entry in read_programs(file).values())
+    if holds_secret or was_public:
+        reason = "holds a secret" if holds_secret else "is in Roost's state folder"
+        out.note(
+            f"{file} is now private (mode {stat.S_IMODE(file.stat().st_mode):04o}), because it "
+            f"{reason}. A proplet that cannot read it runs no programs; if yours runs as another "
+            f"user, run `sudo chown USER {shlex.quote(str(file))}`"
+        )
+
+
+def _is_public(file: Path) -> bool:
+    with suppress(OSError):
+        return bool(file.stat().st_mode & stat.S_IROTH)
+    return False
 
 
 def _edit(file: Path, change: Callable[[Table], None], *, is_private: bool = False) -> None:

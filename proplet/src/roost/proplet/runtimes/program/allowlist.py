@@ -99,6 +99,8 @@ def _read(path: Path) -> Mapping[str, ProgramEntry]:
             path.chmod(mode & stat.S_IRWXU)
         except OSError:
             _warn_of_public_secret(path)
+        else:
+            get_logger().warning("programs.made_private", file=str(path), why="it holds a secret")
     return entries
 
 
