@@ -69,7 +69,9 @@ def test_failure_names_the_package_and_retains_the_last_version(
     assert list(device.store.entries()) == [first]
     assert evaluate(device, first, "import alpha; print(alpha.VERSION)") == "1.0"
     index.add("beta")
-    assert device.state(device.send({})) == "ready"
+    assert device.state(device.send({})) == "failed"  # Its owner has not seen a plan yet.
+    assert "installs beta==1.0" in roost("program", "approve", second).err
+    assert device.state(second) == "ready"
 
 
 def test_existing_environment_gains_only_what_it_lacks(

@@ -4,13 +4,16 @@ import hashlib
 import re
 import subprocess
 import sys
-from unittest.mock import Mock
+from contextlib import contextmanager
+from unittest.mock import Mock, patch
 
 import click
 import pytest
 from roost.client.errors import UsageError
 from roost.client.projects.packing import Project, pack_project
 from roost.projects.bundle import Bundle, read_bundle
+from roost.proplet.runtimes.program.project_records import NO_PLAN, Approval, Decisions
+from roost.site.device.project_approvals import DeviceProjects
 
 from tests.projects.conftest import pack
 from tests.projects.test_environments import evaluate
@@ -139,7 +142,8 @@ def test_owner_supplies_only_the_package_without_a_wheel(roost, device, index):
     digest = device.send({"requirements.txt": "alpha\nunrelated"})
     assert "legacy has no wheel" in roost("program", "review").out
     own = create_environment(device.root / "env", legacy="1.0")
-    assert roost("program", "approve", *own).code == 0
+    assert "review did not show" in roost("program", "approve", *own).err
+    assert roost("program", "approve").code == 0
     assert versions(device, digest, "alpha", "legacy") == ["1.0", "own"]
 
     bundle = read_bundle(device.store.bundle_file(digest), digest)
@@ -191,6 +195,65 @@ def test_other_options_than_the_reviews_show_their_plan_first(roost, device, ind
     assert device.state(digest) == "pending"
     assert "installs alpha==1.0" in roost("program", "approve", "--python", "none").err
     assert versions(device, digest, "alpha") == ["1.0"]
+
+
+def test_unseen_plan_needs_a_review_without_a_terminal(roost, device, index):
+    """PROJ-024."""
+    index.add("alpha")
+    digest = device.send({"requirements.txt": "alpha"})
+    roost("program", "review", *create_environment(device.root / "env", alpha="1.0"))
+    refused = roost("program", "approve", "--python", "none")
+    assert (refused.code, device.state(digest)) == (2, "pending")
+    (command,) = re.findall("`roost (.*?)`", refused.err)
+    assert "installs alpha==1.0" in roost(*command.split()).out
+    assert roost("program", "approve").code == 0
+    assert versions(device, digest, "alpha") == ["1.0"]
+
+
+@contextmanager
+def stopped():
+    """Let commands find the proplet stopped."""
+    with patch.object(DeviceProjects, "await_version", return_value=None):
+        yield
+
+
+def test_stopped_proplet_gets_no_approval_for_new_packages(roost, device, index):
+    """PROJ-024."""
+    index.add("alpha")
+    digest = device.send({"requirements.txt": "alpha"})
+    with stopped():
+        roost("program", "review")
+        assert "start it, and review" in roost("program", "approve").err
+    assert device.state(digest) == "pending"  # It has planned by now, but nobody saw the plan.
+    assert "review did not show" in roost("program", "approve").err
+    assert roost("program", "approve").code == 0
+    edited = device.send({"main.py": ""})
+    with stopped():
+        assert "will be installed" in roost("program", "approve", edited).out
+    assert device.state(edited) == "ready"
+
+
+def test_plan_from_after_the_approval_is_not_installed(roost, device, index):
+    """PROJ-024."""
+    index.add("alpha", tag="cp313-cp313-win_amd64")
+    digest = device.send({"requirements.txt": "alpha"})
+    index.add("alpha", "2.0")
+    roost("program", "review")
+    index.add("alpha", "3.0")
+    with stopped():
+        roost("program", "review")
+        assert "installs alpha==2.0" in roost("program", "approve").err
+    assert device.state(digest) == "failed"
+
+
+@pytest.mark.parametrize(("plan", "expected"), [(NO_PLAN, "failed"), (None, "ready")])
+def test_only_a_released_approval_without_a_plan_accepts_any(device, index, plan, expected):
+    """PROJ-024."""
+    index.add("alpha")
+    digest = device.send({"requirements.txt": "alpha"})
+    decisions = Decisions(approved={digest: Approval(at=1, plan=plan)})
+    device.store.decisions_file.write_text(decisions.model_dump_json(exclude_defaults=True))
+    assert device.state(digest) == expected
 
 
 def test_later_review_does_not_widen_an_approval(roost, device, index):

@@ -36,3 +36,9 @@ def test_recorded_lock_file_is_used_without_resolving_again() -> None:
         folder, Declaration(Dependencies(("six==1.16.0",))), ">=3.11", note
     ).pins
     assert (pin.name, pin.version, bool(pin.hashes)) == ("six", "1.16.0", True)
+
+
+def test_shown_plan_and_public_seeds_are_read() -> None:
+    decisions = ProjectStore(Path(__file__).parent / "projects" / "shown").decisions()
+    ((digest, approval),) = decisions.approved.items()
+    assert (approval.public_seeds, decisions.shown_plans) == (True, {digest: approval.plan})

@@ -16,7 +16,9 @@ from roost.cli.options import CommandContext, combine_options, no_sandbox_option
 from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
+from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.proplet.runtimes.program.project_records import (
+    NO_PLAN,
     SITE_SIGNER,
     Approval,
     Proposal,
@@ -120,7 +122,7 @@ def review(
     version = (pending or versions)[-1]
     lines = list(_format_review(version, None if full else version.find_last_approved()))
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
-    packages, missing, has_failed = {}, set[str](), False
+    plans, missing, has_failed = dict[DeviceProjects, PackagePlan](), set[str](), False
     for copy in versions:
         if copy.digest == version.digest and copy.read().manifest.requirements:
             name = copy.device.proplet.name
@@ -130,11 +132,14 @@ def review(
             missing.update(proposal.missing_wheels if proposal else ())
             has_failed |= bool(proposal and proposal.failure)
             if proposal and proposal.plan:
-                packages[name] = proposal.plan.requirements
+                plans[copy.device] = proposal.plan
+    packages = {device.proplet.name: plan.requirements for device, plan in plans.items()}
     call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
     for copy in versions:
         if copy.digest == version.digest:
             copy.device.mark_reviewed(copy.digest)
+    for device, plan in plans.items():
+        device.mark_plan_shown(version.digest, plan.digest)
     target = _format_target(version, proplet, folder)
     decision = f"Run `roost program approve {target}`, or `roost program forbid {target}`."
     if has_failed:
@@ -193,36 +198,45 @@ def _format_proposal(version: Version, proposal: Proposal | None, *, full: bool)
         yield reveal(f"=== cannot plan the packages on {name}: {reason}")
 
 
-def _show_plan(call: CommandContext, version: Version, approval: Approval) -> str | None:
-    """Print the plan that an approval installs, and return its digest, or None without a plan.
+def _show_plan(call: CommandContext, version: Version, approval: Approval) -> str:
+    """Print the plan that an approval installs, and return its digest or `NO_PLAN` (PROJ-024).
 
     Raises:
-        click.Abort: If it adds to the review's plan, and the owner declines it at a terminal.
+        UsageError: If the proplet cannot plan now, or the plan needs a confirmation.
+        click.Abort: If the owner declines it at a terminal.
     """
     if not version.read().manifest.requirements:
-        return None
+        return NO_PLAN
+    device, name = version.device, version.device.proplet.name
     proposal = reviewed = version.find_reviewed_plan()
+    seen = version.find_seen_packages()
     if reviewed is None or reviewed.request.package_options != approval.package_options:
-        call.out.status(f"planning the packages on {version.device.proplet.name}")
-        proposal = version.device.request_plan(version.digest, approval)
-    if proposal and not proposal.plan:  # The installation reports it, also to the author.
-        return None
+        call.out.status(f"planning the packages on {name}")
+        proposal = device.request_plan(version.digest, approval)
+    if proposal is None and version.needs_plan(approval):
+        raise UsageError(
+            f"cannot approve {version}: {name} is stopped or busy, so it cannot show the packages "
+            "that it would install; start it, and review the project again"
+        )
+    if not (proposal and proposal.plan):  # The installation reports a failure, also to the author.
+        return NO_PLAN
     call.out.note("\n".join(_format_proposal(version, proposal, full=proposal is not reviewed)))
-    if not (proposal and proposal.plan):
-        return None
-    wheels = {package.requirement for package in proposal.plan.packages}
-    if reviewed and reviewed.plan and not wheels.issubset(reviewed.plan.requirements):
-        call.out.note("These options install packages that the review did not show.")
-        if sys.stdin.isatty() and not call.out.as_json:
-            click.confirm("Approve?", abort=True, err=True)
+    device.mark_plan_shown(version.digest, proposal.plan.digest)
+    is_new = any(package.requirement not in seen for package in proposal.plan.packages)
+    if is_new and version.digest in device.decisions().reviewed:
+        _confirm_plan(call, version)
     return proposal.plan.digest
 
 
-def _note_late_plan(call: CommandContext, version: Version) -> None:
-    """Show the installed packages if the proplet could not plan them before the approval."""
-    plan, approval = version.record.plan, version.record.attempted
-    if plan and plan.packages and approval and approval.plan is None:
-        call.out.note("\n".join(describe_plan(version.device.proplet.name, plan, None)))
+def _confirm_plan(call: CommandContext, version: Version) -> None:
+    """Ask whether to install packages that the review did not show; fail without a terminal."""
+    problem = f"the plan on {version.device.proplet.name} has packages that the review did not show"
+    if not sys.stdin.isatty() or call.out.as_json:
+        raise UsageError(
+            f"cannot approve {version}: {problem}; check them with `roost program review "
+            f"{version.digest[:SHORT_DIGITS]}`, which uses these options now, and approve again"
+        )
+    click.confirm(f"{problem[0].upper()}{problem[1:]}. Approve?", abort=True, err=True)
 
 
 def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
@@ -277,12 +291,15 @@ def approve(
     devices, same_policy = _devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
+    approvals = []
     for version in versions:
-        earlier, last = version.find_last_options(), version.find_last_approved()
-        approval, rules = _build_approval(earlier, **options), version.device.proplet.rules
+        earlier = version.find_last_options()
+        approval = _build_approval(earlier, **options)
         runner = choose_runner(version, ranks, earlier.runner)
         plan = _show_plan(call, version, approval)
-        approval = approval.model_copy(update={"runner": runner, "plan": plan})
+        approvals.append(approval.model_copy(update={"runner": runner, "plan": plan}))
+    for version, approval in zip(versions, approvals, strict=True):
+        last, rules = version.find_last_approved(), version.device.proplet.rules
         if same_policy and last is not None:
             grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
             copy_grants(rules, grants, [f"sha256:{version.digest}"])
@@ -299,8 +316,6 @@ def approve(
                 failures.append(_format_build_hint(target, proposal.missing_wheels))
             continue
         state = ProjectState.INSTALLING if result is None else result.state
-        if result is not None:
-            _note_late_plan(call, result)
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},

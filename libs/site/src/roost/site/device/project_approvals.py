@@ -77,13 +77,35 @@ class Version:
         }
 
     def find_reviewed_plan(self) -> Proposal | None:
-        """Return the plan of the last review, or None if it has none or an approval followed."""
+        """Return the last plan, or None if the owner was not shown it or an approval followed."""
         decisions, proposal = self.device.decisions(), self.record.proposal
-        if not (proposal and proposal.plan) or self.digest not in decisions.reviewed:
+        if not (proposal and proposal.plan):
+            return None
+        if decisions.shown_plans.get(self.digest) != proposal.plan.digest:
             return None
         approval = decisions.approved.get(self.digest)
         is_approved = approval and approval.at >= proposal.request.at
         return None if is_approved else proposal
+
+    def find_seen_packages(self) -> set[str]:
+        """Return the requirements that the owner was shown, or has installed for this project."""
+        decisions, proposal = self.device.decisions(), self.record.proposal
+        plans = [v.record.plan for v in self.device.versions() if v.record.name == self.record.name]
+        shown = decisions.shown_plans.get(self.digest)
+        if proposal and proposal.plan and proposal.plan.digest == shown:
+            plans.append(proposal.plan)
+        return {line for plan in plans if plan for line in plan.requirements}
+
+    def needs_plan(self, approval: Approval) -> bool:
+        """Return whether an approval may install other packages than the last one did."""
+        if approval.python and not approval.add_missing:
+            return False
+        last = self if self.record.entry else self.find_last_approved()
+        if last is None or not (last.record.plan and last.record.attempted):
+            return True
+        own, earlier = self.read().manifest, last.read().manifest
+        is_same = (own.requirements, own.pins) == (earlier.requirements, earlier.pins)
+        return not is_same or last.record.attempted.package_options != approval.package_options
 
     def find_last_options(self) -> Approval:
         """Return the project's last approval, with the package options of any later review."""
@@ -124,6 +146,15 @@ class DeviceProjects:
     def mark_reviewed(self, digest: str) -> None:
         """Record that the owner was shown a version."""
         self._change(lambda old: {"reviewed": _append(old.reviewed, digest)})
+
+    def mark_plan_shown(self, digest: str, plan: str) -> None:
+        """Record the digest of the plan that the owner was shown for a version."""
+
+        def add(old: Decisions) -> dict[str, object]:
+            plans = {**old.shown_plans, digest: plan}
+            return {"shown_plans": {key: plans[key] for key in _append(plans, digest)}}
+
+        self._change(add)
 
     def approve(self, digest: str, approval: Approval) -> None:
         """Let the proplet install and run a version."""

@@ -9,6 +9,8 @@ from roost.protocol.task.projects import Digest, ProjectState
 
 SITE_SIGNER: Final = "site"
 """The name of the signer that stands for the site's keys. Other signers are key fingerprints."""
+NO_PLAN: Final = "none"
+"""The plan of an approval whose owner was shown none, so that it covers no new packages."""
 
 
 class _Stored(BaseModel):
@@ -28,7 +30,8 @@ class Approval(_Stored):
         extra_indexes: The URLs of the indexes that take precedence over it.
         runner: Python's arguments before the script, which replace the project's launcher.
         build: The packages whose build code may run. Only the request of a review has any.
-        plan: The digest of the plan that the owner was shown, or None if there was none.
+        plan: The digest of the plan that the owner was shown, or `NO_PLAN`. None accepts the first
+            plan, as for a trusted signer or in an approval from before 0.5.0.
     """
 
     proxy_password: bool = False
@@ -126,6 +129,7 @@ class Decisions(_Stored):
         reviewed: The digests that the owner was shown, oldest first.
         signers: The trusted signers by name.
         plan_requests: The options of the latest reviews by digest. They approve nothing.
+        shown_plans: The digest of the plan that the owner was shown last, by the project's digest.
     """
 
     approved: dict[Digest, Approval] = {}
@@ -133,6 +137,7 @@ class Decisions(_Stored):
     reviewed: tuple[Digest, ...] = ()
     signers: dict[str, TrustedSigner] = {}
     plan_requests: dict[Digest, Approval] = {}
+    shown_plans: dict[Digest, str] = {}
 
     def approval_of(self, digest: str, record: ProjectRecord) -> Approval | None:
         """Return the approval under which a project may be installed and run, or None."""

@@ -1,6 +1,7 @@
 """Installation of approved projects, which turns each into a program named by its digest."""
 
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -128,17 +129,25 @@ class ProjectInstaller:
         proposal, reviewed = record.proposal, None
         if proposal and proposal.request.package_options == approval.package_options:
             reviewed = proposal.plan if proposal.request.at <= approval.at else record.plan
+        if reviewed and approval.plan not in (None, reviewed.digest):
+            reviewed = None  # It was planned after the owner's command had ended.
         plan = self._plan(digest, approval, reviewed or record.plan)
         if approval.plan == plan.digest or not (approval.plan or reviewed):
             return plan
         # A later review may have replaced the approved plan.
-        shown = earlier.requirements if (earlier := reviewed or record.plan) else []
+        shown = {*(reviewed.requirements if reviewed else ()), *self._installed(record.name)}
         if new := [package for package in plan.packages if package.requirement not in shown]:
             raise ProjectError(
-                "the environment has changed since the review; review and approve the project "
+                "the owner was not shown these packages; review and approve the project "
                 f"again to install {', '.join(package.name for package in new)}"
             )
         return plan
+
+    def _installed(self, project: str) -> Iterator[str]:
+        """Yield the requirements that were installed for the stored versions of a project."""
+        for record in self.inbox.store.records().values():
+            if record.name == project and record.plan:
+                yield from record.plan.requirements
 
     def _environments(self) -> "EnvironmentCache":
         from roost.proplet.runtimes.project.environments import EnvironmentCache  # noqa: PLC0415
