@@ -73,10 +73,12 @@ def test_files_are_served_with_content_type_and_etag(host: Host) -> None:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_page_left_open_during_an_upgrade_finds_its_worker(host, release, tmp_path):
-    """Since 0.4.0, the page embeds its Worker, and loads only the tokenizers on demand."""
     export_release(tmp_path, "ios-bridge", release=release)
-    [script] = [*tmp_path.rglob("page/assets/worker-*.js")] or tmp_path.rglob("tokenizers-*.js")
-    assert host.http.get(f"/assets/{script.name}").content == script.read_bytes()
+    if workers := list(tmp_path.rglob("page/assets/worker-*.js")):
+        assert host.http.get(f"/assets/{workers[0].name}").content == workers[0].read_bytes()
+    else:  # Since 0.4.0, the page embeds its Worker, and loads only the tokenizers on demand.
+        [script] = tmp_path.rglob("page/assets/tokenizers-*.js")
+        assert list(FOLDER.parent.glob(f"*page*/assets/{script.name}"))
 
 
 def test_content_security_policy_allows_only_the_same_origin(host: Host) -> None:

@@ -1,24 +1,25 @@
-"""Programs written for the last two releases give their recorded results on today's code.
+"""Programs written for released versions give their recorded results on today's code.
 
 ``python -m tests.upgrade.test_replay COMMIT`` runs `replay/cases.py` with that commit's code, and
-records the results. Where the releases differ, the later result holds, unless it is a refusal.
+records the results. The last release's results hold, and every change between releases is listed.
 """
 
 import json
 import subprocess
 import sys
 import tempfile
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
-from tests.support.releases import RELEASES, activated, install_release
+from tests.support.releases import LAST_RELEASE, RELEASES, activated, install_release
 
 from .replay.cases import CASES, REFUSED
 from .test_bindings import ROUNDS, released
 
 FOLDER = Path(__file__).with_name("replay")
-*_, EARLIER, LATER = RELEASES
+RECORDED = [release for release in RELEASES if (FOLDER / f"{release}.json").exists()]
 
 CHANGED = {
     "commented_header": "a `# name` header loses its mark",
@@ -32,14 +33,16 @@ CHANGED = {
     "series_with_a_gap": "windows do not span gaps in year, month, day and hour columns",
     "survival": "the log-rank test is exact and stratified by device",
 }
-"""Cases that both releases ran, with different results."""
+"""Cases that 0.2.0 and 0.3.0 both ran, with different results."""
 RESTORED = {"keep_for_another_architecture": "an unmatched pattern only warns"}
-"""Cases that only the later release refused, and that run again."""
+"""Cases that only 0.3.0 refused."""
 STILL_REFUSED = {
     "deeply_nested_hyperparameters": "messages that quote them would exceed the limit of 64 levels",
     "line_of_17_mib": "oversized input is refused before it takes much time and memory",
     "misspelled_keep": "the tensor that was meant to stay on the device would be sent",
 }
+DIFFERENCES = {"800f087e": {*CHANGED, *RESTORED, *STILL_REFUSED}, "30ccddfa": {*RESTORED}}
+"""The cases whose results differ from those of the preceding release."""
 
 
 def run_cases(folder: Path, python: str = sys.executable) -> dict:
@@ -63,25 +66,27 @@ def matches(actual, expected) -> bool:
     return actual == (pytest.approx(expected, rel=1e-5, abs=1e-7) if is_float else expected)
 
 
-def test_every_difference_between_the_releases_is_listed():
-    earlier, later = recorded(EARLIER), recorded(LATER)
-    assert set(earlier) == set(later) == set(CASES)
-    refused = {name for name in CASES if later[name] == REFUSED}
-    assert refused == {*RESTORED, *STILL_REFUSED}
-    assert {name for name in CASES if not matches(later[name], earlier[name])} == {
-        *CHANGED,
-        *refused,
-    }
+@pytest.mark.parametrize(("previous", "release"), list(pairwise(RECORDED)))
+def test_every_difference_between_the_releases_is_listed(previous, release):
+    earlier, later = recorded(previous), recorded(release)
+    assert {n for n in earlier if not matches(later[n], earlier[n])} == DIFFERENCES[release]
+
+
+def test_the_last_release_has_a_result_for_every_case():
+    results = recorded(LAST_RELEASE)
+    assert set(results) == set(CASES)
+    assert {name for name in CASES if results[name] == REFUSED} == set(STILL_REFUSED)
+    assert all(matches(results[name], recorded(RECORDED[0])[name]) for name in RESTORED)
 
 
 @pytest.mark.system
 @pytest.mark.slow
 def test_programs_give_their_recorded_results(tmp_path):
-    """The site still has a copy of the earlier release's binding, which must not matter."""
+    """The site still has a copy of an earlier release's binding, which must not matter."""
     (tmp_path / "workloads").mkdir()
-    (tmp_path / "workloads" / ROUNDS).write_text(released(EARLIER)[ROUNDS])
+    (tmp_path / "workloads" / ROUNDS).write_text(released(RECORDED[0])[ROUNDS])
     actual = run_cases(tmp_path)
-    expected = recorded(LATER) | {name: recorded(EARLIER)[name] for name in RESTORED}
+    expected = recorded(LAST_RELEASE)
     wrong = [name for name in CASES if not matches(actual[name], expected[name])]
     assert {name: actual[name] for name in wrong} == {name: expected[name] for name in wrong}
 

@@ -262,6 +262,31 @@ def series_with_a_gap():
     return np.load(".roost/proplets/proplet-1/data/heat/x.npy").shape
 
 
+@case
+def results_and_local_baselines():
+    train("compared", "--rounds 2 --local-baselines")
+    rows = connect().experiments("compared").results().rows()
+    return sorted(rows, key=lambda row: json.dumps(row, sort_keys=True))
+
+
+@case
+def promotion():
+    train("promoted", "--rounds 2")
+    client = connect()
+    client.models.promote(1, "promoted", reason="reviewed")
+    return [client.models.pull("production", "promoted").version.topic, weights("promoted")]
+
+
+@case
+def appended_table():
+    for rows in (range(40), range(30, 60)):
+        write("visits.csv", "visit,x,y", (f"{n},{n % 7}.5,{n % 2}" for n in rows))
+        options = "--label y --mount visits --proplet proplet-1 --append --key visit"
+        roost(f"data import visits.csv {options}")
+    folder = Path(".roost/proplets/proplet-1/data/visits")
+    return [[file.name, np.load(file).tolist()] for file in sorted(folder.glob("[xy].npy"))]
+
+
 if __name__ == "__main__":
     results, state = {}, StateDir.at(".roost")
     options = f"--proplets 3 --port {free_port()} --dashboard-port off"
