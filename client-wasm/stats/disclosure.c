@@ -42,15 +42,22 @@ static bool amounts_to(const dominance *d, double people) {
                              d->total * d->total / squares >= people - 1e-9);
 }
 
+bool has_dominant_person(const policy *p, const dominance *d, running_moments all) {
+    if (!has_thresholds(p) || d->all.count == 0) return false;
+    for (const running_moments *m = d->extremes; m < d->extremes + 2; m++) {
+        double distance = (m->origin - all.origin) + (m->mean - all.mean);
+        double between = distance * distance * m->count * all.count / (all.count - m->count);
+        if (!(m->spread + between <= max_share * all.spread)) return true;
+    }
+    return false;
+}
+
 void check_dominance(const policy *p, const dominance *d, const char *what, const char *name) {
     if (!has_thresholds(p)) return;
-    bool is_spread = amounts_to(d, MIN_EFFECTIVE_PEOPLE);
-    for (const running_moments *m = d->extremes; d->low < d->high && m < d->extremes + 2; m++) {
-        double distance = (m->origin - d->all.origin) + (m->mean - d->all.mean);
-        double between = distance * distance * m->count * d->all.count / (d->all.count - m->count);
-        is_spread &= m->spread + between <= max_share * d->all.spread;
+    if (!amounts_to(d, MIN_EFFECTIVE_PEOPLE) ||
+        (d->low < d->high && has_dominant_person(p, d, d->all))) {
+        refuse("one or two people dominate %s%s", what, name);
     }
-    if (!is_spread) refuse("one or two people dominate %s%s", what, name);
 }
 
 void check_effective_size(const policy *p, const dominance *weights) {

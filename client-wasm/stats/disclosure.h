@@ -32,6 +32,10 @@ typedef struct {
 void add_contribution(dominance *d, uint32_t person, double value);
 void check_dominance(const policy *p, const dominance *d, const char *what, const char *name);
 
+/* Whether the owner has thresholds, and one person accounts for nearly all the variation of `all`,
+ * which may include the rows of other devices. */
+bool has_dominant_person(const policy *p, const dominance *d, running_moments all);
+
 /* Refuses weights that amount to fewer people than the smallest subset. */
 void check_effective_size(const policy *p, const dominance *weights);
 

@@ -53,7 +53,29 @@ static void add_grouped_block(const scan *s, term_sums *sums) {
     }
 }
 
+static void add_contributions(const scan *s, dominance *contributions) {
+    const query *q = s->query;
+    FOR_EACH_ROW(row, s) {
+        dominance *group = contributions + (size_t)s->groups[row] * q->term_count;
+        for (size_t i = 0; i < q->term_count; i++) {
+            if (isnan(q->terms[i]->products[row])) continue;
+            add_contribution(&group[i], s->table->people[row], term_value(q->terms[i], row));
+        }
+    }
+}
+
+/* Whether one of this device's people dominates the published moments of a term (STAT-078). */
+static bool is_dominated(const scan *s, const dominance *d, size_t at) {
+    running_moments all = d->all;
+    if (s->query->devices.count == 0) {
+        const double *pooled = s->query->pooled_moments + 3 * at;
+        all = (running_moments){pooled[0], pooled[1], 0, pooled[0] * pooled[2] * pooled[2]};
+    }
+    return all.spread > 0 && has_dominant_person(s->policy, d, all);
+}
+
 double moments_size(const query *q) {
+    if (q->tests_dominance) return (double)q->term_count;
     if (q->pooled != NULL) return (double)q->term_count * MAGNITUDE_FLAGS;
     return (double)q->term_count * (q->is_private ? 2 : TALLY_SIZE + 2 * WIDE_SIZE);
 }
@@ -63,9 +85,12 @@ void run_moments(scan *s, result *out) {
     size_t terms = q->term_count, count = q->group_count * terms;
     term_sums *sums = allocate(count, sizeof *sums, "the moments");
     term_cells *cells = allocate(count, sizeof *cells, "the moments");
+    dominance *contributions =
+        q->tests_dominance ? allocate(count, sizeof *contributions, "the moments") : NULL;
     while (next_block(s)) {
         evaluate_terms(s, q->terms, terms, q->wants_complete_rows, NULL);
         count_cells_of_terms(s, cells);
+        if (q->tests_dominance) add_contributions(s, contributions);
         if (q->group_count > 1) add_grouped_block(s, sums);
         else for (size_t i = 0; i < terms; i++) add_ungrouped_block(s, q->terms[i], &sums[i]);
     }
@@ -74,6 +99,10 @@ void run_moments(scan *s, result *out) {
         running_moments m = sums[at].moments;
         check_subset(s->policy, sums[at].present, "the rows with a value of ", term_name(t));
         check_term_cells(s->policy, &cells[at], t);
+        if (q->tests_dominance) {
+            put_number(out, is_dominated(s, &contributions[at], at));
+            continue;
+        }
         if (q->pooled != NULL) {
             put_magnitude_flags(out, sums[at].present, m, q->pooled[at]);
             continue;

@@ -21,14 +21,14 @@ enum key {
     V, DATA, OP, WHERE, OPTIONAL, DEVICES, BY, PRIVACY, CELLS, COLUMNS, LEVELS, TERMS, COMPLETE,
     GRIDS, TIME, EVENT, TIME_STEP, FAMILY, RESPONSE, OFFSET, COEFFICIENTS, BINS, POSITIVE, ROWS,
     HOLDOUT, CURVES, COMPARE, COMBINE, UNTIL, DERIVED, WEIGHTS, FAILURES, SANDWICH, ENTRY, STRATA,
-    TIME_POWER, TIME_SCALE,
+    TIME_POWER, TIME_SCALE, DOMINANCE,
 };
 static const char *const keys[] = {
     "v", "data", "op", "where", "optional", "devices", "by", "privacy", "cells", "columns",
     "levels", "terms", "complete", "grids", "time", "event", "time_step", "family", "response",
     "offset", "coefficients", "bins", "positive", "rows", "holdout", "curves", "compare",
     "combine", "until", "derived", "weights", "failures", "sandwich", "entry", "strata",
-    "time_power", "time_scale", NULL,
+    "time_power", "time_scale", "dominance", NULL,
 };
 
 static const char *const operations[] = {"discover", "moments", "counts", "products", "survival",
@@ -39,7 +39,8 @@ static const struct {
     uint64_t required, optional;
 } operation_keys[] = {
     [DISCOVER] = {BIT(CELLS), BIT(COLUMNS) | BIT(LEVELS)},
-    [MOMENTS] = {BIT(TERMS), BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE) | BIT(COMPARE)},
+    [MOMENTS] = {BIT(TERMS),
+                 BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE) | BIT(COMPARE) | BIT(DOMINANCE)},
     [COUNTS] = {BIT(GRIDS), BIT(BY) | BIT(PRIVACY) | BIT(COMPARE)},
     [PRODUCTS] = {BIT(TERMS), BIT(BY)},
     [SURVIVAL] = {BIT(TIME) | BIT(EVENT), BIT(BY) | BIT(CURVES)},
@@ -149,6 +150,7 @@ static void read_member(json *j, enum key key, query *q) {
     case TIME_POWER: q->time_power = read_integer(j, "time_power", 1, 2); break;
     case TIME_SCALE: q->time_scale = read_in_range(j, "time_scale", 1e-30, 1e30); break;
     case COMPARE:
+    case DOMINANCE:
     case COEFFICIENTS: json_skip(j); break;
     case BINS: q->score_bins = read_integer(j, "bins", 1, MAX_SCORE_BINS); break;
     case POSITIVE: q->positive = json_text(j); break;
@@ -184,6 +186,14 @@ static void read_pooled(json *j, query *q) {
         if (count != size) json_fail(j, "expected %zu pooled values, got %zu", size, count);
     }
     if (lists != expected) json_fail(j, "each term or grid needs a list of pooled values");
+}
+
+/* In a result per device, each device uses its own moments and receives no others. */
+static void read_dominance(json *j, query *q) {
+    size_t count, expected = q->devices.count > 0 ? 0 : 3 * q->group_count * q->term_count;
+    q->pooled_moments = read_number_list(j, "pooled moments", expected, &count);
+    if (count != expected) json_fail(j, "expected %zu pooled moments, got %zu", expected, count);
+    q->tests_dominance = true;
 }
 
 /* Validation */
@@ -273,6 +283,8 @@ static void validate(const query *q, uint64_t seen) {
     validate_model(q);
     if (seen & BIT(DERIVED)) validate_derived(q, seen);
     if (seen & BIT(COMPARE)) validate_comparison(q, seen);
+    require(!(seen & BIT(DOMINANCE)) || !(seen & (BIT(PRIVACY) | BIT(COMPARE))),
+            "dominance cannot be combined with privacy or compare");
     if ((q->op == GLM || q->op == COX) && q->term_count > MAX_MODEL_TERMS) {
         fail(EXIT_BAD_INPUT, "query: a model can have %d terms, got %zu", MAX_MODEL_TERMS,
              q->term_count);
@@ -296,7 +308,7 @@ query *read_query(const char *path, const char *proplet_id) {
     json j = json_open(file.bytes, file.size, "query"), deferred = j;
     object_reader o = open_object(&j, "this query", keys);
     for (int key; (key = next_key(&o)) != END_OF_OBJECT;) {
-        if (key == COEFFICIENTS || key == COMPARE) deferred = j;
+        if (key == COEFFICIENTS || key == COMPARE || key == DOMINANCE) deferred = j;
         read_member(&j, key, q);
     }
     json_finish(&j);
@@ -320,6 +332,7 @@ query *read_query(const char *path, const char *proplet_id) {
     }
     if (o.seen & BIT(COEFFICIENTS)) read_coefficients(&deferred, q);
     if (o.seen & BIT(COMPARE)) read_pooled(&deferred, q);
+    if (o.seen & BIT(DOMINANCE)) read_dominance(&deferred, q);
     return q;
 }
 

@@ -45,6 +45,8 @@ typedef struct {
     grid *grids[MAX_GRIDS];
     size_t grid_count;
     const double **pooled; /* for each term or grid; NULL unless the query is a comparison */
+    bool tests_dominance;
+    const double *pooled_moments; /* rows, mean and standard deviation, by group and term */
     axis time_bins;
     axis_list curves; /* one axis or none */
     term *time, *event, *response, *offset, *entry, *weights, *failures; /* NULL if absent */

@@ -70,11 +70,11 @@ class LocalFleet(Stats):
         file = write_csv(self.root / f"{name}.csv", columns)
         import_table(file, self.root / name, **self.import_options)
 
-    def with_released_guest(self):
-        """Return the same devices, of which one allows only the guest of 0.2."""
+    def with_released_guest(self, release="0.2.0"):
+        """Return the same devices, of which one allows only the guests up to a release."""
         fleet = copy.copy(self)
         fleet.settings = {"site-1": {"analyses": ["km"]}}
-        fleet.fields = {"site-1": {"digests": [*released_stats_guests()]}}
+        fleet.fields = {"site-1": {"digests": [*released_stats_guests()][release == "0.2.0" :]}}
         return fleet
 
     @contextmanager

@@ -90,7 +90,7 @@ def test_owners_of_different_releases_share_the_earlier_guest(run, fleet, tmp_pa
         with monkeypatch.context() as patch:
             if DEVICES[0] in args:
                 patch.setattr(
-                    stats_allow, "stats_guest_digest", lambda: min(released_stats_guests())
+                    stats_allow, "stats_guest_digest", lambda: [*released_stats_guests()][-1]
                 )
                 patch.setattr(stats_allow, "released_stats_guests", dict)
             return run(*args)

@@ -29,6 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.system]
 GENERATED = (
     "client_wasm/fl-client.wasm",
     "client_wasm/stats.wasm",
+    "client_wasm/released/stats/stats-051d2d0a3ecf.wasm",
     "client_wasm/released/stats/stats-cf7e02c27d74.wasm",
     "site/workloads/statistics.toml",
     "ios_bridge/page/index.html",

@@ -8,7 +8,16 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-_NUMERICAL_KEYS: Final = ("v", "coefficients", "cells", "compare", "optional", "complete", "levels")
+_NUMERICAL_KEYS: Final = (
+    "v",
+    "coefficients",
+    "cells",
+    "compare",
+    "dominance",
+    "optional",
+    "complete",
+    "levels",
+)
 """The top-level keys that neither select rows nor read further columns."""
 _COLUMN_KEYS: Final = ("column", "columns", "time", "entry", "args")
 _MAX_INLINED_CHARS: Final = 200

@@ -12,6 +12,8 @@ from roost.stats.moments import Moments
 from roost.stats.totals import Cell
 
 _RUNS_PER_CELL: Final = 8
+_TAIL_SHARE: Final = 0.25
+"""Quantiles are not extrapolated into an outer run with a smaller share of the rows."""
 _MIN_RELATIVE_STEP: Final = 1e-6
 """Narrower bins would coincide in a column that is stored as float32."""
 _MIN_RELATIVE_STEP_DOUBLE: Final = 1e-13
@@ -91,19 +93,39 @@ def quantile_range(moments: Moments, probability: float) -> tuple[float, float]:
 
 
 def estimate_quantile(
-    bins: Bins, cells: Sequence[Cell], moments: Moments, probability: float
+    bins: Bins,
+    cells: Sequence[Cell],
+    moments: Moments,
+    probability: float,
+    min_count: int | None = None,
 ) -> Estimate:
-    """Estimate a quantile as pandas defines it, interpolating between the two nearest values."""
+    """Estimate a quantile as pandas defines it, interpolating between the two nearest values.
+
+    `min_count` is the threshold by which the cells were merged; None assumes nothing about it.
+    """
     position = (moments.rows - 1) * probability
     lower, upper = (
-        _estimate_rank(bins, cells, moments, rank)
+        _estimate_rank(bins, cells, moments, rank, min_count or moments.rows)
         for rank in (math.floor(position), math.ceil(position))
     )
     return Estimate(*(a + (b - a) * (position % 1) for a, b in zip(lower, upper, strict=True)))
 
 
+def is_bounded_by_bins(
+    bins: Bins, cells: Sequence[Cell], moments: Moments, probability: float, min_count: int
+) -> bool:
+    """Return whether a quantile's bounds come from the bins alone, and not from the moments."""
+    position = (moments.rows - 1) * probability
+    for rank in (math.floor(position), math.ceil(position)):
+        least, most = _rank_range(moments, rank)
+        _, low, high = _estimate_rank(bins, cells, moments, rank, min_count)
+        if low <= least or most <= high:
+            return False
+    return True
+
+
 def estimate_pooled_quantile(
-    bins: Bins, groups: Sequence[tuple[Sequence[Cell], Moments]], probability: float
+    bins: Bins, groups: Sequence[tuple[Sequence[Cell], Moments]], probability: float, min_count: int
 ) -> Estimate:
     """Estimate a quantile of all groups together from their cells, which may merge differently."""
     runs: list[tuple[Estimate, int]] = []
@@ -115,7 +137,10 @@ def estimate_pooled_quantile(
             step = max(1, rows // _RUNS_PER_CELL)
             for first in range(before, before + rows, step):
                 last = min(first + step, before + rows) - 1
-                a, b = (_estimate_rank(bins, [cell], moments, r, before) for r in (first, last))
+                a, b = (
+                    _estimate_in_cell(bins, cell, moments, r, before, min_count)
+                    for r in (first, last)
+                )
                 runs.append((Estimate((a.value + b.value) / 2, a.low, b.high), last - first + 1))
             before += rows
         if before < moments.rows:  # The counts are withheld.
@@ -144,16 +169,46 @@ def _rank_range(moments: Moments, rank: int) -> tuple[float, float]:
 
 
 def _estimate_rank(
-    bins: Bins, cells: Sequence[Cell], moments: Moments, rank: int, before: int = 0
+    bins: Bins, cells: Sequence[Cell], moments: Moments, rank: int, min_count: int
 ) -> Estimate:
-    least, most = _rank_range(moments, rank)
+    before = 0
     for cell in cells:
-        rows = cell.rows or 0
-        if before + rows > rank:
-            low, high = bins.interval(cell)
-            if not cell.is_merged and math.isfinite(high - low):
-                return Estimate(float((Decimal(repr(low)) + Decimal(repr(high))) / 2), low, high)
-            low, high = max(low, least), min(high, most)
-            return Estimate(low + (high - low) * (rank - before + 0.5) / rows, low, high)
-        before += rows
+        if before + (cell.rows or 0) > rank:
+            return _estimate_in_cell(bins, cell, moments, rank, before, min_count)
+        before += cell.rows or 0
+    least, most = _rank_range(moments, rank)
     return Estimate((least + most) / 2, least, most)
+
+
+def _estimate_in_cell(
+    bins: Bins, cell: Cell, moments: Moments, rank: int, before: int, min_count: int
+) -> Estimate:
+    """Estimate the value with a zero-based rank, in a cell that follows `before` rows."""
+    assert cell.values is not None
+    (people, rows), (low, high) = cell.values[:2], bins.interval(cell)
+    is_bounded = math.isfinite(high - low)
+    if is_bounded and not cell.is_merged:
+        return Estimate(_middle(low, high), low, high)
+    least, most = _rank_range(moments, rank)
+    least, most = max(low, least), min(high, most)
+    value = least + (most - least) * (rank - before + 0.5) / rows
+    if is_bounded:
+        return Estimate(value, least, most)
+    # The moments bound an outer run loosely, so interpolation could leave the range of the data.
+    # All but a few of its people are in the cell that completed it (SUM-066).
+    is_last = before + rows == moments.rows
+    index = cell.peak if is_last else cell.last
+    inner = None if index is None else bins.interval(Cell(index, index, None))
+    is_tail = rows < _TAIL_SHARE * moments.rows
+    if inner and math.isfinite(inner[1] - inner[0]) and (is_tail or people >= 3 * min_count - 2):
+        strays = min_count - 1 + rows - people
+        least = max(least, inner[0]) if rank >= before + strays else least
+        most = min(most, inner[1]) if not is_last or rank < before + rows - strays else most
+        value = _middle(*inner)
+    elif is_tail:
+        value = low if is_last else high
+    return Estimate(min(max(value, least), most), least, most)
+
+
+def _middle(low: float, high: float) -> float:
+    return float((Decimal(repr(low)) + Decimal(repr(high))) / 2)

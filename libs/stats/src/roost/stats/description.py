@@ -2,49 +2,24 @@
 
 import math
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, Final
 
 from roost.client.errors import UsageError
-from roost.client_wasm.stats_vectors import MAX_NUMBERS
-from roost.stats.bins import (
-    Bins,
-    Estimate,
-    choose_step,
-    estimate_pooled_quantile,
-    estimate_quantile,
-    quantile_range,
-)
+from roost.stats.bins import estimate_pooled_quantile
 from roost.stats.columns import NUMBER, WORDS, Column
+from roost.stats.dominance import find_dominated
 from roost.stats.frequencies import category_rows, noisy_row_count
 from roost.stats.grids import Grid, count_rows, note_withheld
 from roost.stats.moments import MOMENTS_SECTION, Moments, block_moments, sum_moments
 from roost.stats.noise import Noise, calibrate, public_bounds
+from roost.stats.quantiles import NumericSummary, estimate_quantiles
 from roost.stats.results import Result, Row
-from roost.stats.study import Block, Study
-from roost.stats.totals import Cell, Section
+from roost.stats.study import Study
+from roost.stats.totals import Section
 
 QUARTILES: Final = (0.25, 0.5, 0.75)
 _MAX_QUANTILES: Final = 20
-_FINE_BINS: Final = 500
-_MAX_PASSES: Final = 3
-_MIN_ZOOM: Final = 25
-"""The ratio of the binned range to the quantiles' range above which they get another pass."""
-
-
-@dataclass
-class _Numeric:
-    """A numeric column's statistics in each group."""
-
-    column: Column
-    groups: list[tuple[Block, Moments | None]]
-    quantiles: dict[int, list[Estimate]] = field(default_factory=dict)
-    binned: tuple[Bins, list[tuple[list[Cell], Moments]]] | None = None
-
-    @property
-    def published(self) -> dict[int, Moments]:
-        """The moments of the groups that have enough values, by the group's index."""
-        return {block.index: moments for block, moments in self.groups if moments and moments.rows}
 
 
 def describe(
@@ -73,7 +48,9 @@ def describe(
     optional = [column.name for column in columns if column.absent]
     keys = {"optional": optional} if optional else {}
     summaries = _summarize(study, numeric, keys)
+    dominated = find_dominated(study, {s.column.name: s.published for s in summaries}, keys)
     for summary in summaries:
+        summary.dominated = {index for name, index in dominated if name == summary.column.name}
         pooled = Moments.combine(list(summary.published.values()))
         mean = pooled.mean if pooled.rows else 0
         study.known_moments[summary.column.name] = (pooled.rows, mean, pooled.spread)
@@ -85,7 +62,7 @@ def describe(
         quantiles = ()
     quantiles = sorted(set(quantiles))
     if summaries and quantiles:
-        _estimate_quantiles(study, summaries, quantiles, keys)
+        estimate_quantiles(study, summaries, quantiles, keys)
         study.note(
             "Quantiles are estimated from binned counts; `error` bounds their distance from the "
             "exact ones. Minima and maxima are not released, because each is one person's value."
@@ -103,7 +80,7 @@ def describe(
     }
     if pooled_names:
         tables["overall"] = [
-            _overall_row(s, quantiles) for s in summaries if s.column.name in pooled_names
+            _overall_row(study, s, quantiles) for s in summaries if s.column.name in pooled_names
         ]
     blocks = [b for b, _ in summaries[0].groups] if summaries else [c.block for c in counts[0]]
     sizes = [{**block.labels, "rows": block.rows} for block in blocks]
@@ -140,67 +117,34 @@ def _binary_as_categorical(column: Column) -> Column:
     return column
 
 
-def _summarize(study: Study, columns: Sequence[Column], keys: dict[str, Any]) -> list[_Numeric]:
+def _summarize(
+    study: Study, columns: Sequence[Column], keys: dict[str, Any]
+) -> list[NumericSummary]:
     summaries = []
     for batch in study.batches((column, [MOMENTS_SECTION]) for column in columns):
         blocks = sum_moments(study, [{"column": column.name} for column in batch], **keys).blocks
         decoded = [(block, block_moments(block)) for block in blocks]
         summaries += [
-            _Numeric(column, [(block, moments[index]) for block, moments in decoded])
+            NumericSummary(column, [(block, moments[index]) for block, moments in decoded])
             for index, column in enumerate(batch)
         ]
     return summaries
 
 
-def _estimate_quantiles(
-    study: Study, summaries: Sequence[_Numeric], quantiles: Sequence[float], keys: dict[str, Any]
-) -> None:
-    """Fill in the quantiles, from bins over a range that is certain to contain them."""
-    count = max(1, min(_FINE_BINS, MAX_NUMBERS // (2 * study.block_count) - 12))
-    pending = []
-    for summary in summaries:
-        ranges = [quantile_range(m, q) for m in summary.published.values() for q in quantiles]
-        if ranges:
-            pending.append((summary, min(map(min, ranges)), max(map(max, ranges))))
-    for _ in range(_MAX_PASSES):
-        binned = [
-            (summary, _fine_bins(summary, low, high, count)) for summary, low, high in pending
-        ]
-        grids = [Grid.of_bins(summary.column.name, bins, fine=True) for summary, bins in binned]
-        pending = []
-        for (summary, bins), groups in zip(binned, count_rows(study, grids, **keys), strict=True):
-            cells = {counts.block.index: counts.cells for counts in groups}
-            summary.binned = bins, [(cells[i], m) for i, m in summary.published.items()]
-            for index, moments in summary.published.items():
-                summary.quantiles[index] = [
-                    estimate_quantile(bins, cells[index], moments, q)
-                    if moments.spread
-                    else Estimate(moments.mean, moments.mean, moments.mean)
-                    for q in quantiles
-                ]
-            estimates = [estimate for group in summary.quantiles.values() for estimate in group]
-            low, high = min(e.low for e in estimates), max(e.high for e in estimates)
-            is_coarse = 0 < (high - low) * _MIN_ZOOM < bins.edges[-1] - bins.edges[0]
-            if is_coarse and len(quantiles) > 1 and not summary.column.levels:
-                pending.append((summary, low, high))
-
-
-def _overall_row(summary: _Numeric, quantiles: Sequence[float]) -> Row:
+def _overall_row(study: Study, summary: NumericSummary, quantiles: Sequence[float]) -> Row:
     row: Row = {"column": summary.column.name}
-    if summary.binned and all(moments is not None for _, moments in summary.groups):
-        estimates = {q: estimate_pooled_quantile(*summary.binned, q) for q in quantiles}
+    if summary.binned and all(
+        moments is not None and (not moments.rows or block.index in summary.quantiles)
+        for block, moments in summary.groups
+    ):
+        least = study.options.min_count
+        estimates = {q: estimate_pooled_quantile(*summary.binned, q, least) for q in quantiles}
         row |= {f"{100 * q:g}%": estimate.value for q, estimate in estimates.items()}
         row["error"] = max(estimate.error for estimate in estimates.values())
     return row
 
 
-def _fine_bins(summary: _Numeric, low: float, high: float, count: int) -> Bins:
-    """Return bins centred on round numbers, so that integers are estimated exactly."""
-    step = choose_step(low, high, count, Moments.combine(list(summary.published.values())))
-    return Bins.of_width(low, high, step, centred=True)
-
-
-def _rows(study: Study, summary: _Numeric, quantiles: Sequence[float]) -> list[Row]:
+def _rows(study: Study, summary: NumericSummary, quantiles: Sequence[float]) -> list[Row]:
     rows, column = [], summary.column
     for block, moments in summary.groups:
         row: Row = {"column": column.name, **block.labels, "kind": column.kind, "unit": column.unit}
@@ -210,12 +154,14 @@ def _rows(study: Study, summary: _Numeric, quantiles: Sequence[float]) -> list[R
         else:
             row |= {"count": moments.rows, "missing": block.rows - moments.rows}
             row |= {"mean": moments.mean, "std": moments.std}
+        if block.index in summary.dominated:
+            row |= dict.fromkeys(("mean", "std"))
         estimates = summary.quantiles.get(block.index)
         for index, probability in enumerate(quantiles):
             row[f"{100 * probability:g}%"] = estimates[index].value if estimates else None
         if quantiles:
             row["error"] = max(estimate.error for estimate in estimates) if estimates else None
-        rows.append({**row, "withheld": moments is None})
+        rows.append({**row, "withheld": row["mean"] is None})
     return rows
 
 

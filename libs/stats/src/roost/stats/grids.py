@@ -11,6 +11,7 @@ from roost.stats.study import Block, Study
 from roost.stats.totals import Cell, Section
 
 _WIDTH: Final = 2
+_LARGEST_EDGE: Final = 1e30
 
 
 @dataclass(frozen=True)
@@ -32,7 +33,15 @@ class Grid:
     def of_bins(cls, column: str, bins: Bins, *, fine: bool = False) -> Self:
         """Return the grid of a numeric column. Small cells are merged with their neighbors."""
         query = {"axes": [bins.axis(column)], "fine": fine}
-        return cls(query, Section(bins.cells, _WIDTH, CellRule.MERGE))
+        return cls(query, Section(bins.cells, _WIDTH, CellRule.MERGE, marks_peak=fine or None))
+
+    @classmethod
+    def of_signs(cls, column: str) -> Self:
+        """Return one cell that starts with the negative values, withheld if any count is small."""
+        bins = Bins((0.0, _LARGEST_EDGE))
+        width = _WIDTH * bins.cells
+        query = {"axes": [bins.axis(column)], "fine": True}
+        return cls(query, Section(1, width, CellRule.MERGE, counts=width))
 
     @property
     def sections(self) -> list[Section]:
@@ -84,7 +93,7 @@ def _read_grid(block: Block, index: int) -> Counts:
 
 
 def _with_people(cell: Cell) -> Cell:
-    if cell.values is None or len(cell.values) == _WIDTH:
+    if cell.values is None or len(cell.values) >= _WIDTH:
         return cell
     return Cell(cell.first, cell.last, [round(cell.values[0])] * _WIDTH)
 

@@ -63,13 +63,15 @@ class Policies:
         image: The reference of the statistics guest.
         presences: The presence of each selected device, sorted by name.
         offline: The devices that may have the mount, but were left out because they are offline.
-        outdated: The devices for whose sake `image` is the guest of an earlier release.
+        requiring_earlier_guest: The devices for whose sake `image` is an earlier release's guest.
+        outdated: Those among them that require the guest of 0.2.0, which lacks many operations.
     """
 
     mount: str
     image: str
     presences: tuple[Presence, ...]
     offline: tuple[str, ...] = ()
+    requiring_earlier_guest: tuple[str, ...] = ()
     outdated: tuple[str, ...] = ()
 
     @classmethod
@@ -109,6 +111,12 @@ class Policies:
     def devices(self) -> tuple[str, ...]:
         """The names of the selected devices."""
         return tuple(presence.proplet_id for presence in self.presences)
+
+    @property
+    def has_thresholds(self) -> bool:
+        """Whether any owner has set `min_subset` or `min_cell` above 1."""
+        settings = [terms for presence in self.presences for terms in self._settings(presence)]
+        return any(_largest(settings, key) > 1 for key in ("min_subset", "min_cell"))
 
     def budgets(self) -> dict[str, Budget]:
         """Return the mount's privacy budget on each device that has one."""

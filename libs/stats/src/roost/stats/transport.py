@@ -99,9 +99,17 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
 
 def choose_guest(policies: Policies) -> Policies:
     """Switch to an earlier release's guest if an owner's consent or terms cover only that one."""
-    for image in map(image_reference, released_stats_guests()):
-        if outdated := policies.requiring(image):
-            return replace(policies, image=image, outdated=outdated)
+    *later, first = map(image_reference, released_stats_guests())
+    for image in (*later, first):
+        if devices := policies.requiring(image):
+            policies = replace(
+                policies,
+                image=image,
+                requiring_earlier_guest=tuple(
+                    sorted({*policies.requiring_earlier_guest, *devices})
+                ),
+                outdated=devices if image == first else (),
+            )
     return policies
 
 
