@@ -165,9 +165,13 @@ class FrontEnds:
         return outcomes
 
     def _command(self, line):
+        self._caplog.clear()
         result = self._run_command(*shlex.split(line), "--json")
         notes = [json.loads(note)["note"] for note in result.err.splitlines()]
-        return Outcome(result.code, result.json[-1].get("error"), notes)
+        return Outcome(result.code, result.json[-1].get("error"), [*notes, *self._logged()])
+
+    def _logged(self):
+        return [text for name, _, text in self._caplog.record_tuples if name == "roost.client"]
 
     def _sdk(self, call):
         self._caplog.clear()
@@ -178,8 +182,7 @@ class FrontEnds:
                 call()
             except RoostError as error:
                 return Outcome(error.exit_code, str(error))
-        logged = [text for name, _, text in self._caplog.record_tuples if name == "roost.client"]
-        return Outcome(notes=[*(str(warning.message) for warning in caught), *logged])
+        return Outcome(notes=[*(str(warning.message) for warning in caught), *self._logged()])
 
     def _rest(self, request):
         response = self.harness.call(**request, headers={"Prefer": "handling=strict"})

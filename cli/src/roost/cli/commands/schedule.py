@@ -7,6 +7,7 @@ import click
 from roost.cli.commands.task import TASK_SECTIONS, launch
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.project_options import pop_project
 from roost.cli.table_rows import format_for_display
 from roost.cli.tasks.follow import follow_task, format_task
 from roost.cli.tasks.request import DEPENDENCY_PARAMS, build_task_request
@@ -83,6 +84,7 @@ def add(
             f"CRON must be one argument, got {cron!r}; quote its five fields, as in "
             f"`roost schedule add {name} '0 3 * * *' program:backup`"
         )
+    pop_project(call, None, task)  # Schedules run no project folders.
     request = build_task_request(file, {**task, "task_id": name}, call.state.broker)
     fields = {"cron": cron, "zone": zone or local_time_zone(), "missed": missed}
     task = request.model_dump(mode="json", exclude_defaults=True)
