@@ -26,3 +26,16 @@ def test_notice_warns_if_held_out_metrics_may_come_from_a_single_device(
     assert (
         "come from a single device" in " ".join(disclosure_notices(fields, None))
     ) is is_disclosed
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_disclosed"),
+    [
+        ({**SUM, "promote": True}, True),
+        ({**SUM, "evaluate_every": 5}, True),
+        ({**SUM, "promote": True, "test_on": "lab"}, False),
+        (SUM, False),
+    ],
+)
+def test_notice_warns_if_one_version_is_scored_in_several_sums(fields, is_disclosed):
+    assert ("several secure sums" in " ".join(disclosure_notices(fields, None))) is is_disclosed

@@ -26,6 +26,11 @@ _HELD_OUT_METRICS: Final = (
     "only devices with at least 200 rows hold out validation rows, so the held-out metrics may "
     "come from a single device; set the hyperparameter `holdout` to 0.1 to include smaller devices"
 )
+_REPEATED_SCORES: Final = (
+    "one version may be scored in several secure sums; if their devices differ by one, the "
+    "difference reveals that device's row count and scores. Use --test-on or --epsilon, or have "
+    "the owners name their partners"
+)
 _IN_MODEL: Final = {
     None: "the exact means, standard deviations and categories of the tables "
     "that it was built from",
@@ -153,6 +158,9 @@ def disclosure_notices(request: Mapping[str, Any], schema: Schema | None) -> lis
     is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
     if not (protection.has_noise or has_holdout or is_script):
         lines.append(_HELD_OUT_METRICS)
+    rescores = (request.get("promote") and test_device is None) or request.get("evaluate_every")
+    if rescores and protection.sum_of is not None and not protection.has_noise:
+        lines.append(_REPEATED_SCORES)
     if schema is not None and schema.output.classes:
         lines.append(rare_class_notice(schema))
     if schema is not None and schema.source is SchemaSource.PUBLIC:
